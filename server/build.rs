@@ -25,8 +25,8 @@ fn main() -> io::Result<()> {
     let root = PathBuf::from(variable("CARGO_MANIFEST_DIR")).join("..");
     let console = root.join("web");
     let client = root.join("target/web/client");
-    // Cargo watches only paths that exist, so create the directory to detect a later build of the client. On a
-    // read-only checkout this fails, which only disables that detection.
+    // Cargo watches only paths that exist, so create the browser client's output directory to detect a later build
+    // of that client. On a read-only checkout this fails, which only disables that detection.
     let _ = fs::create_dir_all(&client);
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed={}", console.display());

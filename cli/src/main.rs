@@ -204,7 +204,8 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
     }
 }
 
-/// A single-threaded runtime, for I/O-bound commands and for servers, which start their own threads.
+/// Builds a single-threaded runtime. It is enough for I/O-bound commands. Servers use it too, because they start
+/// their own threads.
 fn current_thread() -> Result<Runtime, Failure> {
     build(&mut tokio::runtime::Builder::new_current_thread())
 }

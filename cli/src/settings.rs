@@ -246,7 +246,7 @@ enum Kind {
     Milliseconds,
     Text,
     Texts,
-    /// An array of strings, or a table from node id to URL.
+    /// A list of cluster members, written as an array of strings or as a table from node id to URL.
     Members,
 }
 
@@ -320,8 +320,8 @@ impl Setting {
             errors.push(format!("environment variable {} must be UTF-8", self.variable));
             return None;
         };
-        // `dev` ignores a listen address with a port in the environment, because it is meant for `serve`. Using its
-        // IP address could expose an unauthenticated development cluster.
+        // `dev` ignores the environment variable for the listen address if its value has a port, because such a
+        // value is meant for `serve`. Using its IP address could expose an unauthenticated development cluster.
         if self.command == "dev" && self.key == "listen" && text.parse::<SocketAddr>().is_ok() {
             return None;
         }
@@ -406,7 +406,8 @@ fn table(command: &str, key: &str) -> String {
     });
     let [store, global, common, client] = &*GROUPS;
     let has = |keys: &[String]| keys.iter().any(|known| known == key);
-    // Commands that operate on a server's data directory use the same top-level keys as the server.
+    // Commands that operate on a server's data directory read the same top-level keys of the configuration file as
+    // the server.
     let of_server = match command {
         "serve" | "check-config" => true,
         "readmit" | "restore" | "rescue" => matches!(key, "id" | "data_dir" | "members"),

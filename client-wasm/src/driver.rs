@@ -64,7 +64,7 @@ struct Connecting {
 /// The value that a call's promise resolves to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ResolveWith {
-    /// The payload of the reply.
+    /// Resolve the promise with the payload of the server's response.
     Payload,
     /// The first of the reserved sequence numbers.
     First,
@@ -135,7 +135,8 @@ impl Driver {
         driver
     }
 
-    /// Feeds an input to the session and processes its outputs. Inputs posted meanwhile are queued.
+    /// Passes an input to the client session and performs the resulting actions, such as socket writes. Inputs that
+    /// arrive meanwhile are queued.
     pub(crate) fn post(&self, input: impl FnOnce(&mut Core, Instant) + 'static) {
         self.0.posted.borrow_mut().push_back(Box::new(input));
         self.run();
@@ -147,7 +148,7 @@ impl Driver {
     fn run(&self) {
         loop {
             let Ok(mut core) = self.0.core.try_borrow_mut() else {
-                return; // reentrant call: the outer loop processes the input
+                return; // reentrant call: the call further up the stack processes the queued input
             };
             let Some(input) = self.0.posted.borrow_mut().pop_front() else {
                 break;
@@ -162,7 +163,7 @@ impl Driver {
     /// Runs the queued application callbacks while no `RefCell` is borrowed.
     fn run_callbacks(&self) {
         if self.0.in_callback.replace(true) {
-            return; // reentrant call: the outer loop runs the callbacks in order
+            return; // reentrant call: the call further up the stack runs the queued callbacks
         }
         loop {
             let next = self.0.core.borrow_mut().callbacks.pop_front();
@@ -479,7 +480,8 @@ impl Core {
         }
     }
 
-    /// Separate from [`Core::emit`] so that it is not monomorphized for every kind of event.
+    /// Queues a call to each listener of the event `name`. Separate from [`Core::emit`] so that it is not
+    /// monomorphized for every kind of event.
     #[inline(never)]
     fn queue(&mut self, name: &str, event: &JsValue) {
         for (known, listener) in &self.listeners {

@@ -26,7 +26,7 @@ pub(crate) struct Identity {
 /// The mechanism that keeps other tabs from using a client id.
 #[derive(Debug)]
 enum Guard {
-    /// No protection is needed, because no other tab can inherit the client id.
+    /// The client id needs no lock, because no other tab can inherit it.
     None,
     /// A Web Lock, with the function that releases it.
     Lock(Function),
@@ -48,8 +48,8 @@ pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'sta
     }
     match stored() {
         Some(client) if is_used(&client) => {
-            // Another client on this page uses the stored client id, and needs it again after a reload. Use a
-            // random id without storing it.
+            // The stored client id belongs to another client on this page, which will need it again after a reload.
+            // Give the new client a random id, and do not store that id.
             then(Identity::new(random(), Guard::None));
         }
         Some(client) => lock(client, Rc::new(RefCell::new(Some(Box::new(then))))),

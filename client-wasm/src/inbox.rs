@@ -34,7 +34,8 @@ enum End {
     Unsubscribed,
     /// The subscription ends once the application has read the buffered changes.
     Closed,
-    /// The server ended the subscription. One reader receives the error.
+    /// The server ended the subscription with this error. Only one of the subscription's readers receives the
+    /// error.
     Refused(Error),
 }
 

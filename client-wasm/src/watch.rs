@@ -93,7 +93,7 @@ impl Watch {
         Self { driver, id, inbox }
     }
 
-    /// Creates the inbox and the JavaScript `Watch` for an accepted subscription.
+    /// Creates the event buffer and the JavaScript `Watch` for an accepted subscription.
     pub(crate) fn granted(driver: Driver, id: WatchId, baseline: Baseline) -> (Rc<Inbox>, JsValue) {
         let inbox = Rc::new(Inbox::new(baseline, None));
         (Rc::clone(&inbox), Self::new(driver, id, inbox).into())

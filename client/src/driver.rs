@@ -137,7 +137,7 @@ impl Driver {
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.handle_commands(command),
-                    None => break, // all handles were dropped: exit without ending the session
+                    None => break, // all `Client` handles were dropped: exit, but leave the session open
                 },
                 (link, socket_event) = next(&mut self.sockets) => self.handle(link, socket_event),
                 Some((link, token)) = self.tokens.next() => {
@@ -263,7 +263,8 @@ impl Driver {
             tracing::warn!(%error, "authentication failed; retrying");
             let _ = self.events.send(Err(error.into()));
         }
-        // Switching to a better primary connection emits no event, so check for it here.
+        // The session emits no event when it makes another connection its primary one, so check for that change
+        // here.
         if self.primary.is_none() || self.primary != self.session.primary_link() {
             self.primary = self.session.primary_link();
             self.publish(self.session.state());
@@ -364,7 +365,8 @@ impl Driver {
                 let _ = done.send(result.map(drop));
             }
             Some(PendingCall::Refresh(done)) => {
-                // Update the shared status first, because the caller may read its new permissions immediately.
+                // Update the status that `Client` handles share before responding, because the caller may read its
+                // new permissions immediately.
                 self.publish(self.session.state());
                 let _ = done.send(result.map(drop));
             }

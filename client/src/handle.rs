@@ -389,7 +389,7 @@ impl Client {
     pub async fn close(&self) {
         let (done, response) = oneshot::channel();
         if self.commands.send(Command::Close { done }).await.is_ok() {
-            // An error means that the driver has exited, which is the goal.
+            // An error means that the client's I/O task has already exited, so the client is closed anyway.
             let _ = response.await;
         }
     }

@@ -1,8 +1,8 @@
-//! The bounded event buffer between the driver and the reader of a subscription.
+//! The bounded event buffer between the client's I/O task (the driver) and the reader of a subscription.
 //!
-//! Up to 1024 changes are kept as they are. Beyond that, only the net change of each device is kept, so memory is
-//! bounded by the size of the directory and the reader still reaches the correct state. A slow reader never blocks
-//! the driver.
+//! Up to 1024 changes are kept as they are. Beyond that, only the net change of each device is kept. Memory is
+//! therefore bounded by the number of registered devices, and the reader still reaches the correct state. A slow
+//! reader never blocks the driver.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
@@ -14,7 +14,7 @@ use rollcall_shared::wire::User;
 
 use crate::Error;
 
-/// The inbox and initial snapshot that the driver returns for a new subscription.
+/// The event buffer and the initial user list of a new subscription, as returned by the client's I/O task.
 #[derive(Debug)]
 pub(crate) struct Feed {
     pub(crate) id: WatchId,
@@ -87,8 +87,8 @@ impl Inbox {
         read(&self.lock().changes)
     }
 
-    /// Polls for the next event, and whether the initial user list already reflects it. Yields `None` once the
-    /// subscription has ended and the inbox is empty.
+    /// Polls for the subscription's next event. The returned flag is true if the initial user list already reflects
+    /// that event. Yields `None` once the subscription has ended and its buffer is empty.
     pub(crate) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<(WatchEvent, bool)>> {
         self.reader.register(cx.waker());
         let mut state = self.lock();

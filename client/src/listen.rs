@@ -53,7 +53,7 @@ impl Listen {
         self
     }
 
-    /// Also receives the room's members and their events, which a public room does not allow.
+    /// Sets whether to also receive the room's member list and presence events. A public room does not allow this.
     pub const fn presence(mut self, presence: bool) -> Self {
         self.presence = presence;
         self

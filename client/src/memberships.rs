@@ -60,8 +60,8 @@ struct Shared {
 }
 
 impl Memberships {
-    /// Adds a room handle and returns the `ConnectUser` request to send. Unless `replaces` is set, a further join
-    /// keeps the current address and `meta`.
+    /// Adds a handle for a joined room and returns the `ConnectUser` request to send. If the user has already
+    /// joined, the request keeps the current address and `meta`, unless `replaces` is set.
     pub(crate) fn join(
         &mut self,
         handle: Arc<Membership>,
@@ -104,7 +104,7 @@ impl Memberships {
         })
     }
 
-    /// The room handle that reads this event buffer.
+    /// Finds the handle of the joined room whose events go to this buffer.
     pub(crate) fn reader_of(&self, inbox: &Arc<Inbox>) -> Option<Arc<Membership>> {
         let mut handles = self.0.values().flat_map(|shared| &shared.handles);
         handles.find(|it| it.inbox.get().map(Weak::as_ptr) == Some(Arc::as_ptr(inbox))).cloned()

@@ -85,12 +85,12 @@ impl<T> InOrder<T> {
         self.order.note(self.now(), tag)
     }
 
-    /// Adds a sender whose messages this buffer must wait for; see [`Order::join`].
+    /// Adds a sender whose messages this reordering buffer must wait for; see [`Order::join`].
     pub fn join(&mut self, from: &str) {
         self.order.join(from);
     }
 
-    /// Removes a sender that will send no more messages; see [`Order::leave`].
+    /// Stops waiting for a sender that will send no more messages to this reordering buffer; see [`Order::leave`].
     pub fn leave(&mut self, from: &str) {
         self.wake();
         self.order.leave(from);
@@ -104,7 +104,7 @@ impl<T> InOrder<T> {
         self.order.end();
     }
 
-    /// The messages that are known to have been sent and are still awaited.
+    /// The messages that are known to have been sent but have not arrived yet.
     #[must_use]
     pub fn missing(&self) -> Vec<Gap> {
         self.order.missing()

@@ -129,8 +129,9 @@ pub(crate) fn check_history(history: u32) -> Result<(), Error> {
 
 /// Changes the `field` of a server's error to the name of the [`Client::join`] argument that caused the error.
 fn with_argument(mut error: Error, name: &str) -> Error {
-    // Decide whether the room or the member name is invalid. After the client's own validation, the server refuses
-    // only invisible characters. An ASCII member name has none, so the room must be the cause.
+    // Decide which argument is invalid: the room name or the member name. Both passed the client's validation, so
+    // the server can only have refused an invisible character. An ASCII member name has none, so in that case the
+    // room name is the cause.
     let is_room = error.code == Code::Refused(ErrorCode::InvalidArgument) && name.is_ascii();
     let argument = match error.field.as_deref() {
         Some("username" | "inbox") if !is_room => "name",
@@ -304,7 +305,8 @@ impl Room {
         let task = self.client.runtime.spawn(async move {
             while let Some(change) = events.next().await {
                 if change.kind == kind {
-                    // The panic hook reports a panic; later events are still delivered.
+                    // Catch a panic in the application's handler, so that later events are still delivered. The
+                    // panic hook reports it.
                     let _ = catch_unwind(AssertUnwindSafe(|| handler(change)));
                     // An abort takes effect only when the task yields.
                     tokio::task::yield_now().await;

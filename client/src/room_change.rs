@@ -30,7 +30,7 @@ pub struct RoomChange {
     pub kind: RoomEventKind,
     /// The event's position in the global order.
     pub revision: Revision,
-    /// The member or the sender.
+    /// The name of the room member that the event is about, or of the message's sender.
     pub name: String,
     /// The device that caused the event.
     pub device: Device,

@@ -45,7 +45,7 @@ pub(crate) enum SocketEvent {
     Opened,
     /// A text message arrived.
     Text(Utf8Bytes),
-    /// Another frame, such as a ping, arrived and shows that the connection is alive.
+    /// A non-text WebSocket frame, such as a ping, arrived. It shows that the connection is alive.
     Alive,
     /// The socket closed or failed to open, with a close code and a reason to log. No further events follow.
     Closed(u16, String),

@@ -92,7 +92,7 @@ pub(crate) struct Grant {
 /// How a client was authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Proof {
-    /// No token. Allowed if there are public rooms.
+    /// The client sent no token. This is allowed if some rooms are configured as public.
     Anonymous,
     /// This server's operator key.
     OperatorKey,
@@ -121,7 +121,7 @@ impl Grant {
         claims::expiry_warning(self.expires_at_ms?)
     }
 
-    /// The subject, or a label for the operator or an anonymous client.
+    /// The token subject, or a descriptive label if the caller is the operator or an anonymous client.
     pub(crate) fn name(&self) -> &str {
         let unnamed = if self.is_anonymous() { "an anonymous client" } else { "operator" };
         self.subject.as_ref().map_or(unnamed, Subject::as_str)
@@ -136,7 +136,8 @@ impl Grant {
         matches!(self.proof, Proof::Signed { .. })
     }
 
-    /// The `iat` of a JWT, or 0 if it has none. Other credentials cannot be revoked.
+    /// The `iat` (issue time) of a JWT, or 0 if it has none. Returns `None` for other credentials, which cannot be
+    /// revoked.
     pub(crate) fn issued_at_s(&self) -> Option<u64> {
         let Proof::Signed { issued_at_s, .. } = &self.proof else { return None };
         Some(issued_at_s.unwrap_or(0))

@@ -83,8 +83,8 @@ impl State {
 pub(crate) struct ChangeInterest(Arc<AtomicBool>);
 
 impl ChangeInterest {
-    /// Asks the backend to send this shard (client thread) every change that is not in the state published after
-    /// this call. Returns true if changes were not being sent before.
+    /// Asks the backend to start sending state changes to this shard (client thread). A state that the shard reads
+    /// after this call is followed by every later change. Returns true if changes were not being sent before.
     pub(crate) fn enable(&self) -> bool {
         let is_new = !self.0.swap(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
@@ -150,7 +150,8 @@ impl Step {
     }
 }
 
-/// How many bytes of a change count as one unit of its queueing cost. A presence event is smaller than this.
+/// Queued state changes are limited by weight, and this many bytes of a change add one unit of weight. A presence
+/// event is smaller than this.
 const BYTES_PER_WEIGHT: usize = 4096;
 
 /// A backend that has been opened but not started.
@@ -219,7 +220,7 @@ pub(crate) trait Backend: Send + Sync {
     fn backup(&self) -> BoxFuture<'_, Option<Backup>>;
 }
 
-/// The parts of a backup, in order.
+/// A backup file's contents, as a sequence of byte chunks.
 pub(crate) type Backup = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 /// The cluster's status as seen by this server.

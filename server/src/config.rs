@@ -87,9 +87,11 @@ impl Config {
         }
     }
 
-    /// Whether clients of Rollcall's own protocol must authenticate, through `[auth]` or the deprecated `--tokens`
-    /// file. Also true for a server that other machines can reach only so that it can serve Pusher apps. If it has
-    /// no tokens configured, it refuses all such clients.
+    /// Whether clients of Rollcall's own protocol must authenticate. This is true if `[auth]` or the deprecated
+    /// `--tokens` file is configured.
+    ///
+    /// It is also true if the server has Pusher apps, is reachable from other machines and does not set
+    /// `open_to_all`. Without configured tokens, such a server serves only Pusher clients.
     #[must_use]
     pub const fn requires_token(&self) -> bool {
         let is_for_pusher =
@@ -166,7 +168,7 @@ impl Config {
 /// The address of a gateway's log store, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// The store's endpoints and the directory's name.
+    /// The log store's endpoints, and the name under which it keeps this cluster's log.
     pub address: Address,
     /// The user name, if the store requires one.
     pub user: Option<String>,
@@ -237,7 +239,7 @@ impl Default for Config {
 pub struct InvalidConfig {
     /// The invalid key, as spelled in the configuration file.
     pub key: &'static str,
-    /// The error as the rest of a sentence after the key: "must …".
+    /// The part of the error message that follows the setting's name, such as "must …".
     pub reason: String,
 }
 

@@ -157,7 +157,7 @@ pub enum LogError {
     Open(OpenLogError),
     /// The password file cannot be read.
     Password(PathBuf, io::Error),
-    /// A backup was restored, but the log store already holds a log under the configured directory name.
+    /// A backup was restored for a new cluster, but the log store already holds a log under the configured name.
     ThereBefore,
     /// The log was written by a newer version.
     Unreadable,

@@ -26,7 +26,7 @@ use crate::platform::{self, PrivateFile};
 pub(crate) struct OperatorKey {
     file: PathBuf,
     secret: String,
-    /// Holds the key when there is no usable data directory.
+    /// A private temporary file that holds the operator key when there is no usable data directory.
     in_memory: Option<PrivateFile>,
 }
 
@@ -65,7 +65,8 @@ impl OperatorKey {
         presented.len() == self.secret.len() && differences == 0
     }
 
-    /// Whether the request headers contain a [`Question`].
+    /// Whether the request headers contain a challenge ([`Question`]) that asks the server to prove that it knows
+    /// the operator key.
     pub(crate) fn has_challenge(request: &HeaderMap) -> bool {
         request.contains_key(CHALLENGE)
     }
@@ -133,7 +134,7 @@ fn write(folder: &Path, name: &str, secret: &str) -> io::Result<PathBuf> {
     let file = std::path::absolute(folder)?.join(name);
     match fs::remove_file(&file) {
         Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
-        // An existing file was left by an earlier process that was killed.
+        // If the operator key file existed, it was left by an earlier process that was killed.
         _ => {}
     }
     let mut options = fs::OpenOptions::new();
@@ -176,7 +177,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// The name of the key file.
 const NAME: &str = "operator-key";
-/// A second file with the same key, for backup scripts written against the first release.
+/// The name of a second file that holds the operator key, for backup scripts written against the first release.
 const DEPRECATED_NAME: &str = "backup-key";
 /// The number of random bytes in a key, which is stored as hex.
 const BYTES: usize = 16;

@@ -15,7 +15,7 @@ use crate::service::shard::Shard;
 
 /// The protocol state of one WebSocket, chosen at the upgrade. [`Sink`] is its output half.
 pub(crate) trait Protocol: Sink {
-    /// Handles a text message, which counts as `cost` small requests.
+    /// Handles a text message from the client. It counts as `cost` requests against the rate limit.
     fn receive(&self, shard: &Shard, link: &Rc<Link>, text: &str, cost: u64);
 
     /// The reason to close the connection if its handshake is still incomplete at the deadline.

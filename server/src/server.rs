@@ -245,7 +245,8 @@ impl Server {
         };
         let early = tokio::select! {
             biased;
-            // Check the node's result before the threads, because some of them exit when it stops.
+            // Check the backend's stop reason before checking for exited threads, because some threads exit when
+            // the backend stops.
             over = &mut over => Some(over.expect("the node says why it stops")),
             never = accept(&listeners, &slots, &incoming, &context) => match never {},
             never = crate::key_refresh::run(&context) => match never {},

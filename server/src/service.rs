@@ -1,7 +1,7 @@
-//! The service layer: what a typed request does, once for all transports and protocols.
+//! The service layer, which executes decoded client requests in the same way for every transport and protocol.
 //!
-//! [`Service`] is shared by all threads, and each thread has a [`shard::Shard`]. Nothing here parses or
-//! encodes, and all replicated state is behind [`crate::backend`].
+//! [`Service`] is shared by all threads, and each thread has a [`shard::Shard`]. Nothing here parses or encodes,
+//! and all replicated state is behind [`crate::backend`].
 
 pub(crate) mod authorize;
 pub(crate) mod error_texts;
@@ -63,7 +63,8 @@ impl Service {
 
     /// Completes a request: counts its outcome and passes it to the connection's protocol.
     pub(crate) fn respond(&self, link: &Link, ticket: Ticket, result: Result<Response, Error>) {
-        // An HTTP request may be attempted several times, so the HTTP layer counts it in the metrics instead.
+        // The server may retry an HTTP request internally. The HTTP layer therefore updates the request metrics
+        // itself, so that the request is counted only once.
         if link.sink.is_connection() {
             let error = result.as_ref().err().map(|error| error.code);
             self.context.metrics.answered(Some(ticket.kind), error, ticket.started.elapsed());

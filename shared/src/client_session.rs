@@ -166,7 +166,8 @@ struct ClusterSession {
 #[derive(Clone, Copy, Debug, Default)]
 struct Wakes {
     last: Option<Instant>,
-    /// Call deadlines up to this time have already had their one extension after a sleep.
+    /// A call that times out while the client sleeps gets one deadline extension. Deadlines up to this time have
+    /// already had theirs.
     spent: Instant,
 }
 
@@ -374,8 +375,8 @@ impl Session {
     /// Reports another frame, such as a WebSocket ping, which shows that the server is alive.
     pub fn handle_alive(&mut self, now: Instant, link: LinkId) {
         self.now = now;
-        // A non-primary connection must keep sending `Ping`, because that message requests the slower standby
-        // heartbeat. So other frames do not reset its timer.
+        // A standby (unused backup) connection must keep sending `Ping`, because that message asks the server for
+        // the slower heartbeat. So other incoming frames do not reset its ping timer.
         let is_primary = self.primary == Some(link);
         if let Some(ready) = self.ready_mut(link)
             && (is_primary || ready.standby_heartbeat.is_none())

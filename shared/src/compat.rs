@@ -1,4 +1,5 @@
-//! The exhaustive types of earlier releases, frozen, and their conversions to and from the current ones.
+//! The backward-compatible API: exhaustive types frozen as earlier releases published them, and their conversions
+//! to and from the current types.
 //!
 //! They are public at their released paths: `message`, `session`, `codec::request` and `codec::encode_request`.
 //! Nothing is added here when the protocol grows, and neither the server nor the client session uses this module.

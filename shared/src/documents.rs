@@ -99,7 +99,8 @@ fn asyncapi(requests: &[Message], sent: &[Message], named: Map<String, Value>) -
     })
 }
 
-/// The SSE channel. The event name is the push type, and the data is the payload without an envelope.
+/// Adds the Server-Sent Events (SSE) channel to the AsyncAPI document. Each event's name is the message type, and
+/// its data is the payload without an envelope.
 fn add_event_stream(document: &mut Value, sent: &[Message]) {
     let names = [
         tag::SUBSCRIBED,

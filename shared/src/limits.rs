@@ -32,7 +32,7 @@ pub const DEFAULT_PAGE_ITEMS: u32 = 50;
 pub const IDEMPOTENCY_KEY_BYTES: usize = 128;
 /// Maximum length in bytes of a name that a protocol adapter creates under a reserved prefix (`$pusher/`).
 pub const RESERVED_NAME_BYTES: usize = 512;
-/// The prefix that a cluster reserves when its first Pusher app is configured.
+/// The username prefix that a cluster reserves for Pusher clients when its first Pusher app is configured.
 pub const RESERVED_PREFIX: &str = "$pusher/";
 /// Maximum usernames in one lookup or subscription.
 pub const USERNAMES: usize = 1000;

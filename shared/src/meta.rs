@@ -19,7 +19,7 @@ pub type Data = Compact<{ limits::DATA_BYTES }, false>;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Compact<const BYTES: usize, const OBJECT: bool>(Arc<str>);
 
-/// Why a JSON text cannot be `meta` or `data`.
+/// Why a JSON text is not valid as a registration's `meta` or a message's `data`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidMeta {
     /// The text is not a JSON object, or some JSON parsers would reject it.
@@ -102,8 +102,8 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
 fn compact(json: &str) -> (Option<String>, usize) {
     let mut out = None;
     let (mut depth, mut deepest) = (0_usize, 0);
-    // Scanning bytes is safe, because the delimiters are ASCII and never occur inside a UTF-8 sequence. Text is
-    // copied in runs.
+    // Scanning bytes is safe, because JSON delimiters are ASCII and never occur inside a multi-byte UTF-8 sequence.
+    // The text between whitespace characters is copied in whole slices.
     let (mut at, mut copied) = (0, 0);
     while let Some(byte) = json.as_bytes().get(at) {
         match byte {

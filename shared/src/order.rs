@@ -48,7 +48,7 @@ use chain::{Chain, Piece};
 use crate::limits;
 use crate::time::Instant;
 
-/// The settings of an `Order`.
+/// The settings of the reordering buffer, `Order`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The first sequence number of interest. Smaller numbers are neither delivered nor reported missing. To miss
@@ -81,7 +81,8 @@ pub struct Tag<'a> {
 }
 
 impl Tag<'_> {
-    /// The tag of a message in a dense stream, which has one sender and uses every sequence number.
+    /// Creates the ordering information for a message in a dense stream: a stream with one sender that uses every
+    /// sequence number.
     #[must_use]
     pub const fn dense(number: u64) -> Self {
         Self { from: "", previous: number.saturating_sub(1), number }
@@ -130,7 +131,7 @@ pub enum Event<T> {
 pub enum Refused {
     /// The number is outside the range of sequence numbers, 1 to 2^53−1.
     Number,
-    /// The tag's `previous` is not smaller than its `number`.
+    /// The message's tag gives a `previous` sequence number that is not smaller than the message's own `number`.
     Previous,
     /// The buffer is full, and events must be polled first. The rejected message is treated as lost.
     Full,
@@ -187,8 +188,9 @@ pub struct Order<T> {
 struct Held<T> {
     number: u64,
     from: Arc<str>,
-    /// The earliest arrival time of this message or of any message with a larger sequence number. The timeout for
-    /// missing predecessors starts then, so that this message never delays a later one past its timeout.
+    /// When the timeout for this buffered message's missing predecessors starts. It is the earliest arrival time
+    /// among this message and those with larger sequence numbers, so that this message never delays them past their
+    /// own timeouts.
     since: Instant,
     message: T,
 }
@@ -278,8 +280,9 @@ impl<T> Order<T> {
         Ok(())
     }
 
-    /// Adds a sender to the reordering buffer. From then on, a message is also held until this sender has reached
-    /// that message's sequence number. An unknown sender is added automatically when its first message arrives.
+    /// Adds a sender to the reordering buffer. From then on, the buffer holds each message until this sender is
+    /// known to have no outstanding message with a smaller sequence number. An unknown sender is added
+    /// automatically when its first message arrives.
     pub fn join(&mut self, from: &str) {
         if let Some(chain) = self.chain(from) {
             chain.awaited = true;
@@ -356,15 +359,17 @@ impl<T> Order<T> {
 
     /// Whether the reordering buffer is full, so that it must deliver its oldest message or report its oldest gap.
     fn is_full(&self) -> bool {
-        // A gap is a range of missing sequence numbers. Each buffered message can add one gap, and each sender's
-        // progress reports can add two. A late message also adds one, until the timeout.
+        // The number of gaps (ranges of missing sequence numbers) is limited too. The limit allows one gap per
+        // buffered message, plus two per sender for gaps revealed by its progress reports. A late message also adds
+        // a gap, until the timeout.
         let gaps: usize = self.chains.iter().map(Chain::gaps).sum();
         self.len() >= self.capacity || gaps > self.capacity.saturating_add(2 * MAX_SENDERS)
     }
 
     /// Whether no message with a smaller sequence number can still arrive.
     fn is_next(&self, number: u64) -> bool {
-        // This message has sequence number `number`, so other senders need only have reached `number - 1`.
+        // A message need only wait for smaller sequence numbers, so it is enough that each sender's messages are
+        // accounted for up to `number - 1`.
         let passed = |chain: &Chain| !chain.awaited || chain.through + 1 >= number;
         let follows = number == self.delivered + 1;
         self.base.is_some() && (follows || self.chains.iter().all(passed))
@@ -463,6 +468,6 @@ fn check(tag: Tag<'_>) -> Result<(), Refused> {
 /// Maximum number of senders tracked.
 const MAX_SENDERS: usize = 1024;
 
-/// Maximum number of ranges remembered as reported missing. A late message from an older range is ignored like a
-/// duplicate.
+/// Maximum number of sequence-number ranges that the reordering buffer remembers having reported missing. A late
+/// message from a forgotten range is ignored like a duplicate.
 const MAX_LOST_GAPS: usize = 1024;

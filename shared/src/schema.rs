@@ -68,7 +68,7 @@ pub(crate) struct Message {
     pub(crate) schema: Value,
 }
 
-/// The role of a message in the protocol.
+/// Whether a protocol message is a request, a response or a server-initiated event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sort {
     /// A client's request. The response has the type `reply`, or is an error.
@@ -157,7 +157,8 @@ impl Fields<'_> {
         }
     }
 
-    /// Makes a field required, and allows the JSON type `kind` as an alternative for it.
+    /// Makes a field required in the JSON Schema, and lets its value have the JSON type `kind` as well as its
+    /// declared type.
     pub(crate) fn or(&mut self, name: &'static str, kind: &str) {
         let mut schema = self.properties[name].take();
         let about = schema.as_object_mut().and_then(|schema| schema.remove("description"));

@@ -50,9 +50,9 @@ pub const SUBPROTOCOL: &str = "rollcall.v1.json";
 features! {
     /// Support for the `Publish` request.
     PUBLISH = "publish",
-    /// Support for `event` and `store` in `SendMessage`.
+    /// The server supports the `event` and `store` options of `SendMessage`.
     MESSAGE_OPTIONS = "message_options",
-    /// Support for `room`, `user`, `presence` and `deletions` in `Subscribe`.
+    /// The server supports the `room`, `user`, `presence` and `deletions` options of `Subscribe`.
     SUBSCRIBE_OPTIONS = "subscribe_options",
     /// Support for the `GetMessages` request.
     HISTORY = "history",
@@ -85,7 +85,7 @@ requests! {
     GetStatus => STATUS;
     /// Checks the connection, without contacting other servers.
     Ping => PONG;
-    /// Publishes a message to a room or a subject, without a registration.
+    /// Publishes a message to a room or a token subject (user). The sender need not register a username.
     Publish(Publish) => PUBLISHED, write Published(Published), ordered by after, feature PUBLISH;
     /// Reads a page of a room's history.
     GetMessages(GetMessages) => MESSAGES, feature HISTORY;

@@ -79,7 +79,8 @@ impl Cluster {
         Self::advertised(size, &BTreeMap::new(), flags).await
     }
 
-    /// Like `strict`, but the servers in `urls` advertise those URLs instead of their own.
+    /// Starts a cluster and waits until it is ready. The servers listed in `urls` advertise those URLs to clients
+    /// instead of their own.
     pub async fn advertised(size: u64, urls: &BTreeMap<u64, String>, flags: &[&str]) -> Self {
         let start = |id, flags| match urls.get(&id) {
             Some(url) => Server::begin_advertised(id, url, flags),

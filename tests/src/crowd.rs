@@ -2,8 +2,8 @@
 //! write, read their own writes, register and unregister users, and subscribe to changes.
 //!
 //! It checks that no call fails, no number is issued twice, no lookup is stale, no permanent user disappears, and
-//! every subscription ends up matching the directory. It also reports call latencies by fault. This is the only
-//! harness module that uses the client library under test.
+//! every subscription ends up matching the servers' list of online users. It also reports call latencies by fault.
+//! This is the only harness module that uses the client library under test.
 
 pub mod follower;
 pub mod waits;
@@ -55,7 +55,7 @@ pub struct Outcome {
     /// The online users in the final lookup, which was answered at `revision`.
     pub directory: Directory,
     pub revision: u64,
-    /// Number of writes sent. `applied` counts the directory changes over the same period.
+    /// Number of writes sent. `applied` counts the changes to the replicated state over the same period.
     pub writes: u64,
     pub applied: u64,
     _clients: Vec<Client>,
@@ -72,10 +72,11 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     ending: bool,
-    /// Incremented each time the test starts waiting for progress, so that it can tell which of the clients' rounds
-    /// of requests started afterwards.
+    /// A counter that the test increments whenever it starts waiting for its clients to make progress. Clients note
+    /// its value when they start a round of requests, so the test can ignore rounds that began before the wait.
     phase: u64,
-    /// For each workload client, the value of `phase` when it started its last completed round of requests.
+    /// For each workload client, the value of the `phase` counter when it started its last completed round of
+    /// requests. The test uses it to tell whether the client has made progress recently.
     served: Vec<u64>,
     numbers: BTreeSet<u64>,
     writes: u64,

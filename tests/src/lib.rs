@@ -94,7 +94,8 @@ pub fn print_line(line: impl Display) {
     }
 }
 
-/// Reads a number from an environment variable, to scale tests that have a longer form.
+/// Reads a number from an environment variable, or returns the default `otherwise`. Used to make tests run longer
+/// on request.
 pub fn setting(name: &str, otherwise: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text:?}")),

@@ -1,4 +1,4 @@
-//! A test's model of the directory, built from replies or pushed events and compared with later replies.
+//! A test's model of the online users, built from replies or pushed events and compared with later replies.
 //!
 //! It checks that each event fits the current state and that revisions increase. It does not model sessions,
 //! ownership or time.

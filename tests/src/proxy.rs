@@ -97,7 +97,7 @@ struct State {
     forth: bool,
     /// Whether data flows from the target to the dialer.
     back: bool,
-    /// Incremented to stall all existing connections permanently.
+    /// A counter that the proxy increments to stall all its existing connections permanently.
     generation: u64,
 }
 

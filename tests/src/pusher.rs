@@ -60,13 +60,13 @@ impl Socket {
         frame["data"].take()
     }
 
-    /// Asserts that earlier writes and frames sent on this socket left no frame to be received. It subscribes to a
-    /// channel and expects the confirmation to be the next frame.
+    /// Asserts that the server has no frame pending for this Pusher connection. Subscribes to a channel as a
+    /// barrier, and expects the confirmation to be the next frame.
     pub async fn expect_nothing(&mut self) {
         self.join("barrier", None).await;
     }
 
-    /// The Pusher `auth` signature of the socket id followed by `rest`.
+    /// Computes the `auth` value for a Pusher subscription by signing `<socket id>:<rest>`.
     pub fn sign(&self, rest: &str) -> String {
         format!("key-{}:{}", self.app, signature(self.app, &format!("{}:{rest}", self.id)))
     }

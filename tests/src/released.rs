@@ -1,4 +1,5 @@
-//! Reads the files in `tests/data`, and compares a server with the state that release 6aee268 reported for them.
+//! Storage compatibility checks. Loads the data that an earlier release (commit 6aee268) recorded in `tests/data`,
+//! and checks that the current server reports the same state for it as that release did.
 
 use std::{
     fs,
@@ -42,7 +43,8 @@ pub fn lay_out(from: &Path, to: &Path) {
     }
 }
 
-/// A recorded state in format 4, with the webhook endpoints and the Pusher app that it was recorded with.
+/// Test data: a server's state recorded in storage format 4, with the webhook endpoints and the Pusher app that
+/// were configured at the time.
 #[derive(Debug)]
 pub struct Recording {
     expected: Value,
@@ -77,7 +79,8 @@ impl Recording {
         format!("--config={}", self.files.path().join("rollcall.toml").display())
     }
 
-    /// Checks that each webhook endpoint receives all its pending events, under the id of the recorded cluster.
+    /// Checks that each webhook endpoint receives all the events that were undelivered in the recorded test data.
+    /// The requests must carry the cluster id from that data.
     pub async fn assert_webhooks(&self, server: &Server) {
         let [app, small, channels] = &self.receivers;
         for (name, receiver) in [("app", app), ("small", small)] {
@@ -118,7 +121,8 @@ impl Recording {
                 Client::anonymous(server).await.refused("Hello", hello, "unauthenticated").await;
             assert!(text(&error["message"]).contains("revoked"), "{error}");
         }
-        // Resume the session from the recorded test data that owns the username to which direct messages were sent.
+        // The recorded test data contains direct messages to the user `ann`. Resume the recorded session that owns
+        // this username, so that they can be read.
         let mut ann = self.log_in(server, "ann", "ann-early").await;
         for subscription in list(&expected["subscriptions"]) {
             let mut found = ann.call("Subscribe", subscription["filter"].clone()).await;

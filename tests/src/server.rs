@@ -64,7 +64,7 @@ struct Endpoint {
 }
 
 impl Endpoint {
-    /// Server 1 on a free port of 127.0.0.1.
+    /// The default identity and address of a test server: id 1, on a free port of 127.0.0.1.
     const FREE: Self = Self { id: 1, ip: Ipv4Addr::LOCALHOST, port: 0 };
 }
 

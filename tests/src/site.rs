@@ -14,7 +14,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// A running site. Dropping it stops the server.
+/// A running static web site for browser tests. Dropping it stops its HTTP server.
 #[derive(Debug)]
 pub struct Site {
     address: SocketAddr,

@@ -77,7 +77,7 @@ impl SlowLine {
 struct Direction {
     latency: Duration,
     bytes_per_s: u32,
-    /// When the last packet accepted has been transmitted.
+    /// The time at which the simulated link finishes transmitting its queued packets.
     free_at: Mutex<Instant>,
     bytes: AtomicU64,
 }

@@ -205,5 +205,6 @@ pub async fn caught_up(server: &Server, name: &str) -> Value {
 pub const HEALTHY: Mode = Mode::Status(204);
 /// The webhook signing secret in the configuration from [`Receiver::table`].
 pub const SECRET: &str = "whsec_c2VjcmV0IG9mIHRoZSB3ZWJob29rIHRlc3Rz";
-/// The path and query of the webhook URL in [`Receiver::table`]. Real URLs carry credentials in both.
+/// The path and query of the test webhook URL in [`Receiver::table`]. Both contain mock secrets, because real
+/// webhook URLs can carry credentials there.
 const TARGET: &str = "/private-path?key=private-query";

@@ -27,7 +27,7 @@ use crate::{MESSAGE_BYTES_MAX, TEST_TIMEOUT, random_client_id, schema, server::S
 #[derive(Debug)]
 pub struct Client {
     socket: WebSocketStream<TcpStream>,
-    /// The `origin` that every message from the server must have.
+    /// The server identifier that every received message must carry in its `origin` field.
     server: String,
     id: Option<String>,
     last_id: u64,

@@ -73,8 +73,8 @@ struct Progress {
     phase: u64,
     /// The newest known revision when the test last started waiting for the workload to make progress.
     revision: u64,
-    /// Each client's latest progress. The test numbers its waits for progress, and this is the number that was
-    /// current when the client started its last successful operation.
+    /// Shows whether each client has made progress since the test started waiting for it. The test numbers its
+    /// waits, and this holds the number of the latest wait at the start of the client's last successful operation.
     served: BTreeMap<Worker, u64>,
     reads: u64,
     refused: u64,

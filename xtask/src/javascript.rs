@@ -16,7 +16,7 @@ pub(crate) struct Runtime {
     pub(crate) name: &'static str,
     /// The path of the Linux x86-64 executable within `node_modules`. Other platforms use the one on the `PATH`.
     file: &'static str,
-    /// The arguments that precede the script's name.
+    /// The command-line arguments that the JavaScript runtime needs before the script's name.
     pub(crate) args: &'static [&'static str],
 }
 
@@ -34,7 +34,7 @@ pub(crate) const RUNTIMES: [Runtime; 3] = [
 ];
 
 impl Runtime {
-    /// The path of the runtime's executable.
+    /// The path of the JavaScript runtime's executable.
     pub(crate) fn program(&self, workspace: &Workspace) -> Result<String> {
         let file = package(workspace, self.file);
         if file.is_file() {

@@ -266,7 +266,7 @@ fn ensure_installed(
 
 static APT_IS_UPDATED: AtomicBool = AtomicBool::new(false);
 
-/// The prefix that runs a command as root, or `None` if that would need a password.
+/// The words to put before a command to run it as root, such as `sudo -n`. `None` if that would need a password.
 pub(crate) fn root_prefix(dir: &Path) -> Option<&'static str> {
     let is_root = Task::words("id -u").output(dir).is_ok_and(|id| id.trim() == "0");
     if is_root {

@@ -78,7 +78,8 @@ impl Backup {
                     error = Some(Failure::Refused(cause));
                 }
                 StatusCode::UNAUTHORIZED => return Err(client::refusal(server, response).await),
-                // The response may come from an unrelated program, so try the next server.
+                // The error response may come from another program listening at that address, so try the next
+                // server.
                 _ => error = Some(client::refusal(server, response).await),
             }
         }

@@ -70,7 +70,8 @@ impl CheckConfig {
     }
 }
 
-/// The store settings from the configuration file and the environment, if they name a store.
+/// Returns the log store settings from the configuration file and the environment, or `None` if no log store is
+/// configured.
 fn configured_store(file: Option<&str>) -> Option<LogArgs> {
     let file = file.map(|file| format!("--config={file}"));
     let arguments = ["rollcall".to_owned(), "gateway".to_owned()].into_iter().chain(file);

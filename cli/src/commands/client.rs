@@ -119,8 +119,8 @@ pub(super) async fn operator(
     })
 }
 
-/// Replaces the URL's host with the address that was reached, because the name could resolve to another program
-/// next time. A `wss://` URL keeps its name, since the certificate authenticates the server.
+/// Replaces the URL's host name with the IP address that was reached, because the name could resolve to a different
+/// address next time. A `wss://` URL keeps its name, since the certificate authenticates the server.
 fn by_address(server: &str, at: SocketAddr) -> String {
     let Some(rest) = server.strip_prefix("ws://") else { return server.to_owned() };
     format!("ws://{at}{}", rest.find('/').map_or("", |slash| &rest[slash..]))

@@ -136,7 +136,8 @@ fn availability_warning(status: &message::Status) -> Option<String> {
         (1, _) => {
             Some("this is the only server: the service is unavailable until it restarts".to_owned())
         }
-        // Exactly half of the servers still form a quorum if the leader is among them, as it is after a drain.
+        // Warn only if fewer than half of the servers remain. Exactly half form a quorum if they include the
+        // leader, and a draining server hands over leadership before it stops.
         _ if 2 * others < all => Some(format!(
             "only {others} of {all} servers remain, which is not a quorum: the cluster is \
              unavailable until another server returns"

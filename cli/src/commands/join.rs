@@ -123,7 +123,7 @@ async fn send_lines(
                             .to_owned(),
                     ),
                 };
-                // Sending fails only if the client is leaving the room.
+                // Sending on this channel fails only if the client is leaving the room.
                 let _ = notices.send(notice).await;
                 continue;
             }
@@ -138,7 +138,8 @@ async fn send_lines(
 /// Displays a room's events and reads the user's input.
 struct Screen {
     json: bool,
-    /// This client's device. On a terminal its messages are not printed, because the typed line is already visible.
+    /// This client's device name. Messages from this device are not printed on a terminal, because the typed line
+    /// is already visible.
     own: Device,
     /// Set only on a terminal. Holds the printer that writes output above the input line, and the terminal settings
     /// to restore on exit.

@@ -86,7 +86,8 @@ async fn change(args: ClientArgs, query: &str, done: &str) -> Result<(), Failure
     let (mut last_printed, mut since, mut accepted) = (String::new(), Instant::now(), false);
     loop {
         let (status, text) = request_change(&args, query).await?;
-        // Once a removal has completed, repeating it returns a conflict, because the id is unknown.
+        // Repeating the request to remove a server returns 409 Conflict once the removal has completed, because the
+        // server's id is then unknown.
         let is_gone = accepted && status == StatusCode::CONFLICT && query.starts_with("remove");
         if status == StatusCode::OK || is_gone {
             return output::line(done);

@@ -77,7 +77,8 @@ impl Revoke {
     }
 }
 
-/// The server waits for the next whole second before it commits a token revocation.
+/// The longest time that a server delays a token revocation: it waits for the next whole second before it commits
+/// one.
 const SERVER_WAIT: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\

@@ -149,7 +149,7 @@ impl ServerArgs {
 
         let reloader = server.reloader();
         let (stop, stopped) = oneshot::channel();
-        // A dropped sender also stops the server.
+        // The server also stops if the sending half of this channel is dropped.
         let run = server.run(async move { stopped.await.unwrap_or_default() });
         let mut run = std::pin::pin!(run);
         let mut stdin = exit_with_stdin.then(end_of_stdin);

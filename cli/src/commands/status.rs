@@ -212,7 +212,7 @@ fn members(Checkup { status, .. }: &Checkup) -> Vec<Vec<String>> {
 /// The responding server's version, with a note if other servers run different versions.
 fn versions(status: &message::Status) -> Option<String> {
     let own = status.version.as_ref()?;
-    // A member that reports a role but no version predates version reporting, so it counts as different.
+    // A server that reports its role but no version is too old to report one, so its version counts as different.
     let reported = status.members.iter().filter(|member| member.role.is_some());
     let differ =
         reported.map(|member| &member.version).any(|version| version.as_ref() != Some(own));

@@ -72,7 +72,7 @@ where
             .boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(filter).with(lines);
-    // Reloading fails only if the subscriber has been dropped.
+    // Reloading the log filter fails only if the tracing subscriber has been dropped.
     (subscriber.into(), Box::new(move |filter| drop(handle.reload(parse(filter)))))
 }
 

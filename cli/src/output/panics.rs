@@ -50,7 +50,8 @@ mod tests {
     /// address.
     const LISTEN: &str = "TEST_LISTEN";
 
-    /// Without the hook this panic would go unnoticed: the runtime catches it, and the task is never awaited.
+    /// Tests that the panic hook ends the server when a task panics. Without the hook, the runtime would catch the
+    /// panic and it would go unnoticed.
     #[test]
     fn a_panic_in_any_task_ends_a_server_with_status_1_and_a_line_in_its_log() {
         if let Ok(listen) = std::env::var(LISTEN) {

@@ -14,7 +14,8 @@ pub(super) struct Mark(String);
 /// What session storage held before this client marked its client id as in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Previous {
-    /// Session storage held nothing, or an unused one-time ticket: the client id is free.
+    /// The stored client id is free. Session storage held either no in-use mark, or an unused one-time ticket for
+    /// taking over the id.
     Free,
     /// Another page marked the client id as in use. That page was either in this tab, or in the tab that this one
     /// was duplicated from.

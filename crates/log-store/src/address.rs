@@ -9,11 +9,12 @@ use tonic::transport::Uri;
 
 use parameters::Parameters;
 
-/// The URL of a log store and the name of a directory in it (`default` if omitted):
+/// The location of a replicated log: the URL of the store (etcd or PostgreSQL), and the log's `NAME` in that store
+/// (`default` if omitted). The formats are:
 ///
 /// - `etcd://[USER[:PASSWORD]@]HOST[:PORT][,...][/NAME]`, or `etcds://` for TLS;
-/// - `postgresql://[USER[:PASSWORD]@][HOST][:PORT][,...][/DATABASE[/NAME]][?PARAMETERS]`, as in libpq. `postgres://` is
-///   also accepted, and `postgress://` implies `sslmode=verify-full`.
+/// - `postgresql://[USER[:PASSWORD]@][HOST][:PORT][,...][/DATABASE[/NAME]][?PARAMETERS]`, as in libpq.
+///   `postgres://` is also accepted, and `postgress://` implies `sslmode=verify-full`.
 ///
 /// `Display` and `Debug` omit the credentials and the parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +27,9 @@ pub struct Address {
     pub(crate) name: String,
     /// The connection parameters given in the URL, keyed by their libpq keywords.
     pub(crate) parameters: Parameters,
-    /// Whether this is a `postgres://` or `postgress://` URL with only hosts and a path. Such a URL uses fixed
-    /// defaults for the port and database. Otherwise an environment variable meant for another program could
-    /// redirect a deployment to an empty database.
+    /// Whether this is a `postgres://` or `postgress://` URL with only hosts and a path. Such a URL takes its
+    /// default port and database from fixed values, not from the environment. This keeps a variable meant for
+    /// another program from redirecting a deployment to an empty database.
     pub(crate) has_fixed_defaults: bool,
 }
 
@@ -184,7 +185,7 @@ pub struct InvalidAddress(Problem);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Problem {
     Syntax(&'static str),
-    /// The parameter's position in the query string, starting at 1.
+    /// The URL has an unknown query parameter. The value is its position in the query string, starting at 1.
     UnknownParameter(usize),
 }
 

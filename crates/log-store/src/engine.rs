@@ -29,10 +29,11 @@ pub(crate) trait Engine: Clone + Debug {
 
 /// The operations on a log store. Unless documented otherwise, each retries until it succeeds.
 pub(crate) trait Client {
-    /// Appends a batch. A retry may append it twice.
+    /// Appends a batch of writes to the log. A retry may append it twice.
     async fn append(&mut self, batch: Bytes);
 
-    /// Returns a position at or after every batch currently in the log, or 0 if there is none.
+    /// Returns a log position at or after that of every batch of writes currently in the log, or 0 if the log has
+    /// no batch.
     async fn newest(&mut self) -> u64;
 
     /// Sends the entries after a position to `events`, each once and without gaps. Returns if the next entry has

@@ -48,7 +48,8 @@ impl Etcd {
         Ok(Self { access, keys: Keys::new(&settings.address.name) })
     }
 
-    /// Creates the log with `base` unless it already exists. Returns the stored base and its position.
+    /// Creates the log with the initial value `base`, unless the log already exists. Returns the stored initial
+    /// value and its log position.
     pub(crate) async fn get_or_create_base(
         &self,
         base: Vec<u8>,
@@ -111,8 +112,8 @@ pub(crate) struct Worker {
     keys: Keys,
     /// The random id that tags this writer's log entries. It is replaced after a request with an unknown outcome.
     writer: Option<i64>,
-    /// The etcd revision up to which this process can no longer check whether a rollback of the store lost log
-    /// entries.
+    /// The etcd revision up to which the keys used for rollback detection have been deleted. This process cannot
+    /// check whether log entries up to this revision were lost.
     horizon: i64,
 }
 

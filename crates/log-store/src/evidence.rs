@@ -9,16 +9,17 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// What a store must contain to be a continuation of the log that a process has seen.
+/// A summary of the log entries that a process has seen. If the log store no longer contains them, it has been
+/// rolled back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
     /// The highest log position that this process has seen.
     pub(crate) length: i64,
-    /// The log entries that the store must still contain, checked in order to detect a rollback. Each request adds
-    /// at most one. Its response lets all the entries that it verified be dropped, except the newest.
+    /// The log entries that the store must still contain. A missing one reveals a rollback. Each request to the
+    /// store adds at most one entry. Once a response confirms several of them, only the newest is kept.
     pub(crate) marks: BTreeSet<Mark>,
-    /// A digest of the log's etcd keys. It detects a rollback that undid a gateway's lease expiry, because such log
-    /// entries have no id to check.
+    /// A digest of the log's keys in etcd, used to detect a rollback of etcd. Most entries are checked by their
+    /// ids, but the expiry of a gateway's lease has no id, so only this digest reveals that it was undone.
     pub(crate) digest: Option<Mark>,
 }
 
@@ -37,16 +38,17 @@ impl Evidence {
         Self { length: position.try_into().unwrap_or(i64::MAX), ..Self::default() }
     }
 
-    /// Adds the log entries that another source has seen to those that the store must still contain.
+    /// Merges in the log entries that `other` records as seen. The store must still contain them too, or it has
+    /// been rolled back.
     pub fn merge(&mut self, other: &Self) {
         self.length = self.length.max(other.length);
         self.marks.extend(&other.marks);
         self.digest = self.digest.max(other.digest);
     }
 
-    /// Records that the log store holds the `verified` entries and the `new` one, so future rollback checks need
-    /// only the newest of them. Entries recorded by concurrent requests must still be checked, because a rollback
-    /// may have happened between the requests.
+    /// Records that the log store was found to hold the `verified` entries and the `new` one. Future checks for a
+    /// rollback of the store need to look for only the newest of them. Entries recorded by concurrent requests must
+    /// still be checked, because a rollback may have happened between the requests.
     pub(crate) fn confirm(&mut self, verified: &BTreeSet<Mark>, new: Option<Mark>) {
         let last = verified.last().copied().max(new);
         self.marks.retain(|mark| Some(*mark) == last || !verified.contains(mark));

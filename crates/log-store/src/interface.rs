@@ -106,9 +106,9 @@ pub enum Entry {
         /// The node id of the departed gateway.
         node: NodeId,
     },
-    /// The current list of gateways, delivered in place of compacted entries that were only gateway joins and
-    /// departures. A gateway that has missed no batch of writes thus needs no reset when another program compacts
-    /// etcd.
+    /// The current list of gateways. It is delivered in place of compacted log entries if those were only gateway
+    /// joins and departures. When another program compacts etcd, a gateway that has missed no writes can thus keep
+    /// its state.
     Members {
         /// All gateways that hold a lease at this position.
         gateways: Vec<Gateway>,

@@ -46,7 +46,8 @@ impl<C: Client> LeaseHolder<C> {
                 () = self.keep_alive() => joins.recv().await,
             };
             let Some(about) = about else { return };
-            // Reserve channel capacity first, so that a full channel cannot delay lease renewal after the join.
+            // Reserve space in the event channel before the gateway joins. Waiting on a full channel afterwards
+            // would delay the renewal of its new lease.
             let Ok(answer) = events.reserve().await else { return };
             let (node, at) = self.join(&about).await;
             answer.send(Event::Joined { node, at });

@@ -1,8 +1,8 @@
 //! The PostgreSQL log store, with tables in their own schema.
 //!
-//! Entries are numbered in commit order: an appending statement locks its directory's row from taking a number
-//! until it commits. A reader that sees a position has therefore missed nothing before it. No lock outlives a
-//! statement, even if its client dies.
+//! Entries are numbered in commit order: an appending statement locks the row that holds the log's counter, from
+//! taking a number until it commits. A reader that sees a position has therefore missed nothing before it. No lock
+//! outlives a statement, even if its client dies.
 //!
 //! Gateways renew their leases by the database server's clock, and each gateway removes those whose leases have
 //! expired.

@@ -1,4 +1,4 @@
-//! Measures how long the directory takes to apply a write:
+//! Measures how long the replicated state machine takes to apply a write:
 //! `cargo run --release -p rollcall-replica --example apply`.
 //!
 //! Ten thousand sessions write in turn. Each workload runs twice: once without snapshots, and once while a periodic
@@ -58,7 +58,7 @@ fn measure(what: &str, snapshots: bool, write: impl Fn(usize, usize) -> Write) {
     let mut effects = Vec::new();
     let mut retained = None;
     let mut spent = std::time::Duration::ZERO;
-    // Commands are made in batches outside of the measurement.
+    // Build each batch of commands before starting the timer, so that only applying them is measured.
     for batch in 0..(WARM_UP + WRITES) / SESSIONS {
         let commands: Vec<_> = (batch * SESSIONS..(batch + 1) * SESSIONS).map(command).collect();
         let begin = Instant::now();

@@ -57,12 +57,12 @@ pub(crate) const LOAD_BYTES: usize = 8 * 1024;
 /// gigabytes, and clients can create sessions at no cost.
 const ENDED_RESULTS: usize = 1_000_000;
 
-/// The grace period until a command changes it. It also applies to logs and snapshots from versions without that
-/// command.
+/// The default for how long a session outlives its last connection, until a log command sets this grace period. It
+/// also applies to logs and snapshots from versions without that command.
 pub const INITIAL_GRACE: Duration = Duration::from_secs(10);
 
-/// Limits on what clients can add to the directory. They are replicated because they are enforced when a command is
-/// applied, and all servers must reach the same result. The existing state may exceed them.
+/// Limits on what clients can add to the replicated state. They are replicated because they are enforced when a
+/// command is applied, and all servers must reach the same result. The existing state may exceed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Bounds {
     /// The maximum number of registrations. Further ones fail with [`Written::Full`].
@@ -92,14 +92,14 @@ pub struct Directory {
     live: usize,
     /// The index of the last command applied.
     applied: Index,
-    /// The directory's initial revision, before any change was applied.
+    /// The initial revision of the replicated state, before any change was applied.
     first: Revision,
     /// The next sequence number.
     next_number: u64,
     /// The number of log entries before this cluster was restored from a backup. Session generations, which derive
     /// from log indexes, continue after them.
     earlier_entries: u64,
-    /// The partly restored state, while `Command::Load` chunks are being applied to an empty directory.
+    /// The partly restored state, while `Command::Load` commands are loading a backup in chunks.
     loading: Option<Box<Builder>>,
     bounds: Bounds,
     /// How long a session outlives its last connection. The leader enforces it; it is replicated so that all
@@ -133,9 +133,9 @@ pub enum Outcome {
 /// A side effect of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The directory changed.
+    /// The replicated state changed.
     Changed(Change),
-    /// Another session of the same principal took over a registration.
+    /// Another session of the same authenticated identity (principal) took over a device's presence registration.
     Replaced {
         /// The session that held the registration before.
         holder: (ClientId, Principal),
@@ -146,12 +146,12 @@ pub enum Effect {
     },
     /// An operator ended this session.
     Ended((ClientId, Principal)),
-    /// This subject's tokens were revoked.
+    /// The tokens of this token subject (user) were revoked.
     Revoked(Subject),
 }
 
 impl Directory {
-    /// An empty directory whose first change gets the revision after `first`.
+    /// Creates an empty replicated state whose first change gets the revision after `first`.
     #[must_use]
     pub fn new(first: Revision, bounds: Bounds) -> Self {
         Self {
@@ -174,7 +174,7 @@ impl Directory {
         }
     }
 
-    /// Creates a directory that waits to be restored by [`Command::Load`].
+    /// Creates an empty replicated state that waits to be restored from a backup by [`Command::Load`].
     #[must_use]
     pub fn to_be_loaded(first: Revision, bounds: Bounds) -> Self {
         Self { loading: Some(Box::default()), ..Self::new(first, bounds) }
@@ -223,7 +223,7 @@ impl Directory {
         self.users.revision()
     }
 
-    /// The directory's initial revision, before any change was applied.
+    /// The initial revision of the replicated state, before any change was applied.
     #[must_use]
     pub const fn first_revision(&self) -> Revision {
         self.first
@@ -272,14 +272,15 @@ impl Directory {
         self.next_number
     }
 
-    /// The generation of a session opened by the entry at `index`. It is above all generations of earlier cluster
-    /// incarnations.
+    /// The generation (unique number) of a session opened by the log entry at `index`. It is higher than that of
+    /// any session from before a restore from a backup.
     #[must_use]
     pub const fn generation_at(&self, index: Index) -> Generation {
         Generation(self.earlier_entries.saturating_add(index.0))
     }
 
-    /// The session number shown to clients, which is also unique across cluster incarnations.
+    /// The number that identifies a session to its client. It is unique even if the cluster is recreated or
+    /// restored from a backup.
     #[must_use]
     pub const fn session_number(&self, generation: Generation) -> SessionNumber {
         SessionNumber(self.first.0.saturating_add(generation.0))
@@ -309,7 +310,8 @@ impl Directory {
         live.map(|(client, session)| (client, session.principal()))
     }
 
-    /// The gateways that have connections of `client`, identified by their join positions.
+    /// The gateways that `client` is connected to. Each is identified by the log position at which it joined the
+    /// cluster.
     pub(crate) fn attached(&self, client: &ClientId) -> &[Position] {
         self.sessions.get(client).map_or(&[], |session| &session.attached)
     }
@@ -481,8 +483,8 @@ impl Directory {
         let Some(session) = self.sessions.get(client) else {
             return Written::NotCurrent;
         };
-        // Replication rule R23 specifies the order of these checks on a session's write. The first is whether it is
-        // a retry.
+        // Check first whether the session's write is a retry. Replication rule R23 specifies the order of this
+        // check and the following ones.
         match session.results.lookup(request) {
             Lookup::Known(result) if result.kind() == write.kind() => {
                 return Written::Applied(result.clone());

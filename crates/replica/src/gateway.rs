@@ -1,8 +1,8 @@
 //! The state machine of a gateway: a server whose replicated log is kept in an external log store.
 //!
-//! All gateways of a directory apply the same entries in the same order, and so have the same [`State`]. The inputs
-//! are client requests and log events; the outputs are responses, changes and batches to append. A step takes
-//! effect only when the gateway reads it back from the log.
+//! All gateways of a cluster apply the same entries in the same order, and so have the same [`State`]. The inputs
+//! are client requests and log events; the outputs are responses, state changes and batches to append. An operation
+//! takes effect only when the gateway reads it back from the log.
 
 mod calls;
 mod checksums;
@@ -47,7 +47,7 @@ use state::State;
 pub enum Input {
     /// A client request or connection event.
     Client(ClientInput),
-    /// This gateway has joined with the entry at this position, which it may not have read yet.
+    /// This gateway has joined the cluster. Its join entry is at this log position, which it may not have read yet.
     Joined(Position),
     /// The next entry of the log.
     Entry(Position, Entry),
@@ -71,11 +71,11 @@ pub enum Input {
 pub enum Output {
     /// A response or notification for clients.
     Client(ClientOutput),
-    /// The directory changed.
+    /// The replicated state changed.
     Changed(Change),
-    /// The directory was replaced by a snapshot, without the intermediate changes.
+    /// The replicated state was replaced by a snapshot. The changes in between are not reported individually.
     Installed {
-        /// The revision of the new directory, from which changes continue.
+        /// The revision of the newly installed state. Later changes continue from it.
         revision: Revision,
     },
     /// Append the batch with this number, retrying until the log store confirms it. Duplicates are harmless.
@@ -248,7 +248,8 @@ impl Gateway {
                 for link in self.links.report() {
                     self.attach(link.link);
                 }
-                // This gateway's departure may already have been read from the log.
+                // The log entry that removes this gateway from the cluster may have been read before the
+                // confirmation of its join arrived.
                 self.rejoin_if_departed();
             }
             Input::Entry(at, entry) => {
@@ -575,6 +576,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// A threshold, in log entries. Once a gateway's saved state has advanced this far, the gateway reports it through
 /// the log even if it has nothing else to append.
 const REPORT_SAVED_EVERY: u64 = 1_000;
-/// A threshold, in bytes of log read. Beyond it, a gateway reports through the log any advance of its saved state,
-/// however small.
+/// A threshold for the bytes that a gateway has read from the log since it last reported how far it has saved its
+/// state. Above it, the gateway reports every new save, so that the log can be trimmed.
 const REPORT_SAVED_EVERY_BYTES: u64 = 64 << 20;

@@ -130,12 +130,12 @@ pub enum Output {
     Store(Record),
     /// A response or notification for clients.
     Client(ClientOutput),
-    /// The directory changed.
+    /// The replicated state changed.
     Changed(Change),
     /// The replicated state was replaced as a whole, by bootstrap or a snapshot install. Subscriptions at an
     /// earlier revision have missed the events in between.
     Installed {
-        /// The revision of the new directory, from which changes continue.
+        /// The revision of the newly installed state. Later changes continue from it.
         revision: Revision,
     },
     /// The cluster's new member list, with each server's address.
@@ -225,7 +225,7 @@ impl Replica {
     /// Creates a replica that starts at `now` from the persisted state `stored`.
     #[must_use]
     pub fn new(now: Instant, config: Config, stored: Stored) -> Self {
-        // Until the first entry is applied, the directory is empty and belongs to no cluster incarnation.
+        // Until the first log entry is applied, the replicated state is empty and belongs to no cluster.
         let mut directory = Directory::new(Revision(0), config.consensus.bounds);
         let mut applied = Index(0);
         if let Some(snapshot) = stored.log.snapshot() {

@@ -130,7 +130,8 @@ pub enum ClientOutput {
     },
     /// Tokens were revoked: connections that use them must close before they receive later changes (R47).
     Revoked {
-        /// The revoked subject, or `None` after a snapshot install, which may contain any revocation.
+        /// The token subject whose tokens were revoked. `None` after a snapshot install, because the snapshot may
+        /// contain revocations for any token subject.
         subject: Option<Subject>,
     },
 }

@@ -77,7 +77,8 @@ impl ResumeIndex {
         (revisions, visited)
     }
 
-    /// Indexes a portion of the new changes. Returns whether the index is complete.
+    /// Adds a limited number of the history's new changes to the per-room index. Returns whether the index has
+    /// caught up.
     fn extend<C: HistoryItem>(&mut self, history: &History<C>) -> bool {
         if self.len > 2 * history.changes_after(history.floor()).len() {
             *self = Self::default();

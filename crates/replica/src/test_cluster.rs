@@ -54,7 +54,7 @@ pub(crate) struct Server {
     pub(crate) disk: Stored,
     pub(crate) links: BTreeMap<u32, PeerLink>,
     pub(crate) lsn: u64,
-    /// The server's outputs for clients and shards that the test has not taken yet.
+    /// The server's outputs that the test has not taken yet, such as client responses and state changes.
     pub(crate) outputs: Vec<Output>,
     pub(crate) stopped: Option<StopReason>,
     /// The duration of each disk sync that starts from now on.

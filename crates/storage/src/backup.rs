@@ -23,7 +23,7 @@ pub struct Backup {
     pub cluster: ClusterId,
     /// The index of the last entry that the backup includes.
     pub index: Index,
-    /// The directory's revision at the time of the backup.
+    /// The revision of the replicated state at the time of the backup.
     pub revision: Revision,
     /// The next sequence number.
     pub next_number: u64,
@@ -182,7 +182,7 @@ mod tests {
     use crate::testing::{NODE, Server};
     use crate::{Journal, Settings, recover};
 
-    /// A backup of a non-empty directory.
+    /// A backup of a replicated state that has several registrations.
     fn backup() -> (Backup, Directory) {
         let mut server = Server::new(7);
         while server.snapshots.last().is_none_or(|last| last.directory.users().registrations() < 9)

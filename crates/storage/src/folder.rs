@@ -13,7 +13,7 @@ pub trait Folder: Clone + Send + 'static {
     /// The names of all files, in any order.
     ///
     /// # Errors
-    /// The directory cannot be read.
+    /// The data directory cannot be read.
     fn names(&self) -> io::Result<Vec<String>>;
 
     /// Creates an empty file, replacing any with the same name. The name is durable only after [`Folder::sync`].

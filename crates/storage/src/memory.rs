@@ -123,7 +123,7 @@ impl Memory {
         });
     }
 
-    /// An independent copy of the directory, with all files durable.
+    /// An independent copy of this in-memory data directory, with all files durable.
     #[must_use]
     pub fn copy(&self) -> Self {
         let copy = Self::default();
@@ -401,7 +401,7 @@ impl File for MemoryFile {
 mod tests {
     use super::*;
 
-    /// A directory with a durable file `a` that contains these bytes.
+    /// Creates an in-memory data directory with a durable file `a` that contains these bytes.
     fn folder(bytes: &[u8]) -> (Memory, MemoryFile) {
         let folder = Memory::default();
         let mut file = folder.create("a").unwrap();

@@ -53,7 +53,8 @@ pub(crate) struct Server {
     pub(crate) random: Random,
     /// The state after all generated records.
     pub(crate) stored: Stored,
-    /// The commit index. The next two fields are the state and the admitted servers as of that index.
+    /// The simulated server's commit index. `directory` and `admissions` hold the replicated state and the admitted
+    /// servers as of that index.
     commit: Index,
     directory: Directory,
     admissions: Admissions,

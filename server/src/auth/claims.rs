@@ -118,7 +118,8 @@ pub(super) fn expiry_warning(expires_at_ms: u64) -> Option<String> {
 
 const UNIX_TIME: &str = "a number of seconds since 1970";
 const MILLISECONDS: &str = "it looks like milliseconds, but JWT times are in seconds";
-/// A threshold for JWT times given in the wrong unit: the year 33658, or 2001 if the issuer meant milliseconds.
+/// The threshold above which a JWT time is assumed to be in milliseconds instead of seconds. Read as seconds, such
+/// a time is in the year 33658; read as milliseconds, in 2001.
 const IMPLAUSIBLE_MS: u64 = 1_000_000_000_000_000;
 /// How far the issuer's clock may be ahead.
 const CLOCK_SKEW_MS: u64 = 30_000;

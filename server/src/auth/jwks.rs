@@ -21,9 +21,9 @@ pub(crate) struct RemoteKeys {
 struct State {
     /// The keys from the last successful fetch.
     keys: Option<Arc<KeySet>>,
-    /// Whether a fetch is requested or in flight.
+    /// Whether a JWKS fetch is requested or in flight.
     is_fetching: bool,
-    /// When an unknown key last caused a fetch.
+    /// When a token with an unknown signing key last caused a JWKS fetch.
     demanded_at: Option<Instant>,
 }
 
@@ -38,18 +38,18 @@ impl RemoteKeys {
         self.state.borrow().keys.clone()
     }
 
-    /// Whether there are no keys yet and a fetch is in flight.
+    /// Whether no keys have been loaded from the JWKS URL yet and a fetch is in flight.
     pub(super) fn is_loading(&self) -> bool {
         let state = self.state.borrow();
         state.is_fetching && state.keys.is_none()
     }
 
-    /// Requests a fetch regardless of the rate limit.
+    /// Requests a JWKS fetch regardless of the rate limit.
     pub(super) fn invalidate(&self) {
         self.state.send_modify(|state| state.is_fetching = true);
     }
 
-    /// Requests a fetch if the rate limit allows it. Returns whether one is in flight.
+    /// Requests a JWKS fetch if the rate limit allows it. Returns whether a fetch is in flight.
     pub(super) fn demand(&self) -> bool {
         self.state.send_if_modified(|state| {
             let is_allowed = state.demanded_at.is_none_or(|at| at.elapsed() >= DEMAND_INTERVAL);
@@ -62,7 +62,7 @@ impl RemoteKeys {
         self.state.borrow().is_fetching
     }
 
-    /// Waits for the current fetch to finish. Returns false if none is in flight.
+    /// Waits for the current JWKS fetch to finish. Returns false if none is in flight.
     pub(super) async fn wait_for_fetch(&self) -> bool {
         let is_fetching = self.state.borrow().is_fetching;
         self.wait_until(false, FETCH_TIMEOUT).await;
@@ -74,7 +74,7 @@ impl RemoteKeys {
         KeySet::from_response(&body.map_err(|error| error.to_string())?)
     }
 
-    /// Records the result of a fetch; `None` means that it failed. Returns whether a key in use may have been
+    /// Records the result of a JWKS fetch; `None` means that it failed. Returns whether a key in use may have been
     /// removed.
     pub(super) fn store(&self, keys: Option<KeySet>) -> bool {
         let keeps_all = |old: &KeySet, new: &KeySet| {
@@ -143,7 +143,8 @@ async fn fetch_logged(remote: &RemoteKeys) -> Option<KeySet> {
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum time between on-demand fetches. Any client can send an unknown key id, so this protects the provider.
+/// Minimum time between JWKS fetches caused by unknown key ids. Any client can send one, so this protects the
+/// identity provider.
 const DEMAND_INTERVAL: Duration = Duration::from_secs(10);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_BYTES: usize = 1024 * 1024;
@@ -157,7 +158,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the simulated times at which fetches start, given those at which unknown keys arrive, in seconds.
+    /// Simulates JWKS fetching. `demands` has the times at which tokens with unknown keys arrive. Returns the times
+    /// at which fetches start. All times are in seconds.
     async fn fetches(demands: &[u64], is_up: fn(u64) -> bool, end: u64) -> Vec<u64> {
         let remote = RemoteKeys::new(Url::parse("https://id.invalid").unwrap());
         let (start, fetches) = (Instant::now(), RefCell::new(Vec::new()));

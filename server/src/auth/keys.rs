@@ -48,7 +48,7 @@ impl KeySet {
         Self::collect(json_keys(&text)?)
     }
 
-    /// Parses the response of a JWKS URL. An empty set counts as an outage of the provider.
+    /// Parses the response of a JWKS URL. An empty key set counts as an outage of the identity provider.
     pub(super) fn from_response(body: &[u8]) -> Result<Self, String> {
         let mut keys = json_keys(String::from_utf8_lossy(body).trim_start_matches('\u{feff}'))?;
         if keys.is_empty() {

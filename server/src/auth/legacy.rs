@@ -11,7 +11,7 @@ use toml::Spanned;
 
 use super::{AuthError, Digest, sha256};
 
-/// Subjects by the SHA-256 of their tokens.
+/// Maps the SHA-256 of each token to that token's subject.
 pub(super) type Tokens = HashMap<Digest, Subject>;
 
 #[derive(Deserialize)]

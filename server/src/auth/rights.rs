@@ -81,11 +81,11 @@ pub(crate) struct Permissions {
     pub(crate) watch: Vec<String>,
     pub(crate) numbers: bool,
     pub(crate) admin: bool,
-    /// Patterns for the rooms that the subject may publish to.
+    /// Patterns for the rooms that the token's holder may publish to.
     pub(crate) publish: Vec<String>,
-    /// Patterns for the subjects that this token may send notifications to.
+    /// Patterns for the users (token subjects) that this token may send notifications to.
     pub(crate) publish_users: Vec<String>,
-    /// Rooms that the subject may join and read, without their nested rooms.
+    /// Rooms that the token's holder may join and read. Rooms nested under them are not included.
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
     pub(crate) revoke: bool,
     /// For each of the permissions `register`, `look_up`, `watch` and `numbers`: whether the token omitted it, so
@@ -119,7 +119,7 @@ impl Permissions {
         Self { register: all(), look_up: all(), watch: all(), numbers: true, ..Self::default() }
     }
 
-    /// All client permissions, plus the operator's if `admin` is set.
+    /// All client permissions, plus operator permissions if `admin` is set.
     pub(crate) fn unrestricted(admin: bool) -> Self {
         let (publish, publish_users) = (vec!["*".to_owned()], vec!["*".to_owned()]);
         Self { admin, publish, publish_users, ..Self::for_all_names() }
@@ -145,8 +145,8 @@ impl Permissions {
         self
     }
 
-    /// Whether the token's `register` permission allows any member name in a room. That marks an application back
-    /// end, which registers many users.
+    /// Whether the token may register arbitrary usernames in a room, not only its own. Such a token is treated as
+    /// belonging to an application back end, which registers many users.
     pub(crate) fn registers_others(&self) -> bool {
         let mut members = self.register.iter().filter_map(|pattern| pattern.rsplit('/').next());
         members.any(|member| member.contains('*') && !member.contains(SUBJECT))
@@ -184,8 +184,9 @@ pub(crate) fn may_watch(patterns: &[String], subject: &str, prefix: &str) -> boo
     patterns.iter().any(|it| it.ends_with('*') && matches_pattern(it, subject, prefix))
 }
 
-/// Matches `name` against a pattern in which `*` is a wildcard and `{sub}` is the literal subject. A subject that
-/// contains `/` never matches `{sub}`, because it could impersonate a room member.
+/// Matches `name` against a pattern in which `*` is a wildcard and `{sub}` stands for the token subject. A subject
+/// that contains `/` never matches `{sub}`, because it could pose as a room member, whose name has the form
+/// `room/member`.
 fn matches_pattern(pattern: &str, subject: &str, name: &str) -> bool {
     if pattern.contains(SUBJECT) && subject.contains('/') {
         return false;
@@ -204,7 +205,7 @@ fn matches_pattern(pattern: &str, subject: &str, name: &str) -> bool {
     })
 }
 
-/// The placeholder for the subject in a pattern.
+/// The placeholder that stands for the token subject in a permission's name pattern.
 const SUBJECT: &str = "{sub}";
 
 #[cfg(test)]
@@ -246,7 +247,7 @@ mod tests {
             ("*-bot", "a-bot", "a-bot2"),
             ("a*b*c", "a-b-c", "ac"),
             ("ab*ba", "abba", "aba"),
-            // A `*` in the subject is not a wildcard.
+            // A `*` in the token subject is not a wildcard.
             ("{sub}", "a*n", "aXn"),
             ("*/{sub}", "room/a*n", "room/aXn"),
         ] {

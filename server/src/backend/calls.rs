@@ -73,7 +73,8 @@ impl Calls {
         result.await.unwrap_or(Err(Refused::OutcomeUnknown))
     }
 
-    /// Removes the session's registrations that `allows` rejects. Runs once after each revocation of the subject.
+    /// Removes the session's registered usernames that `allows` rejects. Runs once each time the token subject's
+    /// tokens are revoked.
     pub(crate) async fn restrict(
         &self,
         client: &ClientId,

@@ -325,7 +325,8 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
         new_boot: Boot(random()?),
         genesis: Genesis {
             cluster: ClusterId(random()?),
-            // Higher than any revision of an earlier incarnation, assuming fewer than a million changes per second.
+            // Derive the first state revision from the clock, so that it exceeds every revision of an earlier
+            // cluster incarnation. This assumes fewer than a million changes per second.
             first_revision: Revision(clock::unix_millis() << 10),
         },
         seed: random()?,
@@ -336,7 +337,8 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
         timeout: rollcall_replica::Config::TIMEOUT,
         snapshot_every: rollcall_replica::Config::SNAPSHOT_EVERY,
         compaction: Compaction {
-            // This limit keeps the newest snapshot at most one journal segment behind the log.
+            // Cap the bytes of log between two snapshots, so that the newest snapshot is at most one on-disk
+            // journal segment behind the log.
             bytes: Compaction::default().bytes.min(config.tuning.journal_bytes / 4),
             erase_within: config.tuning.erase_within(),
         },

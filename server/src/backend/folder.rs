@@ -22,7 +22,7 @@ pub(crate) struct DiskFolder(Arc<Locked>);
 #[derive(Debug)]
 struct Locked {
     path: PathBuf,
-    /// A handle to the directory, for syncing its entries.
+    /// An open handle to the data directory, for syncing its entries to disk.
     names: fs::File,
     /// The lock file. The lock is released on drop or when the process exits.
     lock: fs::File,
@@ -35,9 +35,9 @@ pub(crate) struct DiskFile(fs::File);
 /// Why a data directory cannot be used.
 #[derive(Debug)]
 pub enum FolderError {
-    /// The directory cannot be created or opened.
+    /// The data directory cannot be created or opened.
     Unusable(PathBuf, io::Error),
-    /// Another process has locked the directory. Holds its process id, if known.
+    /// Another process has locked the data directory. Holds its process id, if known.
     InUse(PathBuf, Option<u32>),
 }
 
@@ -94,7 +94,8 @@ pub(crate) fn inspect_folder(path: &Path) -> Result<Option<DiskFolder>, FolderEr
     match OpenOptions::new().read(true).write(true).open(path.join(LOCK)) {
         Ok(lock) => match try_lock_folder(path, lock) {
             Ok(folder) => Ok(Some(folder)),
-            // The lock is most likely held by the server whose settings are being checked.
+            // The data directory's lock is most likely held by the running server whose configuration is being
+            // checked, so this is not an error.
             Err(FolderError::InUse(..)) => Ok(None),
             Err(why) => Err(why),
         },

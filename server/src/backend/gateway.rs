@@ -1,5 +1,5 @@
-//! The [`crate::backend`] for a gateway: one of any number of servers that share a directory through a log in etcd
-//! or PostgreSQL.
+//! The [`crate::backend`] for a gateway: one of any number of servers that replicate their state through a shared
+//! log in etcd or PostgreSQL.
 //!
 //! The state machine in `rollcall_replica::gateway` makes the decisions. This module has its driver ([`node`]), its
 //! published state ([`published`]) and snapshot transfers between gateways ([`snapshot_requests`]).

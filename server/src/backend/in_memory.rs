@@ -1,4 +1,4 @@
-//! A backend for tests: one directory in memory, changed directly by the test.
+//! A backend for tests. It keeps the replicated state in memory, where the test changes it directly.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -30,7 +30,7 @@ impl Shards {
         Self(shards.into_iter().map(ShardQueue::new).collect())
     }
 
-    /// An empty collection of output for the shards, for a new event loop iteration.
+    /// Creates an empty buffer for the output that one event loop iteration sends to the shards (client threads).
     pub(crate) fn new_round(&self) -> RoundOutput {
         let to_shards = self.0.iter().map(|_| Vec::new()).collect();
         RoundOutput { steps: Vec::new(), has_changed: false, cut_off: false, to_shards }

@@ -75,8 +75,8 @@ impl ConnectionSlots {
         while permit.is_none() {
             self.crowded.notify_one();
             let free = Arc::clone(&self.free).acquire_owned();
-            // The connection that was asked to give up its slot may be busy with a request. After the timeout, ask
-            // the next one.
+            // The idle HTTP connection chosen for eviction may have become busy with a request. If it has not
+            // closed by the timeout, evict the next one.
             permit = timeout(EVICTION_TIMEOUT, free).await.ok().and_then(Result::ok);
         }
         // A slot was found, so cancel any eviction request that no connection has acted on yet.

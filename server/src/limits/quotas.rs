@@ -19,7 +19,7 @@ use super::writes::{Cost, Exceeded, Payer, WriteLimits};
 use crate::config::Tuning;
 use crate::runtime::clock;
 
-/// Rate limits and usage for the addresses, subjects and sessions that were recently active.
+/// Rate limits and usage for the IP addresses, token subjects and sessions that were recently active.
 #[derive(Debug)]
 pub(crate) struct Quotas {
     connections: usize,
@@ -164,7 +164,7 @@ impl Quotas {
             && of_address.max(of_subject).is_none_or(|used| used + bytes <= max / 4)
     }
 
-    /// Creates an empty memory share for a connection from this address.
+    /// Creates the record of how much of the memory budget a connection from this IP address uses, initially zero.
     pub(crate) fn share(self: &Arc<Self>, from: IpAddr) -> Share {
         Share { quotas: Arc::clone(self), from: charged_address(from), subject: None, bytes: 0 }
     }
@@ -248,7 +248,8 @@ impl Quotas {
     pub(crate) fn refused_token(&self, from: IpAddr) {
         if let Some(from) = charged_address(from) {
             let now = clock::now();
-            // This only counts the failure. The limit is enforced before the next token is checked.
+            // This only counts the failed authentication. The rate limit on failures is enforced before the next
+            // token is checked.
             let _ = used_by(&mut self.used(), from, now).refused_tokens.take(
                 self.refused_tokens,
                 1,
@@ -277,7 +278,7 @@ impl Used {
 }
 
 impl Share {
-    /// Also charges this connection's memory to `subject` from here on.
+    /// From now on, also counts this connection's memory against the budget of the token subject `subject`.
     pub(crate) fn set_subject(&mut self, subject: &Subject) {
         if self.subject.as_ref() != Some(subject) {
             let bytes = self.bytes;
@@ -287,8 +288,8 @@ impl Share {
         }
     }
 
-    /// Sets this connection's memory use and returns whether it fits the budget. One address or subject may use a
-    /// quarter of the total.
+    /// Sets this connection's memory use and returns whether it fits the server's memory budget. One IP address or
+    /// token subject may use a quarter of that budget.
     pub(crate) fn set(&mut self, bytes: usize) -> bool {
         // Most connections use less memory than one accounting unit (`STEP`), and so take no lock.
         let (before, now) =

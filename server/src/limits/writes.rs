@@ -23,7 +23,8 @@ pub(crate) struct WriteLimits {
     accounts: Table<Key, Accounts>,
 }
 
-/// The rate limits that a write counts against: the user's, and the shared one of its address or back end.
+/// The rate limits that a write counts against. One belongs to the user. The other is shared by all users of the
+/// same IP address or application back end.
 #[derive(Clone, Debug)]
 pub(crate) struct Payer {
     user: Option<Key>,
@@ -32,13 +33,15 @@ pub(crate) struct Payer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cost {
-    /// A registration that the session does not hold yet, with this many bytes of `meta`.
+    /// A write that registers a username that the session does not hold yet. The value is the size of its metadata
+    /// in bytes.
     Join(usize),
     /// A presence write other than a new registration, with this many bytes of `meta`.
     Update(usize),
     /// A message sent by a room member, with this many bytes of data.
     Message(usize),
-    /// Published messages with this many bytes of data. `publish_messages_s` limits their number.
+    /// A write that publishes messages with this many bytes of data. The number of messages is limited separately,
+    /// by the setting `publish_messages_s`.
     Published(usize),
 }
 
@@ -170,8 +173,8 @@ impl Entry for Accounts {
 const UPDATE_BURST: Duration = Duration::from_secs(10);
 const BYTES_BURST: Duration = Duration::from_secs(8);
 const USER_JOIN_BURST: Duration = Duration::from_secs(30);
-/// The burst of joins for an application back end or IP address. At the default rate, it lets a token subject
-/// restore its maximum number of registrations at once.
+/// The burst of the rate limit on joins per application back end or IP address: this many seconds' worth may arrive
+/// at once. At the default rate, a back end can register its maximum number of users in one burst.
 const SHARED_JOIN_BURST: Duration = Duration::from_secs(100);
 /// A smaller message counts as this many bytes, so the byte rate also limits the number of messages.
 const MIN_MESSAGE_BYTES: usize = 1024;
@@ -228,11 +231,11 @@ mod tests {
         check((2 * 60 * 60, 60), Cost::Update(META_BYTES), &|_| user("ann"));
         check((4 * 120 * 60, 60), Cost::Message(100), &|_| user("ann"));
         check((200, 0), Cost::Message(DATA_BYTES), &|_| user("ann"));
-        // Ten browser tabs rejoin 300 rooms each after a reconnect.
+        // A load that the rate limits must admit: ten browser tabs rejoin 300 rooms each after a reconnect.
         check((3000, 0), Cost::Join(META_BYTES), &|_| user("ann"));
-        // 500 users behind one address move their cursors at 30 Hz.
+        // A load that the rate limits must admit: 500 users behind one IP address move their cursors at 30 Hz.
         check((500 * 30 * 10, 10), Cost::Message(100), &|n| member(None, NAT, n % 500));
-        // An application's back end registers all its users again at once.
+        // A load that the rate limits must admit: an application's back end registers all its users again at once.
         let all = (SUBJECT_REGISTRATIONS as u64, 0);
         check(all, Cost::Join(META_BYTES), &|n| member(Some("app"), NAT, n));
     }

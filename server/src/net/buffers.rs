@@ -13,7 +13,7 @@ use rollcall_shared::limits::MESSAGE_BYTES;
 #[derive(Debug, Default)]
 pub(crate) struct Frames {
     position: Position,
-    /// The first byte of the current frame.
+    /// The first byte of the current WebSocket frame, which holds its flags and opcode.
     flags: u8,
     is_message_open: bool,
     /// An upper bound for the size of the read buffer, or 0 if it has held no large frame.

@@ -168,9 +168,9 @@ fn secret_in(line: &str) -> &str {
     }
 }
 
-/// The unstripped lines of the secret file that contain one of `secrets` plus a byte order mark or a trailing
-/// comment. Older releases use the whole line as the secret, so accepting it keeps a cluster connected during a
-/// rolling upgrade.
+/// Returns the lines of the secret file in which one of `secrets` has a byte order mark or a trailing comment.
+/// Older releases treat such a whole line as the secret. Accepting those lines too keeps a cluster connected during
+/// a rolling upgrade.
 fn verbatim<'a>(bytes: &'a [u8], secrets: &[&str]) -> Vec<&'a str> {
     let lines = str::from_utf8(bytes).unwrap_or_default().lines().map(str::trim);
     let holds_secret =

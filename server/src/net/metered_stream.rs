@@ -26,8 +26,8 @@ pub(crate) struct Metered {
     backlog_capacity: usize,
     /// Total bytes received.
     pub(crate) received: u64,
-    /// The total cost of the input read so far while a read budget applied. The cost is the number of bytes plus
-    /// [`FRAME_BYTES`] for each WebSocket frame.
+    /// A measure of the work that this client's input has caused, used to decide when its task yields. It counts
+    /// each byte read, plus [`FRAME_BYTES`] per WebSocket frame, but only while a read limit is set.
     pub(crate) work: u64,
     pub(crate) frames: Frames,
     /// Total bytes accepted by the socket.
@@ -90,7 +90,8 @@ impl Metered {
         backlog + self.ahead.len() + self.frames.allocated() + self.stream.allocated()
     }
 
-    /// Moves the connection out for a new WebSocket reader, and leaves a closed one.
+    /// Moves the connection out of `self`, so that it can be wrapped in a new WebSocket reader. Leaves a closed
+    /// connection in its place.
     pub(crate) fn take(&mut self) -> Self {
         let closed = Self::new(Stream::Plain(Socket::default()), Bytes::new());
         Self { frames: Frames::default(), ..std::mem::replace(self, closed) }

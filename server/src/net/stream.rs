@@ -17,7 +17,7 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream<Socket>>),
 }
 
-/// The socket below a [`Stream`]. The default is closed.
+/// The TCP socket that underlies a [`Stream`]. The `Default` value is a closed socket.
 #[derive(Debug, Default)]
 pub(crate) struct Socket {
     tcp: Tcp,

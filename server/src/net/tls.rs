@@ -38,7 +38,7 @@ pub(crate) struct Identity {
     /// Set if a certificate has expired or is not valid yet. The server uses it anyway, because refusing to start
     /// would also take it out of the cluster.
     pub(crate) validity_error: Option<TlsError>,
-    /// The earliest expiry in the chain, in Unix seconds, if the certificates can be parsed.
+    /// The earliest expiry in the certificate chain, in Unix seconds, if the certificates can be parsed.
     pub(crate) expires_at: Option<u64>,
 }
 

@@ -69,7 +69,7 @@ pub(crate) fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
 /// Does nothing, because macOS has no `posix_fadvise`.
 pub(crate) fn drop_cache(_: &File) {}
 
-/// A nice value would apply to the whole process, so threads keep the default priority.
+/// Does nothing, because on macOS a nice value would apply to the whole process instead of one thread.
 pub(crate) fn set_thread_nice(_: i32) {}
 
 /// The hard limit is usually unlimited, but `setrlimit` may reject more than `OPEN_MAX`.

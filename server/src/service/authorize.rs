@@ -72,8 +72,8 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
     let may_publish = |room: &RoomName| by(&rights.publish, "room", room.as_str(), "`publish`");
     match request {
         Request::ConnectUser(connect) => may_register(grant, "username", &connect.username),
-        // Allow the request here, because only the replicated state knows which session holds the username.
-        // `hide_holder` keeps errors from revealing that session.
+        // Any authenticated client may ask to unregister a username, because only the replicated state knows which
+        // session holds it. If another session does, `hide_holder` keeps the error from revealing that session.
         Request::DisconnectUser(_) if !grant.is_anonymous() => Ok(()),
         Request::DisconnectUser(leave) => may_register(grant, "username", &leave.username),
         Request::GetUserAddress(lookup) => {
@@ -115,8 +115,9 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
     }
 }
 
-/// Narrows a subscription to the prefix `room/` down to that single room. This applies if the token's `rooms`
-/// permission lists the room but the token may not watch the whole prefix.
+/// Converts a subscription to all usernames that start with `room/` into a subscription to that single room, which
+/// excludes nested rooms. This applies if the token's `rooms` permission lists the room, but the token may not
+/// watch all of those usernames.
 pub(super) fn narrow(grant: &Grant, filter: &Filter) -> Option<Filter> {
     let Filter::Prefix(prefix) = filter else { return None };
     let room = grant.rights.room(prefix.as_str().strip_suffix('/')?)?;
@@ -170,7 +171,8 @@ pub(super) fn may_register(grant: &Grant, field: &str, name: &Username) -> Resul
     })
 }
 
-/// Replaces the error of a failed leave, which would reveal whether the name is registered.
+/// Replaces the error of a failed `DisconnectUser` with a permission error if the caller may not register the name.
+/// The original error would reveal whether the name is registered.
 pub(super) fn hide_holder(service: &Service, link: &Link, name: &Username, error: Error) -> Error {
     let grant = link.state().grant.clone();
     let refusal = grant.as_ref().and_then(|it| may_register(it, "username", name).err());

@@ -66,7 +66,8 @@ pub(crate) const fn not_applied(why: Refused) -> (ErrorCode, &'static str) {
     }
 }
 
-/// The error for a write that the directory refused, naming the registration and the fix.
+/// The error for a write that the replicated state refused. Its text names the registration and says how to fix the
+/// problem.
 pub(crate) fn refused(
     refusal: Refusal,
     registration: Option<&(Username, Device)>,

@@ -28,7 +28,8 @@ enum Role {
     /// heartbeat.
     #[default]
     Independent,
-    /// The client's active connection. Its standby connections are checked if this one fails.
+    /// The connection that the client uses for its requests. If it fails, the servers check that the client's
+    /// standby (unused backup) connections are alive.
     Active {
         is_reported: bool,
     },

@@ -1,6 +1,6 @@
-//! The subscriptions of one thread: how they start and end (R37 of docs/internals/replication.md).
+//! Starts and ends the subscriptions of one thread (rule R37 of docs/internals/replication.md).
 //!
-//! [`delivery`] feeds them.
+//! [`delivery`] sends them their events.
 
 mod backlog;
 mod delivery;
@@ -32,7 +32,8 @@ pub(crate) use live::Position;
 
 pub(crate) struct Hub {
     service: Arc<Service>,
-    /// The state whose changes this shard has announced to its subscribers. Empty while there are none.
+    /// The replicated state as of the last batch of changes that this shard has sent to its subscribers. Empty
+    /// while it has no subscribers.
     pub(super) applied: RefCell<State>,
     /// Whether the backend sends changes to this shard. Off while there are no subscriptions.
     pub(super) interest: ChangeInterest,

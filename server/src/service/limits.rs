@@ -64,8 +64,8 @@ pub(super) fn charge_writes<'a>(
     charge_payer(service, link, None, || Some(Cost::Published(published_bytes)))
 }
 
-/// Charges a write to the rate limits that several sessions share. `name` is the room member that writes, or `None`
-/// for a publisher.
+/// Charges a write to the rate limits that several sessions share. `name` is the room member that makes the write,
+/// or `None` for a message published from outside the room.
 fn charge_payer(
     service: &Service,
     link: &Link,
@@ -178,7 +178,8 @@ pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) ->
     })
 }
 
-/// The estimated cost of a request beyond its size, in units of one small request.
+/// The estimated cost of processing a request, for rate limiting. It is charged in addition to the cost of the
+/// request's size. One small request costs 1.
 pub(super) fn cost(request: &Request) -> u64 {
     match request {
         // Charge a high cost, because a `Hello` may require verifying a token's signature.

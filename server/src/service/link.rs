@@ -75,7 +75,7 @@ pub(crate) struct State {
     /// Whether reading from the socket is paused for one of two reasons: a protocol adapter's queue is full, or a
     /// write is waiting for its token's revocation check.
     pub(crate) is_backlogged: bool,
-    /// The account of the request rate limit.
+    /// The connection's usage of its request rate limit.
     request_account: Account,
     /// The rate limit account for message bytes. Exceeding it slows reading from the socket.
     message_throttle: Account,
@@ -84,7 +84,7 @@ pub(crate) struct State {
     control_frames: Account,
     /// Reading is paused until this time, because the client exceeded a rate limit.
     pub(crate) paused_until: Option<Instant>,
-    /// Whether the connection has been reported to the replica.
+    /// Whether the local replica (the replicated state machine) has been notified that this connection exists.
     pub(crate) linked: bool,
     /// Whether the client has sent any message.
     pub(crate) has_sent_message: bool,
@@ -99,7 +99,8 @@ pub(crate) struct State {
     pub(crate) subscribed_bytes: usize,
     /// Subscriptions that are catching up from the history.
     pub(crate) catching_up: VecDeque<SubscriptionId>,
-    /// The next revisions to replay for the first subscription in `catching_up`.
+    /// The revisions of the missed events to replay next. They belong to the first subscription that is catching up
+    /// from the history.
     pub(crate) missed: VecDeque<Revision>,
     /// Responses that still have parts to encode.
     pub(crate) responses: VecDeque<Box<dyn Parts>>,
@@ -133,7 +134,7 @@ pub(crate) struct Ticket {
 /// A request that was submitted to the replica and awaits its result.
 pub(crate) struct Pending {
     pub(crate) ticket: Ticket,
-    /// The session that a `Hello` named.
+    /// If the request is a `Hello`, the number of the session that it asked to resume.
     pub(crate) named: Option<SessionNumber>,
     /// The registration that the request concerns, for error messages.
     pub(crate) registration: Option<(Username, Device)>,
@@ -306,7 +307,7 @@ impl Link {
 }
 
 impl State {
-    /// The subject whose limits apply.
+    /// The token subject or Pusher app whose limits apply to this connection.
     pub(crate) fn subject(&self) -> Option<&Subject> {
         self.app.as_ref().or_else(|| self.grant.as_ref()?.subject.as_ref())
     }

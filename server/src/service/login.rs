@@ -12,11 +12,13 @@ use crate::auth::{Cause, Grant, Rejection};
 use crate::runtime::clock;
 
 impl Service {
-    /// Authenticates a token. Returns no grant if authentication is off. A renewal (`is_known`) is exempt from the
-    /// address's limit on refused tokens. The check for revocations uses this server's state, which may be stale.
+    /// Authenticates a token. Returns no grant if authentication is off. A token renewal (`is_known`) is exempt
+    /// from the per-address limit on refused tokens. The check for revocations uses this server's state, which may
+    /// be stale.
     ///
     /// # Errors
-    /// The token is refused, and the log has the details. `overloaded` means that its key is not available yet.
+    /// Fails if the token is refused, and logs the details. `overloaded` means that the token's signing key is not
+    /// available yet.
     pub(crate) fn log_in(
         &self,
         from: IpAddr,

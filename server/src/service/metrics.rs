@@ -1,5 +1,5 @@
-//! The gauges of `/metrics` that are computed at scrape time: this server's cluster status, the directory's size,
-//! and the usage of each limit.
+//! The gauges of `/metrics` that are computed at scrape time: this server's cluster status, the size of the user
+//! directory, and the usage of each limit.
 
 use rollcall_replica::directory::Bounds;
 use rollcall_shared::wire::{MemberState, Role};
@@ -67,7 +67,7 @@ impl Service {
         now.gauge("messages_limit_bytes", help, messages.bounds().bytes);
     }
 
-    /// Adds the limits that apply to this server only.
+    /// Adds gauges for this server's own limits, such as its maximum number of connections, to a metrics scrape.
     fn add_limits(&self, now: &mut Scrape) {
         let config = &self.context.config;
         let help = "Maximum number of client WebSocket connections";

@@ -89,8 +89,8 @@ impl Reads {
     }
 
     fn wait(&self, reader: Reader, outbox: &Outbox) {
-        // Wait for the next batch's read index request. One that was already sent may miss a write that this reader
-        // must see.
+        // Wait for the read index request in the next batch to the backend. A request that was already sent may
+        // miss a write that this reader must see.
         let batch = outbox.batch_number() % (1 << SHARD_SHIFT);
         let read = ReadId(self.shard << SHARD_SHIFT | batch);
         let mut waiting = self.waiting.borrow_mut();
@@ -198,7 +198,7 @@ impl Query {
             Self::Messages(page) => isolation.read_room(error_texts::room_of(&page.target)?, false),
             Self::Members(page) => isolation.read_room(&page.room, true),
             Self::Rooms(page) => isolation.list_rooms(page.prefix.as_ref()),
-            // A subscription is checked later, when it starts.
+            // A subscription's access to reserved names is checked later, when it starts.
             Self::Subscribe(_) => Ok(()),
         }
     }

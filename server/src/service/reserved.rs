@@ -51,8 +51,8 @@ impl Service {
         }
     }
 
-    /// Whether this name is reserved for Pusher apps. Such names are hidden from filters that also match names
-    /// outside the reserved prefix.
+    /// Whether this name is reserved for Pusher apps. Such names are hidden from broad filters, which also match
+    /// unreserved names.
     pub(super) fn hides(&self, name: &str) -> bool {
         name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().users)
     }
@@ -204,8 +204,8 @@ impl Isolation<'_> {
         Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
     }
 
-    /// Whether a name is reserved for Pusher apps. Only reserved names may exceed the normal length limit. This
-    /// fails for a longer name that has the Pusher prefix while the prefix is not reserved.
+    /// Whether a name is reserved for Pusher apps. Only reserved names may exceed the normal length limit. So this
+    /// returns an error for an overlong name with the Pusher prefix if the cluster has not reserved that prefix.
     fn is_reserved(self, field: &str, name: &str) -> Result<bool, Error> {
         if !name.starts_with(RESERVED_PREFIX) {
             return Ok(false);

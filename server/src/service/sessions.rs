@@ -102,7 +102,8 @@ impl Sessions<'_> {
         self.outbox.submit(ClientInput::Open { link: link.id(), request: ticket.id });
     }
 
-    /// Reports the connection and its client to the replica, once.
+    /// Notifies the local replica (the replicated state machine) of the connection and its client id, unless that
+    /// was done already.
     pub(super) fn announce_link(&self, link: &Link) {
         let mut state = link.state();
         if state.linked {
@@ -132,7 +133,8 @@ impl Sessions<'_> {
         }
     }
 
-    /// Requires one standby connection, or all of them, to show within a heartbeat interval that it is alive.
+    /// Requires a standby (unused backup) connection to show within a heartbeat interval that it is alive. If
+    /// `link` is `None`, checks all such connections.
     pub(super) fn check_standby(&self, link: Option<LinkId>) {
         let now = clock::from_timer(Instant::now());
         let check = |link: &Rc<Link>| {

@@ -34,7 +34,8 @@ pub(crate) struct Shard {
     pub(crate) outbox: Outbox,
     pub(super) admission: Admission,
     reads: Reads,
-    /// The access settings. A change stays pending until the connections have been checked against it.
+    /// The reloadable access control settings. A change stays marked as unseen until all connections have been
+    /// checked against it.
     access: RefCell<watch::Receiver<Arc<Access>>>,
     /// Whether the Pusher name prefix was reserved in the last state that this shard received.
     is_isolated: Cell<bool>,

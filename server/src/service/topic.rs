@@ -42,7 +42,8 @@ impl Topic {
         is_enabled && matches(&self.filter, &change.username)
     }
 
-    /// Whether the filter could match names reserved for Pusher apps without spelling out their prefix.
+    /// Whether the filter is broad: it selects all users, or a prefix that does not start with the one reserved for
+    /// Pusher apps. Such a filter must omit reserved names.
     pub(crate) fn omits_reserved(&self) -> bool {
         match &self.filter {
             Filter::All => true,

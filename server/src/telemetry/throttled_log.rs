@@ -28,7 +28,7 @@ pub(crate) use throttled_warn;
 #[derive(Debug, Default)]
 pub(crate) struct ThrottledLog(Mutex<HashMap<&'static str, Warnings>>);
 
-/// The recent warnings of one kind.
+/// The recently logged warnings of one kind, tracked to suppress repeats.
 #[derive(Debug, Default)]
 struct Warnings {
     logged: HashMap<String, Instant>,

@@ -52,7 +52,8 @@ use events::Takeover;
 use exchange::Exchange;
 pub(crate) use exchange::Host;
 
-/// Serves one TCP connection until it closes or is upgraded and handed to this shard or the first.
+/// Serves one TCP connection until it closes or is upgraded. An upgraded connection stays on this shard (worker
+/// thread) or moves to the server's first shard.
 pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     let shard = &host.shard;
     let Connection { stream, peer, is_inside, slot } = connection;
@@ -124,8 +125,8 @@ async fn serve_requests(
             () = evicted => true,
             () = sleep(lifetime.saturating_sub(LAST_RESPONSE)) => false,
         };
-        // The current response is finished first, unless it is a slow download and another client needs the
-        // connection slot.
+        // Finish the current response before closing. The exception is a slow file download, which is aborted if
+        // another client needs the connection slot.
         Pin::new(&mut serving).graceful_shutdown();
         tokio::select! {
             biased;

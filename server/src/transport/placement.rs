@@ -45,7 +45,8 @@ pub(crate) struct Upgraded {
     ahead: Bytes,
     purpose: Purpose,
     admission: Admission,
-    /// Counts the connection as one of the first shard's, if it is served there.
+    /// If the server's first shard (worker thread) serves the connection, this guard includes it in that shard's
+    /// connection count.
     seat: Option<FirstShardGuard>,
 }
 
@@ -136,7 +137,7 @@ impl FirstShard {
         (self.links.load(Ordering::Relaxed) * (self.shards + 1)) as u64 <= links
     }
 
-    /// Moves a connection to the first shard.
+    /// Moves a connection to the server's first shard (worker thread).
     async fn send(&self, link: Upgraded) {
         self.links.fetch_add(1, Ordering::Relaxed);
         let seat = Some(FirstShardGuard(Arc::clone(&self.links)));

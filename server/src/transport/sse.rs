@@ -76,7 +76,8 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Ready with the reason for closing, or `None` if the client is gone.
+    /// Drives the event stream until it ends. Resolves to the close code, or to `None` if the client has
+    /// disconnected.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
         while self.timer.as_mut().poll(cx).is_ready() {
             self.tick();

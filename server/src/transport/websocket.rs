@@ -71,7 +71,7 @@ struct Driver {
     writes: u64,
     /// The count of received bytes at the end of the last complete message.
     message_end: u64,
-    /// The cost of the socket's input, in bytes, that has already been charged to the request rate limit.
+    /// How many bytes' worth of the socket's input have already been charged to the request rate limit.
     counted: u64,
     share: Share,
     /// When a graceful close began.
@@ -166,7 +166,7 @@ impl Driver {
         self.poll_timers(cx)
     }
 
-    /// Charges the connection's memory to `buffer_bytes`, and returns whether it fits.
+    /// Counts the connection's memory against the server-wide `buffer_bytes` limit. Returns whether it fits.
     fn count_memory(&mut self) -> bool {
         let queued = self.link.state().holds() + self.protocol.queued_bytes();
         self.share.set(queued + self.socket.get_mut().allocated())

@@ -15,7 +15,8 @@ use crate::protocol::pusher::webhook as pusher;
 /// names cannot collide.
 #[derive(Clone)]
 pub(super) enum Encoding {
-    /// Standard Webhooks, with two secrets during a rotation.
+    /// The format of the Standard Webhooks specification, with its signing secrets. There are two during a
+    /// rotation.
     Standard(Vec<Secret>),
     Pusher(Arc<App>),
 }

@@ -26,7 +26,8 @@ pub(super) struct Calls {
 #[derive(Debug)]
 pub(super) struct Call {
     started: Instant,
-    /// If newer calls replaced queued ones and all share one request, the id of the oldest of those calls.
+    /// Identifies the group of calls that share one request because each replaced the previous one before it was
+    /// sent. It is the id of the group's oldest call.
     group: Option<CallId>,
     pub(super) deadline: Instant,
     pub(super) stage: Stage,
@@ -90,9 +91,9 @@ impl Calls {
         self.calls.iter().take_while(move |(older, _)| *older < id)
     }
 
-    /// Extends the deadlines of the calls that a large response may be delaying: its own call `own`, and every call
-    /// that may be queued behind it. `requested` is when it was requested. Older calls keep their deadlines, so
-    /// that a series of large responses cannot delay a timeout indefinitely.
+    /// Extends the deadlines of the calls that a large response may be delaying. These are `own`, the call that
+    /// requested it at the time `requested`, and every call that may be queued behind it. Older calls keep their
+    /// deadlines, so that a series of large responses cannot delay a timeout indefinitely.
     pub(super) fn extend(&mut self, own: Option<CallId>, requested: Instant, deadline: Instant) {
         for (id, call) in self.calls.iter_mut() {
             if own.is_some_and(|own| own <= *id) || requested.since(call.started) < OVERTAKING {
@@ -183,6 +184,6 @@ impl Calls {
 const MAX_CALLS: usize = 1024;
 /// Maximum number of superseded calls, in addition to the pending ones. They hold no request.
 const MAX_SUPERSEDED: usize = 65_536;
-/// How long before a large response was requested a write may have been sent and still have its own response queued
-/// behind the large one.
+/// How far a large response can overtake the response to an earlier write. A write sent up to this long before the
+/// large response was requested may be answered after it.
 const OVERTAKING: Duration = Duration::from_secs(1);

@@ -54,15 +54,15 @@ pub enum Token {
 impl Token {
     /// The default device name for joining rooms.
     ///
-    /// With a token, several clients of one user may share a name, so each gets its own device. That name is a
-    /// short hash of the client id: stable, but revealing almost nothing of the id. Without a token a name has one
-    /// owner, and the device is `"default"`.
+    /// With a token, several clients of one user may share a username, so each needs its own device name. It is a
+    /// short hash of the client id, which is stable and reveals almost nothing of the id. Without a token a
+    /// username has one owner, and the device is `"default"`.
     #[must_use]
     pub fn device_of(&self, client: &ClientId) -> Device {
         if matches!(self, Self::None | Self::Key(_)) {
             return Device::default();
         }
-        // FNV-1a.
+        // Hash the client id with FNV-1a.
         let hash = client
             .as_str()
             .bytes()

@@ -13,9 +13,11 @@ impl Ready {
 }
 
 impl Session {
-    /// The error for a request that no connection can take, if a missing feature is the cause.
+    /// If a request cannot be sent because the server lacks a feature that it needs, returns the error to fail it
+    /// with.
     ///
-    /// The cluster may have completed an upgrade since the last `Welcome`, so the request first waits for a new one.
+    /// The cluster may have completed an upgrade since the last `Welcome`, so the request first waits for a new
+    /// one.
     pub(super) fn check_feature(&mut self, id: RequestId) -> Option<Error> {
         let pending = self.in_flight.get_mut(id)?;
         let feature = pending.request.feature()?;

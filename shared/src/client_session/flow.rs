@@ -1,4 +1,5 @@
-//! Progress on a slow connection: a response that is arriving, or is queued behind other data, is not late.
+//! Tracks progress on a slow connection, so that a response does not count as late while it is arriving or queued
+//! behind other data.
 //!
 //! A browser sees only whole WebSocket messages, so the session requests large responses in small parts.
 
@@ -14,7 +15,8 @@ use crate::time::Instant;
 pub(super) struct Flow {
     /// The deadline for the next part of a response.
     download_until: Instant,
-    /// Until this time, a response may be queued behind other data.
+    /// Until this time the connection counts as busy: a response may be delayed only because other data is ahead of
+    /// it.
     busy_until: Instant,
     heartbeat: Duration,
     last_ping: Instant,
@@ -67,7 +69,8 @@ impl Session {
         self.flow(link).is_some_and(|flow| self.now < flow.download_until)
     }
 
-    /// When to check an overdue request again, if traffic explains the delay.
+    /// When to check again on a request whose response is overdue. Returns `None` unless other incoming data on the
+    /// connection explains the delay.
     pub(super) fn postponed(&self, pending: &Pending) -> Option<Instant> {
         let link =
             pending.parts.as_ref().map(|(link, _)| link).or_else(|| pending.awaited_on.last())?;

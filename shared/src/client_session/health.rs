@@ -33,7 +33,8 @@ impl Health {
         became_silent
     }
 
-    /// Records a response. A silent connection stays silent until it answers a `Ping`.
+    /// Records a response. A connection that was marked as unresponsive keeps that mark until the server answers a
+    /// `Ping`.
     pub(super) fn handle_response(&mut self) {
         *self = Self { silent: self.silent, ..Self::default() };
     }
@@ -53,8 +54,8 @@ impl Health {
         self.silent
     }
 
-    /// The connection's rank, where lower is better and 0 is healthy. The penalty for `no_quorum` expires, because
-    /// the server may regain its quorum.
+    /// The connection's health rank, where lower is better and 0 is healthy. A `no_quorum` error worsens the rank
+    /// only for a while, because the server may regain its quorum.
     pub(super) fn rank(&self, now: Instant) -> u8 {
         let refusing = self.refused_at.is_some_and(|at| now.since(at) < NO_QUORUM_PENALTY);
         u8::from(refusing) + 2 * u8::from(self.silent)

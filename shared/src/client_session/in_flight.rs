@@ -20,7 +20,8 @@ pub(super) struct InFlight {
     to_send: Table<RequestId, ()>,
     /// The requests' timers, by time. A timer fires when a response is late or a retry delay ends.
     due: Table<(Instant, RequestId), ()>,
-    /// The requests in flight that send stored messages, which are applied in this order.
+    /// The in-flight requests that send messages to be stored in the history. The server applies them in this
+    /// order.
     messages: Table<RequestId, ()>,
     window: Window,
 }
@@ -137,8 +138,8 @@ impl InFlight {
 
     /// Takes the requests that are due to be sent, in order of their ids.
     ///
-    /// Messages are applied in order, so a refused message cannot succeed before older ones. It is therefore
-    /// retried only when the oldest message is, in the same batch.
+    /// The server applies messages in order, so a refused message cannot succeed before older ones. It is therefore
+    /// retried only together with the oldest message in flight.
     pub(super) fn take_to_send(&mut self) -> Table<RequestId, ()> {
         let mut now = std::mem::take(&mut self.to_send);
         let retries = self.messages.first().is_some_and(|(id, ())| now.get(id).is_some());
@@ -244,7 +245,7 @@ impl InFlight {
         self.send_all(|pending| pending.awaited_on == [link]);
     }
 
-    /// Queues all requests of one kind, because a connection has appeared that may answer them.
+    /// Queues all in-flight requests of one type for sending, because a new connection may be able to answer them.
     pub(super) fn send_kind(&mut self, kind: RequestKind) {
         self.send_all(|pending| pending.request.kind() == kind);
     }

@@ -172,7 +172,8 @@ impl Session {
             if self.primary == Some(id) {
                 self.welcome = Some(text.into());
             }
-            // A reader of public rooms has no session until it sends a token.
+            // An anonymous client, which can only read public rooms, gets its server-side session only once it
+            // sends a token.
             if self.cluster_session.as_ref().is_some_and(|known| known.number.0 == 0) {
                 self.handle_session(greeting);
             }
@@ -311,7 +312,7 @@ impl Session {
         self.in_flight.handle_link_lost(id);
     }
 
-    /// If no connection is healthy, brings the pending reconnects forward.
+    /// If no connection is healthy, reschedules the pending reconnects to happen sooner.
     pub(super) fn reconnect_soon_if_unhealthy(&mut self) {
         if !self.has_healthy_link() {
             let at = self.now + self.backoff.delay(1, &mut self.random);

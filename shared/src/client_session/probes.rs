@@ -13,8 +13,7 @@ use crate::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     next: Option<(Need, Instant)>,
-    /// The number of extra connection attempts since the reason for them, such as a missing backup connection, last
-    /// changed.
+    /// The number of extra connection attempts made for the current reason, such as a missing backup connection.
     attempts: u32,
 }
 
@@ -96,7 +95,8 @@ impl Session {
 
 /// Long enough for a handshake on a slow network, and leaves time for retries within the default timeout.
 const FIRST_DELAY: Duration = Duration::from_millis(1500);
-/// The minimum delay before seeking a standby through a configured URL, so that advertised URLs are tried first.
+/// The minimum delay before opening a standby (unused backup) connection through a configured URL. It lets the URLs
+/// that servers advertise be tried first.
 const MIN_STANDBY_DELAY: Duration = Duration::from_millis(500);
 /// The maximum delay between attempts to find a standby server, which sticky load balancers never yield.
 const MAX_STANDBY_DELAY: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! Reconciles the registrations that the application wants with those that the server has confirmed.
 //!
 //! Writes for one device are sent one at a time, so that a retry never overtakes a newer write. This module queues
-//! only the calls that wait for their device, and assigns no request ids.
+//! only the calls that wait for an earlier write to the same device. It assigns no request ids.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ struct Entry {
     actual: Actual,
     /// A write for this registration is queued or in flight.
     busy: bool,
-    /// The pending write is the session's own, to restore the registration.
+    /// Whether the pending write restores the registration, and so came from the session instead of the
+    /// application.
     restoring: bool,
     /// The calls that are queued behind the pending write.
     waiting: Table<CallId, ()>,
@@ -95,8 +96,8 @@ pub(super) fn key(request: &Request) -> Option<Key> {
 }
 
 impl Registrations {
-    /// Starts a call's write for the registration `key`. Returns `true` if it can be queued now; otherwise it waits
-    /// behind the pending write.
+    /// Starts the write that an application call makes to the registration `key`. Returns `true` if it can be
+    /// queued for sending now. Otherwise it waits behind that registration's pending write.
     pub(super) fn begin_write(&mut self, key: Key, call: CallId) -> bool {
         let entry = self.entries.get_or_insert(key, || Entry {
             wanted: None,
@@ -197,8 +198,9 @@ impl Registrations {
         true
     }
 
-    /// Handles a `SessionReplaced` push, which each of `links` will deliver. Returns `false` for a duplicate, which
-    /// must be ignored because the device may have been registered again since.
+    /// Handles a `SessionReplaced` push, which reports that another session took over a registration. Each
+    /// connection in `links` delivers a copy. Returns `false` for a duplicate, which must be ignored because the
+    /// device may have been registered again since.
     pub(super) fn handle_replaced(
         &mut self,
         key: &Key,

@@ -132,7 +132,7 @@ impl Session {
         }
     }
 
-    /// A server refused a renewal. The connection keeps its previous token.
+    /// Handles a server's refusal of a token renewal. The connection keeps its previous token.
     pub(super) fn handle_refused_renewal(&mut self, id: LinkId, error: Error, is_temporary: bool) {
         if !is_temporary {
             self.fail_renewal(error);

@@ -48,7 +48,8 @@ impl Session {
             self.start_requests();
             for (id, ()) in self.in_flight.take_to_send().iter() {
                 self.send(*id);
-                // A dropped or unsupported request frees capacity for others.
+                // If the request was dropped or failed as unsupported, it is no longer in flight, so there may be
+                // room to send another.
                 may_have_more |= self.in_flight.get(*id).is_none();
             }
         }
@@ -89,8 +90,8 @@ impl Session {
         }
     }
 
-    /// Whether a write can be sent without overtaking an earlier message. `paused` means that a message awaits its
-    /// retry.
+    /// Whether a write can be sent without overtaking an earlier message. `paused` means that a refused message is
+    /// waiting for its retry.
     fn may_start(&self, call: CallId, request: &Request, paused: bool) -> bool {
         match request {
             _ if is_stored_message(request) => !paused && self.registrations.allow(request),
@@ -106,7 +107,8 @@ impl Session {
         }
     }
 
-    /// Assigns a request id and puts the request in flight. If `link` is set, it is valid only on that connection.
+    /// Assigns a request id and starts tracking the request as in flight. If `link` is set, the request may be sent
+    /// only on that connection.
     pub(super) fn start_request(&mut self, request: Request, owner: Owner, link: Option<LinkId>) {
         let id = self.next_request_id();
         self.in_flight.insert(id, request, owner, link);
@@ -265,7 +267,8 @@ impl Session {
 
     /// Schedules a retry with backoff, after every eligible server has refused the request.
     fn pause(&mut self, id: RequestId, refusal: Error, at_least: Duration) {
-        // A message that was refused while waiting behind an earlier one does not increase its backoff.
+        // Only the oldest message in flight increases its retry backoff when refused. Later ones are just waiting
+        // for it.
         let is_attempt = self.in_flight.previous_message(id).is_none();
         let Some(pending) = self.in_flight.get_mut(id) else {
             return;

@@ -155,8 +155,8 @@ impl Servers {
             }
     }
 
-    /// Records whether a connection reached its server directly, meaning that this server and no other member
-    /// advertises `url`.
+    /// Records whether a connection reached its server directly instead of through a shared address. It did if that
+    /// server is the only cluster member that advertises `url`.
     pub(super) fn note_route(&mut self, link: LinkId, url: &str, members: &[Member]) {
         if let Some(server) = self.server_of(link) {
             server.direct =
@@ -183,7 +183,8 @@ impl Servers {
         self.all.iter_mut().find(|it| it.link == Some(link))
     }
 
-    /// The index of a connection's server. It is stable until a server accepts the session.
+    /// The index of a connection's server in the server list. Indices can change whenever a server accepts the
+    /// session, but not in between.
     pub(super) fn position(&self, link: LinkId) -> Option<usize> {
         self.all.iter().position(|it| it.link == Some(link))
     }
@@ -302,8 +303,8 @@ impl Servers {
         unwanted
     }
 
-    /// Merges the entry `at` into `other`, after both turned out to be the same server. Returns the redundant
-    /// connection, if any.
+    /// Merges the server list entry at index `at` into the one at `other`, after both turned out to be the same
+    /// server. Returns the redundant connection, if any.
     fn merge(
         &mut self,
         at: usize,

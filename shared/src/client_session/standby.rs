@@ -24,8 +24,8 @@ impl Session {
                 ready.liveness.set_period(Some(interval));
                 Some(true)
             }
-            // The primary connection's state may be unknown, as after the client slept. Request no change of this
-            // standby connection's heartbeat role.
+            // The primary connection may or may not be alive, for example after the client slept. So do not ask the
+            // server to change this backup connection's heartbeat interval.
             Role::Standby => None,
             _ => Some(false),
         }

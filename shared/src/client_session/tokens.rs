@@ -1,10 +1,12 @@
-//! Token failures that the session survives: a callback that fails, and a token that a server refuses.
+//! Handles the authentication failures that do not end the client session: the application's token callback fails,
+//! or a server refuses a token.
 
 use super::{Code, Error, LinkId, Session, Token};
 use crate::wire::ErrorCode;
 
 impl Session {
-    /// A token failure to report to the application. The session keeps retrying. Poll this after the outputs.
+    /// Takes the next token failure to report to the application. The session keeps retrying. Call this after
+    /// polling the session's other events and actions.
     pub fn poll_error(&mut self) -> Option<Error> {
         self.error.take()
     }

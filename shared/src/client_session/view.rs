@@ -48,7 +48,7 @@ impl View {
         }
     }
 
-    /// Applies a presence event to the view.
+    /// Applies a presence event to the subscription's set of online users.
     pub(super) fn apply(&mut self, kind: ChangeKind, change: &Change) {
         match kind {
             ChangeKind::Disconnected => {
@@ -71,8 +71,8 @@ impl View {
         }
     }
 
-    /// The changes that turn this view into `new`, a snapshot at `revision`. Returns the joins and updates, then
-    /// the leaves, each sorted by username and device.
+    /// The presence events that turn this set of online users into `new`, a snapshot at `revision`. Returns the
+    /// joins and updates, then the leaves, each sorted by username and device.
     pub(super) fn changes_to(&self, new: &Self, revision: Revision) -> (Changes, Changes) {
         let (mut changes, mut gone) = (Vec::new(), Vec::new());
         let none = Vec::new();

@@ -47,7 +47,7 @@ impl WatchQueue {
         queue
     }
 
-    /// Records the gap of an [`Event::Resync`](super::Event::Resync).
+    /// Records that the subscription missed events, as reported by [`Event::Resync`](super::Event::Resync).
     pub fn resync(&mut self, baseline: Baseline) {
         self.gaps = self.gaps.saturating_add(1);
         self.replay_until = None;

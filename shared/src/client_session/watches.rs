@@ -1,8 +1,8 @@
-//! The state of each subscription (watch): its filter, its current users and their revision.
+//! Tracks the client's state for each subscription: its filter, its online users and their revision.
 //!
-//! A watch outlives connections, and has a separate subscription number on each. While it moves, it is subscribed
-//! on two connections. Both deliver every change in order, so duplicates are dropped by revision. This module sends
-//! no requests itself.
+//! A subscription (a "watch" in this module) outlives connections, and has a separate subscription number on each.
+//! While it moves to another server, it is active on two connections. Both deliver every event in order, so
+//! duplicates are dropped by revision. This module sends no requests itself.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::wire::{Change, Filter, MessageDeleted, Part, Subscribe};
 /// Identifies a server-side subscription. Its number is unique only within its connection.
 pub(super) type SubscriptionKey = (LinkId, SubscriptionId);
 
-/// All watches of the session.
+/// All subscriptions of the client session.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watches: Table<WatchId, Watch>,
@@ -34,12 +34,12 @@ struct Watch {
     request: Subscribe,
     /// The application's subscribe call, while it waits for the first snapshot.
     call: Option<CallId>,
-    /// The server-side subscription that currently feeds this watch.
+    /// The connection and server-side id through which this subscription currently receives events.
     number: Option<SubscriptionKey>,
     /// The connection on which a `Subscribe` request is pending.
     requested_on: Option<LinkId>,
-    /// A connection whose server could not replay the events after the given revision. The subscription keeps
-    /// receiving them on its current connection instead.
+    /// Records a failed attempt to move the subscription: the target connection, and the revision after which its
+    /// server could not replay events. The subscription stays on its current connection.
     cannot_resume: Option<(LinkId, Revision)>,
     view: View,
     baseline: Baseline,
@@ -62,23 +62,23 @@ pub(super) struct Subscribed {
     pub(super) before: Option<SubscriptionKey>,
 }
 
-/// A watch's position in the event stream.
+/// A subscription's position in the event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// The watch has not received a snapshot yet.
+    /// The subscription has not received a snapshot yet.
     New,
     /// The subscription will resume after this revision. A server sends no snapshot when it replays events, so a
     /// separate request fetches the snapshot first.
     Resuming(Revision),
-    /// The watch has received all events up to this revision.
+    /// The subscription has received all events up to this revision.
     At(Revision),
-    /// The revision belongs to an earlier cluster incarnation, or is ahead of the cluster, so the watch cannot
-    /// resume from it.
+    /// The subscription cannot resume from this revision, because it belongs to an earlier cluster incarnation or
+    /// is ahead of the cluster.
     Outdated(Revision),
 }
 
 impl Watch {
-    /// The revision to resume from, if the watch can resume.
+    /// The revision to resume from, if the subscription can resume.
     fn since(&self) -> Option<Revision> {
         match self.progress {
             Progress::At(revision) => Some(revision),
@@ -119,8 +119,9 @@ impl Watch {
         let mut subscribe = Subscribe { since: self.since(), ..self.request.clone() };
         match subscribe.inbox.as_ref().map(holds) {
             Some(Some(false)) => return None,
-            // The username that received direct messages is no longer registered, so resubscribe without `inbox`.
-            // An initial subscribe request keeps `inbox`, so that the server rejects it.
+            // This subscription's `inbox` option names the username whose direct messages it receives. That
+            // username is no longer registered, so resubscribe without the option. A first subscribe request keeps
+            // it, so that the server rejects the request.
             Some(None) if self.call.is_none() && !subscribe.filter.is_empty() => {
                 subscribe.inbox = None;
             }
@@ -250,7 +251,8 @@ impl Watches {
         id
     }
 
-    /// Removes a watch. Returns its server-side subscription and its pending call, if any.
+    /// Removes a subscription from the client. Returns its server-side id and the application's pending subscribe
+    /// call, if they exist.
     pub(super) fn remove(
         &mut self,
         id: WatchId,
@@ -259,7 +261,7 @@ impl Watches {
         Some((watch.number, watch.call))
     }
 
-    /// Removes all watches, and returns those that the server had accepted.
+    /// Removes all subscriptions, and returns those that the server had accepted.
     pub(super) fn clear(&mut self) -> Vec<WatchId> {
         let watches = std::mem::take(&mut self.watches);
         watches.iter().filter(|(_, watch)| watch.call.is_none()).map(|(id, _)| *id).collect()
@@ -313,7 +315,7 @@ impl Watches {
         self.watches.get(&id).is_some()
     }
 
-    /// The connection on which a watch is subscribed.
+    /// The connection on which a subscription is active.
     pub(super) fn link_of(&self, id: WatchId) -> Option<LinkId> {
         self.watches.get(&id)?.number.map(|number| number.0)
     }
@@ -388,7 +390,8 @@ impl Watches {
         Some(Subscribed { events, call: watch.call.take(), before })
     }
 
-    /// Handles a pushed change. Returns `None` if it belongs to no watch or is a duplicate.
+    /// Handles a presence event or message pushed by a server. Returns `None` if it belongs to no subscription or
+    /// is a duplicate.
     pub(super) fn handle_change(
         &mut self,
         link: LinkId,
@@ -419,7 +422,7 @@ impl Watches {
         number: SubscriptionKey,
         revision: Revision,
     ) -> Option<(WatchId, &mut Watch)> {
-        // A linear search: there are few watches, and an index would cost more than it saves.
+        // Search linearly: a client has few subscriptions, so an index would cost more than it saves.
         let (id, watch) =
             self.watches.iter_mut().find(|(_, watch)| watch.number == Some(number))?;
         if revision <= watch.since()? {

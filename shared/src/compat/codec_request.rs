@@ -1,4 +1,5 @@
-//! Decodes a client's text frame into the released request types. [`wire::decode`] does the work.
+//! Decodes a client's WebSocket text frame into the request types frozen for backward compatibility.
+//! [`wire::decode`] does the work.
 
 use super::message::api::{Request, RequestKind};
 use super::message::{self, Error};

@@ -7,8 +7,8 @@
 use super::message::{self, api};
 use crate::wire;
 
-/// Implements `From` for structs frozen by a release. Each row lists the arguments of `new`, then the fields that
-/// have setters.
+/// Implements `From` to convert structs frozen by a release to the current structs. Each macro row lists the fields
+/// passed to `new`, then the fields passed to setters.
 macro_rules! to_wire {
     ($($module:ident::$name:ident($($required:ident),*) $(.$optional:ident)*;)*) => {$(
         impl From<$module::$name> for wire::$name {

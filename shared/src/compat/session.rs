@@ -29,8 +29,8 @@ use crate::time::Instant;
 #[derive(Debug)]
 pub struct Session {
     inner: current::Session,
-    /// Caches the errors that `closed_because` and `refusal` return by reference, converted to the
-    /// backward-compatible type. Cleared by the session's next input.
+    /// Cached errors, converted to the backward-compatible type so that `closed_because` and `refusal` can return
+    /// references. The cache is cleared when the session next handles an input.
     closed_because: OnceLock<Error>,
     refusal: OnceLock<Error>,
 }

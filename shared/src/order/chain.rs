@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::time::Instant;
 
-/// The known sequence numbers of one sender.
+/// Tracks which of one sender's sequence numbers have arrived and which are missing.
 #[derive(Debug)]
 pub(super) struct Chain {
     pub(super) from: Arc<str>,
@@ -17,8 +17,8 @@ pub(super) struct Chain {
     /// The sequence-number ranges received after a gap, in ascending order. A gap separates each range from the
     /// previous one, and the first range from `through`.
     pieces: VecDeque<Piece>,
-    /// Whether the buffer waits for this sender: another sender's message is held until this one has reached that
-    /// message's sequence number.
+    /// Whether the reordering buffer waits for this sender. If so, it holds another sender's message until this
+    /// sender is known to have no outstanding message with a smaller sequence number.
     pub(super) awaited: bool,
 }
 
@@ -28,10 +28,11 @@ pub(super) struct Chain {
 pub(super) struct Piece {
     pub(super) previous: u64,
     pub(super) number: u64,
-    /// The earliest time at which a loss was detected before this range of sequence numbers or before any higher
-    /// range. It is therefore never later than the next range's `since`.
+    /// When the wait for the missing messages before this range of sequence numbers began. If a higher range
+    /// started waiting earlier, this is that earlier time, so it is never later than the next range's `since`.
     pub(super) since: Instant,
-    /// Whether this range is known only from the sender's progress notes, not from its messages.
+    /// Whether this range of sequence numbers is known only from the sender's progress reports, not from its
+    /// messages.
     pub(super) note: bool,
 }
 
@@ -57,7 +58,8 @@ impl Chain {
         self.pieces.front().map(|piece| (piece.previous, piece.since))
     }
 
-    /// Whether this sequence number is already accounted for, so that no new message can have it.
+    /// Whether this sequence number lies in a range that is already known for this sender, so that no new message
+    /// from it can have the number.
     pub(super) fn covers(&self, number: u64) -> bool {
         number <= self.through
             || self.pieces.iter().any(|known| known.previous < number && number <= known.number)
@@ -69,8 +71,8 @@ impl Chain {
             self.raise(piece.number);
             return;
         }
-        // Of the sequence-number ranges known only from a sender's progress reports, keep just the first and the
-        // last. This bounds the memory used for an idle sender.
+        // An idle sender's progress reports can each add a range of sequence numbers. Keep only the first and the
+        // last such range, to bound the memory used.
         let mut notes = self.pieces.iter().enumerate().filter(|(_, known)| known.note);
         if piece.note
             && let Some((last, known)) = notes.nth(1)
@@ -83,8 +85,8 @@ impl Chain {
         }
         let from = self.pieces.partition_point(|known| known.number < piece.previous);
         while let Some(known) = self.pieces.get(from) {
-            // Keep the earlier loss-detection time, because ranges with higher sequence numbers have already been
-            // waiting for the same missing messages.
+            // Do not restart the timeout for missing messages. Buffered messages with higher sequence numbers are
+            // already waiting for them, so keep the earlier start time.
             piece.since = piece.since.min(known.since);
             if known.previous > piece.number {
                 break;

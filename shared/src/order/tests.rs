@@ -186,7 +186,8 @@ fn full_buffer_gives_up_the_oldest_gap() {
         rig.act(act).unwrap();
         assert_eq!(rig.events(), events, "{act}");
     }
-    // Without polling, the full buffer rejects a message, which later counts as missing.
+    // If its events are not polled, the full reordering buffer rejects the next message and later reports it as
+    // missing.
     let mut rig = Rig::with(config);
     for act in ["a2", "a3<2", "a4<3"] {
         rig.act(act).unwrap();

@@ -152,7 +152,7 @@ objects! {
         pub retry_after_ms: Option<u64>,
     }
 
-    /// The field of `GoingAway` that clients read.
+    /// The `GoingAway` payload, reduced to the only field that clients read.
     #[non_exhaustive]
     pub struct Away {
         /// See [`GoingAway`].

@@ -1,4 +1,4 @@
-//! The bodies that only the HTTP API uses.
+//! The request and response bodies that only the HTTP API uses.
 
 use super::{Error, Publish, User};
 use crate::id::{Revision, Subject};
@@ -29,10 +29,10 @@ objects! {
         pub revision: Revision,
     }
 
-    /// A request to revoke a subject's tokens.
+    /// A request to revoke all tokens of one token subject (user).
     #[non_exhaustive]
     pub struct Revoke {
-        /// The subject (`sub` claim) whose tokens are revoked.
+        /// The token subject (`sub` claim) whose tokens are revoked.
         pub sub: Subject,
         /// How long the tokens are refused, in seconds; defaults to 30 days.
         pub ttl_s: Option<u64>,
@@ -63,7 +63,7 @@ objects! {
 }
 
 impl HttpError {
-    /// The error for an idempotency key that was used with another body.
+    /// The error for an idempotency key that was reused with a different request body.
     pub fn conflict(message: impl Into<String>) -> Self {
         let (code, message) = ("conflict".to_owned(), message.into());
         Self { code, message, retry: false, field: None, retry_after_ms: None }

@@ -171,7 +171,7 @@ impl Target {
         Some(room)
     }
 
-    /// The name of the target, such as the room name.
+    /// The name of the room whose message history this identifies.
     #[must_use]
     pub fn as_str(&self) -> &str {
         let Self::Room(room) = self;

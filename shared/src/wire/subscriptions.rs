@@ -49,7 +49,7 @@ objects! {
         pub subscription: SubscriptionId,
     }
 
-    /// Additional fields of `UserAddress` and `Subscribed`.
+    /// The extra field in the first part of a multi-part `UserAddress` or `Subscribed` response.
     #[non_exhaustive]
     pub struct First {
         /// Whether the response continues in `Users` messages with the same id.
@@ -76,7 +76,7 @@ objects! {
     pub struct Part {
         /// The subscription id, in `Subscribed`.
         pub subscription: Option<SubscriptionId>,
-        /// The revision of the snapshot, in the first part.
+        /// The revision of the snapshot; present in the first part of a multi-part response.
         pub revision: Option<Revision>,
         /// In a `Subscribed` response: whether the server will replay the events after the requested `since`
         /// revision.
@@ -97,7 +97,7 @@ objects! {
     /// `Message` (with `data` and `sent_at_ms`).
     #[non_exhaustive]
     pub struct Change {
-        /// The subscription id; absent for entries listed in `Subscribed`.
+        /// The subscription id; absent for history messages listed in a `Subscribed` response.
         pub subscription: Option<SubscriptionId>,
         /// The username.
         pub username: Username,

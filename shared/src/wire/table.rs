@@ -70,7 +70,7 @@ macro_rules! with_schema {
 }
 
 /// Defines structs that are encoded as JSON objects: payloads and their parts. A `#[non_exhaustive]` struct gets
-/// setters, and `new` unless the list starts with `without_new`.
+/// setters. It also gets a `new` constructor, unless the macro input starts with `without_new`.
 macro_rules! objects {
     (without_new $($(#[$($about:tt)*])* pub struct $name:ident { $($fields:tt)* })*) => {$(
         fields! { $(#[$($about)*])* pub struct $name { $($fields)* } }

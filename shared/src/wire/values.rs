@@ -40,7 +40,7 @@ impl Presence {
     }
 }
 
-/// Creates a presence with only an address.
+/// Creates a device's presence data from a socket address, leaving the other fields empty.
 #[cfg(not(target_arch = "wasm32"))]
 impl From<SocketAddr> for Presence {
     fn from(address: SocketAddr) -> Self {

@@ -30,7 +30,8 @@ pub struct Bounds {
 /// A membership change, which a leader may propose at any time (R40).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The server with the highest id joins. It starts as a non-voting guest that has copied the log.
+    /// The server with the highest id joins the cluster. It starts as a non-voting server that has already copied
+    /// the log.
     Joins,
     /// The server with this id is removed.
     Leaves(u32),
@@ -64,7 +65,7 @@ const LESS_ONE: Bounds =
 const ALL_AT_ONCE: Bounds =
     Bounds { writes: 3, breaks: 2, crashes: 2, lost_disks: 1, slow_disks: true, ..QUIET };
 
-/// All models.
+/// All predefined cluster models that the model checker can explore.
 pub const ALL: [Bounds; 31] = [
     Bounds { name: "pair", epochs: &[1, 2, 3], writes: 2, breaks: 1, ..PAIR },
     Bounds { name: "pair-crash", epochs: &[1, 2, 3], crashes: 2, slow_disks: true, ..PAIR },

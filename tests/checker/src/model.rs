@@ -34,7 +34,7 @@ pub struct State {
     pub violation: Option<String>,
 }
 
-/// The remaining budget of writes, faults and membership changes.
+/// How many more writes, faults and membership changes this run of the model may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Budget {
     writes: u32,
@@ -345,8 +345,8 @@ impl State {
             self.violation.get_or_insert(what);
         }
         for (other, why) in closed {
-            // A server normally closes a peer connection to announce a new cluster id or member list on
-            // reconnecting. Closing it for a protocol violation indicates a bug.
+            // A server may legitimately close a peer connection, so that it can announce a new cluster id or member
+            // list when it reconnects. Closing one because of a protocol violation indicates a bug.
             if let CloseReason::Violation(violation) = why {
                 self.violation
                     .get_or_insert_with(|| format!("{id} accuses {other}: {violation:?}"));

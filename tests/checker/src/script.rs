@@ -5,7 +5,7 @@ use stateright::Model;
 use crate::bounds::Bounds;
 use crate::model::{Action, Cluster, State};
 
-/// A scripted run in progress.
+/// A model checker run that follows a hand-written sequence of actions.
 #[derive(Clone, Debug)]
 pub struct Script<'a> {
     model: &'a Cluster,

@@ -114,7 +114,7 @@ impl Server {
         self.drain();
     }
 
-    /// Runs `action` on the state machine and processes its outputs.
+    /// Runs `action` on the consensus state machine, then handles the messages and disk writes that it requests.
     pub fn act<T>(&mut self, action: impl FnOnce(&mut Consensus, Instant) -> T) -> T {
         let now = self.later();
         let result = action(&mut self.core, now);
@@ -186,8 +186,8 @@ impl Server {
             if !self.core.is_running(Timer::Commit) {
                 return;
             }
-            // Commits wait on a timer for read leases to expire. Leases have zero length in the model, so fire that
-            // timer at once.
+            // The leader delays a commit until read leases expire, using a timer. Leases have zero length in the
+            // model, so fire that timer at once.
             let now = self.later();
             self.core.expire(now, Timer::Commit);
         }

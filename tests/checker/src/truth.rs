@@ -15,7 +15,7 @@ use crate::server::Server;
 pub struct Truth {
     /// The committed log entries after index `base`.
     committed: Vec<Arc<Entry>>,
-    /// The last entry committed during setup, which is identical on all servers.
+    /// The index of the last log entry committed during the model's setup. All servers have the same log up to it.
     base: Index,
     /// The leader of each epoch: its server id and the number of its process start.
     led: BTreeMap<Epoch, (u32, u64)>,

@@ -27,7 +27,7 @@ impl<'a> Walk<'a> {
         Self::from(model, state, number)
     }
 
-    /// Starts the walk with seed `number` at `state`.
+    /// Starts a random walk through the model at `state`, with `number` as its seed.
     #[must_use]
     pub fn from(model: &'a Cluster, state: State, number: u64) -> Self {
         let random = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);

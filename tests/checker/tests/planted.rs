@@ -16,7 +16,7 @@ use rollcall_checker::{Bounds, Cluster, script};
 use rollcall_replica::fault::Fault::{self, *};
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// Faults found by exhaustive exploration, each with its model.
+/// Planted consensus bugs that exhaustive model checking must find, each with the name of the model to check.
 const EXPLORED: [(Fault, &str); 17] = [
     (ElectWithoutQuorum, "pair"),
     (OldEpochsAccepted, "three"),
@@ -37,7 +37,8 @@ const EXPLORED: [(Fault, &str); 17] = [
     (RemovedCounts, "three-less-one-twice"),
 ];
 
-/// Faults found by random walks, each with its model and the maximum number of walks.
+/// Planted consensus bugs that random walks must find, each with the name of the model to check and the maximum
+/// number of walks.
 const WALKED: [(Fault, &str, u64); 2] =
     [(AdmitCountsItself, "four-disk", 400_000), (AckBeforeDurable, "three-crash", 200_000)];
 

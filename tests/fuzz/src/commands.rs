@@ -18,8 +18,8 @@ pub(crate) fn apply(bytes: &[u8]) {
     }
 }
 
-/// Two fuzz seeds: a sequence of log commands for HTTP calls (writes without a session), and the commands that
-/// restore the resulting state from a backup.
+/// Returns two fuzz seeds, each a sequence of replicated log commands. The first has the writes of HTTP API calls,
+/// which have no session. The second restores the resulting state from a backup.
 pub(crate) fn seeds() -> [Vec<u8>; 2] {
     let valid = "the name is valid";
     let (name, events) = ("app".to_owned(), EventType::ALL.into_iter().collect());

@@ -61,7 +61,8 @@ impl Target {
         TARGETS.into_iter().find(|target| target.name == name)
     }
 
-    /// The seed inputs: checked-in files, generated commands and data written by earlier releases.
+    /// The fuzz target's seed inputs: checked-in files, generated log commands and data written by earlier
+    /// releases.
     ///
     /// # Panics
     /// If a seed file cannot be read.

@@ -16,7 +16,7 @@ impl Mutations {
 
     /// A random number below `end`.
     fn below(&mut self, end: usize) -> usize {
-        // SplitMix64.
+        // Generate the next random number with the SplitMix64 algorithm.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -80,7 +80,7 @@ pub enum Event<'a> {
     Output { node: u32, output: &'a Output, replica: &'a Replica },
     /// A server exposed a whole new state to its clients, at startup or after installing a snapshot.
     Published { node: u32, revision: Revision },
-    /// A server applied a change to its directory of online users.
+    /// A server applied a change to its replicated state.
     Changes { node: u32, change: &'a Change },
     /// A client sent or resent a write.
     Sent { client: &'a ClientId, request: RequestId, link: LinkId },

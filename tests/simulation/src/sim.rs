@@ -144,7 +144,7 @@ pub(crate) trait World: Sized {
     /// The ids of the running servers.
     fn running(&self) -> Vec<u32>;
 
-    /// A server's directory of online users, if the server is running.
+    /// A server's replicated state, if the server is running.
     fn directory(&self, node: u32) -> Option<&Directory>;
 
     /// Whether clients may use every kind of request.

@@ -170,8 +170,8 @@ fn processes() -> impl Iterator<Item = (u32, u32)> {
 /// Number of attempts to start chromedriver.
 const STARTS: usize = 5;
 
-/// Default chromedriver switches that disable background throttling and the back/forward cache. Without them, even
-/// a headless Chromium behaves like a user's browser.
+/// Switches that chromedriver passes by default to disable background throttling and the back/forward cache. If
+/// they are omitted, even a headless Chromium behaves like a user's browser.
 pub(super) const BACKGROUND_SWITCHES: [&str; 4] = [
     "disable-background-timer-throttling",
     "disable-renderer-backgrounding",

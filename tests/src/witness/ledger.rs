@@ -51,14 +51,15 @@ struct Step {
 /// and each write carries the next value of a counter.
 #[derive(Debug, Default)]
 struct Series {
-    /// The newest counter value sent for the username. Each test write carries the next value.
+    /// The serial number of the newest test write sent for this username. Each write carries the next number.
     sent: u64,
-    /// The newest counter value written for this username that is known to be applied: the write was acknowledged,
-    /// or a client observed it.
+    /// The serial number of this username's newest test write that is known to be applied: the write was
+    /// acknowledged, or a client observed it.
     known: u64,
-    /// The revision at which each of the username's counter values was written, where known.
+    /// Maps the serial number of each of this username's test writes to the revision at which it was applied, where
+    /// known.
     revisions: BTreeMap<u64, u64>,
-    /// The username's counter values whose writes were acknowledged.
+    /// The serial numbers of this username's test writes that a server has acknowledged.
     acknowledged: BTreeSet<u64>,
 }
 
@@ -323,7 +324,7 @@ impl Lookup {
     }
 }
 
-/// Encodes a write's counter value as an IP address and port.
+/// Encodes a test write's serial number as an IP address and port, so that a registration can carry it.
 pub fn address_of(value: u64) -> (Ipv4Addr, u16) {
     let (high, low) = (value / PORTS, value % PORTS);
     let high = u32::try_from(high).expect("no test writes that often");
@@ -371,7 +372,7 @@ fn check(holds: bool, fault: impl FnOnce() -> String) -> Verdict {
 }
 
 const BASE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 0);
-/// The number of counter values that one IP address encodes, one per port.
+/// The number of ports used per IP address when a test write's serial number is encoded as an address and port.
 const PORTS: u64 = 30_000;
 
 #[cfg(test)]

@@ -138,8 +138,8 @@ async fn cluster_of_three_restores_only_from_its_highest_server() {
     refused(folder.path(), &[&second[..], &member].concat(), 2, &["highest id, 3"]).await;
 }
 
-/// Only the first leader has the restored state, and it is paused or killed before the other servers copy it. They
-/// consider it down, but without any state they cannot elect another leader.
+/// After a restore, only the first leader has the data. The test pauses or kills it before the other servers have
+/// copied that data. They detect the failure, but cannot elect another leader while they have no state.
 #[tokio::test]
 async fn restored_cluster_starts_despite_a_failure_of_its_first_leader() {
     let folder = backup_of_100_users().await;
@@ -346,7 +346,8 @@ async fn backup_requires_read_access_to_the_operator_key() {
     refused(folder.path(), &command, 1, &["as the server's user", &file]).await;
 }
 
-/// Any local user can listen on a free port and relay a real server's challenge for the operator key.
+/// The threat: any local user can pose as a server on a free port, and relay a real server's authentication
+/// challenge to obtain the operator key.
 #[tokio::test]
 async fn operator_key_is_not_sent_to_an_impostor() {
     let (server, folder) = (Server::start(), new_directory());

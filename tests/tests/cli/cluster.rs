@@ -1,4 +1,5 @@
-//! `serve` and `dev`: their output, their shutdown, and one process per server.
+//! Tests of `rollcall serve` and `rollcall dev`: their output, their shutdown, and that each server runs in its own
+//! process.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

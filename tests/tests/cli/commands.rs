@@ -1,4 +1,4 @@
-//! The client commands: their text and JSON output, and their exit codes.
+//! Tests of the CLI's client commands: their text and JSON output, and their exit codes.
 
 use rollcall_tests::{
     cluster::Cluster,

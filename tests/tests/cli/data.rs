@@ -1,4 +1,4 @@
-//! The data directories of `serve` and `dev`, and recovering state from them.
+//! Tests of the data directories that `rollcall serve` and `rollcall dev` use, and of recovering state from them.
 
 use std::{
     fs,
@@ -144,5 +144,5 @@ async fn dev_in_memory_creates_no_files() {
     assert_eq!(entries(folder.path()), NOTHING);
 }
 
-/// The entries of an empty directory.
+/// An empty list of paths, as expected when listing a file system directory that has no files.
 const NOTHING: [PathBuf; 0] = [];

@@ -1,4 +1,5 @@
-//! `[[pusher.apps]]` in `check-config`, at startup and on SIGHUP.
+//! Tests of how the `[[pusher.apps]]` configuration is handled by `check-config`, at startup and on a SIGHUP
+//! reload.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Rooms in the terminal and in scripts: `join`, `send` and `watch --messages`.
+//! Tests of the CLI's room commands (`join`, `send` and `watch --messages`), in a terminal and in scripts.
 
 use rollcall_tests::{
     command::{Running, run, run_with_stdin},

@@ -1,4 +1,4 @@
-//! Settings precedence (flags, environment, file, defaults), and errors that name the file and key.
+//! Tests of the precedence of settings (flags, environment, file, defaults), and that errors name the file and key.
 
 use std::path::Path;
 

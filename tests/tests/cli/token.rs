@@ -1,5 +1,4 @@
-//! Authentication and authorization from the command line: creating and explaining tokens, ending sessions, and
-//! TLS.
+//! Tests of the CLI's security features: creating and explaining tokens, ending sessions, and connecting with TLS.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `[[webhooks]]` in `check-config` and `dev`, and delivery behaviour that does not depend on the backend.
+//! Tests of the `[[webhooks]]` configuration in `check-config` and `dev`. Also tests the webhook delivery behaviour
+//! that is the same for every storage backend.
 
 use std::fs;
 

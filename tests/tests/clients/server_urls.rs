@@ -1,4 +1,5 @@
-//! The URLs by which clients reach servers: several seed URLs per server, advertised URLs and unreachable URLs.
+//! Tests of the URLs by which clients reach servers: several seed URLs per server, advertised URLs and unreachable
+//! URLs.
 
 use std::collections::BTreeMap;
 

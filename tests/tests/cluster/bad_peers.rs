@@ -210,7 +210,8 @@ async fn server_of_another_cluster_is_refused() {
 }
 
 async fn refused_for(cluster: &Cluster, id: u64, reason: &str) {
-    // Either server may detect the mismatch first; the other then counts a refusal with reason `by_peer`.
+    // Either server may be the first to refuse the peer connection. The other server's metrics then count the
+    // refusal with the reason `by_peer`.
     eventually("it is refused", async || {
         let server = cluster.server(id);
         let refused = refusals(server, reason).await + refusals(server, "by_peer").await;

@@ -1,4 +1,4 @@
-//! Leaders and followers that are killed and restart without any state.
+//! Tests in which leaders and followers are killed and restart without any state.
 
 use std::collections::VecDeque;
 

@@ -43,7 +43,7 @@ async fn history_is_identical_on_all_servers_after_a_flood_and_crashes() {
         let text = &text;
         async move {
             for n in 0..MESSAGES_PER_SENDER {
-                // One sender posts small messages to its own room between the others' large ones.
+                // One sender posts small messages to a separate room, while the other senders post large ones.
                 let data = if name == "small/tom" { json!(n) } else { json!([n, text]) };
                 client.call("SendMessage", json!({ "username": name, "data": data })).await;
             }
@@ -125,8 +125,8 @@ async fn subscriber_receives_every_message_despite_a_presence_gap() {
     let mut cluster = Cluster::with(3, &["--history-changes", "20"]).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
     for (round, id) in [1, 2, 3].into_iter().cycle().take(12).enumerate() {
-        // Repeat until a subscriber has needed a snapshot. On a slow machine, one server pause may not span enough
-        // writes to overflow the event history.
+        // Repeat until a subscriber has fallen so far behind that it needed a snapshot. On a slow machine, too few
+        // writes may happen during one server pause to cause that.
         if round >= 3 && witness.counts().snapshots > 0 {
             break;
         }

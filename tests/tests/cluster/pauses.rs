@@ -1,4 +1,4 @@
-//! Servers that are paused with SIGSTOP and resume unaware of the elapsed time.
+//! Tests in which servers are paused with SIGSTOP and resume unaware of the elapsed time.
 
 use rollcall_tests::{
     cluster::Cluster,

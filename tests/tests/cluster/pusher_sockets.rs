@@ -1,4 +1,4 @@
-//! Pusher sockets through a leader change and the loss of the quorum.
+//! Tests of Pusher client connections during a leader change and a loss of quorum.
 
 use rollcall_tests::{
     cluster::Cluster,

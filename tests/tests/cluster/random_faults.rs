@@ -50,7 +50,7 @@ impl Fault {
         }
     }
 
-    /// Whether the fault lasts until the other servers have made progress.
+    /// Whether the test keeps this fault in place until the other servers have made progress.
     const fn lasts(self) -> bool {
         !matches!(self, Self::Hiccup)
     }

@@ -129,7 +129,7 @@ impl Deployment {
         }
     }
 
-    /// Checks that every running server votes, knows `ann` and issues a new number.
+    /// Checks that every running server is a voter, has the user `ann` registered and issues a new sequence number.
     async fn check(&mut self) {
         self.await_voters().await;
         for &id in self.running.keys() {

@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Flags for a short grace period. After a server failure it lasts up to three seconds longer.
+/// Server flags for a short session grace period. A server failure extends that period by up to three seconds.
 const SHORT: &[&str] = &["--session-grace-ms", "500"];
 
 /// Connects one client to each of these servers and subscribes it to all changes.
@@ -40,7 +40,8 @@ async fn expect_expiry(watchers: &mut [Client], names: &[&str]) {
     assert!(received.iter().all(|pushes| *pushes == received[0]), "{received:?}");
 }
 
-/// Registers a marker user and asserts that its join is each subscriber's next event.
+/// Checks that the subscribers have no unread events, by registering the user `marker` and asserting that its join
+/// arrives next.
 async fn expect_nothing_more(watchers: &mut [Client], actor: &mut Client, marker: &str) {
     let written = actor.register(marker, 1).await;
     for watcher in watchers {

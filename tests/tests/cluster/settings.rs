@@ -11,7 +11,8 @@ use serde_json::json;
 async fn rolling_restart_changes_cluster_settings() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
-    // Restart the leader first, so that servers with both old and new settings get to lead.
+    // Restart the leader first, so that a server with the old settings leads for a while, and later one with the
+    // new settings.
     let leader = cluster.leader().await;
     let turn: Vec<_> = std::iter::once(leader).chain(cluster.others(leader)).collect();
     for id in turn {

@@ -8,8 +8,8 @@ const SNAPSHOT_AFTER: usize = 34_000;
 /// Enough registrations for a snapshot of several megabytes, which takes many chunks.
 const REGISTRATIONS: usize = 4_000;
 
-/// Sends every `parts`-th write of the test load, starting at `part`, with pipelining. The returned client keeps
-/// its registrations alive.
+/// Sends one client's share of the test's writes, pipelined: every `parts`-th write, starting at index `part`. The
+/// returned client keeps its registrations alive.
 async fn fill(server: &Server, part: usize, parts: usize) -> Client {
     const IN_FLIGHT: usize = 200;
     let mut client = Client::new(server).await;

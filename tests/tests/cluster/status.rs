@@ -1,4 +1,4 @@
-//! What servers report about themselves and their peers in `GetStatus`, `Welcome` and metrics.
+//! Tests of what servers report about themselves and their peers in `GetStatus`, `Welcome` and metrics.
 
 use rollcall_tests::{
     cluster::Cluster,

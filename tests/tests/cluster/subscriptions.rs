@@ -138,7 +138,8 @@ async fn lagging_server_catches_up_before_resuming_a_subscription() {
                     .await;
             since = revision(&written);
         }
-        // The paused server wakes up with this request pending and a state older than the revision `since`.
+        // When the paused server resumes, this request is already waiting for it. The server's state is then still
+        // older than the requested revision `since`.
         let filter = json!({ "all": true, "since": since });
         let mut request_id = mover.submit("Subscribe", filter.clone()).await;
         cluster.cont(late);

@@ -44,7 +44,7 @@ struct Outcomes {
 }
 
 impl Outcomes {
-    /// Counts a refusal to start, and checks its exit code and error message.
+    /// Records that the server refused to start on a corrupted file, and checks its exit code and error message.
     #[track_caller]
     fn record_refusal(
         &mut self,

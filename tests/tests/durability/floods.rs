@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// The default journal size, scaled down by 64.
+/// The server flag that sets the journal size to 1/64 of its default.
 const SMALL_JOURNAL: &str = "--journal-bytes=1048576";
 /// The recommended disk size of 300 MiB, scaled down by 64 and rounded up.
 const DISK_MIB: u64 = 5;
@@ -58,7 +58,8 @@ async fn repeated_transient_and_evicted_batches_do_not_fill_the_disk() {
     assert!(!server.log().contains("no space for a snapshot"), "{}", server.log());
 }
 
-/// Release 6aee268 can leave a journal far beyond the snapshot threshold, with no snapshot or preallocated segment.
+/// Release 6aee268 could let the journal grow far beyond the size that should trigger a snapshot. Its data
+/// directory then has neither a snapshot nor a preallocated journal segment.
 #[tokio::test]
 async fn a_server_starts_on_a_disk_that_its_journal_filled_and_frees_it() {
     let disk = SmallDisk::new(48);

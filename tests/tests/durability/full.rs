@@ -96,8 +96,8 @@ async fn cluster_stays_available_when_a_followers_disk_is_full() {
     cluster.wait_ready_of(1).await;
     witness.wait_for_progress(&[1, 2, 3]).await;
 
-    // Wait for the preallocated spare journal segment: an unfinished one is removed when the disk fills up, which
-    // would free space again.
+    // Wait until the server has preallocated its spare journal segment. If the disk filled up earlier, the server
+    // would delete the unfinished file, and the disk would no longer be full.
     eventually("the spare segment is written", async || {
         match folder.join("spare").metadata().map(|it| it.blocks() * 512) {
             Ok(bytes) if bytes >= 16 << 20 => Ok(()),

@@ -32,7 +32,8 @@ pub(crate) struct Load {
     about: String,
 }
 
-/// A username that is registered repeatedly with increasing values.
+/// The last value sent and the last value acknowledged for one user, which the test registers repeatedly with
+/// increasing values.
 #[derive(Clone, Copy, Default)]
 struct UserProgress {
     sent: u64,
@@ -263,7 +264,7 @@ impl RunningLoad {
     }
 }
 
-/// The number of usernames, small enough for one lookup response.
+/// The number of usernames that the test load writes to. All of them fit in one lookup response.
 const PEOPLE: usize = 120;
 /// The maximum number of writes in flight, below the 64 results that a session keeps for retries.
 const WINDOW: u64 = 60;

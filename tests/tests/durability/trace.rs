@@ -52,8 +52,8 @@ async fn both_quorum_servers_sync_before_the_response() {
     cluster.kill9(2);
     let mut seen = BTreeSet::new();
     for attempt in 0..ATTEMPTS {
-        // The two servers may take turns as leader on each attempt. Switch the slow one only every second attempt,
-        // so that it is seen in both roles.
+        // The server with the slower disk must be tested as both leader and follower. Leadership may alternate with
+        // each attempt, so change which server is slower only on every second attempt.
         let slow = if attempt % 4 < 2 { 1 } else { 3 };
         for id in [1, 3] {
             let held_up = if id == slow { LONG_SYNC_DELAY } else { SYNC_DELAY };
@@ -81,9 +81,9 @@ async fn both_quorum_servers_sync_before_the_response() {
             let calls = read(&record(id));
             let synced = synced(&calls);
             for (requested, answered) in &spans {
-                // Widen the interval by the tolerated clock drift. This cannot hide a bug: a premature response
-                // would be early by a whole disk sync, and the previous write's sync is also further away than the
-                // tolerance.
+                // The disk sync must lie between the request and its response. Widen that interval by the tolerated
+                // clock drift. This cannot hide a bug, because the tolerance is shorter than one sync: a premature
+                // response still fails the check, and the previous write's sync still lies outside.
                 let (from, to) = (*requested - CLOCK_TOLERANCE_US, *answered + CLOCK_TOLERANCE_US);
                 let within = |sync: &Synced| sync.written.us >= from && sync.done.us <= to;
                 let about = |call: &&Call| call.done.us > from && call.begun.us < to;
@@ -113,7 +113,7 @@ async fn write(client: &mut Client, name: &str, number: usize) {
     }
 }
 
-/// A system call that returned.
+/// A completed system call in the `strace` output.
 #[derive(Clone, Debug)]
 struct Call {
     name: String,

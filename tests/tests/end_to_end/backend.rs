@@ -1,4 +1,5 @@
-//! The console's features for back-end developers: user and room counts, test messages and webhook lag.
+//! Tests of the web console's features for back-end developers: user and room counts, test messages and webhook
+//! lag.
 
 use rollcall_tests::{
     server::{Server, new_directory},

@@ -1,4 +1,4 @@
-//! The console's top bar and server panel: cluster health and the page's own connection.
+//! Tests of the web console's top bar and server panel, which show cluster health and the page's own connection.
 
 use std::time::Instant;
 
@@ -41,7 +41,7 @@ async fn panel_matches_the_servers_status() {
     page.assert_equal("the end of the revision", newest.ends_with(revision), true).await;
     page.assert_equal("it is one", revision.is_empty(), false).await;
 
-    // Requests appear in the charts at their next redraw.
+    // Keep sending requests until the console redraws its latency chart and shows them.
     let begun = Instant::now();
     while page.value(LATENCY_PATH).await == "" {
         assert!(begun.elapsed() < TEST_TIMEOUT, "the charts show nothing");

@@ -1,4 +1,4 @@
-//! Rooms in the console: the room list, members, history, live messages and sending a message.
+//! Tests of rooms in the web console: the room list, members, history, live messages and sending a message.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;

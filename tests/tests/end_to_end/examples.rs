@@ -1,4 +1,4 @@
-//! The example pages that the server embeds, each in two browsers while the leader is killed.
+//! Tests of the example pages that the server embeds. Each runs in two browsers while the leader is killed.
 
 use futures::join;
 use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::Server};

@@ -103,7 +103,8 @@ async fn duplicated_tabs_have_their_own_ids_without_web_locks() {
     page.switch_to(&first).await;
     page.value(numbers).await;
 
-    // Duplicate the tab between a reload and the next `connect`, when the client id is not marked as in use.
+    // Duplicate the tab after a reload but before it calls `connect`. At that moment, the tab's stored client id is
+    // not marked as in use.
     page.reload().await;
     let [_, early] = page.open_copy(&site.url("/tab.html?plain")).await;
     page.switch_to(&first).await;
@@ -133,8 +134,8 @@ async fn a_leave_that_arrives_after_the_reloaded_page_joined_is_ignored() {
     cluster.cont(stopped);
     cluster.wait_ready().await;
 
-    // Resend the old page's leave request. The retry gets the same result as the original, whichever is applied
-    // first.
+    // To learn the result of the leave request sent before the reload, resend it with the same request id. Both
+    // copies get the same result, whichever is applied first.
     let leave = page.value("return JSON.parse(sessionStorage.leave)").await;
     let mut old_page = Client::with_id(cluster.server(other), id.as_str().expect("an id")).await;
     let request = leave["id"].as_u64().expect("a request id");

@@ -53,7 +53,7 @@ impl Scenario {
             let kinds = ["push", "push", "push", "push", "note", "note", "join", "leave", "quiet"];
             let kind = if random.below(80) == 0 { "end" } else { kinds[random.below(9)] };
             let number = random.below(24) as u64;
-            // A message's previous sequence number sometimes equals its own `number`, which is invalid.
+            // Sometimes generate an invalid message, whose predecessor's sequence number equals its own.
             let previous = number.saturating_sub(random.below(5) as u64);
             (time, kind, ["a", "b", "c"][random.below(3)], previous, number)
         });

@@ -86,7 +86,8 @@ async fn with_tokens_each_tab_of_a_user_is_a_device_that_a_reload_keeps() {
     page.assert_equal("the device after a reload", page.value(device).await, stored_device.clone())
         .await;
 
-    // Another client takes over this tab's device, which ends the tab's membership.
+    // Another client registers the same username and device as this browser tab, which removes the tab from the
+    // room.
     let take = format!("await other.connectUser('hall/ann', {{ device: {stored_device} }})");
     page.value(&format!(
         "const {{ Rollcall }} = await import('{}/client/rollcall.js'); \

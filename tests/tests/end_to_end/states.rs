@@ -1,5 +1,5 @@
-//! The console's UI states that a single server can cause: empty, loading, disconnected, access denied and a burst
-//! of joins.
+//! Tests of the web console's UI states that need only one server: empty, loading, disconnected, access denied and
+//! a burst of joins.
 
 use rollcall_tests::{command::Running, server::Server, wire::Client};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! The console and the examples behind nginx, under the path `/rt/`.
+//! Tests that the web console and the example pages work behind nginx, under the path `/rt/`.
 
 use rollcall_tests::{
     browser::Browser,

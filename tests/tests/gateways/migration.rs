@@ -129,7 +129,8 @@ async fn a_postgresql_and_a_data_directory_of_format_4_open_whole() {
     opens_whole("postgres", &postgres.address("it"), data).await;
 }
 
-/// Revisions normally derive from the clock, and those in this backup are far ahead of this machine's time.
+/// The revisions in this backup are far ahead of this machine's clock, from which new revisions are normally
+/// derived.
 #[tokio::test]
 async fn a_backup_of_format_4_is_restored_into_gateways() {
     let (etcd, home, recording) =

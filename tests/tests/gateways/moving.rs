@@ -1,5 +1,5 @@
-//! Moving the replicated state between the built-in cluster and etcd by backup and restore, and snapshot transfer
-//! between gateways.
+//! Tests of moving the replicated state between the built-in cluster and etcd by backup and restore. Also tests
+//! snapshot transfer between gateways.
 
 use std::path::Path;
 

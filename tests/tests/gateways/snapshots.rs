@@ -1,4 +1,5 @@
-//! Snapshots in the log store: gateways can be replaced with empty ones at any time.
+//! Tests of state snapshots in the log store (etcd or PostgreSQL). They let any gateway be replaced by one with an
+//! empty disk.
 
 use std::collections::BTreeSet;
 
@@ -106,8 +107,8 @@ async fn uploads(store: &str) -> (usize, usize) {
     (names.len(), records.list("manifest/").await.unwrap().len())
 }
 
-/// The number of users to register: enough to trigger a log trim, which removes at least 1,000 entries. Together
-/// with the test's messages, they also make the state exceed etcd's request size limit.
+/// The number of users to register. It is enough to make the gateway trim the log, which happens only once 1,000
+/// entries can be removed. These users and the test's messages also make the state too large for one etcd request.
 const USERS: usize = 1_010;
 /// The number of snapshot bytes after which the test stalls the upload. It is more than one chunk and far less than
 /// the whole snapshot.

@@ -1,4 +1,5 @@
-//! The HTTP API with third-party software: Chromium's `EventSource` through nginx, and schemathesis.
+//! Tests of the HTTP API with third-party clients: Chromium's `EventSource` through nginx, and the OpenAPI fuzzer
+//! schemathesis.
 
 use std::path::Path;
 

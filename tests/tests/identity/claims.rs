@@ -1,4 +1,5 @@
-//! What clients, the server log, `token --explain` and `check-config` report about tokens and `[auth]`.
+//! Tests of the diagnostics for tokens and the `[auth]` configuration, as shown to clients, in the server log, by
+//! `token --explain` and by `check-config`.
 
 use rollcall_tests::server::{CONFIG, Server};
 use rollcall_tests::tokens::{Issuer, now};

@@ -1,4 +1,5 @@
-//! Keys at a URL: rotation, outages and TLS. A unit test in the server covers the schedule of fetches.
+//! Tests of JWT keys fetched from a JWKS URL: key rotation, outages and TLS. A unit test in the server covers the
+//! schedule of fetches.
 
 use rollcall_tests::http::request;
 use rollcall_tests::server::Server;
@@ -17,8 +18,8 @@ async fn an_unknown_key_id_fetches_the_rotated_keys() {
     server.wait_for_log("loaded JWKS").await;
     let mut before = log_in(&server, &old.token("ann")).await;
     provider.respond(200, &keys(&[&new]));
-    // `Hello` and the HTTP request both wait for the key fetch instead of failing, and the request after `Hello`
-    // waits too.
+    // The token is signed with a key that the server has not fetched yet. `Hello` and the HTTP request must wait
+    // for that fetch instead of failing. So must the WebSocket request that follows `Hello`.
     let (mut bob, token) = (Client::new(&server).await, new.token("bob"));
     bob.submit("Hello", json!({ "token": token })).await;
     let bearer = format!("Authorization: Bearer {token}\r\n");

@@ -1,4 +1,4 @@
-//! Tokens and keys made by `PyJWT` and `jose`.
+//! Tests that the server works with tokens and keys made by the JWT libraries `PyJWT` and `jose`.
 
 use std::path::{Path, PathBuf};
 

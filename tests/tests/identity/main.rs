@@ -1,4 +1,5 @@
-//! Identity providers: tokens of other JWT libraries, keys at a URL, and the reasons given for a refusal.
+//! Tests of compatibility with identity providers: tokens from other JWT libraries, keys fetched from a JWKS URL,
+//! and the reasons reported for refused tokens.
 
 mod claims;
 mod jwks;

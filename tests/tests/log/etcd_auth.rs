@@ -1,4 +1,4 @@
-//! etcd with authentication: token renewal, password rotation and the permission to compact.
+//! Tests of etcd with authentication enabled: token renewal, password rotation and the permission to compact.
 
 use std::{fs, net::SocketAddr};
 

@@ -1,4 +1,5 @@
-//! The log's guarantees while the log store is killed, paused, restarted or rolled back.
+//! Tests that the replicated log keeps its guarantees while its store (etcd or PostgreSQL) is killed, paused,
+//! restarted or rolled back.
 
 use std::{cell::Cell, collections::BTreeMap};
 

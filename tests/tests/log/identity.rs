@@ -14,8 +14,8 @@ async fn log_of(log_store: &impl LogStore) -> Log {
     open(settings(log_store, "it"), b"base".to_vec()).await.expect("the store is running")
 }
 
-/// Appends a batch to the log and returns its log position. Also returns what a gateway that only read the batch
-/// remembers in order to detect a log rollback.
+/// Appends a batch to the log and returns its log position. Also returns the evidence that a gateway keeps after
+/// reading that batch, which lets it detect a later log rollback.
 async fn append(log_store: &impl LogStore, text: &str) -> (u64, Evidence) {
     let mut writer = Gateway::run(log_of(log_store).await);
     writer.append(text).await;

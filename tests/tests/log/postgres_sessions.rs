@@ -1,4 +1,5 @@
-//! PostgreSQL as it is operated: unsuitable defaults, rotated passwords and PgBouncer.
+//! Tests against PostgreSQL under production conditions: unsuitable default settings, rotated passwords and
+//! PgBouncer.
 
 use std::{fs, path::Path};
 

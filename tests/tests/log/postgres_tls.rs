@@ -1,4 +1,5 @@
-//! The `sslmode` values, and certificates created with `openssl` in the ways that PostgreSQL's manual describes.
+//! Tests of TLS connections to PostgreSQL. They cover the `sslmode` values, and certificates created with `openssl`
+//! as PostgreSQL's manual describes.
 
 use std::{fs, process::Command};
 

@@ -72,7 +72,8 @@ impl Scene {
             let addresses = servers.iter().map(|server| server.address());
             Job { name, tls: false, servers: addresses.zip(keys).collect() }
         };
-        // Read the key from its file, because the TLS server does not reveal the path over plain HTTP.
+        // Read the operator key directly from its file. The TLS-only server cannot be asked for the file's path
+        // over plain HTTP.
         let key = fs::read_to_string(self.tls.data_dir().join("operator-key"));
         let tls = vec![(self.tls.address(), key.expect("it is there from the start"))];
         [

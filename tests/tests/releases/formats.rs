@@ -38,7 +38,7 @@ async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Serv
     Server::with_storage(StorageMode::In(folder), &[LONG_GRACE, flags].concat())
 }
 
-/// Compares all users and messages with those that the release reported.
+/// Asserts that the server's users and messages match those recorded from the earlier release that wrote the data.
 async fn assert_state(server: &Server, format: &str, file: &str) {
     let expected: Value = serde_json::from_slice(&unpack(&data(format).join(file))).expect("JSON");
     let mut client = Client::new(server).await;

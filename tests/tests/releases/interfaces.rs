@@ -103,8 +103,8 @@ async fn every_metric_keeps_its_name_and_type() {
     }
 }
 
-/// Covers the metrics that only gateways, webhooks or TLS produce, using `docs/reference/metrics.md`, which is
-/// generated from the metrics registry.
+/// Checks metric labels against `docs/reference/metrics.md`, which is generated from the metrics registry. This
+/// also covers the metrics that appear only with gateways, webhooks or TLS.
 #[test]
 fn every_metric_keeps_its_labels() {
     let page = read("../docs/reference/metrics.md");

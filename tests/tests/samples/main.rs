@@ -42,10 +42,11 @@ const PAGES: &[&[&str]] = &[
     &["docs/operations/upgrades.md"],
 ];
 
-/// Directories in which every `rollcall` command is at least parsed, including those for remote machines.
+/// The documentation directories whose example `rollcall` commands are checked for valid syntax, even if they
+/// cannot be run here.
 const OPERATORS: [&str; 4] = ["docs/deployment", "docs/operations", "docs/clients", "docs/guides"];
 
-/// The marks that exempt a sample from being run, each with its reason.
+/// The keywords that mark a documentation code sample as not to be run, each with its reason.
 const NOT_RUN: [(&str, &str); 4] = [
     ("build", "it builds and tests everything; the step `dev smoke` runs `cargo xtask dev`"),
     ("forever", "it runs until Ctrl-C"),

@@ -1,4 +1,5 @@
-//! Invalid and loosely typed arguments. Rust's types rule out the latter, so the Rust client is given strings.
+//! Tests of client calls with invalid or loosely typed arguments. Rust's type system rules out loose typing, so the
+//! Rust client is given strings instead.
 
 use rollcall_tests::server::Server;
 use serde_json::json;

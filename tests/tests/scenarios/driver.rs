@@ -143,7 +143,7 @@ impl Driver {
     }
 }
 
-/// Completes the options of `join`: the room is `hall` and the name `ann` unless given.
+/// Adds the test defaults to the options of a `join` command: the room `hall` and the member name `ann`.
 pub(crate) fn ann(handle: &str, mut options: Value) -> Value {
     let fields = options.as_object_mut().expect("options are an object");
     for (name, value) in [("handle", handle), ("room", "hall"), ("as", "ann")] {

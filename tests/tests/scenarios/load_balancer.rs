@@ -44,8 +44,8 @@ async fn survives_drain(language: Language, advertise: Advertise) {
         Running::start(&["drain", "--json", "--over", "60s", "--server", &setup.cluster.url(node)]);
     drain.line().await;
     setup.chat().await;
-    // The draining server would disconnect its only client at the end of the drain. SIGTERM makes it do so now,
-    // still with a `retry_after_ms` of 60 s.
+    // The draining server would wait until the end of the drain to disconnect its only client. Send SIGTERM to make
+    // it disconnect the client now. It still tells the client to stay away for 60 s (`retry_after_ms`).
     setup.cluster.terminate(node);
     setup.chat_until_moved_from(node).await;
 }

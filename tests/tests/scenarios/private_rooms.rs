@@ -1,4 +1,4 @@
-//! Granting and revoking access to rooms, public rooms, and the reasons why tokens are refused.
+//! Tests of room access: granting and revoking it, public rooms, and the reasons reported for refused tokens.
 
 use std::fs;
 

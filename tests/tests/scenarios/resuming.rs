@@ -1,4 +1,5 @@
-//! Resuming from a cursor after the application restarts, and continuing after a restore from backup.
+//! Tests that a client resumes from a saved cursor after the application restarts, and continues after the server
+//! is restored from a backup.
 
 use rollcall_tests::{
     command::run,

@@ -1,4 +1,5 @@
-//! Latency and limited bandwidth: large responses, frequent updates and bursts of messages.
+//! Tests of clients on a network with high latency and low bandwidth, using large responses, frequent updates and
+//! bursts of messages.
 
 use std::{collections::BTreeMap, time::Duration};
 

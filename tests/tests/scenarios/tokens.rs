@@ -1,4 +1,4 @@
-//! Fixed tokens, expired tokens, and token callbacks that fail.
+//! Tests of how clients handle fixed tokens, expired tokens and token callbacks that fail.
 
 use std::{fs, path::PathBuf};
 

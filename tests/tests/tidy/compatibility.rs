@@ -27,7 +27,8 @@ fn new_public_types_are_non_exhaustive() {
     let files = project_files();
     let mut faults = Vec::new();
     for (directory, released) in RELEASED {
-        // Each listed name exempts only one type from `#[non_exhaustive]`, so a new type cannot reuse the name.
+        // Each name on the list of released types exempts only one type from needing `#[non_exhaustive]`. A new
+        // type with the same name is therefore still reported.
         let mut released: Vec<_> = released.split_whitespace().collect();
         for file in files.iter().filter(|it| it.within(&[directory]) && is_current(it)) {
             for name in exhaustive_types(&file.text) {
@@ -45,7 +46,7 @@ fn new_public_types_are_non_exhaustive() {
 #[test]
 fn the_server_and_the_session_do_not_use_released_types() {
     let directories = ["server/src", "crates", "shared/src", "client-wasm/src"];
-    // These files re-export the types frozen by a release at their public paths.
+    // These files are exempt, because they only re-export the types that earlier releases made public.
     let exports = ["shared/src/lib.rs", "shared/src/codec.rs", "server/src/health.rs"];
     check("uses a released type; use `wire` or `client_session`", |file| {
         if !(file.within(&directories) && is_current(file)) {

@@ -66,7 +66,8 @@ fn only_the_service_writes_to_the_backend() {
 
 #[test]
 fn a_write_that_bypasses_admission_is_found() {
-    // This sample is from `transport/http/pusher.rs` of release 6aee268.
+    // This test input is real code with a forbidden write, taken from `transport/http/pusher.rs` of release
+    // 6aee268.
     let trigger = "
         let call = Call::Publish { messages: take_entry(&mut trigger.messages), key: None };
         service.backend.calls().call(call).await.map_err(|why| {";
@@ -85,8 +86,8 @@ fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
     let writes = ["Call::", ".calls()", "ClientInput::Write", "backend.change_members("];
     let is_within =
         |places: &[&str]| places.iter().any(|it| path.starts_with(&format!("server/src/{it}")));
-    // `reserved.rs` and `admission.rs` may submit writes on the server's own behalf. The first reserves a username
-    // prefix, and the second enforces a token revocation.
+    // `reserved.rs` and `admission.rs` are allowed to submit writes that no client requested. `reserved.rs`
+    // reserves a username prefix, and `admission.rs` enforces a token revocation.
     let may_write = ["service/ops", "service/reserved.rs", "service/shard/admission.rs"];
     if !is_within(&["transport", "protocol", "service"]) || is_within(&may_write) {
         return Vec::new();

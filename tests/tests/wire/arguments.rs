@@ -200,7 +200,7 @@ async fn meta_size_limit_ignores_whitespace_between_json_tokens() {
     );
     client.send_text(message).await;
     assert_eq!(client.reply(1).await["type"], "Connected");
-    // Whitespace inside a string does count towards the limit.
+    // Whitespace inside a JSON string counts towards the size limit of `meta`.
     let meta = json!({ "k": " ".repeat(1025 - r#"{"k":""}"#.len()) });
     client.skip_ids_to(1);
     client.refused("ConnectUser", connect_with("meta", meta), "too_large").await;

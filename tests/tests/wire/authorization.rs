@@ -1,4 +1,4 @@
-//! Authorization of private and public rooms, and token revocation.
+//! Tests of access control for private and public rooms, and of token revocation.
 
 mod matrix;
 mod revocation;

@@ -78,6 +78,6 @@ async fn events_of_one_batch_share_socket_writes() {
 }
 
 const REQUESTS: u64 = 50;
-/// The maximum number of consensus input batches, or of socket writes, that one burst of requests may cause. It is
-/// above one because a busy machine may split the burst.
+/// An upper bound on the work that one burst of requests may cause, counted in batches sent to the consensus thread
+/// or in socket writes. Ideally each count is one, but a busy machine may split the burst.
 const FEW: u64 = 10;

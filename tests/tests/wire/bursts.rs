@@ -52,7 +52,8 @@ async fn subscription_started_during_a_burst_has_no_gap() {
     let mut holder = Client::new(&server).await;
     let newest = register_many(&mut holder, USERS).await;
     drop(holder);
-    // Subscribe on new connections during the expiry, some with a snapshot and some resuming from the history.
+    // While the many registrations expire, keep subscribing on new connections. Some subscriptions start with a
+    // snapshot, and others resume from the event history.
     let mut links = Vec::new();
     let mut prober = Client::new(&server).await;
     loop {

@@ -1,4 +1,4 @@
-//! `POST /drain` on a single server: authorization, and what clients and load balancers observe.
+//! Tests of `POST /drain` on a single server: its authorization, and what clients and load balancers observe.
 
 use rollcall_tests::{
     http::{self, get, request},

@@ -1,4 +1,4 @@
-//! The envelope fields that every message has, and the errors about them.
+//! Tests of the envelope fields common to all protocol messages, and of the errors for invalid ones.
 
 use rollcall_tests::{
     server::Server,

@@ -1,4 +1,4 @@
-//! Server-Sent Events: framing, cursors, tokens and limits.
+//! Tests of the Server-Sent Events endpoint: framing, resume cursors, tokens and limits.
 
 use rollcall_tests::{
     api::{Events, publish},

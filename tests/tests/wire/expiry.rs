@@ -1,4 +1,4 @@
-//! Session expiry: the grace period, what keeps a session alive, and half-open connections.
+//! Tests of session expiry: the grace period, what keeps a session alive, and half-open connections.
 
 use std::time::{Duration, Instant};
 
@@ -165,8 +165,8 @@ async fn expiry_removes_each_registration_at_its_own_revision() {
         last = revision(&push);
         online_after.push((push["username"].clone(), push["online"].clone()));
     }
-    // Ann stays online until her second device expires. Carl stays online, because he also has a device in another
-    // session.
+    // The user ann stays online until the registration of her second device expires. The user carl stays online
+    // throughout, because another session has also registered a device for him.
     let ann: Vec<_> = online_after.iter().filter(|(name, _)| name == "ann").collect();
     assert_eq!((&ann[0].1, &ann[1].1), (&json!(true), &json!(false)));
     assert!(online_after.contains(&(json!("bob"), json!(false))));

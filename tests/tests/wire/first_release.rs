@@ -1,4 +1,5 @@
-//! Settings, status fields, metrics and trait implementations that users of release de5599e rely on.
+//! Tests that the settings, status fields, metrics and trait implementations that users of release de5599e rely on
+//! still work.
 
 use std::fs;
 

@@ -13,7 +13,8 @@ async fn request(link: &mut RawLink, message: Value) -> Value {
     serde_json::from_str(&link.text().await.expect("a response")).expect("JSON")
 }
 
-/// Opens a client's primary or standby connection, waiting until the cluster supports standby connections.
+/// Opens a client's primary connection or a standby (idle failover) connection. Waits until the cluster has enabled
+/// support for standby connections.
 async fn connect(server: &Server, client: &str, standby: bool) -> RawLink {
     let mut link = RawLink::upgrade(server).await;
     let hello = json!({ "type": "Hello", "id": 1, "origin": format!("client/{client}") });
@@ -63,8 +64,9 @@ async fn standby_connections_close_early_when_the_active_one_is_silent_or_closed
     let cluster = Cluster::strict(3, &["--heartbeat-ms", "500"]).await;
     let _silent = connect(cluster.server(1), "silent", false).await;
     let closed = connect(cluster.server(2), "closed", false).await;
-    // A control case: this standby (idle failover) connection is opened first. It would therefore time out first,
-    // unless the servers probe the other standby connections early.
+    // Servers should probe a client's standby (idle failover) connection early if its primary connection fails.
+    // This connection is the control case and must stay open. It is opened first, so without early probing it would
+    // be the first to time out.
     let mut unchecked = connect(cluster.server(3), "unchecked", true).await;
     let mut standbys = Vec::new();
     for (id, client) in [(2, "silent"), (3, "silent"), (1, "closed"), (3, "closed")] {

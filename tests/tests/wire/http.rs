@@ -1,4 +1,5 @@
-//! Plain HTTP on the client port: the console, the browser client, metrics and health checks.
+//! Tests of plain HTTP on the client port, which serves the web console, the browser client, metrics and health
+//! checks.
 
 use rollcall_tests::{
     http::{Response, exchange, get, get_as_operator, request},

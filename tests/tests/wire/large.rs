@@ -203,7 +203,8 @@ async fn other_responses_interleave_with_snapshot_parts() {
 
 #[tokio::test]
 async fn unread_large_responses_are_not_buffered_and_do_not_close_the_client() {
-    // The responses total twenty times the send queue, and the client reads none until all are pending.
+    // The responses add up to twenty times the capacity of the connection's send queue. The client sends all its
+    // requests before it reads any response.
     let server = Server::start();
     let (mut holder, model) = fill(&server).await;
     let mut client = Client::with_small_buffer(&server).await;

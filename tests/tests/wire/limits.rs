@@ -124,7 +124,8 @@ async fn idle_connection_uses_little_memory() {
         links.push(link);
     }
     let each = server.resident_kib().saturating_sub(before) / LINKS;
-    // A release build needs about 10 KiB. The WebSocket library's default buffer sizes would need 140.
+    // A release build needs about 10 KiB per idle connection. With the WebSocket library's default buffer sizes it
+    // would need 140 KiB.
     assert!(each <= 40, "{each} KiB for each of {LINKS} links");
 }
 

@@ -1,4 +1,4 @@
-//! `GetUserAddress` responses, and their consistency at a single revision.
+//! Tests of user lookups (`GetUserAddress`). Each response must reflect the state at a single revision.
 
 use rollcall_tests::{
     http,

@@ -1,4 +1,5 @@
-//! The memory that connections keep on the server: idle room members, and clients with large or incomplete input.
+//! Tests of the server's memory use per connection, for idle room members and for clients with large or incomplete
+//! input.
 
 use futures::{SinkExt as _, StreamExt as _};
 use rollcall_tests::http::Metrics;
@@ -123,15 +124,16 @@ async fn ordinary_subscriptions_exhaust_no_budget() {
         Server::with(&[LIMITED[0], LIMITED[1], FLAGS[0], FLAGS[1], "--buffer-bytes=1048576"]);
     let watch =
         |count| json!({ "usernames": (0..count).map(|n| format!("user-{n}")).collect::<Vec<_>>() });
-    // Small subscriptions do not count against the memory limits. If they did, these would exceed `--buffer-bytes`,
-    // which is four times the limit per IP address.
+    // Small subscriptions do not count against the server's memory limits. If they did, these 50 together would
+    // exceed even the server-wide limit, `--buffer-bytes`.
     let mut sockets = Vec::new();
     for _ in 0..50 {
         let mut socket = open_remote(&server, dial(&server).await).await;
         call(&mut socket, 2, "Subscribe", watch(50)).await;
         sockets.push(socket);
     }
-    // A large subscription does count against the memory limits, and there is still room for one.
+    // Unlike small subscriptions, a large one counts against the server's memory limits. Enough memory must be left
+    // to accept it.
     call(&mut sockets[0], 3, "Subscribe", watch(100)).await;
     buffered_reaches(&server, |bytes| bytes == 65_536.0).await;
     for socket in &mut sockets {

@@ -82,7 +82,8 @@ async fn direct_message_reaches_only_the_names_owner_at_send_time() {
     let first = send_direct(&mut ann, "ann", "bob", json!("for bob")).await;
     assert_eq!(next(&mut bob).await, (json!("for bob"), json!(first)));
 
-    // A later owner of the name receives no earlier messages, and the former owner receives no later ones.
+    // Direct messages go to the client that owns the username at send time. A later owner receives no earlier
+    // messages, and the former owner receives no later ones.
     bob.unregister("bob").await;
     eve.register("bob", 3).await;
     let retained = eve.call("Subscribe", json!({ "inbox": "bob", "messages": 10 })).await;
@@ -263,7 +264,7 @@ async fn lagging_subscriptions_receive_every_event_once_and_in_order() {
 
 #[tokio::test]
 async fn message_rate_limit_is_shared_by_a_sessions_connections() {
-    // A low rate, so that sequential requests exhaust the burst on a slow machine too.
+    // Set a low rate limit, so that sequential requests use up its burst allowance even on a slow machine.
     let server = Server::with(&["--session-messages-s", "3"]);
     let mut one = Client::new(&server).await;
     one.register("ann", 1).await;

@@ -143,12 +143,12 @@ async fn takeover_notifies_exactly_the_old_sessions_connections() {
         let replaced = link.expect_push("SessionReplaced").await;
         assert_eq!(replaced, json!({ "username": "ann", "device": "tablet" }));
     }
-    // The first session takes the device back.
+    // The first session registers ann's tablet again, and so takes that registration back from the second session.
     let back = json!({ "username": "ann", "device": "tablet", "ip": "::1", "port": 3 });
     old[1].call_as(11, "ConnectUser", back).await;
     new.expect_push("SessionReplaced").await;
-    // Prove that the bystander client has received no `SessionReplaced` so far: cause one by taking over its
-    // username, and expect that one first.
+    // Check that the uninvolved client has received no `SessionReplaced` event so far. To do so, take over one of
+    // its usernames now, and expect the resulting event to be its first.
     bystander.register("marker", 1).await;
     new.register("marker", 1).await;
     let replaced = bystander.expect_push("SessionReplaced").await;
@@ -165,7 +165,7 @@ async fn a_client_id_belongs_to_the_principal_that_used_it_first() {
     let mut thief = Client::with_id(&server, &id).await;
     thief.skip_ids_to(100);
     thief.refused("Hello", json!({ "token": "bob-secret" }), "forbidden").await;
-    // Another token of the same subject may use the client id.
+    // A different token with the same token subject (`sub`) may use the same client id.
     let mut phone = Client::with_id(&server, &id).await;
     phone.skip_ids_to(200);
     phone.call("Hello", json!({ "token": "ann-phone" })).await;

@@ -1,4 +1,5 @@
-//! Publishing, room filters, history pages, the room list and deletion over WebSocket.
+//! Tests of the WebSocket requests that publish and delete messages, filter by room, page through history and list
+//! rooms.
 
 use rollcall_tests::{
     server::Server,
@@ -9,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::quotas::{link, send_request};
 
-/// A server whose tokens are named after their subjects: two back ends, a user and an admin.
+/// Starts a server with four tokens, for two back ends, a user and an admin. Each token's text is its token subject
+/// (`sub`).
 pub(crate) fn with_publishers(flags: &[&str]) -> Server {
     let publisher = r#"publish = ["shop/*"], publish_users = ["a*"]"#;
     let tokens = [("shop", publisher), ("mail", publisher), ("ann", ""), ("ops", "admin = true")]

@@ -1,4 +1,5 @@
-//! Pusher sockets on raw frames, and their isolation from native clients.
+//! Tests of the Pusher protocol, using raw WebSocket frames. They also check that Pusher clients are isolated from
+//! clients of Rollcall's own protocol.
 
 mod channels;
 mod closing;

@@ -1,4 +1,4 @@
-//! The fields of each presence event, and which change causes which event.
+//! Tests of presence events: their fields, and which registration change causes which event.
 
 use rollcall_tests::{
     server::Server,

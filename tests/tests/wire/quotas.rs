@@ -1,5 +1,5 @@
-//! Quotas per address, connection and subject. Loopback clients are exempt, so these tests supply remote addresses
-//! through a trusted proxy header.
+//! Tests of the quotas per IP address, connection and token subject. Loopback clients are exempt, so these tests
+//! supply remote addresses through a trusted proxy header.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -192,7 +192,7 @@ async fn one_address_cannot_fill_the_directory() {
     );
 }
 
-/// The limit applies across all sessions of a subject.
+/// The registration limit applies to all sessions with the same token subject (`sub`) combined.
 #[tokio::test]
 async fn registrations_are_limited_per_subject() {
     let config = format!("[auth]\n{}", table(&[("a", "ann"), ("b", "bob")]));

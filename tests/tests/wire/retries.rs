@@ -1,5 +1,5 @@
-//! Retries: a write with the same origin and id is applied once and returns the first result, within a window of 64
-//! writes.
+//! Tests of retried writes. A write with the same client id and request id is applied once and returns the first
+//! result, provided it is among the session's last 64 writes.
 
 use rollcall_tests::{
     random_client_id,
@@ -136,7 +136,7 @@ async fn retry_returns_the_first_result_after_the_session_expired() {
     assert_eq!(client.call_as(1, "GetSequenceNumber", json!({})).await, numbers);
     assert_eq!(client.call_as(2, "ConnectUser", connect("ann", 1)).await, connected);
     assert!(!client.is_online("ann").await);
-    // Only `Hello` reveals that the session has expired.
+    // The client learns that its session has expired only when it sends `Hello`.
     let welcome = client.call_as(3, "Hello", json!({})).await;
     assert_eq!(welcome["resumed"], false);
     assert_eq!(client.call_as(1, "GetSequenceNumber", json!({})).await, numbers);

@@ -1,4 +1,5 @@
-//! Token permissions: each request with and without its permission, and invisible characters in names.
+//! Tests of token permissions. They send each request with and without the permission that it needs, and try names
+//! with invisible characters.
 
 use rollcall_tests::{
     http::request,

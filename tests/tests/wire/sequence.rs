@@ -21,7 +21,7 @@ async fn numbers_start_at_one_and_have_no_gaps() {
     );
     assert_eq!(take(&mut client, 10).await, 2);
     assert_eq!(take(&mut client, 1).await, 12);
-    // Other writes and refused requests consume no number.
+    // Other kinds of write do not consume a sequence number, and neither do refused requests.
     client.register("ann", 1).await;
     client.refused("GetSequenceNumber", json!({ "count": 0 }), "invalid_argument").await;
     assert_eq!(take(&mut client, 1).await, 13);
@@ -66,7 +66,7 @@ async fn concurrent_clients_get_numbers_without_overlap_or_gap() {
     let mut all = BTreeSet::new();
     for client in clients {
         let taken = client.await.expect("the client is done");
-        // One client's numbers increase in the order of its requests.
+        // The sequence numbers issued to one client increase in the order of its requests.
         assert!(taken.is_sorted_by(|a, b| a.0 + a.1 <= b.0), "{taken:?}");
         for (first, count) in taken {
             for number in first..first + count {

@@ -1,4 +1,5 @@
-//! `Hello` and `Welcome`, resuming a session, `GetStatus`, and the state that a session's connections share.
+//! Tests of sessions: the `Hello`/`Welcome` handshake, resuming, `GetStatus`, and the state that a session's
+//! connections share.
 
 use rollcall_tests::{random_client_id, server::Server, wire::Client};
 use serde_json::{Value, json};
@@ -115,7 +116,7 @@ async fn hello_without_the_session_number_keeps_registrations_unresumed() {
     let again = client.call("Hello", json!({})).await;
     assert_eq!(again["resumed"], false);
     assert_eq!(client.register("ann", 1).await, written);
-    // Another client's session number does not resume anything either.
+    // Sending another client's session number in `Hello` does not resume a session.
     let mut other = Client::new(&server).await;
     let welcome = other.call("Hello", json!({ "session": first["session"] })).await;
     assert_eq!(welcome["resumed"], false);

@@ -1,4 +1,5 @@
-//! Protocol support for slow networks: small response parts, and requests that arrive out of order.
+//! Tests of the protocol's support for slow networks: splitting responses into small parts, and handling requests
+//! that arrive out of order.
 
 use rollcall_tests::{
     server::Server,

@@ -1,4 +1,4 @@
-//! `Subscribe` and `Unsubscribe`: filters, snapshots, subscription numbers, and delivery without gaps or
+//! Tests of `Subscribe` and `Unsubscribe`: filters, snapshots, subscription numbers, and delivery without gaps or
 //! duplicates.
 
 use rollcall_tests::{
@@ -47,8 +47,8 @@ async fn each_filter_selects_the_same_users_in_snapshot_and_events() {
         }
         watcher.pushes_until_marker(&all["subscription"], &mut actor).await;
         let mut seen = Vec::new();
-        // The events that match the filter have already arrived, because they precede the join of the marker user
-        // that the test registered last.
+        // The test has already received the join of the user that it registered last. All earlier events that match
+        // the filter have therefore arrived too.
         let matching: Vec<&str> = ["nobody", "team-new", "Team-new", "team-a"]
             .into_iter()
             .filter(|name| matches(&filter, name))
@@ -103,7 +103,7 @@ async fn a_prefix_compares_bytewise() {
     // The largest code point has no successor to serve as a range's upper bound.
     let subscribed = actor.call("Subscribe", json!({ "prefix": "\u{10FFFF}" })).await;
     assert_eq!(names_of(&subscribed["users"]), ["\u{10FFFF}"]);
-    // A prefix may equal a whole username.
+    // A subscription's prefix filter also matches a username that equals the prefix.
     let subscribed = actor.call("Subscribe", json!({ "prefix": "\u{e8}re" })).await;
     assert_eq!(names_of(&subscribed["users"]), ["\u{e8}re"]);
 }

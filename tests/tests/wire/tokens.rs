@@ -82,7 +82,7 @@ async fn connection_cannot_change_its_principal() {
     assert_eq!(error["retry"], false);
     // The connection stays open and authenticated as ann.
     client.unregister("ann").await;
-    // Another token of the same principal is accepted, which is how tokens are renewed.
+    // The connection accepts a different token for the same user, which is how clients renew their tokens.
     client.call("Hello", json!({ "token": "again" })).await;
     client.register("ann", 2).await;
 }

@@ -1,4 +1,4 @@
-//! The WebSocket upgrade: subprotocols, origin checks and the deadline for the first message.
+//! Tests of the WebSocket upgrade: subprotocols, origin checks and the deadline for the first message.
 
 use std::time::{Duration, Instant};
 
@@ -194,7 +194,8 @@ async fn first_message_cancels_the_deadline() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let mut link = Client::new(&server).await;
     link.call("Ping", json!({})).await;
-    // A later connection times out, which proves that the first one's deadline has passed too.
+    // Wait until a newer, silent connection times out. By then, the older connection's deadline for its first
+    // message has passed too.
     let mut silent = RawLink::upgrade(&server).await;
     assert_eq!(silent.close_code().await, Some(4003));
     link.call("Ping", json!({})).await;

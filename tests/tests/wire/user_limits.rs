@@ -1,4 +1,5 @@
-//! Limits on presence writes and message bytes hold across the connections and client ids of a user.
+//! Tests that a user's rate limits on presence writes and message bytes are shared by all of that user's
+//! connections and client ids.
 
 use std::time::Instant;
 
@@ -21,8 +22,8 @@ const NAT: &str = "203.0.113.7";
 const ELSEWHERE: &str = "203.0.113.8";
 const TRUST: &str = "--trust-proxy=127.0.0.0/8";
 
-/// Starts a server on which each token equals its subject. `ann` and `eve` are users, `app` is a back end and
-/// `root` an operator.
+/// Starts a server on which each token's text is its token subject (`sub`). `ann` and `eve` are users, `app` is a
+/// back end and `root` is an operator.
 fn start(flags: &[&str]) -> Server {
     let tokens = [
         ("ann", ""),

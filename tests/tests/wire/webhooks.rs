@@ -1,4 +1,5 @@
-//! Webhook delivery: events, signatures, retries, failover, backlog limits and reloading.
+//! Tests of webhook delivery: events, signatures, retries, failover, limits on undelivered events, and
+//! configuration reloads.
 
 use std::fs;
 

@@ -177,7 +177,8 @@ fn lints() -> Vec<Step> {
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm = web::cargo("clippy --package rollcall-shared").args(["--", "-D", "warnings"]);
     let docs = |task: Task| task.arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings");
-    // Lint with fault injection here; the test step `macos` lints the product without it.
+    // Run clippy with the fault injection feature enabled. The `macos` test step covers the code with that feature
+    // disabled.
     let packages = format!("{WITH_BENCH} --features faults");
     vec![
         task(Lint, "clippy", &["make"], clippy(&format!("{packages} --all-targets"))),

@@ -47,7 +47,7 @@ pub(crate) enum Action {
 pub(crate) struct Context {
     pub(crate) plan: Plan,
     pub(crate) user: usize,
-    /// The time since the generator started.
+    /// The time since the load generator started.
     pub(crate) now: Duration,
     pub(crate) actions: VecDeque<Action>,
 }
@@ -76,12 +76,13 @@ impl Context {
         self.push(Action::Open { connection: 0, server: (self.user + offset) % servers, path });
     }
 
-    /// Sends on the user's only connection.
+    /// Sends text on the simulated user's only connection.
     pub(crate) fn send(&mut self, text: impl Into<String>) {
         self.push(Action::Send(0, text.into()));
     }
 
-    /// Verifies and reports the payload in a message.
+    /// Checks the benchmark payload in a received message. Reports a delivery if the payload is intact, and an
+    /// unexpected message otherwise.
     pub(crate) fn deliver(&mut self, message: &[u8]) {
         match payload::decode(message, self.plan.payload_bytes()) {
             Some(id) => self.push(Action::Delivered(id)),

@@ -28,7 +28,7 @@ pub(crate) struct Generator {
     pub(crate) leader: Option<usize>,
     /// The senders of the messages that reached their last recipient during the last call of [`Self::step`].
     pub(crate) completed: Vec<usize>,
-    /// The only server whose connections may close without failing the measurement.
+    /// The server that the benchmark killed, if any. A closed connection to any other server fails the measurement.
     pub(crate) killed: Option<usize>,
     context: Context,
     users: Vec<User>,

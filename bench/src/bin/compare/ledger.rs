@@ -15,7 +15,8 @@ pub(crate) struct Ledger {
     /// The latency of each delivery since [`Self::start_window`], in microseconds.
     latencies_us: Vec<u32>,
     pauses: Vec<Pause>,
-    /// For each user and each member of its room, whether the user has learned of that member.
+    /// A matrix with one flag per user and room member. A flag is set once the user has learned that the member is
+    /// in its room.
     known: Vec<bool>,
     pub(crate) unknown_members: usize,
 }
@@ -96,7 +97,8 @@ impl Ledger {
         self.unknown_members -= usize::from(!std::mem::replace(known, true));
     }
 
-    /// Discards the latencies measured during the warm-up. Its lost and duplicate messages still count.
+    /// Discards the latencies measured during the warm-up. Messages that were lost or duplicated during the warm-up
+    /// still count.
     pub(crate) fn start_window(&mut self, now: Duration) {
         self.latencies_us.clear();
         self.pauses.fill(Pause { since: now, longest: Duration::ZERO });

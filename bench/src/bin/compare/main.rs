@@ -147,7 +147,8 @@ fn run(mut options: Options) -> Result {
     }
 }
 
-/// Measures the systems in turn, starting each round with a different one. Idle systems run concurrently.
+/// Measures the benchmarked systems in turn, starting each round with a different one. In idle benchmarks, all
+/// systems run concurrently.
 fn measure(rows: &[&Row], about: &str, options: &mut Options) -> Result<Vec<Measured>> {
     let (mut results, mut jobs) = (Vec::new(), Vec::new());
     for row in rows {

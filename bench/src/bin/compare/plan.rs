@@ -61,7 +61,7 @@ impl Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Workload {
-    /// A closed loop with this many undelivered messages per room.
+    /// A closed-loop workload that keeps this many messages in flight in each room.
     Saturated {
         in_flight: usize,
     },
@@ -189,7 +189,8 @@ impl Metric {
         matches!(self, Self::Deliveries | Self::Operations)
     }
 
-    /// Error counts are reported for the worst round, because a median could hide them.
+    /// Whether this metric counts errors. Such metrics are reported for the worst benchmark round, because a median
+    /// could hide the errors.
     pub(crate) const fn counts_errors(self) -> bool {
         matches!(self, Self::Lost | Self::Dropped | Self::Duplicates)
     }

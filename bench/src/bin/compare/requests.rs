@@ -20,7 +20,7 @@ pub(crate) fn measure(
     in_flight: usize,
 ) -> Result<Sample> {
     if plan.system == System::Redis {
-        // The same number of threads as `rollcall bench`.
+        // Use as many threads as `rollcall bench` does.
         let threads = std::thread::available_parallelism()?.get().div_ceil(2);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
@@ -45,7 +45,8 @@ pub(crate) fn measure(
             plan.users,
             urls.join(",")
         );
-        // The current binary generates the load, even when the server is an older version for comparison.
+        // Always generate the load with the current `rollcall` binary, even when the server under test is an older
+        // version.
         let output = command(&programs::find(System::Rollcall)?, &arguments).output()?;
         if !output.status.success() {
             return Err(

@@ -89,8 +89,8 @@ impl Servers {
                 format!("serve --config rollcall.toml --id {id} --listen 127.0.0.1:{port}");
             let mut command = command(&plan.program, &arguments);
             command.args((plan.system != System::RollcallDisk).then_some("--in-memory"));
-            // Environment variables instead of flags, because an older binary ignores variables that it does not
-            // know.
+            // Set these limits through environment variables instead of flags, because an older server binary
+            // ignores variables that it does not know.
             command.env("ROLLCALL_SESSION_MESSAGES_S", UNLIMITED);
             command.env("ROLLCALL_SESSION_TRANSIENT_S", UNLIMITED);
             self.spawn(port, &mut command)?;

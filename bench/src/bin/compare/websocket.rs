@@ -12,12 +12,12 @@ use crate::{payload::after, plan::Result};
 #[derive(Default)]
 pub(crate) struct WebSocket {
     is_open: bool,
-    /// An incomplete frame or HTTP response.
+    /// The bytes of a partly received WebSocket frame or HTTP upgrade response.
     partial: Vec<u8>,
     fragments: Vec<u8>,
     /// Bytes to write to the socket.
     pub(crate) output: Vec<u8>,
-    /// Frames sent and received.
+    /// The number of WebSocket frames sent and received.
     pub(crate) frames: usize,
 }
 

@@ -24,7 +24,7 @@ use crate::{
 
 pub(crate) type Outcome = std::result::Result<Sample, String>;
 
-/// A line on a worker's standard output.
+/// A message from a benchmark worker process to its parent, sent as one line on standard output.
 #[derive(Serialize, Deserialize)]
 enum Report {
     /// The worker process has finished a phase, and waits for a line on its standard input before the next.

@@ -258,7 +258,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whenever a message has reached the whole room, the next member sends one.
+    /// Keeps the rooms under full load until `end`. As soon as a message has reached everyone in a room, the room's
+    /// next member sends one.
     fn saturate_until(&mut self, end: Duration) -> Result {
         let size = self.plan.room_size();
         while self.load.now() < end {

@@ -76,8 +76,9 @@ async fn measure() -> Vec<f64> {
     vec![size as f64, slowest[0], slowest[1]]
 }
 
-/// Connects `size` clients at once, then awaits `then`. Returns the seconds until half and all of the clients were
-/// served, and a description of the failure if the leader changed or a connection was lost.
+/// Connects `size` clients at once, then awaits `then`. Returns two times in seconds: until half of the clients
+/// were served, and until all were. Also returns a failure description if the leader changed or a connection was
+/// lost.
 async fn run_burst(
     cluster: &Cluster,
     size: u64,
@@ -211,7 +212,7 @@ impl Crowd {
         Self { began: Instant::now(), stats, stop, clients }
     }
 
-    /// Waits until `count` clients are registered, and returns the time since the burst began.
+    /// Waits until `count` clients are registered, and returns the time since the clients began to connect.
     async fn served(&self, count: u64) -> Duration {
         loop {
             let stats = self.stats.lock().expect(NO_PANIC).clone();

@@ -40,7 +40,8 @@ const SOCKETS_EACH: u64 = 3;
 const SURVIVORS: [u64; 2] = [2, 3];
 /// The username that all clients subscribe to.
 const NEWS: &str = "news";
-/// How long the server stays down. It is short enough that clients without jitter would all return at once.
+/// How long the killed server stays down. The time is so short that, without jitter, all clients would reconnect at
+/// the same moment.
 const DOWN: Duration = Duration::from_millis(300);
 /// The clients' maximum reconnect delay, over which their reconnects are spread.
 const SPREAD: Duration = Duration::from_secs(5);

@@ -13,7 +13,8 @@ use crate::{bench::rate_and_cost, client::restart_ms};
 
 /// The length of each test message's text in bytes, just under the maximum message size.
 const TEXT_BYTES: usize = 16_000;
-/// The number of messages that fill a room's history. `ROOMS` full rooms reach the total retention limit.
+/// The number of messages that fill one room's history. Filling `ROOMS` rooms reaches the server's total limit for
+/// retained messages.
 const MESSAGES_PER_ROOM: usize = 66;
 const ROOMS: usize = 66;
 /// The number of messages per sender. It is just under the burst size that the server's rate limit allows.

@@ -24,7 +24,7 @@ pub(crate) struct Outage {
     pub(crate) to: Role,
     /// The number of writing clients. Each is connected to all servers.
     pub(crate) writers: usize,
-    /// The server that the writers use first.
+    /// The server that the writing clients send their requests to at first.
     pub(crate) at: Role,
 }
 
@@ -179,7 +179,8 @@ async fn record_requests(
 }
 
 impl Timeline {
-    /// The time from the injected failure to the response to the first request sent after it took effect.
+    /// The recovery time. It runs from the injected failure until a response arrives for the first request that was
+    /// sent after the failure took effect.
     fn time_to_recover(&self) -> Duration {
         let next = self.requests.iter().find(|(sent, _)| *sent >= self.fault.done);
         next.expect("clients continue past the fault").1 - self.fault.began
@@ -191,8 +192,8 @@ impl Timeline {
         late.map(|(sent, answered)| *answered - *sent).max().unwrap_or_default()
     }
 
-    /// The longest gap between consecutive responses, from the injected failure until the failed server's read
-    /// leases have expired. Later gaps are noise from the machine.
+    /// The longest gap between consecutive responses after the injected failure. Only gaps that start before the
+    /// failed server's read leases expire are counted. Later gaps are noise from the machine.
     fn longest_gap(&self) -> Duration {
         let over = self.fault.done + LEASE_EXPIRY;
         let ends = self.requests.windows(2).map(|pair| (pair[0].1, pair[1].1));

@@ -73,7 +73,7 @@ fn with_revocations(bytes: &[u8], count: u64) -> Vec<u8> {
     backup::encode(0, &head, directory).flatten().collect()
 }
 
-/// A subject as long as a UUID.
+/// Returns a token subject (`sub` claim) that is as long as a UUID.
 fn subject(number: u64) -> Subject {
     Subject::new(&format!("{number:036}")).expect("digits are valid")
 }

@@ -97,8 +97,8 @@ pub(crate) async fn single_gateway() -> Vec<f64> {
         pin_to_cpus(cluster.server(1).pid(), "0").await;
     }
     let mut values = Vec::new();
-    // The fan-out workload needs many subscribers, or the round trip to the replicated log would dominate the
-    // result.
+    // The fan-out workload needs many subscribers. With only a few, the result would mostly measure the round trip
+    // to the replicated log.
     for load in ["lookup", "fanout --connections 2000"] {
         let (mut rates, mut costs) = (Vec::new(), Vec::new());
         for cluster in &clusters {
@@ -124,5 +124,6 @@ async fn pin_to_cpus(pid: u32, cpus: &str) {
 
 const LOOKUPS: u64 = 4;
 const INITIAL_USERS: u64 = 100_000;
-/// The number of sessions, small enough for the ephemeral ports of one source address.
+/// The number of client sessions that the benchmark opens. It is small enough that one source address has an
+/// ephemeral port for each.
 const SESSIONS: u64 = 10_000;

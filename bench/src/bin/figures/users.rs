@@ -77,8 +77,8 @@ async fn open(
     join_all(links.map(open)).await
 }
 
-/// Generates the requests of one connection. Usernames are hashed, so they spread evenly over the directory's key
-/// order.
+/// Generates the requests of one connection. Usernames are hashed, so that they spread evenly over the server's
+/// sorted user directory.
 struct UserRequests {
     round: u64,
     link: u64,
@@ -132,8 +132,8 @@ impl Protocol for UserRequests {
 const LINKS: u64 = 64;
 const IN_FLIGHT: usize = 16;
 const TIME: Duration = Duration::from_millis(500);
-/// Generated usernames include the number of the benchmark round. This number is reserved for users that stay
-/// registered across rounds.
+/// The round number in the usernames of users that stay registered across benchmark rounds. Other generated
+/// usernames include the number of the round that created them.
 const PERMANENT_ROUND: u64 = u64::MAX;
 /// The number of users registered per connection, which is half of the limit for one session.
 pub(crate) const USERS_PER_SESSION: u64 = 5_000;

@@ -1,4 +1,4 @@
-//! Measures how a server's CPU time per write depends on the size of its directory.
+//! Measures how a server's CPU time per write depends on the number of registered users.
 
 use rollcall_tests::server::{Server, StorageMode};
 

@@ -84,7 +84,8 @@ impl Source {
         }
     }
 
-    /// A generator that registers one connection's share of the users to look up later.
+    /// Creates a request generator that registers this connection's share of the users that the benchmark later
+    /// looks up.
     pub(super) fn preload(plan: &Plan, link: usize) -> Self {
         let step = plan.connections as u64;
         Self { mode: Mode::Users { step }, generated: link as u64, ..Self::new(plan, link) }

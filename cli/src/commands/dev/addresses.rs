@@ -80,7 +80,7 @@ impl Addresses {
                 let host = if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
                 flags.push(format!("--advertise={}", self.url(SocketAddr::new(ip, port))));
                 if address.ip() != ip {
-                    flags.push(format!("--advertise={}", self.url(address))); // for local clients
+                    flags.push(format!("--advertise={}", self.url(address))); // also advertise the address for clients on this machine
                 }
                 hosts.push(host);
             }

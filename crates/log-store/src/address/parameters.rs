@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use super::{InvalidAddress, Problem, decode};
 
-/// Values by keyword. `Debug` shows only the keywords.
+/// PostgreSQL connection parameters, keyed by their libpq keywords. `Debug` shows only the keywords.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Parameters(BTreeMap<&'static str, String>);
 

@@ -49,7 +49,7 @@ impl Access {
 #[derive(Debug)]
 pub(crate) struct Client {
     access: Arc<Access>,
-    /// The name of the operation that this client serves, for error reports.
+    /// The name of the log operation that this etcd client is used for. It appears in error reports.
     work: &'static str,
     member: usize,
     connection: Grpc<Channel>,

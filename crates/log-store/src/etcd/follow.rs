@@ -39,7 +39,8 @@ pub(super) async fn deliver(worker: &mut Worker, after: u64, events: &Sender<Eve
     }
 }
 
-/// Lists the gateways at revision `at`, or returns `None` if a batch was appended between `after` and `at`.
+/// Lists the gateways at etcd revision `at`. Returns `None` if a batch of writes was appended to the log between
+/// `after` and `at`.
 async fn gateways_at(
     Worker { client, keys, .. }: &mut Worker,
     after: u64,
@@ -63,22 +64,22 @@ pub(super) fn gateway(node: NodeId, pair: Pair) -> Gateway {
     Gateway { node, joined_at: position(pair.created_at), about: pair.value }
 }
 
-/// Delivers entries from one watch on one etcd member until it fails. If the entries were compacted, returns the
-/// compaction revision.
+/// Delivers log entries from one etcd watch on one etcd member, until the watch fails. If etcd has compacted the
+/// requested entries, returns the compaction revision.
 async fn watch(
     worker: &mut Worker,
     progress: &mut Progress,
     events: &Sender<Event>,
 ) -> Result<i64, Status> {
     let Range { key, end, .. } = worker.keys.entries();
-    // Start the etcd watch at the last delivered log position instead of the next one. If only that position was
-    // compacted, no entry is missing.
+    // Start the etcd watch at the last delivered log position instead of the next one. If etcd has compacted only
+    // up to that position, no log entry has been missed.
     let from = revision(progress.at.max(1));
     let create = Create { key, end, from, in_parts: true };
     let mut answers = worker.client.open(Watch { create: Some(create) }).await?;
     let mut seen = Seen { versions: worker.versions_at(from).await?, last: None };
-    // An etcd watch does not survive a rollback of the store. One rollback check after opening it therefore covers
-    // every entry that it delivers.
+    // Check once that etcd has not been rolled back to an older state. A rollback would end the etcd watch that was
+    // just opened, so this one check covers every log entry that the watch delivers.
     if !worker.satisfies(&worker.access.verifier.guard()).await? {
         return Err(worker.access.verifier.halt().into());
     }
@@ -87,7 +88,8 @@ async fn watch(
     loop {
         let answer = match timeout(worker.client.timeout, answers.message()).await {
             Ok(answer) => answer?.ok_or_else(|| Status::unavailable("etcd closed the watch"))?,
-            // The etcd watch timed out again without delivering an entry that is known to exist, so it is stuck.
+            // The log is known to have a newer entry, but the etcd watch timed out again without delivering it. The
+            // watch is stuck.
             Err(_) if newest > progress.at => return Err(timed_out()),
             // A silent etcd watch may be idle, or its etcd member may be partitioned. To tell which, check whether
             // the log has advanced.
@@ -145,7 +147,7 @@ impl Seen {
     }
 }
 
-/// How far the log has been delivered.
+/// Tracks how much of the log in etcd has been delivered to its reader.
 #[derive(Debug)]
 struct Progress {
     /// The log position (etcd revision) of the last delivered change.
@@ -158,7 +160,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// Starts as if all etcd changes at log position `at` had been delivered.
+    /// Creates a delivery position that treats all etcd changes up to and including log position `at` as delivered.
     const fn after(at: u64) -> Self {
         Self { at, delivered: usize::MAX, to_skip: 0 }
     }

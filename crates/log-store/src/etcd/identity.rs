@@ -1,10 +1,10 @@
 //! Detects rollbacks of etcd, with transactions that succeed only if etcd still has the log entries that this
 //! process has seen.
 //!
-//! Every log append and gateway join also writes the key `id/WRITER`, where `WRITER` is a random writer id. The id
-//! is abandoned after the first request with an unknown outcome, so no rollback can lie between two entries with
-//! the same id. etcd therefore contains the writer's entry at revision R if and only if that key was last modified
-//! at R or later. The key survives compaction.
+//! Every log append and gateway join also writes the key `id/WRITER`, where `WRITER` is a random writer id. The
+//! writer abandons its id after the first request with an unknown outcome. No rollback can therefore lie between
+//! two entries with the same id. So etcd contains the writer's entry at revision R if and only if that key was last
+//! modified at R or later. The key survives compaction.
 
 use std::{
     collections::BTreeMap,
@@ -110,7 +110,8 @@ impl Worker {
     }
 }
 
-/// The etcd revisions at which the key of the newest batch and each gateway's key were last modified.
+/// The etcd revision at which each of the log's keys was last modified. This covers the key that holds the newest
+/// batch of writes, and one key per gateway.
 #[derive(Debug)]
 pub(super) struct Versions(pub(super) BTreeMap<Key, i64>);
 
@@ -126,6 +127,6 @@ impl Versions {
     }
 }
 
-/// The number of per-writer etcd keys that are kept when the log is trimmed. A gateway with an old data directory
-/// needs them to check whether the store was rolled back.
+/// How many per-writer etcd keys (`id/WRITER`) are kept when the log is trimmed. Each records one writer's latest
+/// log entry. A gateway that restarts from old data on disk needs them to check whether etcd was rolled back.
 const WRITERS_RETAINED: usize = 128;

@@ -51,12 +51,12 @@ impl Keys {
         format!("{}base", self.0).into()
     }
 
-    /// The key that holds the newest batch.
+    /// The etcd key that holds the log's newest batch of writes.
     pub(crate) fn log(&self) -> Vec<u8> {
         format!("{}log", self.0).into()
     }
 
-    /// A request for the revision of the newest batch, without its value.
+    /// An etcd request that reads the revision of the log's newest batch of writes, but not its content.
     pub(crate) fn newest_batch(&self) -> Range {
         Range::one(self.log()).keys_only()
     }
@@ -66,7 +66,7 @@ impl Keys {
         format!("{}gateway/{node}", self.0).into()
     }
 
-    /// A request for the keys of all gateways.
+    /// An etcd request that reads the metadata keys of all gateways.
     pub(crate) fn gateways(&self) -> Range {
         Range::below(&format!("{}gateway/", self.0))
     }

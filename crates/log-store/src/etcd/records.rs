@@ -29,8 +29,8 @@ impl Worker {
         Ok(self.versions_at(after).await?.is_some() || self.newest_batch().await? <= after)
     }
 
-    /// Applies a write only if its conditions hold, such as that the record `required` exists. Returns whether they
-    /// held.
+    /// Applies a write to the log store only if its preconditions hold, and returns whether they held. One
+    /// precondition is that the record named `required` exists.
     pub(crate) async fn write(
         &mut self,
         write: Write<'_>,
@@ -48,8 +48,9 @@ impl Worker {
         txn.conditions.extend(required.map(|name| Compare::since(keys.record(name), 1)));
         if let Write::Base { old, .. } = write {
             txn.conditions.push(Compare::holds(keys.base(), old.to_vec()));
-            // Delete the gateway keys too. Otherwise, after an etcd compaction, only some readers would learn of
-            // those gateways (through `Entry::Members`), and readers would disagree.
+            // When replacing the log's initial value, also delete the etcd keys of the registered gateways.
+            // Otherwise, after an etcd compaction, only some readers of the log would learn of those gateways
+            // (through `Entry::Members`), and readers would disagree.
             txn.steps.push(Step::remove(keys.gateways()));
         }
         let is_done = self.transact(txn).await?.is_done;

@@ -1,4 +1,5 @@
-//! Resolves and validates connection parameters: settings over the URL over `PG*` variables over defaults.
+//! Resolves and validates PostgreSQL connection parameters. In order of precedence, they come from explicit
+//! settings, the URL, `PG*` environment variables and defaults.
 
 use std::{
     path::{Path, PathBuf},

@@ -68,7 +68,8 @@ pub(super) fn config(
     if mode == Mode::Disable {
         return Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     }
-    // `postgress://` is not libpq's scheme, and does not use libpq's default files.
+    // Rollcall's `postgress://` scheme (PostgreSQL with TLS) is unknown to libpq, so libpq's default certificate
+    // files do not apply to it.
     let file = |keyword, default| {
         let applies = !settings.address.tls || options.get(keyword).is_some();
         options.file(keyword, default).filter(|_| applies)

@@ -38,8 +38,8 @@ impl Worker {
         self.returns_row(&self.verifier.guard(), RETAINS, &[(&after, Type::INT8)]).await
     }
 
-    /// Applies a write only if its conditions hold, such as that the record `required` exists. Returns whether they
-    /// held.
+    /// Applies a write to the log store only if its preconditions hold, and returns whether they held. One
+    /// precondition is that the record named `required` exists.
     pub(crate) async fn write(
         &mut self,
         write: Write<'_>,

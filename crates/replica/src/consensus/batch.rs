@@ -21,7 +21,8 @@ pub(super) struct Batch {
     entries: usize,
     /// Whether one of the batched log entries must be replicated without delay.
     is_urgent: bool,
-    /// The senders of the last [`MAX_ENTRIES`] messages within [`RECENT`], oldest first.
+    /// The clients that sent the last [`MAX_ENTRIES`] chat messages within the period [`RECENT`], oldest first. The
+    /// leader uses them to decide whether to batch replication.
     senders: VecDeque<(Instant, ClientId)>,
 }
 
@@ -66,9 +67,10 @@ impl Consensus {
 
 /// The time between batches of log entries that a leader replicates under load.
 const INTERVAL: Duration = Duration::from_millis(2);
-/// The maximum number of log entries in a batch: a full batch is replicated without delay. Clients that await each
-/// response are not slowed down. Many of them fill a batch, and a few send twice within one, which also ends the
-/// delay.
+/// The maximum number of log entries in a batch. A full batch is replicated without delay.
+///
+/// Batching does not slow down clients that await each response. If there are many of them, they fill the batch. If
+/// there are few, one of them soon sends a second message, which also ends the delay.
 const MAX_ENTRIES: usize = 32;
 /// The period over which the leader measures the message rate to decide whether to batch.
 const RECENT: Duration = Duration::from_millis(10);

@@ -41,8 +41,9 @@ impl Consensus {
         let is_source = opinion.agrees && epoch >= self.config.members.first_epoch();
         if is_source && opinion.round == self.election.round && self.needs_source() {
             self.election.round += 1;
-            // Forget having followed the leader of a later epoch than the copied log's, since that leader is gone.
-            // This is safe because this server did not vote for it, and a restart would have the same effect.
+            // This server may have followed a leader of a later epoch than that of the log it is about to copy.
+            // Forget that epoch, since its leader is gone. This is safe because this server did not vote for that
+            // leader, and a restart would have the same effect.
             self.followed = epoch;
             self.start_transfer(node, epoch, Index(0));
         }

@@ -16,7 +16,7 @@ pub struct Config {
     pub members: Members,
     /// The protocol's timeouts and intervals.
     pub timings: Timings,
-    /// The directory's size limits. The leader's values apply to all servers, through the log.
+    /// The size limits of the replicated state. The leader's values apply to all servers, through the log.
     pub bounds: Bounds,
     /// A random id for this process, different on every start.
     pub process: ProcessId,

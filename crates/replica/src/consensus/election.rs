@@ -224,8 +224,8 @@ impl Consensus {
 
     pub(super) fn handle_elect(&mut self, node: NodeId, epoch: Epoch) {
         let mine = self.config.members.leader(epoch) == self.config.me;
-        // The server that ran the pre-vote may reach more servers than this one does. A candidate without a
-        // reachable quorum would only delay the election.
+        // Decline to become the candidate if this server reaches too few servers, since that would only delay the
+        // election. The server that chose it in the pre-vote may reach more.
         let too_few = 2 * (self.connected_peers().len() + 1) < self.config.members.count();
         if !self.is_voter() || !mine || epoch <= self.stored.promised || too_few {
             return;

@@ -20,7 +20,7 @@ pub enum Op {
         /// The boot id (random identity) of the server's new persistent state.
         boot: Boot,
     },
-    /// Changes the directory, the replicated state of users and sessions.
+    /// A command that changes the replicated state of users and sessions.
     Command(Command),
 }
 
@@ -35,8 +35,8 @@ pub struct Init {
     pub first_revision: Revision,
     /// Whether the cluster starts from a backup. If so, the commands that load the backup follow this entry.
     pub restored: bool,
-    /// The directory's initial size limits. They are in the log instead of the local configuration, because limits
-    /// are enforced when entries are applied, and entries are replayed at every start.
+    /// The initial size limits of the replicated state. They are in the log instead of the local configuration,
+    /// because limits are enforced when entries are applied, and entries are replayed at every start.
     pub bounds: Bounds,
     /// The log's format, until a command changes it (R38).
     #[serde(with = "Since::<2>")]
@@ -44,7 +44,7 @@ pub struct Init {
 }
 
 impl Init {
-    /// The directory with which the cluster starts.
+    /// The replicated state with which the cluster starts.
     #[must_use]
     pub fn directory(&self) -> Directory {
         let Self { first_revision: first, bounds, .. } = *self;

@@ -48,8 +48,8 @@ impl Consensus {
         matches!(&self.role, Role::Leader(leader) if leader.leaving)
     }
 
-    /// During a leadership transfer, asks the connected voter with the next turn to lead to take over, once it has
-    /// persisted the whole log.
+    /// During a leadership transfer, asks the successor to take over once it has persisted the whole log. The
+    /// successor is the connected voter that comes next in the round-robin order of leaders.
     pub(super) fn hand_over(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if !leader.leaving {

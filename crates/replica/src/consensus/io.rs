@@ -137,7 +137,7 @@ pub enum Output {
         peer: NodeId,
         /// The connection on which the message arrived.
         link: PeerLink,
-        /// The session message.
+        /// The peer's message about client sessions.
         message: SessionMessage,
     },
     /// The server has stopped. This is the last output.

@@ -296,8 +296,8 @@ impl Consensus {
         let grant = self.grant_to(node);
         let Role::Leader(leader) = &self.role else { return };
         let epoch = leader.epoch;
-        // A follower takes the echo of its timestamp as proof of contact with a leader (R34). So echo it only if a
-        // quorum has recently acknowledged this leader's heartbeats.
+        // A heartbeat echoes the follower's latest timestamp, which the follower takes as proof of contact with a
+        // leader (R34). So include the echo only if a quorum has recently acknowledged this leader's heartbeats.
         let acked_at = self.quorum_time(self.now).unwrap_or_default();
         let is_confirmed = self.now.since(acked_at) < self.config.timings.echo_window();
         let echo = leader.followers.get(&node).and_then(|follower| follower.sent);
@@ -547,7 +547,8 @@ impl Consensus {
         }
         let timings = &self.config.timings;
         let Role::Leader(leader) = &mut self.role else { return };
-        // Older append times can be dropped, because R18 only asks which entries are older than half a lease.
+        // Drop the older timestamps of appended entries. Granting read leases only requires knowing which entries
+        // are older than half a lease duration (R18).
         while leader.appended.len() > 1 && self.now.since(leader.appended[1].0) > timings.lease / 2
         {
             leader.appended.pop_front();

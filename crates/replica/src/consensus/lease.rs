@@ -17,7 +17,8 @@ use super::ids::{Epoch, PeerLink};
 use super::leader::Penalty;
 use super::timings::Timings;
 
-/// This server's lease state: the leases that it holds or has granted, and those that rely on its acknowledgements.
+/// This server's lease state: the leases that it holds, the read leases that it has granted, and the leaders'
+/// leases that rely on its heartbeat acknowledgements.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Leases {
     /// The time until which a leader's lease may rely on this server's acknowledgements (R15, R16). Never

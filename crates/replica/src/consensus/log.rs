@@ -26,7 +26,7 @@ pub struct Snapshot {
     pub cluster: ClusterId,
     /// The servers admitted as voters up to the snapshot, identified by the boot ids of their disks.
     pub admissions: Admissions,
-    /// The directory after applying the snapshot's last entry.
+    /// The replicated state after applying the snapshot's last entry.
     pub directory: Directory,
 }
 

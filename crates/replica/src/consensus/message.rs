@@ -242,7 +242,8 @@ pub struct Promise {
     pub commit: Index,
     /// The servers that the sender's log has admitted as voters, identified by the boot ids of their disks.
     pub admissions: Admissions,
-    /// How much longer the sender's acknowledgements may support a lease (R15).
+    /// How much longer a previous leader's lease may remain valid because of heartbeats that the sender
+    /// acknowledged (R15).
     pub hold: Duration,
 }
 
@@ -263,7 +264,8 @@ pub enum Position {
 pub enum Part {
     /// Consecutive log entries.
     Entries {
-        /// The index of the first entry. In the first part, this is where the two logs diverge.
+        /// The log index of the first entry in this part of a log transfer. In the first part, this is where the
+        /// sender's and the receiver's logs diverge.
         first: Index,
         /// The entries in this part.
         entries: Vec<Arc<Entry>>,
@@ -280,7 +282,7 @@ pub enum Part {
         cluster: ClusterId,
         /// The servers admitted as voters up to the snapshot, identified by the boot ids of their disks.
         admissions: Admissions,
-        /// The chunk of the snapshot's directory.
+        /// One chunk of the replicated state in the snapshot.
         piece: Piece,
     },
 }

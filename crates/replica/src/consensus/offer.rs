@@ -34,9 +34,9 @@ pub(super) struct Offers(BTreeMap<NodeId, Offer>);
 #[derive(Clone, Debug)]
 struct Offer {
     snapshot: Arc<Snapshot>,
-    /// The log index at which this snapshot offer to a peer expires, or `None` while the peer is connected.
-    /// Compaction retains the entries after the offered snapshot until a snapshot beyond this index is taken. An
-    /// expired offer stays usable while those entries still exist.
+    /// The log index at which this server stops holding back compaction for a peer that was fetching this snapshot,
+    /// or `None` while the peer is connected. The entries after the snapshot are retained until a snapshot beyond
+    /// this index is taken. Even then, the peer can resume while those entries still exist.
     until: Option<Index>,
 }
 
@@ -74,7 +74,8 @@ impl Offers {
         self.0.retain(|_, offer| log.first() <= offer.snapshot.index.next());
     }
 
-    /// The first entry to retain for any snapshot offered to a peer, when the log is compacted up to `index`.
+    /// The first log entry that compaction up to `index` must retain, so that peers fetching a snapshot can still
+    /// get the entries after it.
     fn first_needed(&self, index: Index) -> Option<Index> {
         let waited_for = |offer: &&Offer| offer.until.is_none_or(|until| index <= until);
         let needed = self.0.values().filter(waited_for);

@@ -14,7 +14,8 @@ use super::journal::Stored;
 use crate::command::Command;
 use crate::fault::{Fault, planted};
 
-/// A server's election history: the part of a promise that the quorum test reads.
+/// A server's election history. It is sent with the server's vote, and decides whether exactly half of the servers
+/// form an election quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ElectionRecord {
     /// The newest epoch whose leader's starting log the server has adopted.
@@ -77,8 +78,9 @@ impl Stored {
         self.members().into_iter().chain(next).all(|members| self.elects_without(&members, lost))
     }
 
-    /// Whether the members other than `lost` can elect a leader. Whether exactly half can do so depends on their
-    /// past votes, and this server knows only its own. Half therefore counts only if it is this server alone.
+    /// Whether the members other than `lost` can elect a leader. A majority always can. Whether exactly half can
+    /// depends on their past votes, and this server knows only its own. So exactly half is accepted only if this
+    /// server is the only one left.
     fn elects_without(&self, members: &Members, lost: &[NodeId]) -> bool {
         let votes = |id: &NodeId| !lost.contains(id) && (*id != self.node || self.voter);
         let left: Vec<NodeId> = members.ids().filter(votes).collect();

@@ -20,7 +20,7 @@ pub enum Delay {
     VoterDisk(NodeId),
     /// Too few servers agreed to an election in the pre-vote.
     TooFewAgree,
-    /// The chosen candidate sent no PREPARE.
+    /// The candidate chosen in the pre-vote sent no PREPARE (vote request).
     CandidateSilent,
     /// The candidate received too few promises.
     TooFewPromises,

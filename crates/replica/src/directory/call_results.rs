@@ -18,8 +18,8 @@ pub(super) struct CallResults {
 /// A server process that has made calls (writes outside a session).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Origin {
-    /// The server process's lowest unfinished call (sessionless write) number. Results stored for lower numbers are
-    /// dropped.
+    /// The lowest number among the server process's unfinished calls (writes without a session). Results stored for
+    /// lower numbers are dropped.
     floor: u64,
     /// The log index of this server process's last applied call (write outside a session).
     last: Index,

@@ -1,4 +1,5 @@
-//! Applies calls (writes outside a session) and expires the records that they create.
+//! Applies calls (writes outside a session), and expires the idempotency keys, token revocations and webhook
+//! endpoints that they create.
 
 use rollcall_shared::id::{ClientId, Subject, Username};
 use rollcall_shared::limits;
@@ -15,7 +16,7 @@ use crate::fault::{Fault, planted};
 
 impl Directory {
     /// Returns the writes that remove a session's registrations whose usernames `allows` rejects. The list is empty
-    /// unless the subject's tokens were revoked since the session was opened or last checked (R47).
+    /// unless the tokens of the token subject were revoked since the session was opened or last checked (R47).
     pub fn restrictions(
         &self,
         client: &ClientId,
@@ -187,8 +188,8 @@ impl Directory {
         result
     }
 
-    /// The client's live session, if it predates the token revocation and has not been checked against a new token
-    /// since.
+    /// Returns the client's live session if it still needs reauthorization: it was opened before the token
+    /// revocation, and has not been checked against a new token since.
     fn unverified(&self, client: &ClientId, revoked_at: Generation) -> Option<&Session> {
         let session = self.sessions.get(client)?;
         let is_older = session.generation < revoked_at && session.verified < Some(revoked_at);

@@ -1,4 +1,4 @@
-//! A directory change, as delivered to subscriptions.
+//! A change to the replicated state, as delivered to subscriptions.
 //!
 //! The whole content of an event is computed when its command is applied (R36), so that every server sends the same
 //! event to both live and resuming subscribers.
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Registration;
 use super::messages::StoredMessage;
 
-/// One change to the directory, with its own revision.
+/// One change to the replicated state, with its own revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The change's position in the cluster-wide order.
@@ -86,6 +86,6 @@ impl Change {
     }
 }
 
-/// The fixed memory overhead of one directory change, in bytes: the `Change` and `Registration` structs and the
-/// headers of their reference-counted strings.
+/// The fixed memory overhead of one change to the replicated state, in bytes: the `Change` and `Registration`
+/// structs and the headers of their reference-counted strings.
 const FIXED_BYTES: usize = size_of::<Change>() + size_of::<Registration>() + 6 * 16;

@@ -1,4 +1,4 @@
-//! The directory's commands and their results. [`crate::directory`] applies them.
+//! The commands that change the replicated state, and their results. [`crate::directory`] applies them.
 
 mod call;
 mod publication;
@@ -28,13 +28,14 @@ pub enum Principal {
     Subject(Subject),
 }
 
-/// One lifetime of a client's session: the index of the command that opened it, offset by the log lengths of
-/// earlier cluster incarnations.
+/// A number that distinguishes successive sessions of the same client. It is the log index of the command that
+/// opened the session, plus the length of any logs from before a restore from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u64);
 
-/// A state change of the directory. Time enters only through commands such as [`Command::Expire`]. The variant
-/// order is part of the stored and wire formats, so add new variants at the end.
+/// A command that changes the replicated state. The state machine has no clock, so time enters only through
+/// commands such as [`Command::Expire`]. The variant order is part of the stored and wire formats, so add new
+/// variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Command {
     /// Opens a session, or returns the client's live session.
@@ -48,7 +49,8 @@ pub enum Command {
     Write {
         /// The client that sent the write.
         client: ClientId,
-        /// The session generation of the write. In any other generation it has no effect.
+        /// Identifies which of the client's successive sessions sent the write. The write has no effect in any
+        /// other session.
         generation: Generation,
         /// The request id, used to recognize retries.
         request: RequestId,
@@ -68,7 +70,7 @@ pub enum Command {
     },
     /// A no-op. The first one marks the cluster as in use (R26).
     Begin,
-    /// Sets the directory limits, after the servers were started with different ones.
+    /// Sets the size limits of the replicated state, after the servers were started with different ones.
     Bounds(Bounds),
     /// A chunk of the backup from which the cluster was restored. The chunks follow INIT in order.
     Load(Piece),
@@ -136,14 +138,14 @@ pub enum Write {
         data: Data,
         /// The send time in Unix milliseconds, set by the leader.
         sent_at_ms: u64,
-        /// An earlier request of the session that must have a result first.
+        /// The id of an earlier request of the same session that must be processed before this write.
         #[serde(with = "Since::<4>")]
         after: Option<RequestId>,
-        /// How the message is named, retained and delivered.
+        /// The message's options: its event name, whether history retains it, and which subscriber to skip.
         #[serde(with = "Since::<4>")]
         options: MessageOptions,
     },
-    /// Publishes a message without a registration.
+    /// Publishes a message whose sender need not be registered as present in the room.
     Publish {
         /// The message to publish.
         #[serde(with = "OnlySince::<4>")]
@@ -292,9 +294,9 @@ pub enum Written {
     Stale,
     /// The request id was already used for a write of another kind.
     Reused,
-    /// The write's session has ended or has another generation.
+    /// The session that sent the write has ended, or a newer session of the same client has replaced it.
     NotCurrent,
-    /// A directory limit is reached. The write was not applied and its result is not stored.
+    /// A size limit of the replicated state is reached. The write was not applied and its result is not stored.
     Full,
     /// The write must follow request `after`, which has no result yet. It is not applied and no result is stored.
     Early,
@@ -349,7 +351,7 @@ pub enum Applied {
         username: Username,
         /// The device named in the request, if any.
         device: Option<Device>,
-        /// The directory's revision after the sessions ended.
+        /// The revision of the replicated state after the sessions ended.
         revision: Revision,
     },
     /// The message was sent.

@@ -30,7 +30,8 @@ pub(super) struct KeyRecord {
 }
 
 impl Keys {
-    /// Records a new idempotency key. Returns false if the total or per-subject key limit is reached.
+    /// Records a new idempotency key. Returns false if the limit on keys is reached, either in total or for the
+    /// key's token subject.
     pub(super) fn insert(&mut self, key: Key, record: KeyRecord) -> bool {
         let count = self.counts.get(&key.subject).copied().unwrap_or(0);
         if count >= SUBJECT_KEYS || self.records.len() >= KEYS {

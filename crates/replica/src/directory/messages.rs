@@ -119,7 +119,8 @@ impl StoredMessage {
         Self { message, recipients: Vec::new(), transient, except }
     }
 
-    /// The key of the history that retains the message.
+    /// The map key of the message history that retains this message: that of its room, or of the token subject it
+    /// is addressed to.
     fn history_key(&self) -> Cow<'_, str> {
         let Message { username, to, user, .. } = &self.message;
         match user {
@@ -214,7 +215,8 @@ impl Messages {
         self.in_order.get(&revision)
     }
 
-    /// The message revisions after `since` in each room history that `scope` or the recipient `inbox` selects.
+    /// The revisions of the messages after `since`, grouped by history. It covers the rooms that `scope` selects
+    /// and the room that holds direct messages to `inbox`.
     pub(crate) fn revisions_by_room(
         &self,
         since: Revision,
@@ -322,7 +324,8 @@ impl Messages {
         self.last_evicted.range::<_, str>((after, Bound::Unbounded))
     }
 
-    /// Counts a new message, which must have the highest revision, and retains it unless it is transient.
+    /// Adds a new message's size to the total bytes sent, and retains the message unless it is transient. The
+    /// message must have the highest revision so far.
     pub(super) fn push(&mut self, stored: Arc<StoredMessage>) {
         self.total_bytes += stored.bytes() as u64;
         if !stored.transient {

@@ -22,8 +22,8 @@ impl Users {
         wire::Messages::new(messages, more)
     }
 
-    /// The first `limit` of [`Users::rooms`], omitting rooms under reserved prefixes unless `prefix` is reserved
-    /// too.
+    /// One page of the room listing: the first `limit` of [`Users::rooms`]. Rooms under name prefixes reserved for
+    /// protocol adapters are omitted, unless the requested `prefix` is reserved too.
     #[must_use]
     pub fn rooms_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> wire::Rooms {
         let rooms = self.visible_rooms(prefix, after);
@@ -85,5 +85,6 @@ thread_local! {
     pub(super) static VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// The byte limit of a page: the maximum protocol message size, less the envelope.
+/// The byte limit of one page of a paginated response: the maximum protocol message size, less space for the
+/// response's other fields.
 const PAGE_BYTES: usize = limits::MESSAGE_BYTES - 1024;

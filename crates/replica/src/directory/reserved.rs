@@ -47,8 +47,8 @@ impl Users {
         })
     }
 
-    /// Listings hide names under a reserved prefix. If the listing for `prefix` hides `name`, returns a name near
-    /// the end of the hidden range, so that the listing can skip ahead.
+    /// User and room listings hide names that start with a reserved username prefix. If the listing for `prefix`
+    /// hides `name`, returns a name near the end of the hidden range, so that the listing can skip ahead.
     fn hidden_until(&self, prefix: &str, name: &str) -> Option<String> {
         let reserved = self.reserved_prefix(name)?.as_str();
         (!prefix.starts_with(reserved)).then(|| format!("{reserved}{}", char::MAX))

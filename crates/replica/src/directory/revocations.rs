@@ -18,13 +18,13 @@ pub(super) struct Revocation {
     /// Tokens issued before this time are revoked, in Unix seconds.
     pub(super) issued_before: u64,
     pub(super) until_ms: u64,
-    /// The log position of the revocation. It has the type of a session generation, so that it shows whether a
-    /// session was opened before or after.
+    /// The log position of the token revocation. It is stored as a session generation (an id derived from the log
+    /// position that opened a session), so that a comparison shows which came first.
     pub(super) revoked_at: Generation,
 }
 
 impl Revocations {
-    /// Maximum number of revoked subjects.
+    /// The maximum number of token subjects with revoked tokens.
     pub const LIMIT: usize = if cfg!(test) { 100 } else { 1_000_000 };
 
     /// Whether a token of `subject` with this `iat`, in Unix seconds, is revoked at `now_ms`.
@@ -46,13 +46,13 @@ impl Revocations {
         self.by_subject.contains_key(subject)
     }
 
-    /// The number of revoked subjects.
+    /// The number of token subjects with revoked tokens.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_subject.len()
     }
 
-    /// Whether no subject is revoked.
+    /// Whether no token subject has revoked tokens.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_subject.is_empty()

@@ -21,13 +21,14 @@ pub(super) struct Session {
     pub(super) ended_at: Option<Index>,
     pub(super) registrations: Held,
     pub(super) results: Results,
-    /// The join positions of the gateways that have connections of this client, possibly including departed
-    /// gateways. Empty in the built-in cluster, where the leader tracks attachments.
+    /// The gateways that have connections of this client, each identified by the log position at which it joined.
+    /// Some may have left the cluster since. Empty with built-in consensus, where the leader tracks the
+    /// connections.
     pub(super) attached: Vec<Position>,
     /// The index of the last command in which a gateway reported a connection of this client.
     pub(super) attached_at: Index,
-    /// The log position of the last token revocation for which this session's registrations have been rechecked
-    /// against a new token.
+    /// The log position of the last token revocation that this session has handled. Handling one means rechecking
+    /// the session's registrations against the client's new token.
     pub(super) verified: Option<Generation>,
 }
 

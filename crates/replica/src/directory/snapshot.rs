@@ -330,7 +330,7 @@ impl Item {
         2 * bytes <= room || bytes + self.place().excess_bytes() <= room
     }
 
-    /// An upper bound on the item's encoded size in bytes.
+    /// An upper bound on this snapshot item's encoded size, in bytes.
     fn bytes(&self) -> usize {
         match self {
             Self::Counters(_) | Self::CountersAndGrace(..) => TAG + 10 * NUMBER,

@@ -1,4 +1,4 @@
-//! The transcript runner for directory tests.
+//! Runs transcript tests (scripted commands with their expected output) against the replicated state.
 //!
 //! Scenarios are in submodules such as `registrations`, `sessions` and `messages`. `model` compares random commands
 //! against a reference model.
@@ -23,7 +23,8 @@ use super::{Bounds, Directory, Effect, Outcome};
 use crate::command::{Command, Generation, Opened};
 use crate::transcript;
 
-/// Runs a transcript on an empty directory at revision 100, limited to 1010 registrations and four live sessions.
+/// Runs a transcript (scripted commands with their expected output) on an empty replicated state at revision 100,
+/// limited to 1010 registrations and four live sessions.
 ///
 /// Commands:
 /// - `open CLIENT [as SUBJECT]` and `expire CLIENT[#GENERATION]`

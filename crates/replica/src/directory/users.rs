@@ -21,7 +21,7 @@ use crate::command::Principal;
 pub struct Users {
     pub(super) by_name: OrdMap<Username, User>,
     registrations: usize,
-    /// The total number of registrations held by each subject's sessions.
+    /// For each token subject, the total number of registrations that its sessions hold.
     by_subject: OrdMap<Subject, usize>,
     messages: Messages,
     revision: Revision,
@@ -134,14 +134,14 @@ impl Users {
         &self.webhooks
     }
 
-    /// The reserved prefix that `name` starts with, if any.
+    /// The reserved username prefix that `name` starts with, if any.
     #[must_use]
     pub fn reserved_prefix(&self, name: &str) -> Option<&Prefix> {
         self.reserved.iter().find(|prefix| name.starts_with(prefix.as_str()))
     }
 
-    /// Whether state that changes without a new revision, such as revocations and webhooks, differs from the clone
-    /// `earlier`. Takes constant time.
+    /// Whether this state differs from its clone `earlier` in the parts that can change without a new revision,
+    /// such as token revocations and webhooks. Takes constant time.
     #[must_use]
     pub fn changed_silently(&self, earlier: &Self) -> bool {
         self.messages.len() != earlier.messages.len()
@@ -240,8 +240,8 @@ impl Users {
         })
     }
 
-    /// The total number of registrations held by a subject's sessions. Returns 0 for a client without a subject,
-    /// whose only session keeps its own count.
+    /// The total number of registrations held by a token subject's sessions. Returns 0 for a client without a token
+    /// subject, whose only session keeps its own count.
     #[must_use]
     pub fn held_by(&self, principal: &Principal) -> usize {
         match principal {

@@ -1,6 +1,6 @@
-//! Webhook endpoints and their undelivered events (R46 of docs/internals/replication.md).
+//! The replicated state of webhook endpoints and their undelivered events (R46 of docs/internals/replication.md).
 //!
-//! URLs, secrets and delivery belong to the server.
+//! The server crate handles the endpoints' URLs and secrets, and the delivery itself.
 
 mod backlog;
 mod event;

@@ -1,4 +1,4 @@
-//! Applies the writes of live sessions to the directory.
+//! Applies the writes of live sessions to the replicated state.
 
 use std::sync::Arc;
 
@@ -207,8 +207,8 @@ impl Directory {
         Some(Applied::Connected { username, device, revision })
     }
 
-    /// Whether the session or its subject has reached its registration limit. The limits apply only from format 3,
-    /// because older servers do not enforce them and all servers must reach the same result.
+    /// Whether the session or its token subject has reached its registration limit. The limits apply only from log
+    /// format 3, because older servers do not enforce them and all servers must reach the same result.
     fn is_at_registration_limit(&self, holder: &Holder) -> bool {
         let session = self.sessions.get(holder.client());
         let held = session.map_or(0, |session| session.registrations.len());

@@ -96,8 +96,8 @@ impl Gateway {
         if !attach_requested {
             return;
         }
-        // Record the client's remaining connections in the log, so that closing the last one appends the `Detach`
-        // operation that lets the session expire.
+        // Record the client's remaining connections in the log. Closing the last one then appends a `Detach`
+        // operation, which lets the client's session expire.
         for link in self.links.with(&identity, LinkSession::Without) {
             self.attach(link);
         }

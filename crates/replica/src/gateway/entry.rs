@@ -65,7 +65,7 @@ pub struct Head {
 /// variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// A directory command, as in the built-in cluster.
+    /// A command for the replicated state, of the same type that a cluster with built-in consensus logs.
     Command(Command),
     /// The sending gateway has a connection of this client. Opens a session if the client has none.
     Attach {
@@ -94,7 +94,8 @@ pub enum Step {
     },
     /// The checksum of the coordinator's state at this applied index.
     Checksum(Index, u64),
-    /// This client's active connection is silent or closing. The state does not change (G7).
+    /// Reports that this client's active connection is silent or closing, so that gateways probe its standby
+    /// connections. It does not change the replicated state (G7).
     Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
 }
 

@@ -46,7 +46,8 @@ impl Gateway {
         }
     }
 
-    /// Tracks the erasure of discarded messages, given a command at log position `at` that is about to be applied.
+    /// Updates the progress of erasing discarded messages from disk. Called before the command at log position `at`
+    /// is applied.
     pub(super) fn observe(&mut self, at: Position, command: &Command) {
         if *command == Command::Begin {
             (self.save_point, self.coordinator.erasure.marker) = (at, at);

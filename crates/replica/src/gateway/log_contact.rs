@@ -50,7 +50,8 @@ impl LogContact {
         let is_fresh = now.since(current_as_of) <= 2 * reads::POLL_INTERVAL;
         let add = |time: Duration| if is_fresh { Duration::ZERO } else { time + ran };
         (self.unconfirmed, self.silent) = (add(self.unconfirmed), add(self.silent));
-        // Limit the wait for a snapshot: a gateway that never gets one must not become the coordinator.
+        // Limit how long a gateway waits for a requested snapshot. One that never receives it must give up its
+        // membership, so that it cannot become the coordinator.
         let is_young = |since| now.since(since) < config.trimmed_after.min(Config::TRIMMED_AFTER);
         let waits =
             self.loading_since.is_some_and(|since| current_as_of <= since && is_young(since));

@@ -34,7 +34,8 @@ pub(super) struct Queue {
     /// The batches sent to the log store but not yet read back: each one's number and the requests waiting for it.
     sent: VecDeque<(u64, Vec<Waiter>)>,
     last: u64,
-    /// How long the process has run since it sent the last batch, or `None` once the log store has confirmed it.
+    /// How long this gateway has waited for the log store to confirm the last batch, not counting process pauses.
+    /// `None` once the batch is confirmed.
     busy_for: Option<Duration>,
     /// The log position up to which this gateway last reported having saved its state.
     reported: Position,
@@ -101,8 +102,8 @@ impl Queue {
         }
     }
 
-    /// Adds the elapsed running time `ran` to the wait for the log store to confirm the last batch. Returns the
-    /// total wait.
+    /// Adds `ran`, the time that the process has just run, to the time spent waiting for the log store to confirm
+    /// the last batch. Returns the total waiting time.
     pub(super) fn advance_wait(&mut self, ran: Duration) -> Duration {
         self.busy_for.as_mut().map_or(Duration::ZERO, |busy_for| {
             *busy_for += ran;

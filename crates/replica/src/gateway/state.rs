@@ -13,14 +13,14 @@ use crate::directory::{Bounds, Directory, Effect, Outcome};
 use crate::fault::{Fault, planted};
 use crate::sessions::Identity;
 
-/// The directory and the gateways that serve it.
+/// The state that gateways replicate: the user directory and the list of current gateways.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     /// The position of the last fully applied entry.
     pub position: Position,
     /// The current gateways, by node id.
     pub gateways: BTreeMap<NodeId, Member>,
-    /// The replicated directory.
+    /// The replicated user directory: sessions, online users and messages.
     pub directory: Directory,
 }
 
@@ -38,7 +38,7 @@ pub struct Member {
 }
 
 impl State {
-    /// Creates the empty state of a directory whose log starts at `begins_at`.
+    /// Creates the empty replicated state of a gateway cluster whose log starts at `begins_at`.
     #[must_use]
     pub fn new(begins_at: Position, first: Revision, format: Format) -> Self {
         let directory = Directory::new(first, Bounds::default()).in_format(format);

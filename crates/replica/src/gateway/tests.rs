@@ -279,7 +279,8 @@ fn departed_gateway_is_ignored_and_its_sessions_expire() {
     assert_eq!(world.gateways[1].gateway.state().directory.next_number(), 1);
     world.advance(GRACE + Duration::from_secs(1));
     assert_eq!(world.users(), 1);
-    // After resuming, the gateway reads its departure and tells its client that the session has ended.
+    // When the paused gateway resumes, it reads from the log that it was removed from the cluster. It then tells
+    // its client that the session has ended.
     world.gateways[0].outputs.clear();
     world.gateways[0].runs = true;
     world.advance(Duration::from_secs(1));

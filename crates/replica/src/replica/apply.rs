@@ -161,7 +161,8 @@ impl Replica {
         }
         self.release_reads();
         self.compare_links();
-        // Resubmit pending writes: those that the snapshot contains get their stored result from the retry.
+        // Resubmit the pending writes. If the snapshot already includes one, the retry returns its stored result
+        // instead of applying it again.
         self.forward_all();
     }
 

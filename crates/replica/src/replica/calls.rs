@@ -54,7 +54,8 @@ pub(super) fn propose(
     date_ms: Option<u64>,
     mut submitted: Box<Submitted>,
 ) -> Attempt {
-    // Only a faulty follower forwards a sessionless write that the log's format cannot store.
+    // Reject a write without a session if the log's format version is too old to store it. Only a faulty follower
+    // would forward such a write.
     let since = if submitted.token.is_some() { Token::SINCE } else { crate::Format(4) };
     if consensus.format() < since {
         return Attempt::Unavailable;

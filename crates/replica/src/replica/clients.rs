@@ -1,4 +1,4 @@
-//! The sessions and requests of this server's clients, whether it leads or follows (R19, R22, R29, R34).
+//! Handles the sessions and requests of this server's clients, on a leader and on a follower (R19, R22, R29, R34).
 
 use rollcall_shared::id::{ClientId, NodeId, RequestId};
 use rollcall_shared::time::Instant;
@@ -337,7 +337,8 @@ impl Replica {
         let config = self.consensus.config();
         let alone = config.members.ids().eq([config.me]);
         let timings = &config.timings;
-        // After a pause, first allow time to receive the messages sent meanwhile.
+        // If this process was paused, wait for the peer messages sent during the pause before concluding that the
+        // leader is unreachable.
         let listened = self.now.since(self.consensus.woke()) >= timings.echo_window();
         let cutoff = timings.cutoff;
         self.last_contact = self.last_contact.max(self.consensus.confirmed(self.now));

@@ -16,7 +16,8 @@ use crate::sessions::message::{Attach, Session, SessionBody, SessionMessage};
 use crate::{Format, NoSession};
 
 impl Replica {
-    /// Starts leading, and first attaches this server's own client connections.
+    /// Starts acting as the leader. It first records this server's own client connections, which keep their
+    /// sessions alive.
     pub(super) fn begin_leading(&mut self, epoch: Epoch) {
         self.following = None;
         let config = self.consensus.config();
@@ -228,8 +229,9 @@ impl Replica {
         done
     }
 
-    /// Whether this server may make session decisions as the leader. It must hold its lease, and its initial log
-    /// must have reached a quorum. It must also have applied the entries committed by then.
+    /// Whether this server, as the leader, may make decisions about client sessions. It must hold its lease, and
+    /// the log that it was elected with must have reached a quorum. It must also have applied the entries committed
+    /// by then.
     fn may_decide(&self) -> bool {
         let settled = self.consensus.is_settled() && self.settles.is_none();
         settled && self.consensus.holds_lease(self.now)

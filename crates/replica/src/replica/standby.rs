@@ -1,4 +1,5 @@
-//! Routes standby checks through the leader to the servers that hold a client's other connections (R31a).
+//! Routes liveness checks of standby (spare) client connections. When a client's active connection goes silent, the
+//! leader asks the servers that hold its other connections to probe them (R31a).
 
 use std::collections::BTreeSet;
 

@@ -25,7 +25,8 @@ pub(crate) struct Waits {
     pub(crate) cutoff_wait: Duration,
 }
 
-/// A leader's session attachments and timers in one epoch.
+/// The leader's record, for one epoch, of the servers that each client is connected to and of the session expiry
+/// timers.
 #[derive(Clone, Debug)]
 pub(crate) struct Attached {
     epoch: Epoch,
@@ -73,7 +74,8 @@ impl Attached {
         self.epoch
     }
 
-    /// Attaches a client to the requesting server, stops its expiry timer and queues the response.
+    /// Records that a client is connected to the requesting server, stops its session's expiry timer and queues the
+    /// response.
     pub(crate) fn attach(&mut self, pending: PendingAttach) {
         if !planted(Fault::ExpiryOfAttached) {
             self.timers.stop(&pending.identity);
@@ -109,8 +111,9 @@ impl Attached {
         }
     }
 
-    /// Detaches all clients from `node` after its peer connection closed. Returns those left unattached; the caller
-    /// starts timers for the live ones.
+    /// Records that no client is connected through server `node` any more, because its peer connection closed.
+    /// Returns the clients that now have no connection at all. The caller starts expiry timers for their live
+    /// sessions.
     pub(crate) fn server_lost(&mut self, now: Instant, node: NodeId) -> Vec<Identity> {
         if self.quiet_since.is_some() {
             self.quiet_since = Some(now);

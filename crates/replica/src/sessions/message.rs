@@ -67,7 +67,8 @@ pub enum SessionBody {
     CallOverloaded(#[serde(with = "OnlySince::<4>")] CallId),
     /// To the leader: this client's active connection is silent or closing (R31a).
     Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
-    /// From the leader: check the standby connections of this client, or of all clients (R31a).
+    /// From the leader: probe the standby (spare) connections of this client, or of all clients, to check that they
+    /// are alive (R31a).
     CheckStandby(#[serde(with = "OnlySince::<4>")] Option<(ClientId, Principal)>),
 }
 

@@ -157,8 +157,9 @@ impl Writes {
     }
 }
 
-/// Adds the forwarding attempts of a removed write to the pending retries of that request on other connections.
-/// They must keep counting, because a leader may still apply them.
+/// Called when the pending write `gone` is removed. A leader may still apply the copies of it that were already
+/// forwarded. Their number is therefore added to each retry of the same request that is pending on the client's
+/// other connections.
 fn inherit_attempts(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
     for other in others.iter_mut().filter(|other| other.request == gone.request) {
         other.attempts += gone.attempts;

@@ -33,8 +33,8 @@ impl<F: Folder> Journal<F> {
         Ok(Self::resume(folder, recovered, settings, seed)?)
     }
 
-    /// Opens the journal from the result of [`recover`] on the same directory. `seed` must be random. On a full
-    /// disk, this needs space only for a small segment.
+    /// Opens the journal from the result of [`recover`] on the same data directory. `seed` must be random. On a
+    /// full disk, this needs space only for a small segment.
     ///
     /// # Errors
     /// The disk fails.

@@ -136,8 +136,8 @@ impl Node {
             let event = self.next(&mut inbox, &mut timer, clients_gone).await;
             self.stalls.handle_wakeup(clock::now(), self.replica.poll_timeout());
             if self.is_overdue() {
-                // Let the peer connections on this thread read first, because their input may prevent the overdue
-                // timeout.
+                // A timeout is overdue. Let the peer connections on this thread read first, because a message that
+                // has already arrived may cancel it.
                 tokio::task::yield_now().await;
             }
             self.replica.set_date(clock::unix_millis());

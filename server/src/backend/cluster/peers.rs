@@ -53,7 +53,8 @@ pub(crate) enum FromPeer {
 pub(crate) struct Outbox {
     /// The queue of outgoing messages.
     pub(crate) queue: mpsc::Sender<ToPeer>,
-    /// Signals the drop of the outbox to the connection's task, even while that task is blocked on the peer.
+    /// Dropping this field tells the connection's task to close the connection, even while that task is blocked on
+    /// the peer.
     _held: oneshot::Sender<Infallible>,
 }
 
@@ -84,7 +85,8 @@ pub(crate) enum Arrival {
         from: Introduction,
         /// The server that the peer wants to reach.
         wanted: NodeId,
-        /// Receives this server's identity, or the reason for refusing.
+        /// The channel for the reply to the connecting peer: this server's identity, or the reason for refusing the
+        /// connection.
         response: oneshot::Sender<Result<Introduction, Refusal>>,
     },
     /// An admitted peer has completed the WebSocket upgrade.
@@ -261,7 +263,8 @@ impl Peers {
         self.context().metrics.peer_linked(peer);
         tracing::debug!(%peer, %address, "peer connected");
         let (outbox, queue, outbox_dropped) = outbox(TO_PEER);
-        // Sending fails if the node has stopped. That drops the outbox, which closes the connection.
+        // Sending fails if the replica's task has stopped. The unsent message holds the connection's send queue, so
+        // dropping it closes the connection.
         let _ = self.to_node.send(FromPeer::Up { peer, link, format, outbox }).await;
         let end = link::drive(self, peer, &current, socket, queue, outbox_dropped).await;
         let is_current = self.table.borrow().get(&peer).is_some_and(|it| it.link == link);

@@ -28,7 +28,8 @@ use crate::runtime::clock;
 /// (client threads).
 pub(crate) struct Published {
     pub(super) context: Arc<Context>,
-    /// The applied state. The node stores it before sending any output that depends on it.
+    /// The replicated state as applied on this server. It is updated before any response or event that depends on
+    /// it is sent.
     view: ArcSwap<State>,
     /// Lookups may be answered from `view` until this monotonic time, in microseconds. 0 means not at all.
     readable_until: AtomicU64,
@@ -229,7 +230,8 @@ impl Published {
         self.readable_until.store(until.as_micros(), Ordering::Release);
         let (mut known, before) = (Leadership::of(replica), **self.leadership.load());
         if until == Instant::default() {
-            // Without a read lease the applied settings may be stale, so keep the previous ones.
+            // Without a read lease, this server's copy of the cluster-wide settings may be stale, so keep the
+            // previously published ones.
             known.settings = before.settings;
         }
         if known != before {
@@ -507,8 +509,8 @@ mod tests {
         let bad = Report { urls: vec![(NodeId(3), "nonsense".to_owned())], ..report.clone() };
         published.take_report(NodeId(2), bad);
         assert_eq!(urls(), reported);
-        // Servers also relay each other's secondary client URLs. A client that connected through this server's
-        // second URL needs them.
+        // A server can advertise several URLs for clients, and peers relay the additional ones. A client that
+        // connected through this server's second URL needs the second URL of every other server.
         let further =
             vec![(NodeId(2), "ws://2/ws".to_owned()), (NodeId(3), "ws://3/ws".to_owned())];
         published.take_report(NodeId(2), Report { further: further.clone(), ..report });

@@ -16,11 +16,12 @@ use crate::runtime::clock;
 /// the sequence numbers after one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// The id of the directory's incarnation.
+    /// The id of the cluster incarnation.
     pub(super) directory: u64,
-    /// The id of the first cluster incarnation that this one descends from.
+    /// The id of the original cluster, before any recovery from data loss replaced it with a new incarnation.
     pub(super) origin: u64,
-    /// The log store's address, which still identifies the store if it has lost all of this cluster's data.
+    /// The log store's network address. It lets a gateway recognize the same store even after that store has lost
+    /// all of this cluster's data.
     pub(super) location: String,
     /// The sequence number that was next to be issued at `time_ms`, a time in Unix milliseconds.
     pub(super) next_number: u64,

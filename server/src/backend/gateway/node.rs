@@ -58,7 +58,8 @@ pub(super) struct Node {
     jobs: Option<mpsc::Sender<snapshots::Job>>,
     /// The running maintenance task on the log store, such as uploading a snapshot or trimming the log.
     maintenance: Pending<Finished>,
-    /// Runs while the gateway is halted by a rollback, and completes when the store is usable again.
+    /// The task that runs while the gateway is halted because the log store lost entries. It completes when the
+    /// store is usable again.
     halt: Pending<()>,
     /// A snapshot being loaded from the store or another gateway.
     loading: Pending<Box<ReplicatedState>>,
@@ -394,8 +395,8 @@ impl Node {
         }
     }
 
-    /// Blocks the log store for all gateways after it has lost entries. The log answers no further request, so no
-    /// client is served.
+    /// Blocks the log store for all gateways after the store has lost entries. All further requests to the log then
+    /// fail, so no client is served.
     fn halt(&mut self) {
         self.published.context.metrics.store.rolled_back.set(1);
         let (log, base) = (self.log.clone(), self.base.clone());
@@ -517,7 +518,8 @@ impl Node {
 
     /// Releases the lease, so that other gateways need not wait for it to expire, and saves the state.
     async fn leave(&mut self) {
-        // Catch up first, because the missing entries may be trimmed before this gateway restarts.
+        // Catch up with the log before shutting down, because entries that this gateway has not read may be trimmed
+        // before it restarts.
         let _ = timeout(SHUTDOWN_TIMEOUT, self.catch_up()).await;
         self.to_log = None;
         let _ = timeout(SHUTDOWN_TIMEOUT, &mut self.log_ended).await;

@@ -1,4 +1,5 @@
-//! The state that a gateway's node publishes to the shards: the applied state and the directory's status.
+//! The data that a gateway's main task shares with the shards (client threads): the replicated state and the
+//! cluster's status.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +23,8 @@ pub(super) struct Published {
     pub(super) context: Arc<Context>,
     directory: ClusterId,
     checkpoint: Mutex<Checkpoint>,
-    /// The applied state. The node stores it before sending any output that depends on it.
+    /// The replicated state as applied on this gateway. It is updated before any response or event that depends on
+    /// it is sent.
     view: ArcSwap<State>,
     position: AtomicU64,
     /// When the state was last confirmed to include the whole log, in microseconds of the monotonic clock.

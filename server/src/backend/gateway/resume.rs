@@ -27,8 +27,8 @@ use crate::runtime::clock;
 /// proceeds even if no gateway has detected the loss and blocked the store.
 ///
 /// # Errors
-/// The store is unavailable, has no log under the configured directory name, or is not blocked. Also fails if
-/// `next_number` was issued already.
+/// The store is unavailable, has no log under the configured name, or is not blocked. Also fails if `next_number`
+/// was issued already.
 pub async fn resume_store(
     store: &config::Log,
     next_number: Option<u64>,
@@ -53,8 +53,8 @@ pub async fn resume_store(
         _ if base.is_restored() => return Err(io::Error::other(INCOMPLETE)),
         _ => base.state(log.begins_at, None),
     };
-    // Do a trial run before blocking the log store, so that a refused `rollcall resume` does not leave a working
-    // store blocked.
+    // Do a dry run of the recovery before blocking all gateways from the log store. Otherwise a `rollcall resume`
+    // that fails validation would leave a working store blocked.
     catch_up(&log, &mut state).await?;
     successor(&mut records, &base, &state, next_number).await?;
 

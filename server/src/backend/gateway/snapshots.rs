@@ -1,7 +1,7 @@
-//! Snapshots in the store: chunks, followed by a manifest that commits them.
+//! Stores snapshots in the log store (etcd or PostgreSQL) as chunks, followed by a manifest that commits them.
 //!
-//! Every upload has its own name, and names sort by incarnation and position. Readers use the last manifest, and a writer
-//! deletes only names before its own, so concurrent and abandoned uploads do no harm. The
+//! Every upload has its own name, and names sort by cluster incarnation and log position. Readers use the last
+//! manifest, and a writer deletes only names before its own, so concurrent and abandoned uploads do no harm. The
 //! [`Trimmer`](rollcall_replica::gateway::trimmer::Trimmer) decides when to write one.
 
 use std::io;

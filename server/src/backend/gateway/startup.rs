@@ -22,7 +22,8 @@ use crate::config::{Config, Log};
 use crate::error::{LogError, StartError};
 use crate::runtime::clock;
 
-/// The first record of a log. It identifies the directory and defines its initial state.
+/// The first record of the gateways' shared log. It identifies the cluster incarnation and defines the initial
+/// replicated state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Base {
     directory: u64,
@@ -30,7 +31,7 @@ pub(super) struct Base {
     pub(super) key: String,
     /// The revision of the replicated state before the log's first change.
     revision: u64,
-    /// The log's initial format.
+    /// The format version of the log's entries when the log was created.
     format: u32,
     /// How long a session outlives its last connection. Like `max_registrations`, this setting comes from the
     /// gateway that created the log.
@@ -133,7 +134,7 @@ impl Base {
         self.replaced.contains(&directory) && next_number <= self.first_number
     }
 
-    /// The id of the first cluster incarnation that this one descends from.
+    /// The id of the original cluster, before any recovery from data loss replaced it with a new incarnation.
     pub(super) fn origin(&self) -> u64 {
         self.replaced.first().copied().unwrap_or(self.directory)
     }
@@ -198,7 +199,8 @@ pub(super) struct InitialState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CatchUp {
     Log,
-    /// The gateway must catch up from a snapshot, because the log does not have the initial state.
+    /// The gateway must catch up from a snapshot, because the state began as a restored backup whose data is not in
+    /// the log.
     Snapshot,
     /// The gateway catches up from a snapshot if possible, which is faster, and otherwise from the log.
     SnapshotOrLog,
@@ -232,7 +234,8 @@ impl InitialState {
     }
 }
 
-/// Generates a random directory id and gateway key.
+/// Generates a random cluster incarnation id, and the bearer token with which gateways request snapshots from each
+/// other.
 fn random_identity() -> Result<(u64, String), getrandom::Error> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)?;

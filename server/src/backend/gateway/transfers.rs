@@ -65,8 +65,8 @@ impl Transfers {
         Some(Box::new(backup::encode(salt().ok()?, &head, state)))
     }
 
-    /// Responds to another gateway, which must present the key from the log and prove the cluster secret if one is
-    /// set.
+    /// Responds to another gateway's snapshot request. The requester must present the bearer token that is stored
+    /// in the shared log. If a cluster secret is set, it must also prove that it knows the secret.
     pub(super) async fn serve(
         &self,
         request: Request<Body>,
@@ -117,8 +117,8 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     digest(one).as_ref() == digest(other).as_ref()
 }
 
-/// The checkpoints of the other gateways that respond in time. One of them may know of a rollback that it has not been
-/// able to report to the store.
+/// Fetches the checkpoints (records of how far a gateway has seen the log) of the other gateways that respond in
+/// time. One of them may show that the log store has lost entries, even if that gateway could not report the loss.
 pub(super) async fn checkpoints(
     log: &Log,
     base: &Base,

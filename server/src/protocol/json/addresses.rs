@@ -21,7 +21,8 @@ pub(super) struct Cache {
     pub(super) bytes: usize,
 }
 
-/// A cached encoding. The weak pointer keeps the registration's memory address from being reused.
+/// The cached JSON of one device's registration. The cache is keyed by the registration's memory address, and the
+/// weak pointer keeps that address from being reused.
 type Entry = (Weak<Registration>, Box<str>);
 
 /// Encodes the device addresses in one part of a multi-part response. If the cache of encodings is locked, it

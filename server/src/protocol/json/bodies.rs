@@ -69,5 +69,5 @@ fn check_fields(object: &Object<'_>, fields: &[&str]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The longest input that an error message repeats.
+/// Maximum number of bytes of client input quoted in an error message.
 pub(crate) const QUOTED_BYTES: usize = 80;

@@ -11,7 +11,7 @@ use rollcall_shared::wire::{Gone, Present, tag};
 
 use crate::backend::Announcement;
 
-/// The WebSocket message for subscription `number`.
+/// Encodes an event as a WebSocket message for the subscription with the id `number`.
 pub(super) fn frame(event: &Announcement, origin: &str, number: SubscriptionId) -> String {
     let (tag, body) = encode(event);
     let mut text = String::with_capacity(96 + origin.len() + body.len());

@@ -14,7 +14,8 @@ pub(super) enum Request {
     Ping,
     /// A frame that needs no response.
     Ignored,
-    /// Subscribes to a channel. Includes the member if it is a presence subscription with `channel_data`.
+    /// Subscribes to a Pusher channel. For a presence channel, also holds the joining user as given in
+    /// `channel_data`.
     Subscribe(Channel, Option<Member>),
     Unsubscribe(Channel),
     SignIn(SignIn),
@@ -58,7 +59,7 @@ impl Request {
     }
 }
 
-/// Decodes a frame. The error is the frame to respond with.
+/// Decodes a Pusher client's message. On failure, returns the encoded error message to send back.
 pub(super) fn decode(app: &App, socket_id: &str, text: &str) -> Result<Request, String> {
     let bad = |message: String| replies::error(None, &message);
     let frame = object("the frame", text).map_err(bad)?;
@@ -181,5 +182,5 @@ fn required(object: &Object<'_>, name: &str) -> Result<String, String> {
     optional(object, name)?.ok_or_else(|| format!("{name} is missing"))
 }
 
-/// The most users that one socket watches.
+/// Maximum number of users whose online status one Pusher socket may watch.
 pub(super) const WATCHLIST_IDS: usize = 100;

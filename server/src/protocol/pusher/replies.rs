@@ -68,7 +68,8 @@ pub(super) fn subscribed(
     frame("pusher_internal:subscription_succeeded", Some(channel.as_str()), data, None)
 }
 
-/// The last event of a cache channel, or the notice that there is none.
+/// The frame for a new subscriber of a Pusher cache channel: the channel's last event, or `pusher:cache_miss` if
+/// there is none.
 pub(super) fn cached(channel: &Channel, last: Option<&Message>) -> String {
     let miss = || frame("pusher:cache_miss", Some(channel.as_str()), "{}", None);
     last.and_then(message).unwrap_or_else(miss)
@@ -91,8 +92,8 @@ pub(super) fn event(change: &Change) -> Option<String> {
         Event::Disconnected { .. } if change.edges.name => None,
         _ => return None,
     };
-    // A username that belongs to no Pusher channel stands for a signed-in user. Its joins and leaves are therefore
-    // sent as Pusher watchlist events.
+    // A username that belongs to no Pusher channel stands for a signed-in Pusher user. Its joins and leaves are
+    // sent as watchlist events, which tell other users that it went online or offline.
     let Some((channel, _)) = Channel::of(&change.username) else {
         return Some(watchlist(std::slice::from_ref(&change.username), |_| joined.is_some()));
     };
@@ -111,7 +112,7 @@ pub(super) fn event(change: &Change) -> Option<String> {
     Some(frame(event, Some(channel.as_str()), &data, None))
 }
 
-/// The registration of a user's first device.
+/// The registration of the user's device that has been connected longest.
 pub(super) fn oldest(user: &User) -> &Registration {
     let registrations = user.devices().iter().map(|(_, registration)| registration);
     registrations
@@ -163,5 +164,5 @@ pub(super) const RATE_LIMITED: u16 = 4301;
 pub(super) const WATCHLIST_TOO_LONG: u16 = 4302;
 /// How long a client waits in silence before it sends `pusher:ping`.
 const ACTIVITY_TIMEOUT_S: u32 = 30;
-/// The longest invalid channel name that an error repeats.
+/// Maximum length in bytes of an invalid channel name that is quoted in an error message.
 const ECHOED_BYTES: usize = 1024;

@@ -101,7 +101,7 @@ impl Socket {
         });
     }
 
-    /// Takes the next command. After `None`, the worker must stop.
+    /// Takes the Pusher socket's next queued command. After `None`, the task that executes the commands must stop.
     fn dequeue(&self, link: &Link) -> Option<Command> {
         let mut state = link.state();
         if std::mem::take(&mut state.is_backlogged) {

@@ -1,4 +1,5 @@
-//! The bounded queue of changes that a shard has received but not announced yet.
+//! The bounded queue of state changes that a shard (worker thread) has received but not yet sent to its
+//! subscribers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ pub(super) struct Backlog {
 enum Item {
     /// One batch of changes from the backend, and the index of the next one to process.
     Steps(Arc<[Step]>, usize),
-    /// The state that results from all earlier changes in the queue.
+    /// A snapshot of the replicated state that includes all changes queued before it.
     State(Arc<State>),
 }
 
@@ -31,8 +32,9 @@ impl Backlog {
         self.weight = 0;
     }
 
-    /// Queues a batch of changes and the resulting state. If the queue's total cost exceeds `most`, all changes are
-    /// discarded. One `Installed` marker replaces them, and makes the shard skip directly to the new state.
+    /// Queues a batch of changes and the resulting state. If the queue's total cost in work and memory exceeds
+    /// `most`, all changes are discarded. One `Installed` marker replaces them, and makes the shard skip directly
+    /// to the new state.
     pub(super) fn push(&mut self, steps: Vec<Arc<[Step]>>, state: Arc<State>, most: usize) {
         for part in steps.into_iter().filter(|part| !part.is_empty()) {
             self.weight += part.iter().map(Step::weight).sum::<usize>();

@@ -38,9 +38,9 @@ impl Hub {
 
     /// Sends queued changes to subscribers, and stops once any connection may have been sent [`ANNOUNCED_BYTES`].
     ///
-    /// A new subscription that arrives between two calls waits until the backend's whole batch of changes is sent,
-    /// because it must start from a later revision than the applied state. A subscription that is replaying the
-    /// history switches to live events after the last change sent.
+    /// A batch of changes may therefore take several calls. A subscription that arrives in between waits until the
+    /// whole batch is sent, because the shard's state snapshot is too old for it until then. A subscription that is
+    /// replaying the history switches to live events after the last change sent.
     pub(crate) fn announce_some(&self, links: &Links) {
         let mut announced_bytes = 0;
         while announced_bytes < ANNOUNCED_BYTES {
@@ -107,8 +107,8 @@ impl Hub {
                 let frame = if let Some((_, frame)) = known {
                     Bytes::clone(frame)
                 } else {
-                    // Each distinct encoding of the event is counted once. A connection gets at most one frame per
-                    // subscription number, so the sum is an upper bound on the bytes sent to any one connection.
+                    // Count the size of each distinct encoding of the event once. A connection receives each
+                    // encoding at most once, so the sum is an upper bound on the bytes sent to any one connection.
                     let Some(frame) = link.sink.encode_event(announcement, number) else { return };
                     bytes += frame.len();
                     if frames.len() < FRAMES {
@@ -139,8 +139,8 @@ impl Hub {
         }
     }
 
-    /// Refills a connection's send queue with response parts and catch-up events. Stops when the queue is no longer
-    /// low, or after a bounded amount of work so that other connections are not delayed.
+    /// Refills a connection's send queue with parts of large responses and with missed events. Stops when the queue
+    /// is full enough. It also stops after a bounded amount of work, so that other connections are not delayed.
     pub(crate) fn refill(&self, link: &Rc<Link>) {
         self.send_responses(link);
         let mut work = 0;
@@ -224,8 +224,8 @@ impl Hub {
             (topic.clone(), *after)
         };
         if topic.wants_messages() && history.newest() > users.revision() {
-            // Stored messages are read from the applied state, which lags behind the changes being sent to
-            // subscribers. Wait until the next state is applied.
+            // Stored messages are read from the shard's state snapshot, which is older than the changes now being
+            // sent to subscribers. Wait for the next snapshot.
             self.parked.borrow_mut().push((Rc::clone(link), number));
             return 1;
         }

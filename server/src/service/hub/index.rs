@@ -256,8 +256,8 @@ mod tests {
         insert(20_000, name("ann"));
         insert(20_001, prefix("an"));
         insert(20_002, Filter::All);
-        // Of 10,003 subscriptions, three match, and four buckets are examined: the name, two-byte prefixes,
-        // nine-byte prefixes, and all users.
+        // A lookup of `ann` matches three of the 10,003 subscriptions. It examines only four buckets of the index:
+        // exact names, two-byte prefixes, nine-byte prefixes, and subscriptions to all users.
         for (username, buckets, matches) in [("ann", 4, 3), ("user-0007", 4, 2), ("nobody", 4, 1)] {
             let seen: Vec<_> = index.buckets(username, 0).collect();
             assert_eq!(seen.len(), buckets, "{username}");

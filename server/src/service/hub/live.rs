@@ -28,8 +28,8 @@ impl Hub {
     /// No event is sent to subscribers while it runs.
     pub(crate) fn at(&self, revision: Revision, step: impl FnOnce(Position<'_>) + 'static) {
         self.enable_changes();
-        // The shard may be partway through a batch of changes, with an applied state older than the events already
-        // sent. Waiting for the backend's current revision covers that case.
+        // The shard may be partway through a batch of changes, so its copy of the state can be older than the
+        // events that it has sent. To avoid using that copy, also wait for the backend's current revision.
         let revision = revision.max(self.service.backend.state().users.revision());
         if self.applied.borrow().users.revision() < revision {
             return self.deferred.borrow_mut().push(Deferred { revision, step: Box::new(step) });

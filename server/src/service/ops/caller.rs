@@ -35,7 +35,7 @@ pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
     pub(crate) url_choice: UrlChoice,
     pub(crate) grant: Option<Grant>,
-    /// The Pusher app that signed the request, as a subject.
+    /// The Pusher app that signed the request. It takes the place of a token subject.
     pub(crate) app: Option<Subject>,
 }
 
@@ -205,12 +205,13 @@ impl Shard {
     }
 }
 
-/// The id and start time for the only request of a short-lived connection.
+/// The request id and start time for a short-lived connection, which carries only one request.
 pub(crate) fn first_ticket(kind: RequestKind) -> Ticket {
     Ticket { id: RequestId(1), kind, after: None, started: Instant::now() }
 }
 
-/// Takes as many messages as fit in one log entry, which is no larger than the entry of a native `Publish`.
+/// Takes as many messages as fit in one log entry. The size limit is the same as for a `Publish` request of
+/// Rollcall's own protocol.
 fn take_entry(messages: &mut Vec<Publication>) -> Vec<Publication> {
     let mut bytes = 0;
     let fits = |message: &&Publication| {

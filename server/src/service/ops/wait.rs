@@ -1,7 +1,7 @@
-//! The one loop that waits for a leader, for clients that do not retry their requests.
+//! The retry loop that waits for a leader on behalf of clients that do not retry their own requests.
 //!
-//! A write without a session needs no loop here: the state machine repeats it, because only it can deduplicate the
-//! attempts.
+//! Writes without a session do not use it. The state machine retries those itself, because only it can deduplicate
+//! the attempts.
 
 use std::time::Duration;
 

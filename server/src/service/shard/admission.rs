@@ -1,7 +1,7 @@
 //! Admits connections with `Hello`, and closes them when their token is revoked.
 //!
-//! A `Hello` that must wait for keys or a read point continues in a task. Its connection is not read meanwhile, so
-//! requests keep their order and a connection has at most one such task.
+//! A `Hello` that must wait for JWT signing keys or a read point (read index) continues in a task. Its connection
+//! is not read meanwhile, so requests keep their order and a connection has at most one such task.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -68,8 +68,8 @@ impl Shard {
             && self.service.readable().is_none_or(|state| has_revocation(grant, &state.users))
     }
 
-    /// Checks the connection's token at a read point (read index). If earlier tokens were revoked, ends the
-    /// session's registrations that this token does not permit.
+    /// Checks the connection's token for revocation at a read point (read index). If the user's earlier tokens were
+    /// revoked, also ends the session's registrations that the current token does not permit.
     pub(in crate::service) async fn confirm(&self, link: &Link) -> Result<(), Error> {
         self.check_and_restrict(link).await.inspect(|()| link.state().is_unconfirmed = false)
     }
@@ -106,8 +106,9 @@ impl Shard {
         })
     }
 
-    /// Closes the connections whose tokens are revoked in a batch from the backend, before its events go to
-    /// subscribers. One pass serves all of its revocations, and delivering an event needs no check.
+    /// Closes the connections whose tokens a batch of backend output revokes. This runs before the batch's events
+    /// go to subscribers, so event delivery needs no revocation check. One pass over the connections handles all
+    /// revocations in the batch.
     pub(super) fn expel_revoked(&self, outputs: &[ClientOutput], users: &Users) {
         let subjects = outputs.iter().filter_map(|output| match output {
             ClientOutput::Revoked { subject } => Some(subject.as_ref()),

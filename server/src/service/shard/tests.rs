@@ -198,7 +198,7 @@ async fn a_dropped_subscribe_request_does_not_delay_the_close() {
     let (backend, shard, link) = shard(true);
     let other = shard.links.open(link.peer, link.url_choice, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);
-    // Both requests wait until the shard has announced this change.
+    // Both `Subscribe` requests wait until the shard has sent this change to its existing subscribers.
     let delivery = backend.connect("ann");
     let by_name = r#"{"type":"Subscribe","id":4,"payload":{"usernames":["ann"]}}"#;
     let counts = |link: &Link| {
@@ -347,8 +347,8 @@ async fn the_terminations_of_a_pusher_app_count_against_its_rate_limit() {
             grant: None,
             app: app.parse().ok(),
         };
-        // A request to terminate a user's connections gives `None` if it passes the rate limit, because it then
-        // waits for the backend.
+        // Ask to terminate a user's connections, and poll once. `None` means that the request passed the rate limit
+        // and is waiting for the backend.
         let result = caller.terminate(&shard, "ann".parse().unwrap()).now_or_never();
         result.map(|result| result.unwrap_err().code)
     };

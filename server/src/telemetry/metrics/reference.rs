@@ -50,7 +50,8 @@ fn scrape() -> String {
     metrics.peer_refused("secret");
     metrics.peer_sent(1);
     let text = Service::new(Arc::clone(&context), InMemory::new(true)).metrics_text(true, false);
-    // Families without samples are not exported. The registry lists them only in its debug output.
+    // Metric families without samples are not exported, so take the full list of names from the registry's debug
+    // output.
     let registry = format!("{:?}", metrics.registry);
     let names: Vec<_> =
         registry.split(" name: \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
@@ -71,7 +72,7 @@ fn scrape_webhooks() -> String {
     metrics.render(&now, false)
 }
 
-/// Formats one family: its help line, its type line and its samples.
+/// Formats one metric family as a Markdown table row, from its help line, type line and first sample.
 fn row(family: &str) -> String {
     let lines: Vec<&str> = family.lines().collect();
     let (name, help) = lines[0].split_once(' ').unwrap();

@@ -130,7 +130,7 @@ async fn authenticate(
     if !may_be_public && grant.as_ref().is_some_and(Grant::is_anonymous) {
         return Err(login::refusal(Cause::Invalid));
     }
-    // Without a token, only the Host header exposes DNS rebinding.
+    // If the request has no token, checking its `Host` header is the only way to detect a DNS rebinding attack.
     if grant.is_none() && !operators::is_known_host(headers, service) {
         return Err(Error::new(ErrorCode::Forbidden, error_texts::OTHER_HOST));
     }

@@ -100,7 +100,8 @@ async fn is_available(exchange: &Exchange) -> bool {
     timeout(PROBE_TIMEOUT, exchange.is_readable()).await.unwrap_or(false)
 }
 
-/// Timeout for the read that probes availability. Longer than a read waits for a leader.
+/// Timeout for the test read that checks whether this server is available. It is longer than the time that a read
+/// waits for a leader.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Timeout for the test read with which a metrics scrape checks availability. It is short because a scraper polls
 /// many servers. Clients also switch to another server after waiting this long.

@@ -54,8 +54,8 @@ pub(super) async fn open(exchange: Exchange, request: Request<Body>) -> Reply {
                 let link = Upgraded::new(stream, ahead, purpose, admission);
                 link.place(&host.shard, host.first.as_ref()).await;
             }
-            // Until the refusal is sent, `remote` keeps its slot in the HTTP connection limit. That bounds the
-            // number of concurrent refusals.
+            // The client keeps its slot in the HTTP connection limit until its WebSocket has been refused with a
+            // close frame. That bounds the number of concurrent refusals.
             Err(close) => drop(timeout(LINGER, refuse(stream, close)).await),
         }
     });

@@ -58,7 +58,7 @@ pub(super) fn decoded(text: &str) -> Option<String> {
     percent_decode_str(text).decode_utf8().ok().filter(|_| is_valid).map(Into::into)
 }
 
-/// The decoded query of an operator route, which takes a single parameter.
+/// The decoded query string of a request to an operator endpoint. Such endpoints take a single parameter.
 pub(super) fn single(uri: &Uri) -> String {
     let query = uri.query().unwrap_or_default();
     decoded(query).unwrap_or_else(|| query.to_owned())

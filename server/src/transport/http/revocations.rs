@@ -1,4 +1,4 @@
-//! `POST /v1/revocations`: revokes the signed tokens issued to a subject so far.
+//! `POST /v1/revocations`: revokes all JWTs issued so far for one token subject (`sub`).
 
 use axum::body::Body;
 use hyper::{HeaderMap, StatusCode};

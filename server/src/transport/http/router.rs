@@ -93,7 +93,7 @@ impl Routes {
         Self(router.route_layer(from_fn(cors::apply)))
     }
 
-    /// A route that requires the `admin` permission or the operator key.
+    /// Adds a route that requires the `admin` permission or the operator key.
     fn operator(self, path: &str, handler: MethodRouter) -> Self {
         self.public(path, handler.route_layer(from_fn(guards::operator)))
     }
@@ -103,7 +103,7 @@ impl Routes {
         self.public(path, handler.route_layer(from_fn(guards::internal)))
     }
 
-    /// A route that is only rate-limited.
+    /// Adds a route that is rate-limited but needs no authentication.
     fn public(self, path: &str, handler: MethodRouter) -> Self {
         Self(self.0.route(path, handler.route_layer(from_fn(guards::rate_limit))))
     }

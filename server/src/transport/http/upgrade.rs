@@ -80,7 +80,7 @@ pub(super) async fn client(Exchange { remote, host }: Exchange, request: Request
     reply
 }
 
-/// Applies the limits on WebSockets and event streams.
+/// Checks that the server may accept another WebSocket or event stream within its connection limits.
 pub(super) fn admit(
     headers: &HeaderMap,
     remote: &Remote,

@@ -1,4 +1,4 @@
-//! Feature checks, transient messages and token refreshes.
+//! Tests of server feature checks, transient (unstored) messages and token refreshes.
 
 use super::*;
 use crate::wire::RequestKind;
@@ -44,7 +44,7 @@ fn renew(rig: &mut Rig, link: u64, fields: &str) {
     rig.welcome(link, fields);
 }
 
-/// For each text, the number of the session's newly recorded actions and events that contain it.
+/// Takes the session's newly recorded output lines, and counts how many of them contain each of `texts`.
 fn count<const N: usize>(rig: &mut Rig, texts: [&str; N]) -> [usize; N] {
     let lines = rig.drain();
     texts.map(|text| lines.iter().filter(|line| line.contains(text)).count())

@@ -1,4 +1,4 @@
-//! One URL in front of a cluster: a load balancer that picks a server for each connection.
+//! Tests of a cluster behind a single URL, where a load balancer picks a server for each connection.
 
 use std::collections::BTreeMap;
 

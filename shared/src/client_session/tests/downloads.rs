@@ -1,4 +1,4 @@
-//! Large responses on a slow connection.
+//! Tests of large responses on a slow connection.
 
 use super::*;
 

@@ -88,7 +88,8 @@ impl Garbage {
         }
     }
 
-    /// Supplies a token to, opens or closes one of the most recent connections.
+    /// Picks one of the most recent connections, and simulates an event for it: a token arrives, it opens, or it
+    /// closes.
     fn random_link_event(&mut self, kind: u64) {
         let Some(last) = self.links.len().checked_sub(6.min(self.links.len()).max(1)) else {
             return;

@@ -374,7 +374,7 @@ fn status_prefers_a_handshaking_connection_to_a_silent_one() {
         rig.advance(1000);
     }
     rig.drain();
-    // The call is made while the connection is in its handshake.
+    // The application calls `GetStatus` while connection 3 is still in its handshake.
     rig.open(3);
     rig.session.call(rig.now(), Request::GetStatus);
     rig.advance(1000);

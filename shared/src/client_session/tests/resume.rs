@@ -1,4 +1,5 @@
-//! Watches that start from a cursor, and the cursors that a reader sees.
+//! Tests of subscriptions that resume from a cursor (a saved position in the event stream), and of the cursors
+//! reported to the application.
 
 use super::messages::{message_json, pushed};
 use super::registrations::reconnect;

@@ -235,7 +235,7 @@ fn refused_token_is_not_final_while_a_server_is_connected() {
     rig.reply(1, 5, "UserAddress", "{}");
     assert_eq!(rig.drain()[1], "done 1 ok {}");
     assert_eq!(rig.session.state(), State::Connected);
-    // A rejection on the last connection closes the session.
+    // The session closes once its token is rejected on the last remaining connection too.
     rig.lose(1, 4100);
     assert_eq!(rig.primary(), Some(2));
     rig.lose(2, 4100);

@@ -5,7 +5,7 @@ use super::*;
 /// A session with three connections, of which the first is the primary.
 struct Idle {
     rig: Rig,
-    /// The connections that deliver nothing.
+    /// The connections on which the test simulates a dead server by delivering nothing.
     dead: Vec<u64>,
     /// The `standby` field of each `Ping`, by connection.
     pings: [Vec<Option<bool>>; 3],

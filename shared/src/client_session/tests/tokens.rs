@@ -1,4 +1,4 @@
-//! Token callbacks that fail or return an expired token.
+//! Tests of token callbacks that fail or return an expired token.
 
 use super::*;
 

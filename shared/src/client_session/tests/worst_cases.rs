@@ -147,13 +147,13 @@ fn reconnect_is_advanced_when_the_last_server_goes_silent() {
         let mut rig = Rig::cluster_by(seed, 2);
         rig.session.backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
         rig.lose(1, 1006);
-        // Two late responses mark connection 2 as silent.
+        // After two overdue responses, the client considers connection 2 unresponsive.
         rig.lookup("x");
         rig.advance(1000);
         rig.lookup("x");
         rig.advance(1000);
         if !rig.opened().is_empty() {
-            continue; // the random backoff has already ended
+            continue; // the random reconnect delay has already elapsed, so skip this run
         }
         assert!(!rig.session.has_responsive_link());
         rig.advance(200);
@@ -169,7 +169,7 @@ fn late_status_request_is_retried_without_a_primary() {
     let mut rig = Rig::new("ws://a ws://b");
     rig.open(1);
     rig.advance(250);
-    rig.open(2); // Neither server sends a `Welcome`, since there is no quorum. The first is also frozen.
+    rig.open(2); // Without a quorum, neither server sends a `Welcome`. The first server also stops responding.
     rig.drain();
     rig.session.call(rig.now(), Request::GetStatus);
     rig.expect(&["1< GetStatus#3 {}"]);
@@ -259,7 +259,8 @@ fn failed_ping_does_not_block_later_pongs() {
     assert!(rig.session.is_link_healthy(LinkId(1)), "{answered} pongs, and still demoted");
 }
 
-/// Each `Welcome` lists a new member, which could cause an endless chain of connections.
+/// Test scenario: each server's `Welcome` lists yet another cluster member. The client must throttle its
+/// connections to new members, or it would open them endlessly.
 #[test]
 fn connections_to_new_members_are_throttled() {
     let mut rig = Rig::cluster(3);
@@ -339,8 +340,8 @@ fn unsubscribe_does_not_wait_for_a_silent_server() {
     assert!(events.contains(&"done 2 ok {}".to_owned()), "{events:?}");
 }
 
-/// Counts how often the primary changes in ten minutes, among three servers whose round-trip times all come from
-/// `rtt`.
+/// Counts how often the client switches its primary server in ten minutes. There are three servers, and `rtt`
+/// generates the round-trip times of all of them.
 fn primary_moves(seed: u64, rtt: impl Fn(&mut Random) -> u64) -> u32 {
     let mut random = Random::new(seed ^ 77);
     let mut rig = Rig::seeded("ws://a", Token::None, seed);

@@ -26,9 +26,9 @@ use crate::json::{Fault, Json};
 pub mod feature {
     /// Support for the `Publish` request.
     pub const PUBLISH: &str = "publish";
-    /// Support for `event` and `store` in `SendMessage`.
+    /// The server supports the `event` and `store` options of `SendMessage`.
     pub const MESSAGE_OPTIONS: &str = "message_options";
-    /// Support for `room`, `user`, `presence` and `deletions` in `Subscribe`.
+    /// The server supports the `room`, `user`, `presence` and `deletions` options of `Subscribe`.
     pub const SUBSCRIBE_OPTIONS: &str = "subscribe_options";
     /// Support for the `GetMessages` request.
     pub const HISTORY: &str = "history";

@@ -43,13 +43,13 @@ impl From<Fault> for Error {
 words! {
     /// The reason why a request failed.
     pub enum ErrorCode {
-        /// Not a JSON object, no string `type`, or a request without an integer `id`.
+        /// The message is not a JSON object, lacks a string `type`, or is a request without an integer `id`.
         Malformed = "malformed",
         /// The request type is unknown.
         UnknownType = "unknown_type",
-        /// The payload or the origin is invalid.
+        /// The request's payload or its `origin` field (the client id) is invalid.
         InvalidArgument = "invalid_argument",
-        /// `meta` is over its limit.
+        /// The registration's metadata (`meta`) exceeds its size limit.
         TooLarge = "too_large",
         /// Another principal holds the registration.
         UsernameTaken = "username_taken",
@@ -61,15 +61,15 @@ words! {
         Unauthenticated = "unauthenticated",
         /// The principal lacks a required permission.
         Forbidden = "forbidden",
-        /// Too many requests; not applied.
+        /// The client sent too many requests. This request was not applied.
         RateLimited = "rate_limited",
-        /// The server is overloaded or a limit is reached; not applied.
+        /// The server is overloaded or a limit is reached. The request was not applied.
         Overloaded = "overloaded",
-        /// The server cannot reach a quorum; not applied.
+        /// The server cannot reach a quorum. The request was not applied.
         NoQuorum = "no_quorum",
         /// The write may or may not have been applied: retry the same request to learn which.
         OutcomeUnknown = "outcome_unknown",
-        /// The request is older than the deduplication window.
+        /// The request is too old: the cluster no longer stores the result that it needs to deduplicate a retry.
         StaleRequest = "stale_request",
         /// An internal server error.
         Internal = "internal",

@@ -28,7 +28,7 @@ objects! {
     /// An event as clients decode it: `UserConnected`, `UserUpdated`, `UserDisconnected` (with `reason`) or
     /// `Message` (with `data` and `sent_at_ms`).
     pub struct Change {
-        /// The subscription id; absent for entries listed in `Subscribed`.
+        /// The subscription id; absent for history messages listed in a `Subscribed` response.
         pub subscription: Option<SubscriptionId>,
         /// The username.
         pub username: Username,

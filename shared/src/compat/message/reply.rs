@@ -1,5 +1,5 @@
-//! The payloads of responses and of pushes about a connection or session, as frozen by a release. Presence events
-//! are in [`super::registration`]; `Error` and `Status` have their own modules.
+//! Payload types frozen by a release: responses, and server-initiated messages about a connection or session.
+//! Presence events are in [`super::registration`]; `Error` and `Status` have their own modules.
 
 use super::{Change, Endpoint, User};
 use crate::id::{
@@ -153,7 +153,7 @@ objects! {
         pub messages_lost: Option<bool>,
     }
 
-    /// Additional fields of `UserAddress` and `Subscribed`.
+    /// The extra field in the first part of a multi-part `UserAddress` or `Subscribed` response.
     pub struct First {
         /// Whether the response continues in `Users` messages with the same id.
         pub more: Option<bool>,
@@ -196,7 +196,7 @@ objects! {
     pub struct Part {
         /// The subscription id, in `Subscribed`.
         pub subscription: Option<SubscriptionId>,
-        /// The revision of the snapshot, in the first part.
+        /// The revision of the snapshot; present in the first part of a multi-part response.
         pub revision: Option<Revision>,
         /// In a `Subscribed` response: whether the server will replay the events after the requested `since`
         /// revision.
@@ -213,7 +213,7 @@ objects! {
         pub more: bool,
     }
 
-    /// Only the `more` field of a part of a large response.
+    /// One part of a multi-part response, reduced to the `more` field, which tells whether another part follows.
     pub struct More {
         /// Whether another part follows.
         pub more: bool,
@@ -237,7 +237,7 @@ objects! {
         pub revision: Revision,
     }
 
-    /// The field of `GoingAway` that clients read.
+    /// The `GoingAway` payload, reduced to the only field that clients read.
     pub struct Away {
         /// See [`GoingAway`].
         pub retry_after_ms: Option<u64>,

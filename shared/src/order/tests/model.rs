@@ -10,7 +10,7 @@ use super::*;
 #[derive(Clone, Debug)]
 struct Trip {
     sender: u8,
-    /// How many sequence numbers other users take before this message.
+    /// How many cluster-wide sequence numbers unrelated clients use up between the previous message and this one.
     skipped: u64,
     /// Milliseconds since the previous message was sent.
     after: u64,
@@ -43,7 +43,7 @@ enum Arrival {
 
 /// All messages sent in a test case, and the arrival times of messages and of senders' progress notes.
 struct World {
-    /// Maps each sequence number to its sender and that sender's previous number.
+    /// Maps each message's sequence number to its sender and the sequence number of that sender's previous message.
     sent: BTreeMap<u64, (u8, u64)>,
     arrivals: Vec<(u64, Arrival)>,
 }
@@ -200,7 +200,8 @@ fn check_completeness(
         };
         let arrived = world.arrivals.iter().any(this);
         prop_assert_eq!(delivered, arrived, "{} was swallowed", number);
-        // A loss is detectable, and must be reported, if its sender's later message or progress note arrived.
+        // A lost message is detectable if a later message or progress report from the same sender arrived. Every
+        // detectable loss must be reported.
         let later = world.arrivals.iter().any(|(_, arrival)| match arrival {
             Arrival::Message(from, before, _) | Arrival::Note(from, before, _) => {
                 from == sender && before >= number

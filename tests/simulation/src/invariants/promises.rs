@@ -1,6 +1,6 @@
 //! Invariant 4: a server's promised epoch and established epoch never decrease. The promised epoch is the latest in
-//! which it voted. The established epoch is the latest whose leader's initial log it holds, and is at most the
-//! promised one. Pending epochs, in which it has voted but which it has not established, lie between the two.
+//! which the server voted. The established epoch is the latest whose leader's log it has adopted, and is at most
+//! the promised one. Pending epochs, in which it has voted but not yet adopted a leader's log, lie between the two.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use rollcall_replica::consensus::journal::Stored;
 
 use super::{Event, Invariant, Truth};
 
-/// Two in-memory epochs last seen on each server: the latest in which it voted (promised), and the latest whose
-/// leader's log it adopted (established). A restart resets them, because a crash can lose values that were not
-/// durable.
+/// Tracks two epochs per server, as last seen in its memory. The promised epoch is the latest in which it voted.
+/// The established epoch is the latest whose leader's log it adopted. A restart clears both, because a crash can
+/// lose values that were not durable.
 #[derive(Default)]
 pub(super) struct Promises {
     seen: BTreeMap<u32, (Epoch, Epoch)>,

@@ -6,7 +6,7 @@ use rollcall_shared::id::Revision;
 
 use super::{Event, Invariant, Truth};
 
-/// The last revision that each server has published.
+/// The revision of the last change that each server has published to its subscribers.
 #[derive(Default)]
 pub(super) struct Pushes {
     pushed: BTreeMap<u32, Revision>,

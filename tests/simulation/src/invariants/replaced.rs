@@ -31,8 +31,8 @@ impl Invariant for Replaced {
     }
 }
 
-/// The disks that the committed log has admitted for a server, in order. Each is identified by its boot id, which
-/// is generated when a server starts with an empty disk.
+/// The ids of the disks with which a server has been admitted to the cluster, in committed log order. A server
+/// generates a new disk id (boot id) whenever it starts with an empty disk.
 fn admitted(truth: &Truth, node: u32) -> Vec<Boot> {
     let of = |(id, boot): &(rollcall_shared::id::NodeId, Boot)| (id.0 == node).then_some(*boot);
     let admitted = |op: &Op| match op {

@@ -13,8 +13,8 @@ use super::{Event, Invariant, Truth};
 
 #[derive(Default)]
 pub(super) struct Revocations {
-    /// The token revocation of each subject, as `(issued_before, until_ms)`: the cutoff for a token's issue time,
-    /// and when the revocation expires.
+    /// The revocation in force for each token subject, as `(issued_before, until_ms)`: the cutoff for a token's
+    /// issue time, and when the revocation expires.
     revoked: BTreeMap<Subject, (u64, u64)>,
     /// The first result of each HTTP call (a write without a session). Retries of the call must return the same
     /// result.
@@ -86,7 +86,7 @@ impl Revocations {
     }
 }
 
-/// The time of a simulated client's write, or 0 if it has none.
+/// The timestamp in a simulated client's write, in milliseconds, or 0 if it has none.
 fn time_ms(write: &Write) -> u64 {
     match write {
         Write::Connect { presence, .. } => presence.connected_at_ms.unwrap_or(0),

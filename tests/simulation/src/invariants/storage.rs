@@ -1,5 +1,5 @@
-//! Invariant: recovery yields the state after a prefix of the records that includes all durable ones, as specified
-//! in `consensus/journal.rs` of the replica crate.
+//! Storage invariant: recovery restores the state produced by the submitted journal records up to some point. That
+//! point is at or after the last durable record, as specified in `consensus/journal.rs` of the replica crate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Invariant 13: across servers and resumes, a subscriber receives exactly the committed changes, once each and in
-//! order. Its resulting view matches the directory at its revision, and that revision never decreases.
+//! order. Its resulting view matches the replicated state at its revision, and that revision never decreases.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! The reference model against which every server is checked: the committed log, merged from all servers, and the
-//! result of applying it to a single directory.
+//! replicated state that results from applying it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Truth {
     pub log: Vec<Arc<Entry>>,
     /// The epoch in which each entry was first seen committed: its own or a later one.
     pub committed_in: Vec<Epoch>,
-    /// The directory of online users after each log entry.
+    /// The replicated state after each log entry.
     pub states: Vec<Directory>,
     /// The outcome of each entry that is a command.
     pub outcomes: Vec<Option<Outcome>>,
@@ -42,7 +42,7 @@ impl Truth {
         Self::of(Directory::new(Revision(0), bounds))
     }
 
-    /// Creates a reference model with an empty log and the given initial directory of online users.
+    /// Creates a reference model with an empty log and the given initial replicated state.
     #[must_use]
     pub fn of(initial: Directory) -> Self {
         let (log, committed_in, states, outcomes) = Default::default();
@@ -86,7 +86,7 @@ impl Truth {
         self.committed_in.get(offset_of(index)?).copied()
     }
 
-    /// The directory of online users after applying the log entry at `index`.
+    /// The replicated state after applying the log entry at `index`.
     #[must_use]
     pub fn state(&self, index: Index) -> Option<&Directory> {
         self.states.get(offset_of(index)?)

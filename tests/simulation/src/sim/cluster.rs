@@ -25,7 +25,8 @@ pub(crate) struct Cluster {
     pub(super) slow_until: u64,
     pub(super) lost_disks: u32,
     pub(super) incarnations: Incarnations,
-    /// The highest epoch whose leader settled (committed its initial log), and when it did.
+    /// The highest epoch whose leader has committed the entries that it had when elected, and the time of that
+    /// commit.
     pub(super) settled: Option<(Epoch, u64)>,
     /// The servers to which a probe client has connected, to check availability during a scripted partition.
     pub(super) probed: BTreeSet<u32>,

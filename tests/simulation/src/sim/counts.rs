@@ -26,7 +26,7 @@ counted! {
     Call: "calls",
     /// An HTTP call (a write without a session) was refused or timed out.
     FailedCall: "failed calls",
-    /// A webhook request reported no gap (no dropped events).
+    /// A webhook request was sent without a notice of dropped events.
     Webhook: "webhooks",
     /// A webhook request started with a gap: a notice that events were dropped.
     WebhookGap: "webhook gaps",

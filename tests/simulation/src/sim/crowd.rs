@@ -97,8 +97,8 @@ impl<W: World> Sim<W> {
             // Servers on the old data format do not support room or direct messages.
             7..=8 if all_are_new => {
                 let data = Data::trusted(&known.next_request.to_string());
-                // Sometimes make the message depend on the previous request through `after`. That request may be a
-                // read, for which servers never store a result.
+                // Sometimes set the message's `after` field, which makes it depend on the client's previous
+                // request. This also covers a dependency on a read, whose result servers never store.
                 let after = (kind == 8).then(|| RequestId(request.0 - 1));
                 Request::Write(Write::SendMessage {
                     username,

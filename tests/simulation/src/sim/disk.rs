@@ -26,7 +26,7 @@ pub(super) struct Disk {
     pub(super) durable: Stored,
     /// Submitted records that are not durable yet. The first of them may be in an fsync.
     waiting: VecDeque<Record>,
-    /// Number of records that this process submitted. `done` counts the durable ones.
+    /// Number of journal records that this process submitted to the disk. `done` counts the durable ones.
     submitted: u64,
     done: u64,
     /// For the fsync in flight: the number of records that it covers, and whether it has any data to write.
@@ -217,7 +217,7 @@ impl Disk {
         }
     }
 
-    /// Keeps all, none or a random part of the unsynced data.
+    /// Simulates a power loss, which keeps all, none or a random part of the unsynced data.
     fn lose_power(&mut self) {
         let Self { folder, random, .. } = self;
         let draw = random.below(4);

@@ -66,9 +66,9 @@ impl Sim {
         self.world.incarnations.several = true;
         self.invariants = invariants::of_disks();
         self.is_over = left.is_empty();
-        // Check only durable state. A server whose first records of the old cluster are not durable yet may still
-        // have reported an empty disk. That is safe: it never joins a cluster with another id, so the newly
-        // bootstrapped cluster cannot serve clients.
+        // Check only whether the old cluster's data is durable on some server. A server may report an empty disk
+        // while its first records are still unsynced, which can let a second cluster bootstrap. That is safe: this
+        // server never joins a cluster with another id, so the second cluster cannot serve clients.
         let durable = |server: &Server| server.disk.durable.log.cluster();
         let served = self.world.incarnations.served;
         if served.is_some() && self.world.servers.values().any(|server| durable(server) == served) {

@@ -58,7 +58,7 @@ impl Sim {
         self.at(second + 1, Next::Dial { a, b });
     }
 
-    /// The newest format that both servers support.
+    /// The newest wire format version that both servers support.
     pub(super) fn common_format(&self, a: u32, b: u32) -> Format {
         let known =
             |id: u32| self.world.servers.get(&id).map_or(Format::NEWEST, |server| server.format);

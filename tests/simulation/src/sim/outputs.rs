@@ -15,8 +15,8 @@ use crate::invariants::{Event, observe};
 
 impl Sim {
     pub(super) fn drain(&mut self, node: u32) -> Outcome {
-        // Suspend local reads while the replica's outputs are processed. The outputs may depend on a newer state
-        // than local reads currently see.
+        // Stop answering reads from this server's published state while the replica's outputs are processed. Those
+        // outputs may reflect a newer state than the published one.
         if let Some(server) = self.world.servers.get_mut(&node) {
             server.readable = None;
         }

@@ -477,7 +477,8 @@ impl LogSettings {
     }
 }
 
-/// With probability `1 / odds`, a fault interval near `mean`. Otherwise 0, which disables the fault.
+/// Picks a random interval between faults, near `mean`, with probability `1 / odds`. Otherwise returns 0, which
+/// disables the fault.
 const fn random_interval(random: &mut Random, mean: u64, odds: u64) -> u64 {
     if random.one_in(odds) { random.between(mean / 3, mean * 3) } else { 0 }
 }

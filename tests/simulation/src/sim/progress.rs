@@ -40,9 +40,9 @@ impl Sim {
     /// Whether enough disks are intact for the protocol to guarantee progress.
     pub(super) fn must_progress(&self) -> bool {
         // A server that lost its disk counts as intact again once it has persisted that it is a voter (section 6 of
-        // docs/internals/replication.md). The cluster may also make progress with more lost disks: if exactly half
-        // of the servers are intact, or if the empty servers are listed in the bootstrap entry (INIT). This check
-        // does not require that.
+        // docs/internals/replication.md). This check does not require progress in two cases in which it may still
+        // be possible: exactly half of the servers are intact, or the servers with empty disks are listed in the
+        // cluster's bootstrap log entry (INIT).
         let disks = || self.world.servers.iter().map(|(id, server)| (*id, &server.disk.durable));
         let named = |disk: &Stored| match &disk.log.entry(disk.log.last())?.op {
             Op::Command(Command::Members(next)) => Some(next.clone()),
@@ -52,7 +52,7 @@ impl Sim {
         let Some(members) = lists.max_by_key(Members::number) else {
             return self.world.lost_disks == 0;
         };
-        // After a membership change, only servers that have the entry with the new list can vote (R41).
+        // After a membership change, a server can vote only if it has the log entry with the new member list (R41).
         let has_vote = |(id, disk): &(u32, &Stored)| {
             disk.voter && disk.established >= members.first_epoch() && members.contains(NodeId(*id))
         };
@@ -61,8 +61,8 @@ impl Sim {
             || 2 * disks().filter(has_vote).count() > members.count()
     }
 
-    /// If a member has missed the last membership change, permanently stops other members, as many as the cluster
-    /// must be able to lose. Progress then depends on the lagging member catching up (R44).
+    /// Tests recovery when a member has missed the last membership change. Permanently stops as many other members
+    /// as the cluster must be able to lose, so that progress depends on the lagging member catching up (R44).
     pub(super) fn lose_informed_minority(&mut self) -> Outcome {
         let servers = &self.world.servers;
         let disks = || servers.values().map(|server| &server.disk.durable);

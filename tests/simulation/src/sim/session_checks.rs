@@ -41,7 +41,8 @@ impl Sim {
         Ok(())
     }
 
-    /// When a new leader last committed the log that its epoch started with, or the time `least` if that is later.
+    /// Returns the later of two times: `least`, and when the newest leader committed the entries that it had when
+    /// elected.
     pub(super) fn last_leader_since(&self, least: u64) -> u64 {
         self.world.settled.map_or(least, |(_, at)| at.max(least))
     }

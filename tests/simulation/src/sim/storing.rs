@@ -12,9 +12,9 @@ use crate::invariants::{Event, observe, same};
 /// What happens to a disk when its server's process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DiskOutcome {
-    /// Durable data survives.
+    /// The data that was synced to the disk survives the crash.
     Intact,
-    /// All data is lost.
+    /// All data on the server's disk is lost.
     Lost,
     /// Durable data survives, but one file is corrupted.
     Damaged,
@@ -63,7 +63,8 @@ impl Sim {
         self.schedule_storage_step(node);
         self.submit(node, Input::Stored { through })?;
         if self.injecting_faults && self.random.one_in(30) {
-            // A duplicate, stale or invalid durability notification must have no effect.
+            // Send the replica a duplicate, stale or invalid notification that its records are durable. It must
+            // have no effect.
             self.counts.add(Count::WrongSync);
             let wrong = *self.random.pick(&[through.0, through.0 / 2, 0, u64::MAX]).unwrap_or(&0);
             self.submit(node, Input::Stored { through: Lsn(wrong) })?;

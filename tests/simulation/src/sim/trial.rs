@@ -189,8 +189,8 @@ impl Sim {
         Ok(())
     }
 
-    /// Disconnects some clients permanently and sometimes crashes a server. Only the absent clients' sessions must
-    /// expire, and in time.
+    /// Disconnects some clients permanently and sometimes crashes a server. Checks that the sessions of those
+    /// clients expire in time, and that no other session expires.
     fn try_absence(&mut self) -> Outcome {
         self.counts.add(Count::Absence);
         let leader = self.leader_of_all().map(|(leader, _)| leader);
@@ -222,7 +222,8 @@ impl Sim {
         self.settle()
     }
 
-    /// Disconnects a client permanently, unless the coming crash of its server will do so.
+    /// Disconnects a client permanently. If its server is about to be crashed, leaves the disconnect to that crash
+    /// and only prevents the client from reconnecting.
     fn disconnect_permanently(&mut self, client: usize, goes: Option<u32>) -> Outcome {
         let Some(known) = self.clients.get_mut(client) else { return Ok(()) };
         if known.link.is_some_and(|link| Some(link.node) == goes) {

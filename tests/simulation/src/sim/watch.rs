@@ -27,7 +27,7 @@ pub(super) struct Watcher {
 /// The state of a subscriber's subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
-    /// Not connected to any server.
+    /// The subscriber is not connected to any server.
     #[default]
     Disconnected,
     /// The subscribe request is waiting for a read point (read index).
@@ -107,7 +107,8 @@ impl<W: World> Sim<W> {
         W::submit(self, node, ClientInput::Read { read })
     }
 
-    /// Marks a subscription's read point (read index) as reached. It starts once the server's outputs are polled.
+    /// Records that the server has applied the log up to a subscription's read index. The subscription starts once
+    /// the server's pending outputs have been processed.
     pub(super) fn watcher_may_begin(&mut self, node: u32, read: ReadId) {
         if let Some(front) = self.fronts.get_mut(&node) {
             front.ready.push(read);
@@ -230,8 +231,8 @@ impl<W: World> Sim<W> {
         Ok(())
     }
 
-    /// Handles a snapshot install. If it skips revisions, resets the server's history and disconnects its
-    /// subscribers.
+    /// Handles a server's installation of a snapshot. If the snapshot skips revisions, clears the changes retained
+    /// for subscribers and disconnects those subscribers.
     pub(super) fn installed(&mut self, node: u32, revision: Revision) -> Outcome {
         if let Some(front) = self.fronts.get_mut(&node)
             && front.history.newest() != revision

@@ -6,7 +6,8 @@ fn numbers(first: u64, count: u64) -> Value {
     json!({ "first": first, "count": count })
 }
 
-/// A response at `revision` in which `ann` has `value`, written at revision `written`.
+/// Builds a lookup response at `revision`. It lists the test user `ann`, whose address encodes `value` and was
+/// registered at revision `written`.
 fn snapshot(value: u64, written: u64, revision: u64) -> Value {
     let (ip, port) = address_of(value);
     let address = json!({ "device": "default", "ip": ip, "port": port, "revision": written });

@@ -32,7 +32,7 @@ pub(crate) enum Action {
     Leave,
     /// Registers again after a `Leave`.
     Join(Registration),
-    /// Looks up these names and the client's own.
+    /// Looks up these usernames and the test client's own username.
     LookUp(Vec<String>),
     /// Disconnects without unregistering.
     Drop,

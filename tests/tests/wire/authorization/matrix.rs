@@ -1,4 +1,4 @@
-//! Every read and write path against every kind of token.
+//! Tests authorization by trying every kind of read and write request with every kind of token.
 
 use rollcall_shared::wire::RequestKind;
 use rollcall_tests::{

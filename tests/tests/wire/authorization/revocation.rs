@@ -1,4 +1,5 @@
-//! Revocation across servers and restarts, by HTTP and `rollcall revoke`.
+//! Tests that a token revocation, made over HTTP or with `rollcall revoke`, applies on all servers and survives
+//! restarts.
 
 use futures::future::join_all;
 use rollcall_tests::{
@@ -181,8 +182,8 @@ async fn a_revoked_token_does_nothing_while_the_cluster_restarts() {
     socket.submit("Hello", json!({ "token": eve })).await;
     let last = socket.submit("Publish", json!({ "room": "team", "data": 3 })).await;
     let restart = async {
-        // Use `/readyz` as a delay. Without a quorum it returns only when its read index request has failed, and
-        // the test's other requests are then still waiting.
+        // Delay the restart by calling `/readyz`, which without a quorum returns only after its read index request
+        // fails. The test's other requests are still pending at that point.
         get(cluster.server(1), "/readyz").await;
         cluster.restart_all(&[2, 3]).await;
     };

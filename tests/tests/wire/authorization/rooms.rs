@@ -1,4 +1,4 @@
-//! What room members and anonymous subscribers receive, and how a token renewal changes it.
+//! Tests of which events room members and anonymous subscribers receive, and how renewing a token changes that.
 
 use rollcall_tests::{
     http::get,

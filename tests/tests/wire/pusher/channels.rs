@@ -1,4 +1,5 @@
-//! Pusher compatibility: the kinds of channels, client events, sign-in, and native Rollcall clients in channels.
+//! Tests of Pusher compatibility: the kinds of channels, client events, sign-in, and native Rollcall clients in
+//! channels.
 
 use rollcall_tests::pusher::Socket;
 use serde_json::{Value, json};

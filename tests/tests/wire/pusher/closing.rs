@@ -1,4 +1,5 @@
-//! Pusher close codes, the grace period and configuration reloads.
+//! Tests of how Pusher connections end: close codes, the grace period after a disconnect, and the effect of
+//! configuration reloads.
 
 use rollcall_tests::{
     http::{Metrics, request},

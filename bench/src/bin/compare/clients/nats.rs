@@ -24,7 +24,8 @@ pub(super) struct Nats {
     consumer: Consumer,
 }
 
-/// An ordered consumer, which the client recreates after a gap or two missed heartbeats.
+/// The state of a JetStream ordered consumer. The client recreates the consumer after a sequence gap or two missed
+/// heartbeats.
 #[derive(Default)]
 struct Consumer {
     /// How often the JetStream consumer was recreated. This number is also the consumer's NATS subscription id.
@@ -71,7 +72,8 @@ impl Client for Nats {
                     Err(error) => context.push(Action::Fail(error.to_string())),
                 }
             }
-            // nats.js waits only before it dials a server that it has tried recently.
+            // Reconnect without a delay, as nats.js does. It waits only before it retries a server that it has
+            // tried recently.
             Input::Closed(_) => {
                 self.partial.clear();
                 self.buffered = Some(String::new());
@@ -193,7 +195,8 @@ impl Nats {
         reply: Option<&str>,
         body: &[u8],
     ) -> Option<()> {
-        // The reply subject ends with the stream sequence, the consumer sequence, a time and a pending count.
+        // A JetStream message's NATS reply subject ends with the stream sequence, the consumer sequence, a time and
+        // a pending count.
         let mut fields = reply?.as_bytes().rsplit(|byte| *byte == b'.').skip(2).map(number);
         if fields.next()?? != self.consumer.delivered + 1 {
             self.create_consumer(context);

@@ -115,8 +115,8 @@ impl Rollcall {
                     context.push(Action::Fail(format!("a server advertised the unknown URL {url}")))
                 }
             },
-            // Turn off the chunking of responses that the client libraries request, because the memory workload
-            // measures the cost of the largest responses.
+            // The client libraries ask the server to split large responses into chunks. Remove that option, because
+            // the memory workload measures the cost of the largest responses.
             Output::Send { link, text } if context.plan.workload == Workload::Memory => {
                 let mut request: Map<_, _> =
                     serde_json::from_str(&text).expect("requests are JSON objects");
@@ -159,8 +159,8 @@ struct Bypass {
     resumes: usize,
     /// The last message's revision. Tracked only in the resume workload.
     revision: usize,
-    /// The arrival time of the latest data that bypassed the client session. `None` once the session has been told
-    /// about it.
+    /// When the latest data arrived that the benchmark handled itself, bypassing the client session. Reset to
+    /// `None` once the session has been notified of this activity.
     received: Option<Duration>,
 }
 

@@ -39,10 +39,14 @@ pub(super) async fn check_fsync(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// - A commit must be durable before it is acknowledged. Only `remote_apply` is stronger than `on`.
-/// - Concurrent appends update one row, which fails at stricter isolation levels.
-/// - A statement waiting for a lock may outlive its client. Other timeouts are enforced by the client.
-/// - `idle_session_timeout` exists from PostgreSQL 14 on.
+/// SQL that configures each PostgreSQL session. The reasons for the settings:
+///
+/// - A commit must be durable before it is acknowledged, so `synchronous_commit` is at least `on`. Only
+///   `remote_apply` is stronger.
+/// - Concurrent appends update one row, which fails at isolation levels stricter than read committed.
+/// - A statement waiting for a lock may outlive its client, so it needs `lock_timeout`. Other timeouts are enforced
+///   by the client.
+/// - `idle_session_timeout` is disabled only where it exists, from PostgreSQL 14 on.
 const SETTINGS: &str = "\
     SET statement_timeout = 0;
     SET lock_timeout = '5s';

@@ -1,4 +1,5 @@
-//! Elections with slow and hung disks (R8a, R24), counted in rounds, syncs and simulated time.
+//! Tests of elections with slow and hung disks (R8a, R24). They measure an election's cost in rounds, disk syncs
+//! and simulated time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

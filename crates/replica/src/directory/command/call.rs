@@ -33,10 +33,10 @@ pub enum Call {
         /// The revision of the message.
         revision: Revision,
     },
-    /// Revokes a subject's tokens. If the subject already has a revocation, its cutoff time and expiry can only
-    /// increase.
+    /// Revokes the tokens of a token subject (user). If it already has a revocation, the cutoff for the tokens'
+    /// issue time and the revocation's expiry can only increase.
     Revoke {
-        /// The subject whose tokens are revoked.
+        /// The token subject (user) whose tokens are revoked.
         subject: Subject,
         /// Tokens issued before this time are refused, in Unix seconds.
         issued_before: u64,
@@ -153,8 +153,8 @@ pub struct Token {
 }
 
 impl Token {
-    /// The first format in which every write carries its token. With an older format, the server that accepts a
-    /// write must check the token for revocation with a linearizable read.
+    /// The first log format version in which every write carries the claims of its JWT. With an older format, the
+    /// server that accepts a write must check the token for revocation with a linearizable read.
     pub const SINCE: Format = Format(5);
 }
 

@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 /// A published message: one whose sender need not be registered in the room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Publication {
-    /// `<room>/<from>`, or only `<from>` for a message to a subject.
+    /// The sender's name: `<room>/<from>` for a message to a room, or only `<from>` for a message addressed to a
+    /// token subject (user).
     pub username: Username,
-    /// The subject that receives the message, if it is not for a room.
+    /// The token subject (user) that receives the message, if it is not for a room.
     pub user: Option<Subject>,
     /// The message payload.
     pub data: Data,
-    /// How the message is named, retained and delivered.
+    /// The message's options: its event name, whether history retains it, and which subscriber to skip.
     pub options: MessageOptions,
 }
 
@@ -30,7 +31,7 @@ pub struct MessageOptions {
 }
 
 impl MessageOptions {
-    /// The options for the `event` and `store` fields of a request.
+    /// Builds a message's options from the `event` and `store` fields of a client's request.
     #[must_use]
     pub fn new(event: Option<EventName>, store: Option<bool>) -> Self {
         Self { event, transient: store == Some(false), except: None }

@@ -12,9 +12,9 @@ use rollcall_shared::wire::Filter;
 /// A borrowed subscription filter.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
-    /// The rooms of these users.
+    /// Selects the rooms that these usernames belong to.
     Usernames(&'a [Username]),
-    /// The rooms of all names with this prefix, which may be empty.
+    /// Selects the rooms of all usernames that start with this string, which may be empty.
     Prefix(&'a str),
     /// Selects one room, without the rooms nested under it.
     Room(&'a RoomName),
@@ -32,8 +32,8 @@ impl Scope<'_> {
     ) -> impl Iterator<Item = &'m T> {
         let mut keys: BTreeSet<Cow<'_, str>> = match self {
             Self::Usernames(names) => names.iter().map(|it| room_of(it.as_str()).into()).collect(),
-            // A subscription's username prefix can end in the middle of a name, so also include the room of such
-            // names: the prefix up to its last slash.
+            // A subscription's username prefix can end in the middle of a name: `a/b` matches `a/bob`. So also
+            // include the room of such names, which is the text up to the last slash (`a/`).
             Self::Prefix(prefix) => [room_of(prefix).into()].into(),
             Self::Room(room) => [format!("{room}/").into()].into(),
             Self::User(subject) => [subject_key(subject).into()].into(),
@@ -70,11 +70,12 @@ pub(crate) fn room_of(name: &str) -> &str {
     &name[..name.rfind('/').map_or(0, |slash| slash + 1)]
 }
 
-/// The key for a subject's messages. It starts with a space, which no username contains.
+/// The map key for the history of messages addressed to a token subject (user). It starts with a space, which no
+/// username contains.
 pub(super) fn subject_key(subject: &Subject) -> String {
     format!(" {subject}")
 }
 
-/// A range bound in the map of message histories. The keys of per-subject histories sort before it, and the keys of
-/// rooms do not.
+/// A key that separates the two kinds of entry in the sorted map of message histories. The histories of token
+/// subjects (users) sort before it, and those of rooms do not.
 const AFTER_SUBJECTS: &str = "!";

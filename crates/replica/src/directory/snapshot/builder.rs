@@ -15,7 +15,7 @@ use crate::directory::session::{Results, Session};
 use crate::directory::users::{Holder, Registration, Users};
 use crate::directory::{Bounds, Directory, ENDED_SESSIONS};
 
-/// Assembles a directory from snapshot chunks. Cloning is cheap.
+/// Assembles the replicated state from snapshot chunks. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Builder {
     /// The state assembled so far.
@@ -142,7 +142,7 @@ impl Builder {
         self.next.0 == Place::End
     }
 
-    /// Returns the assembled directory.
+    /// Returns the replicated state assembled from the snapshot chunks.
     ///
     /// # Errors
     /// [`BadPiece::Unfinished`] if a chunk is missing.

@@ -1,5 +1,5 @@
-//! The snapshot records that calls (writes outside a session) create: call results, idempotency keys, revocations,
-//! reserved prefixes and webhooks.
+//! Defines the snapshot records for the state that writes without a session create: their stored results,
+//! idempotency keys, token revocations, reserved username prefixes and webhooks.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -39,7 +39,8 @@ pub(super) enum RecordPlace {
     Key(Key),
     Revocation(Subject),
     Reserved(Prefix),
-    /// A webhook endpoint (at revision 0) or one of its queued events (at the event's revision).
+    /// The snapshot position of a webhook endpoint or of one of its queued events: the endpoint's name and the
+    /// event's revision. Revision 0 stands for the endpoint itself.
     Webhook(String, Revision),
 }
 

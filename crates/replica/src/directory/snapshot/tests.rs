@@ -175,7 +175,7 @@ fn size_estimates_cover_the_largest_items() {
     assert!(postcard::to_allocvec(&none).unwrap().len() + 10 <= PIECE_BYTES);
 }
 
-/// A directory with three sessions, the third of them ended, and three registrations.
+/// A replicated state with three sessions, the third of them ended, and three registrations.
 fn small() -> Directory {
     let mut directory = Directory::new(Revision(1000), Bounds::default());
     let open = |words: &[&str]| {

@@ -1,4 +1,5 @@
-//! A test directory with helpers for the application API. On drop, it checks that its snapshot round-trips.
+//! A test wrapper around the replicated state, with helpers for the application API. On drop, it checks that the
+//! state's snapshot round-trips.
 
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
 use rollcall_shared::meta::Data;
@@ -112,7 +113,7 @@ impl App {
         }
     }
 
-    /// Replaces the directory by a new cluster restored from it, at revision 1000.
+    /// Simulates a restore from backup: loads the current state into a new cluster that starts at revision 1000.
     pub(super) fn restore(&mut self) {
         let pieces: Vec<_> = self.directory.pieces().collect();
         self.directory =

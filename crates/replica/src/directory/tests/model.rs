@@ -1,9 +1,9 @@
-//! Compares the directory with a naive reference model under random commands. The model keeps every applied write,
-//! finds a session's registrations by scanning all of them, and returns results as text.
+//! Compares the replicated state with a naive reference model under random commands. The model keeps every applied
+//! write, finds a session's registrations by scanning all of them, and returns results as text.
 //!
-//! Besides comparing outcomes, changes and users, the test checks that the changes alone rebuild the users, that
-//! commands are deterministic, that earlier snapshots stay unchanged, and that the history holds exactly the most
-//! recent changes.
+//! Besides comparing outcomes, change events and online users, the test checks that the change events alone rebuild
+//! the online users, that commands are deterministic, that earlier snapshots stay unchanged, and that the history
+//! holds exactly the most recent changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,8 @@ fn any_step() -> impl Strategy<Value = Step> {
     // Client `a` writes most, so that its writes fill the session's cache of results for retries.
     let client = || prop_oneof![4 => Just(0), 2 => Just(1), 1 => Just(2), 1 => Just(3)];
     let generations_ago = || prop_oneof![20 => Just(0_usize), 1 => 1_usize..3];
-    // Usually use the client's normal principal: a and b share a subject, c has another, and d has none.
+    // Usually open the session with the client's normal identity: clients `a` and `b` share a token subject, `c`
+    // has another, and `d` has none.
     let open = (client(), 0_usize..12).prop_map(|(client, odd)| {
         let own = [Some(0), Some(0), Some(1), None][client];
         let subject = match odd {
@@ -106,7 +107,7 @@ fn any_write() -> impl Strategy<Value = String> {
     })
 }
 
-/// The reference implementation of the directory.
+/// A simple reference implementation of the replicated state, which tests compare with the real one.
 #[derive(Default)]
 struct Model {
     /// Maps username and device to client, principal, address and revision.

@@ -1,4 +1,4 @@
-//! Writes of one session that reach the log out of order.
+//! Tests of a session's writes that reach the log out of order.
 
 use super::check;
 use crate::Format;

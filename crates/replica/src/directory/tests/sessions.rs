@@ -386,8 +386,8 @@ fn ended_sessions_are_evicted_at_the_total_result_limit() {
     directory.max_ended_results = 10;
     let first = run_session(&mut directory, "a", 4);
     let second = run_session(&mut directory, "b", 4);
-    // The limit covers only the write results stored by ended sessions. A reopened session's results stop counting,
-    // and all count again once it ends.
+    // The limit on stored write results counts only those of ended sessions. A session's results are excluded while
+    // it is reopened, and are counted again when it ends.
     run_session(&mut directory, "a", 1);
     assert_eq!(directory.ended_results, 9);
     assert!(matches!(take(&mut directory, "b", second, 1), Written::Applied(_)));

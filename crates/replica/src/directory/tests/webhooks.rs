@@ -1,4 +1,4 @@
-//! The events, filters, cursor and gaps of webhook endpoints.
+//! Tests of webhook endpoints: event queuing, filters, the delivery position and the reporting of dropped events.
 
 use rollcall_shared::id::Revision;
 use rollcall_shared::json::{Field as _, Object};

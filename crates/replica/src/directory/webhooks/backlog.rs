@@ -29,8 +29,8 @@ pub(crate) struct Progress {
     gap: Option<(Revision, Revision)>,
     dropped: u64,
     missing_since_ms: Option<u64>,
-    /// The cluster incarnations before a restore that still have undelivered events, oldest first, each with the
-    /// revision of its last such event.
+    /// Where the undelivered webhook events from before a restore happened. Each element holds an earlier cluster's
+    /// id and the revision of its last such event, oldest first.
     #[serde(with = "Since::<5>")]
     origins: Vec<(Revision, ClusterId)>,
 }
@@ -104,13 +104,13 @@ impl Backlog {
         self.queue.back().map_or(dropped, |(_, recorded)| recorded.revision)
     }
 
-    /// The number of queued events, not counting a gap.
+    /// The number of queued webhook events. A pending notice of dropped events is not counted.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.events
     }
 
-    /// Whether there is neither an event nor a gap to deliver.
+    /// Whether the webhook endpoint has nothing to deliver: no queued event and no notice of dropped events.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.events == 0 && self.progress.gap.is_none()

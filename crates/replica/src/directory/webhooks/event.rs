@@ -132,7 +132,7 @@ enum Detail {
         published: Option<bool>,
     },
     Deleted(RoomName, Revision),
-    /// A session's message with `store: false`.
+    /// A transient message: a client sent it with `store: false`, so it is not kept in the message history.
     Transient(Option<EventName>, Data),
 }
 
@@ -164,8 +164,8 @@ impl Recorded {
         Some(Self { revision, username, device, edges, detail })
     }
 
-    /// The webhook events of this change that `endpoint` receives. Names under a reserved prefix match only if the
-    /// endpoint's own prefix starts with it.
+    /// The webhook events of this change that `endpoint` receives. A name under a reserved username prefix matches
+    /// only if the endpoint's prefix filter also starts with that reserved prefix.
     pub(super) fn select(&self, endpoint: &Endpoint, reserved: &OrdSet<Prefix>) -> EventTypes {
         let prefix = endpoint.prefix.as_ref().map_or("", Prefix::as_str);
         let is_hidden = |name: &str| {

@@ -11,7 +11,7 @@ use crate::sessions::message::{Session, SessionBody, SessionMessage};
 use crate::test_cluster::World;
 use crate::{ClientInput, ClientOutput, Input, LinkId, NoSession, Output};
 
-/// More connections than fit into one ATTACH message.
+/// A number of client connections that is too large to report to the leader in one ATTACH message.
 const MANY: usize = 2_500;
 
 /// Forges the leader's ATTACHED response to server 1 for a connection.
@@ -66,7 +66,8 @@ fn snapshot_install_attaches_connections_to_new_sessions() {
         sequence(&mut world, 3, used, request);
         world.advance(5);
     }
-    // A connection that never requests a session, on a server that does not know the session yet.
+    // Connect the client to a server that has not yet learned of its session. This connection never sends a session
+    // request.
     world.cut(&[1], &[2, 3]);
     world.start(1);
     world.link(1, "c");

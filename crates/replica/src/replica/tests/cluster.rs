@@ -1,4 +1,4 @@
-//! Sessions, writes and reads across servers (R19, R22, R23, R29–R34).
+//! Tests of sessions, writes and reads in a cluster of several servers (R19, R22, R23, R29–R34).
 
 use std::time::Duration;
 
@@ -396,7 +396,8 @@ fn changed_limits_do_not_alter_replayed_results() {
     let mut number = 0;
     for (registrations, names, online_then) in [
         (4, 0..8, 4),
-        // The four refused users stay offline, and two new ones join.
+        // The four users that were refused under the old registration limit stay offline. The higher limit admits
+        // two new users.
         (6, 8..12, 6),
         // All six users stay online although the registration limit is now lower.
         (2, 12..14, 6),

@@ -1,4 +1,4 @@
-//! Tests when, and for how long, the published state may answer reads locally (R19).
+//! Tests when, and for how long, a server may answer reads from its local state without asking the leader (R19).
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::ClientInput;
 use crate::Input;
 use crate::test_cluster::World;
 
-/// How long the server's published state may answer reads, if at all.
+/// How much longer the server may answer reads from its local state, or `None` if it may not.
 fn readable_for(world: &World, id: u32) -> Option<Duration> {
     let until = world.replica(id).readable_until(world.now)?;
     Some(until.since(world.now))
@@ -73,7 +73,7 @@ fn stopped_server_has_no_timers() {
     replica.handle(now, Input::Shutdown);
     while replica.poll_output().is_some() {}
     assert_eq!(replica.poll_timeout(), None);
-    // A stopped server emits no `CutOff`, however much time passes.
+    // A stopped server never tells its clients to move to another server (`CutOff`), however much time passes.
     replica.handle_timeout(now + Duration::from_secs(60));
     assert!(replica.poll_output().is_none());
 }

@@ -89,7 +89,8 @@ fn restored_sessions_have_lower_generations_than_new_ones() {
     };
     let (new, surviving) = (generation(&world, "new").unwrap(), generation(&world, "c1").unwrap());
     assert!(new > surviving && new.0 > old.applied().0, "{new:?} {surviving:?}");
-    // c1 has no connection, so its session expires and it gets a new generation when it returns.
+    // Client `c1` has no connection, so its session expires. When it reconnects, it gets a session with a new
+    // generation (lifetime id).
     world.advance(GRACE + CUTOFF_WAIT + 1_000);
     let back = world.link(3, "c1");
     open(&mut world, 3, back, 20);

@@ -44,8 +44,9 @@ fn write(link: LinkId, request: u64, write: Write) -> Input {
     })
 }
 
-/// Server 1 registers a device beyond the user's limit. Leader 3 replicates the entry to server 2 and crashes
-/// before committing it. Server 2 frees a slot and then receives the retry.
+/// Scenario: through server 1, a client registers a device beyond the user's device limit. The leader, server 3,
+/// replicates the entry to server 2 and crashes before committing it. Server 2 then unregisters another device, so
+/// the retried write would now fit.
 #[test]
 fn full_result_for_a_duplicated_write_reports_an_unknown_outcome() {
     let mut world = World::started(3);

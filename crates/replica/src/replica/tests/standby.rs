@@ -1,4 +1,4 @@
-//! Standby checks reach every server that holds a connection of the client (R31a).
+//! Tests that a request to probe a client's standby (spare) connections reaches every server that holds one (R31a).
 
 use super::open;
 use crate::test_cluster::World;

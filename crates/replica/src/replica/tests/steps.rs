@@ -107,7 +107,7 @@ fn committed_backlog_is_applied_in_rounds() {
     assert!(rounds >= 200 / AT_ONCE, "there were {rounds}");
     assert_eq!(answered, 3, "both links have their sessions, and the read is answered");
     assert_eq!(replica.directory().next_number(), 201);
-    // Of the snapshots that fell due among the replayed entries, the last one is taken.
+    // Several snapshots became due while the entries were replayed. The server takes only the last one.
     assert_eq!(replica.consensus().stored().log.snapshot_index(), Index(192));
 }
 

@@ -158,8 +158,8 @@ fn a_snapshot_makes_no_voter_before_it_was_adopted() {
     assert!(tried > 5, "{tried}");
 }
 
-/// A data directory that needs several segments and a snapshot. Results for different `boot` values differ only in
-/// the salts and the boot id.
+/// Creates a data directory whose recovery needs several journal segments and a snapshot. Different `boot` values
+/// change only the checksum salts and the boot id (the data directory's random id).
 fn folder(boot: u64) -> Run {
     let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 0 };
     let mut run = Run::new(6, settings);
@@ -232,7 +232,7 @@ fn a_file_of_a_newer_version_or_another_kind_is_refused() {
     }
 }
 
-/// The writer never produces such a journal, but recovery must still reject it without panicking.
+/// The journal writer never produces inconsistent records, but recovery must still reject them without panicking.
 #[test]
 fn inconsistent_records_are_reported_as_corruption() {
     let (epoch, keep, entries) = (Epoch(7), Index(3), Vec::new());

@@ -14,7 +14,7 @@ use crate::telemetry::throttled_log::{ThrottledLog, throttled_warn};
 /// The shortest stall that is logged: the default time after which peers suspect a silent server.
 const STALL: Duration = Duration::from_millis(400);
 
-/// Times the node's event loop and its storage.
+/// Detects stalls by timing the replica's event loop and its disk writes.
 #[derive(Debug)]
 pub(super) struct Stalls {
     /// When the event loop last woke up or began to wait.

@@ -56,8 +56,8 @@ pub(super) async fn drive(
 ) -> End {
     let (mut sink, mut stream) = socket.split();
     let stuck = async {
-        // After the node drops the outbox, allow a short time to flush. A longer flush means that the peer is not
-        // reading.
+        // Once the replica's task drops its end of the send queue, allow a short time to flush the queued frames. A
+        // longer flush means that the peer is not reading.
         let _ = outbox_dropped.await;
         sleep(LINGER).await;
     };
@@ -276,7 +276,8 @@ const BATCH_FRAMES: usize = 256;
 const BATCH_BYTES: usize = 256 * 1024;
 /// Maximum number of outgoing frame batches written to a peer connection before a flush.
 const BATCHES_PER_FLUSH: usize = 64;
-/// Kept small, because the library zeroes this many bytes before every read.
+/// The size of a peer connection's read buffer. It is small, because the WebSocket library zeroes the buffer before
+/// every read.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
 const BUFFER_BYTES: usize = 32 * 1024;
 /// How often to check whether this server's status report has changed and must be sent.

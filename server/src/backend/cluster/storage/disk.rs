@@ -185,7 +185,7 @@ pub(super) struct Inbox {
     pub(super) records: VecDeque<Record>,
     /// Results from the snapshot thread.
     pub(super) task_results: VecDeque<TaskResult>,
-    /// Whether the node has dropped the storage.
+    /// Whether the task that drives the replica has dropped its storage handle.
     pub(super) closed: bool,
 }
 

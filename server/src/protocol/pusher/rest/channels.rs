@@ -1,4 +1,5 @@
-//! Channel queries. Each is validated first and then answered from one state.
+//! Channel queries of Pusher's HTTP API. Each is validated first and then answered from a single version of the
+//! replicated state.
 
 use std::iter::{from_fn, once};
 use std::sync::Arc;

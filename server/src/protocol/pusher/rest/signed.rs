@@ -41,7 +41,8 @@ impl Signed {
         self.0.get(name).map(String::as_str)
     }
 
-    /// The app whose key the request names. `id` is the app id in the path.
+    /// Finds the Pusher app by the request's `auth_key`. `id` is the app id in the URL path, which must match if
+    /// present.
     pub(crate) fn app(&self, apps: &Apps, id: Option<&str>) -> Result<Arc<App>, Error> {
         let app = apps.by_key(self.required("auth_key")?);
         let unknown =

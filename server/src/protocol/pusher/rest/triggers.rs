@@ -1,4 +1,5 @@
-//! `POST events` and `batch_events`: validates a whole body and turns it into publications.
+//! Handles the bodies of `POST events` and `POST batch_events` in Pusher's HTTP API: validates the whole body and
+//! converts it to messages to publish.
 
 use rollcall_replica::Users;
 use rollcall_replica::command::{MessageOptions, Publication};
@@ -14,11 +15,12 @@ use crate::protocol::pusher::apps::App;
 use crate::protocol::pusher::data;
 use crate::protocol::pusher::names::{Channel, Kind, event_name, parse_socket_id};
 
-/// A validated request to trigger events.
+/// A validated request to publish events through Pusher's HTTP API.
 #[derive(Default)]
 pub(crate) struct Trigger {
     pub(crate) messages: Vec<Publication>,
-    /// For each triggered message, its channel and the channel attributes to include in the response.
+    /// For each message published through Pusher's HTTP API, its channel and the channel attributes to include in
+    /// the response.
     reports: Vec<(Channel, Info)>,
     is_batch: bool,
 }
@@ -67,7 +69,8 @@ pub(crate) fn batch(app: &App, body: &[u8]) -> Result<Trigger, Error> {
 }
 
 impl Trigger {
-    /// The HTTP response to a Pusher trigger request, given a state that includes the triggered messages.
+    /// The response to a request that published events through Pusher's HTTP API. `users` must be read after those
+    /// events were applied.
     pub(crate) fn response(&self, app: &App, users: &Users) -> Value {
         let reports = self
             .reports

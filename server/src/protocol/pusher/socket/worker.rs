@@ -343,10 +343,10 @@ fn over_limit(error: Error) -> Refusal {
     Refusal::OverLimit(error.message)
 }
 
-/// How long a new socket waits for a leader.
+/// How long a new Pusher connection waits for the cluster to have a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// An estimate of the most bytes that one member adds to an encoded member list.
 const MEMBER_BYTES: usize = 2 * (META_BYTES + RESERVED_NAME_BYTES);
-/// The rate limit cost of a refused join, in small requests. Measuring a full channel's member list takes about
-/// that much work.
+/// A refused join counts as this many ordinary requests against the rate limit, because computing the size of a
+/// full channel's member list takes about that much work.
 const REFUSED_JOIN_COST: u64 = 100;

@@ -31,10 +31,12 @@ impl Admission {
         self.deferred_denials.update(|count| count + 1);
         let (service, deferred) = (Arc::clone(&self.service), Rc::clone(&self.deferred_denials));
         spawn_local(async move {
-            // Wait as long for a refreshed token as a new connection has to send its first one.
+            // Give the client time to refresh its token. Use the same timeout as for the first message on a new
+            // connection.
             sleep(service.context.config.tuning.first_message).await;
             deferred.update(|count| count - 1);
-            // Logs the denial only if the latest token lacks the permission too.
+            // Repeat the permission check with the client's latest token. It logs the denial if the permission is
+            // still missing.
             let _ = authorize::check(&service, &link, &request);
         });
     }

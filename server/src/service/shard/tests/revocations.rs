@@ -1,4 +1,4 @@
-//! Writes with a JWT on a server that may have missed the token's revocation.
+//! Tests of writes with a JWT on a server that may have missed the token's revocation.
 
 use futures::poll;
 use jsonwebtoken::{EncodingKey, Header, encode};
@@ -23,7 +23,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Sends `Hello` and answers the read index request that it causes, with success if `is_confirmed`.
+    /// Creates a test server and sends `Hello`, which causes a read index request. That request succeeds only if
+    /// `is_confirmed`.
     async fn new(format: Format, is_confirmed: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [secret, auth] = ["secret", "auth.toml"].map(|name| directory.path().join(name));

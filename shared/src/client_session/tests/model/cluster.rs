@@ -1,4 +1,5 @@
-//! A model of the cluster state that one client sees: directory, session, write results and history.
+//! A test model of the cluster state that one client sees: the registered users, the client's session, its write
+//! results and the event history.
 
 use std::collections::BTreeMap;
 

@@ -515,7 +515,8 @@ impl World {
             Event::WatchEnded { .. } | Event::SessionReplaced { .. } => {
                 unreachable!("the model never does that")
             }
-            // The events that follow a resync, up to this revision, are sorted by name instead of revision.
+            // A resync delivers the differences to a new snapshot as events, sorted by name instead of revision.
+            // Record the snapshot's revision, up to which events may be out of order.
             Event::Resync { watch } => {
                 let (_, revision) = self.session.view(watch).unwrap();
                 self.app.revisions.insert(watch, (0, revision.0));

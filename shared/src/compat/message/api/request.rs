@@ -33,7 +33,7 @@ request_types! {
     GetStatus => tag::STATUS,
     /// Checks the connection, without contacting other servers.
     Ping => tag::PONG,
-    /// Publishes a message to a room or a subject, without a registration.
+    /// Publishes a message to a room or a token subject (user). The sender need not register a username.
     Publish(Publish) => tag::PUBLISHED,
     /// Reads a page of a room's history.
     GetMessages(GetMessages) => tag::MESSAGES,

@@ -110,8 +110,9 @@ impl Sim<Gateways> {
         )
     }
 
-    /// Closes the clients' main connections and checks that only sessions with an extra connection survive. Then
-    /// closes those too and checks that no more log entries are appended.
+    /// Checks session expiry in two steps. First closes the clients' main connections: only the sessions of clients
+    /// with a second, idle connection may survive. Then closes those connections too, after which the log must stop
+    /// growing.
     pub(super) fn check_quiescence(&mut self) -> Outcome {
         self.counts.add(Count::Absence);
         // Wait out the default session grace period. It still applies to sessions that were abandoned before the

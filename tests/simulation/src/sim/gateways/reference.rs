@@ -19,7 +19,8 @@ use crate::invariants::{Event, Truth, online};
 pub(super) struct Reference {
     /// The current gateways, each with the log position at which it joined and the number of its last batch.
     gateways: BTreeMap<NodeId, (Position, u64)>,
-    /// The gateways to which each client is connected, identified by the log position at which they joined.
+    /// The gateways to which each client is connected. A gateway is identified by the log position at which it
+    /// joined.
     attached: BTreeMap<ClientId, BTreeSet<Position>>,
     /// The index of the last command that attached each client's session to a gateway.
     attached_at: BTreeMap<ClientId, Index>,

@@ -52,7 +52,7 @@ fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
             leader.receive(1, ack(3));
             assert_eq!(leader.core.commit(), Index(3));
         }
-        // The lease granted on the replaced connection stays valid.
+        // The follower reconnects, but the read lease granted on its previous connection stays valid.
         leader.link(1);
         leader.receive(1, ack(3));
         for _ in 0..6 {

@@ -6,7 +6,7 @@ use crate::consensus::message::Position;
 use crate::directory::Directory;
 use crate::directory::snapshot::Cursor;
 
-/// A directory with `count` open sessions and nothing else.
+/// Creates a replicated state with `count` open sessions and nothing else.
 fn clients(count: u64) -> Directory {
     let mut directory = Directory::new(Revision(1), Bounds::default());
     for index in 1..=count {

@@ -65,7 +65,8 @@ impl SnapshotThread<'_> {
                     Journal::make_spare(self.folder, settings, || activity.record_progress())
                 });
                 if created.is_err() {
-                    // Free the partial file's space for the journal. The file may not exist.
+                    // Delete the partly allocated segment file to free disk space for the journal. The file may not
+                    // exist.
                     let _ = Journal::remove_spare(self.folder);
                 }
                 let spare = self.tolerate_full_disk("the next segment", created)?;

@@ -27,11 +27,12 @@ struct Writer<'a> {
     tasks: SyncSender<Task>,
     /// When to ask for the next journal segment to be preallocated. `None` while a request is pending.
     request_spare_at: Option<Instant>,
-    /// When to retry a snapshot or an erasure that failed for lack of disk space.
+    /// When to retry a snapshot that failed for lack of disk space. This includes a snapshot taken to erase deleted
+    /// messages from disk.
     retry_snapshot_at: Option<Instant>,
     is_snapshotting: bool,
-    /// While obsolete files are being removed: the total size of discarded journal segments
-    /// ([`Journal::discarded_bytes`]) when that removal started.
+    /// The total size of discarded journal segments ([`Journal::discarded_bytes`]) when the current deletion of
+    /// obsolete files began. `None` if no deletion is running.
     removing: Option<u64>,
     /// The total size of the obsolete segments that have been removed from disk.
     removed: u64,
@@ -200,8 +201,7 @@ impl<'a> Writer<'a> {
 /// The threshold for warning that snapshots are not keeping up. It applies to [`Journal::urgency`], the journal's
 /// size as a multiple of the size at which a snapshot is due.
 const WARN_FROM: u64 = 4;
-/// Limits the size of a group commit: one group of records is about the journal segment size divided by this number
-/// at most.
+/// Limits the size of a group commit: a journal segment holds at least about this many groups of records.
 const GROUPS_PER_SEGMENT: u64 = 4;
 /// The delay before retrying a segment preallocation or a snapshot that failed for lack of disk space.
 const SPARE_RETRY_DELAY: Duration = Duration::from_secs(10);
