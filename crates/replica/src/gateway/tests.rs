@@ -560,8 +560,7 @@ fn attachments_from_an_old_log_keep_no_restored_session_alive() {
     for (index, piece) in (1..).zip(before.pieces()) {
         state.directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
     }
-    // The new cluster's first gateway joins at the same log position as the first gateway of the backed-up cluster
-    // did.
+    // The new cluster's first gateway joins at the same log position as the backed-up cluster's first gateway.
     let mut world = World::of(state, 1);
     assert_eq!(world.users(), 1);
     world.advance(GRACE + Duration::from_secs(1));

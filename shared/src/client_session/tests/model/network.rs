@@ -87,3 +87,10 @@ pub(super) fn message(tag: &str, server: usize, id: Option<u64>, payload: &Value
 pub(super) fn is_write(tag: &str) -> bool {
     matches!(tag, "ConnectUser" | "DisconnectUser" | "GetSequenceNumber")
 }
+
+pub(super) fn matches(filter: &Value, name: &str) -> bool {
+    if let Some(names) = filter["usernames"].as_array() {
+        return names.iter().any(|known| known == name);
+    }
+    filter["prefix"].as_str().is_none_or(|prefix| name.starts_with(prefix))
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Holder, refusal};
-use super::network::{Link, Server, is_write, message};
+use super::network::{Link, Server, is_write, matches, message};
 use crate::client_session::backoff::Random;
 use crate::client_session::tests::*;
 
@@ -592,11 +592,4 @@ impl World {
             assert!(!unwanted, "{name} stands and nobody wants it");
         }
     }
-}
-
-fn matches(filter: &Value, name: &str) -> bool {
-    if let Some(names) = filter["usernames"].as_array() {
-        return names.iter().any(|known| known == name);
-    }
-    filter["prefix"].as_str().is_none_or(|prefix| name.starts_with(prefix))
 }
