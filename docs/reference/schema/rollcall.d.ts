@@ -33,7 +33,7 @@ export type ClientMessage = {
   payload?: {
     /** Whether to notify the client of membership changes (`MembersChanged`(super::MembersChanged)). */
     members?: boolean;
-    /** The session of the last `Welcome` the client processed. */
+    /** The session to resume: the session number in the last `Welcome` that the client processed. */
     session?: SessionNumber;
     /** The authentication token, if the server requires one. */
     token?: string;
@@ -302,7 +302,7 @@ export type Message = {
   device: Device;
   /** The application's name for the message. */
   event?: EventName;
-  /** Whether the message came from `Publish` rather than from a member. */
+  /** Whether the message was sent with a `Publish` request rather than by a registered user. */
   published?: boolean;
   /** The message's position in the global order of events. */
   revision: Revision;
@@ -390,7 +390,7 @@ export type ServerMessage = {
     limits: Limits;
     /** All servers of the cluster. */
     members: Member[];
-    /** A request id greater than every id applied so far. */
+    /** The next request id to use, greater than every id that the cluster has applied for this session. */
     next_id: RequestId;
     /** The id of the responding server. */
     node: NodeId;
@@ -404,7 +404,7 @@ export type ServerMessage = {
     session: SessionNumber;
     /** How long a session outlives its last connection, in milliseconds. */
     session_grace_ms: number;
-    /** The heartbeat interval of a standby connection, in milliseconds; older servers omit it. */
+    /** The heartbeat interval, in milliseconds, of a connection that the client has marked as an unused spare (standby). Older servers omit it. */
     standby_heartbeat_ms?: number;
     /** The subject of the client's token, if it has one. */
     subject?: Subject;
@@ -570,7 +570,7 @@ export type ServerMessage = {
     uptime_ms?: number;
     /** The number of users online. */
     users?: number;
-    /** The software version. The version, uptime and counts require the `admin` permission; `GetStatus` also returns them for `--tokens` tokens and on a loopback server without authentication. */
+    /** The software version. The version, uptime and counts require the `admin` permission. `GetStatus` also returns them to a client with a token from `--tokens`, and on a loopback server without authentication. */
     version?: string;
   };
 } | {
@@ -714,7 +714,7 @@ export type ServerMessage = {
     device: Device;
     /** The application's name for the message. */
     event?: EventName;
-    /** Whether the message came from `Publish` rather than from a member. */
+    /** Whether the message was sent with a `Publish` request rather than by a registered user. */
     published?: boolean;
     /** The message's position in the global order of events. */
     revision: Revision;

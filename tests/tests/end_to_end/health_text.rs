@@ -144,7 +144,7 @@ fn blank_servers() -> [Case; 5] {
     ]
 }
 
-/// Test cases in which the console's own connection determines its health text.
+/// Test cases in which the console's cluster health message depends on the console's connection to the server.
 fn links() -> [Case; 6] {
     let status = of_three(["up", "up", "up"], json!(1));
     [

@@ -66,7 +66,8 @@ impl Crl {
     }
 }
 
-/// As in libpq, every certificate of the path needs a current list from its issuer. The root is its own issuer.
+/// As in libpq, every certificate of the path needs a current revocation list from its issuer. The root is
+/// its own issuer.
 pub(super) fn check(
     path: &[&Certificate],
     lists: &[Crl],
