@@ -83,8 +83,7 @@ fn reach<'a>(graph: &Graph<'a>, start: &Module) -> BTreeSet<&'a Module> {
 
 /// The modules of the same crate that `module` names in `use` declarations or in inline paths.
 fn imported<'a>(module: &Module, files: &'a BTreeMap<Module, String>) -> BTreeSet<&'a Module> {
-    let lines = files[module].lines().filter(|line| !line.trim_start().starts_with("//"));
-    let code = lines.collect::<Vec<_>>().join("\n");
+    let code = &files[module];
     let mut paths = Vec::new();
     for (tree, _) in code.split("use ").skip(1).filter_map(|rest| rest.split_once(';')) {
         expand(Vec::new(), tree, &mut paths);

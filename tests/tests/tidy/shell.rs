@@ -159,13 +159,13 @@ fn code_after_a_test_only_item_is_checked() {
     assert_eq!(without_tests(text), "fn b() {}\nfn e() {}\n");
 }
 
-/// A formatted file without its top-level `#[cfg(test)]` items.
+/// A formatted file without its comment lines and top-level `#[cfg(test)]` items.
 pub(crate) fn without_tests(text: &str) -> String {
     let (mut code, mut lines) = (String::new(), text.lines());
     while let Some(line) = lines.next() {
         if line == "#[cfg(test)]" {
             lines.find(|line| !line.starts_with([' ', '/']) && line.ends_with([';', '}']));
-        } else {
+        } else if !line.trim_start().starts_with("//") {
             code.extend([line, "\n"]);
         }
     }
