@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use http_body_util::BodyExt as _;
 use hyper::{Method, StatusCode};
+use rollcall_server::health::Checkup;
 use rollcall_shared::id::NodeId;
+use rollcall_shared::message::Status;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::OperatorError;
@@ -66,29 +68,44 @@ impl Member {
             Action::List => status::list(&client).await,
             Action::Add { member: (id, url) } => {
                 let done = format!("server {id} is a member");
-                change(client, &format!("add={id}={url}"), &done).await
+                change(client, &format!("add={id}={url}"), None, &done).await
             }
             Action::Remove { id } => {
                 let done = format!("server {id} was removed");
-                change(client, &format!("remove={id}"), &done).await
+                change(client, &format!("remove={id}"), Some(id), &done).await
             }
             Action::Move { member: (id, url) } => {
                 let done = format!("server {id} moved to {url}");
-                change(client, &format!("move={id}={url}"), &done).await
+                change(client, &format!("move={id}={url}"), None, &done).await
             }
         }
     }
 }
 
-/// Repeats a membership request to the current leader until the change completes, and prints its progress.
-async fn change(args: ClientArgs, query: &str, done: &str) -> Result<(), Failure> {
+/// Repeats a membership request to the current leader until the change completes, and prints its progress. `removed`
+/// is the server that the request removes, if any.
+async fn change(
+    args: ClientArgs,
+    query: &str,
+    removed: Option<NodeId>,
+    done: &str,
+) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let (mut last_printed, mut since, mut accepted) = (String::new(), Instant::now(), false);
+    let is_listed = |view: &Status| view.members.iter().any(|it| Some(it.node) == removed);
+    let mut view = status::fetch_cluster_status(&args).await?.status;
+    let mut was_listed = false;
     loop {
-        let (status, text) = request_change(&args, query).await?;
+        let has_left = was_listed && !is_listed(&view);
+        was_listed |= is_listed(&view);
+        // The leader's member list needs no credential, which the command may have had only for the removed server.
+        if has_left && view.leader == Some(view.node) {
+            return output::line(done);
+        }
+        let (status, text) = request_change(&args, &view, query).await?;
         // Repeating the request to remove a server returns 409 Conflict once the removal has completed, because the
         // server's id is then unknown.
-        let is_gone = accepted && status == StatusCode::CONFLICT && query.starts_with("remove");
+        let is_gone = removed.is_some() && (accepted || has_left) && status == StatusCode::CONFLICT;
         if status == StatusCode::OK || is_gone {
             return output::line(done);
         }
@@ -112,17 +129,35 @@ async fn change(args: ClientArgs, query: &str, done: &str) -> Result<(), Failure
             () = sleep(POLL_INTERVAL) => {}
             () = signals.next() => return Err(Failure::Refused("interrupted; check the result with `rollcall member list`".to_owned())),
         }
+        view = next_status(&args, &view).await?.status;
     }
+}
+
+/// Fetches the status from `--server` or else from the members in `last`, the leader first, because the change may
+/// stop the only server that the operator has named.
+async fn next_status(args: &ClientArgs, last: &Status) -> Result<Checkup, Failure> {
+    let mut members: Vec<_> =
+        last.members.iter().filter(|it| !args.servers.contains(&it.url)).collect();
+    members.sort_by_key(|it| Some(it.node) != last.leader);
+    let mut args = args.clone();
+    args.servers.extend(members.iter().map(|it| it.url.clone()).filter(|url| !url.is_empty()));
+    status::fetch_cluster_status(&args).await.map_err(|_| {
+        Failure::Unreachable(format!(
+            "the change may have completed, but no server responds at {} to confirm it; run \
+             `rollcall member list --server URL` with the URL of a remaining server",
+            args.servers.join(", ")
+        ))
+    })
 }
 
 /// Sends a membership request to the leader. Returns its response, or 202 with an explanation if no leader
 /// responds.
-async fn request_change(args: &ClientArgs, query: &str) -> Result<(StatusCode, String), Failure> {
-    let checkup = status::fetch_cluster_status(args).await?;
-    let leads = |member: &&rollcall_shared::message::MemberStatus| {
-        Some(member.node) == checkup.status.leader
-    };
-    let Some(leader) = checkup.status.members.iter().find(leads) else {
+async fn request_change(
+    args: &ClientArgs,
+    view: &Status,
+    query: &str,
+) -> Result<(StatusCode, String), Failure> {
+    let Some(leader) = view.members.iter().find(|it| Some(it.node) == view.leader) else {
         return Ok((StatusCode::ACCEPTED, "waiting for a leader".to_owned()));
     };
     let path = format!("/members?{query}");

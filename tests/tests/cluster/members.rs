@@ -39,6 +39,23 @@ async fn registration_survives_growing_to_five_and_shrinking_to_three() {
 }
 
 #[tokio::test]
+async fn a_server_can_be_asked_to_remove_itself() {
+    let mut cluster = Cluster::direct(3, StorageMode::Memory).await;
+    let mut remaining = vec![1, 2, 3];
+    for is_leader in [false, true] {
+        let leader = cluster.leader_among(&remaining).await;
+        let id = *remaining.iter().find(|id| (**id == leader) == is_leader).unwrap();
+        let done = run(&["member", "remove", &id.to_string(), "--server", &cluster.url(id)]).await;
+        let expected = format!("server {id} was removed\n");
+        assert_eq!((done.code, done.stdout), (Some(0), expected), "{}", done.stderr);
+        cluster.wait_for_failure(id).await;
+        remaining.retain(|it| *it != id);
+    }
+    let list = run(&["member", "list", "--server", &cluster.url(remaining[0])]).await;
+    assert_eq!(list.stdout.lines().count(), 1, "{}", list.stdout);
+}
+
+#[tokio::test]
 async fn unsafe_membership_changes_are_refused() {
     let cluster = Cluster::direct(2, StorageMode::Memory).await;
     let url = cluster.url(1);
