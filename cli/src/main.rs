@@ -185,7 +185,9 @@ fn unread_file_warning(command: &Command, file: Option<&str>) -> Option<String> 
 
 /// Runs the command that the arguments specify.
 fn run(arguments: &[OsString]) -> Result<(), Failure> {
-    let Invocation { cli, matches, mut warnings, file, .. } = resolve(arguments, "\nerror: ")?;
+    let Invocation { cli, matches, mut warnings, file, .. } =
+        resolve(arguments, "\nerror: ").map_err(settings::variables::explain)?;
+    warnings.extend(settings::variables::warnings(""));
     warnings.extend(unread_file_warning(&cli.command, file.as_deref()));
     logging::start(cli.log_filter(), cli.global.log_format, cli.command.server());
     for warning in warnings {

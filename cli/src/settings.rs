@@ -29,6 +29,7 @@ use std::time::Duration;
 use clap::builder::StyledStr;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use rollcall_config_files::environment::boolean;
 use rollcall_server::config::Broker;
 use rollcall_shared::id::NodeId;
 
@@ -427,14 +428,6 @@ fn table(command: &str, key: &str) -> String {
         "client".to_owned()
     } else {
         command.to_owned()
-    }
-}
-
-fn boolean(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "1" | "yes" | "on" => Some(true),
-        "false" | "0" | "no" | "off" => Some(false),
-        _ => None,
     }
 }
 

@@ -8,7 +8,7 @@ use rollcall_replica::Rules;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::auth::{Auth, FileStamp, file_stamp};
-use crate::config::{Config, pusher, rooms};
+use crate::config::{Config, origin_warning, pusher, rooms};
 use crate::error::StartError;
 use crate::net::tls::{self, TlsError};
 use crate::protocol::pusher::apps::Apps;
@@ -69,7 +69,13 @@ impl Access {
     /// Valid settings that are probably unintended.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let of_auth = self.auth.iter().flat_map(|auth| auth.warnings.clone());
-        of_auth.chain(pusher::warnings(&self.pusher)).chain(rooms::warnings(&self.rooms)).collect()
+        let of_origins =
+            self.allow_origins.iter().filter_map(|it| origin_warning("allow_origins", it));
+        of_auth
+            .chain(of_origins)
+            .chain(pusher::warnings(&self.pusher))
+            .chain(rooms::warnings(&self.rooms))
+            .collect()
     }
 
     fn read(source: Source, pusher: Apps, rooms: Rules) -> Result<Self, Vec<StartError>> {

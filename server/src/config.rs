@@ -22,7 +22,7 @@ mod tuning;
 
 pub use broker::Broker;
 pub use origins::origin;
-pub(crate) use origins::origin_matches;
+pub(crate) use origins::{origin_matches, warning as origin_warning};
 pub use tuning::{Tuning, whole};
 
 /// The configuration of one server. [`Config::faults`] validates it.

@@ -7,6 +7,7 @@ use rollcall_config_files::environment::{self, CONTENT, TABLES};
 use rollcall_server::config::BASE_PORT;
 
 use super::{Assignment, CONFIG, Environment, PREFIX, Setting, values};
+use crate::output::failure::Failure;
 
 /// Reads this process's `ROLLCALL_` variables and `PORT`.
 pub(crate) fn read() -> Environment {
@@ -16,6 +17,20 @@ pub(crate) fn read() -> Environment {
     let named = |(name, value): (OsString, _)| Some((name.into_string().ok()?, value));
     let is_ours = |(name, _): &(String, _)| name.starts_with(PREFIX) || name == PORT;
     std::env::vars_os().filter_map(named).filter(is_ours).collect()
+}
+
+/// Warnings about stray quotes and spaces in this process's variables. `error` is the configuration error, or empty.
+pub(crate) fn warnings(error: &str) -> Vec<String> {
+    if std::env::var_os(FLAGS_ONLY).is_some() { Vec::new() } else { environment::warnings(error) }
+}
+
+/// Adds the [`warnings`] to a configuration error, whose cause they may be.
+pub(crate) fn explain(mut failure: Failure) -> Failure {
+    if let Failure::Usage(error) = &mut failure {
+        let hints = warnings(error);
+        error.extend(hints.iter().flat_map(|it| ["\nhint: ", it]));
+    }
+    failure
 }
 
 /// Returns an environment in which each variable is the value of one flag. Only the settings of `command` can cause
@@ -39,7 +54,7 @@ pub(super) fn simplify(
         let _ = point_at_variables(&mut variables, &setting.variable);
     }
     errors.extend(apply_port(&mut variables, command).err());
-    let is_on = |value: &OsString| value.to_str().and_then(super::boolean) == Some(true);
+    let is_on = |value: &OsString| value.to_str().and_then(environment::boolean) == Some(true);
     if variables.get(IN_MEMORY).is_some_and(is_on)
         && variables.get(DATA_DIR).is_some_and(|dir| dir == IMAGE_DATA_DIR)
     {

@@ -17,6 +17,19 @@ pub const TABLES: [&str; 4] = [AUTH, "ROLLCALL_WEBHOOKS", "ROLLCALL_PUSHER_APPS"
 /// The name suffix of an environment variable that holds a file's content instead of its path.
 pub const CONTENT: &str = "_CONTENT";
 
+/// The quotation marks that end up in a value when a shell, an env file or a word processor does not remove them.
+pub const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
+
+/// Parses the value of a Boolean variable.
+#[must_use]
+pub fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "1" | "yes" | "on" => Some(true),
+        "false" | "0" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
 /// The pseudo-path (`env:NAME`) under which an environment variable is read as a file.
 #[must_use]
 pub fn path(variable: &str) -> String {
@@ -75,6 +88,41 @@ pub fn explain(message: &str) -> String {
         }
     }
     message
+}
+
+/// Returns a warning for each variable with stray quotes or white space, without its value. `error` is the
+/// configuration error, or empty. Quotes and spaces that a table's syntax allows count only if it names the variable.
+#[must_use]
+pub fn warnings(error: &str) -> Vec<String> {
+    let mut variables = variables();
+    if env::var("ROLLCALL_LISTEN").is_ok_and(|it| it.ends_with(":PORT")) {
+        variables.extend(env::var("PORT").map(|it| ("PORT".to_owned(), it)));
+    }
+    let warning = |(name, value): &(String, String)| {
+        let stray = stray(name, value, error.contains(&format!("{name}:")))?;
+        Some(format!(
+            "the value of {name} starts or ends with {stray}, which is probably a mistake; remove it"
+        ))
+    };
+    variables.iter().filter_map(warning).collect()
+}
+
+fn stray(name: &str, value: &str, is_refused: bool) -> Option<&'static str> {
+    let is_secret = name.ends_with("_SECRET") || name.ends_with("_TOKEN");
+    let is_file = is_secret || name.ends_with(CONTENT) || is_content(value.trim());
+    let is_toml = !is_refused
+        && !is_secret
+        && !name.ends_with(CONTENT)
+        && TABLES.iter().any(|it| is_in_table(it, name));
+    let text = value.trim();
+    // TOML such as `key = "value"` also ends with a quote.
+    let ends_unpaired = text.ends_with(QUOTES) && text.matches(QUOTES).count() == 1;
+    if (text.starts_with(QUOTES) || ends_unpaired) && !(is_toml && text.starts_with('"')) {
+        return Some("a quotation mark");
+    }
+    // A file ends with a line break.
+    let line = if is_file { value.trim_end_matches(['\r', '\n']) } else { value };
+    (line != text && !is_toml && !text.contains('\n')).then_some("white space")
 }
 
 /// Whether an environment variable that must name a file seems to hold a secret instead.
@@ -177,7 +225,11 @@ fn assignment(key: &str, name: &str, value: &str) -> String {
     } else if LISTS.contains(&key) {
         let items: Vec<_> = value.split(',').map(|item| quoted(item.trim())).collect();
         format!("[{}]", items.join(", "))
-    } else if !is_text && (is_number || matches!(value, "true" | "false")) {
+    } else if let Some(is_on) =
+        boolean(value).filter(|_| !is_text && (!is_number || BOOLEANS.contains(&key)))
+    {
+        is_on.to_string()
+    } else if !is_text && is_number {
         value.to_owned()
     } else {
         quoted(value)
@@ -199,6 +251,18 @@ const PREFIX: &str = "ROLLCALL_";
 const AUTH: &str = "ROLLCALL_AUTH";
 /// Configuration keys whose values are strings even if they look like numbers.
 const TEXTS: [&str; 7] = ["client_id", "id", "issuer", "key", "keys", "name", "prefix"];
+/// Configuration keys for which 1 and 0 mean true and false. The words mean that for every key that is not text.
+const BOOLEANS: [&str; 9] = [
+    "allow_http_keys",
+    "client_events",
+    "debug",
+    "history",
+    "members_edit",
+    "skip_refused",
+    "terminate_members",
+    "track_public",
+    "unordered_transient",
+];
 /// Configuration keys whose environment variables hold comma-separated lists. Other lists need TOML's brackets.
 const LISTS: [&str; 4] = ["audience", "events", "origins", "public_rooms"];
 /// The minimum length of a suspected secret that is hidden in error messages. A shorter value could match part of any
@@ -240,6 +304,45 @@ mod tests {
             r#""key" = "007""#,
         ];
         assert_eq!(document("ROLLCALL_PUSHER_APPS", &variables), expected);
+    }
+
+    #[test]
+    fn booleans_have_many_spellings_and_other_values_keep_their_type() {
+        for (key, value, expected) in [
+            ("debug", "True", "true"),
+            ("debug", "OFF", "false"),
+            ("debug", "1", "true"),
+            ("skip_refused", "0", "false"),
+            ("max_members", "1", "1"),
+            ("name", "True", r#""True""#),
+            ("rooms_claim", "no", r#""no""#),
+            ("audience", "on", r#"["on"]"#),
+        ] {
+            assert_eq!(assignment(key, "", value), format!("{key:?} = {expected}"));
+        }
+    }
+
+    #[test]
+    fn quotes_and_spaces_are_stray_unless_the_syntax_has_them() {
+        let (quote, space) = (Some("a quotation mark"), Some("white space"));
+        for (name, value, expected) in [
+            ("DATA_DIR", "'data'", quote),
+            ("DATA_DIR", "data\"", quote),
+            ("DATA_DIR", "“data”", quote),
+            ("DATA_DIR", "data\r", space),
+            ("DATA_DIR", " data", space),
+            ("DATA_DIR", "ann's data", None),
+            ("AUTH_SECRET", "\"hush\"", quote),
+            ("AUTH_SECRET", "hush ", space),
+            ("AUTH_SECRET", "hush\n", None),
+            ("AUTH_ISSUER", "'a'", quote),
+            ("AUTH_ISSUER", "\"a\" ", None),
+            ("TLS_KEY", "\"-----BEGIN\na\n\"", quote),
+            ("TLS_KEY", "\n-----BEGIN\na\n", None),
+            ("CONFIG_CONTENT", "log = \"info\"\n", None),
+        ] {
+            assert_eq!(stray(&format!("{PREFIX}{name}"), value, false), expected, "{name}={value}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use super::tables::{self, Reader, Shape, positive, quote, request_timeout, string, strings};
-use super::{Config, origin};
+use super::{Config, origin, origin_warning};
 use crate::error::StartError;
 use crate::net::http_client::Url;
 use crate::protocol::pusher::apps::{App, AppWebhook, Apps};
@@ -33,9 +33,18 @@ pub(crate) fn load(config: &Config) -> Result<Apps, Vec<StartError>> {
 
 /// Valid settings that are probably unintended.
 pub(crate) fn warnings(apps: &Apps) -> impl Iterator<Item = String> {
-    apps.iter().filter(|app| !app.id.bytes().all(|it| it.is_ascii_digit())).map(|app| {
-        format!("Pusher app id {:?} is not all digits, so the Python SDK will refuse it", app.id)
-    })
+    let of_origins = apps.iter().flat_map(|app| {
+        let key = format!("`origins` of Pusher app {}", app.id);
+        app.origins.iter().filter_map(move |it| origin_warning(&key, it))
+    });
+    let of_ids =
+        apps.iter().filter(|app| !app.id.bytes().all(|it| it.is_ascii_digit())).map(|app| {
+            format!(
+                "Pusher app id {:?} is not all digits, so the Python SDK will refuse it",
+                app.id
+            )
+        });
+    of_ids.chain(of_origins)
 }
 
 fn app(

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use rollcall_config_files::environment::QUOTES;
 use rollcall_replica::{MembersSend, MembersWrite, Rule, Rules};
 use rollcall_shared::id::Prefix;
 use rollcall_shared::limits::{MAX_DATA_BYTES, RESERVED_PREFIX};
@@ -32,16 +33,35 @@ pub(crate) fn load(tuning: &Tuning) -> Result<Rules, Vec<StartError>> {
     })
 }
 
-/// Returns a warning for each room rule whose prefix contains `*`, which is matched literally and not as a wildcard.
+/// Returns a warning for each rule whose prefix is valid, but unlikely to match the rooms that it was written for.
 pub(crate) fn warnings(rules: &Rules) -> impl Iterator<Item = String> {
     rules.iter().filter_map(|rule| {
         let prefix = rule.prefix.as_deref()?;
-        let (start, _) = prefix.split_once('*')?;
-        Some(format!(
-            "[[rooms]] prefix {prefix:?} matches only names with a literal *; write {start:?} for all rooms \
-             that start with that text"
-        ))
+        let (cause, intended) = mistake(prefix)?;
+        let rooms = if intended.is_empty() { "" } else { " that start with that text" };
+        Some(format!("[[rooms]] prefix {prefix:?} matches only names with {cause}; write {intended:?} for all rooms{rooms}"))
     })
+}
+
+/// The first thing in a prefix that room names rarely have, and the prefix without any of them.
+fn mistake(prefix: &str) -> Option<(String, String)> {
+    let (cause, rest) = if prefix.starts_with(QUOTES) || prefix.ends_with(QUOTES) {
+        ("these quotes".to_owned(), prefix.trim_matches(QUOTES).to_owned())
+    } else if let Some(rest) = ["/", "./", "^"].iter().find_map(|it| prefix.strip_prefix(it)) {
+        (format!("a leading {}", &prefix[..prefix.len() - rest.len()]), rest.to_owned())
+    } else if let Some((at, found)) =
+        PATTERNS.iter().filter_map(|it| Some((prefix.find(it)?, it))).min()
+    {
+        // The slash of `/:id` belongs to the intended prefix.
+        let end = at + usize::from(found.starts_with('/'));
+        (format!("a literal {found}"), prefix[..end].to_owned())
+    } else if prefix.contains('\\') {
+        ("a backslash".to_owned(), prefix.replace('\\', "/"))
+    } else {
+        return None;
+    };
+    let intended = mistake(&rest).map_or(rest, |(_, it)| it);
+    Some((cause, intended))
 }
 
 fn rule(
@@ -132,6 +152,8 @@ fn word<T: Copy>(value: &DeValue<'_>, words: [(&str, T); 3]) -> Result<T, String
     found.map(|it| it.1).ok_or_else(|| format!("must be {first:?}, {second:?} or {third:?}"))
 }
 
+/// Text that suggests a wildcard, a placeholder, a list or an empty segment. A prefix has none of these.
+const PATTERNS: [&str; 12] = ["*", ".*", ".+", "{", "${", "<", "[", "(", "/:", "//", "/,", "/|"];
 const SEND: [(&str, MembersSend); 3] =
     [("all", MembersSend::All), ("transient", MembersSend::Transient), ("none", MembersSend::None)];
 const WRITE: [(&str, MembersWrite); 3] =
@@ -154,3 +176,21 @@ const RULE: Shape = Shape {
     required: &[("prefix", r#""support/""#)],
     expected: "each rule must be a table that begins with the line [[rooms]]",
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefixes_that_match_no_usual_name_get_a_correction() {
+        let wrong = r#"/live/ //live/ ./live/ ^live/ 'live/' "live/" “live/” live/' '/live/*' live/{sub}/
+            live/${id} live/<id> live/:id live/* live/.* live/[0-9]+ live// live/,chat/ live\"#;
+        for prefix in wrong.split_whitespace() {
+            assert_eq!(mistake(prefix).map(|it| it.1).as_deref(), Some("live/"), "{prefix}");
+        }
+        for prefix in ["", "live", "live/", "a/b/", "org:1/", "auth0|1/", "o'neil/", "a.b-c_d@é/"]
+        {
+            assert_eq!(mistake(prefix), None, "{prefix}");
+        }
+    }
+}

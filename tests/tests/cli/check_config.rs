@@ -183,6 +183,27 @@ async fn likely_mistakes_are_explained() {
     for (text, arguments, code, advice) in [
         ("members_write = 'own'", &["rollcall.toml"][..], 2, "belongs in a [[rooms]] rule"),
         ("[[rooms]]\nprefix = 'st/*'", &["rollcall.toml"], 0, "write \"st/\""),
+        ("[[rooms]]\nprefix = '/live/'", &["rollcall.toml"], 0, "a leading /; write \"live/\""),
+        (
+            "[[rooms]]\nprefix = 'live/{sub}/'",
+            &["rollcall.toml"],
+            0,
+            "a literal {; write \"live/\"",
+        ),
+        ("[[rooms]]\nprefix = \"'live/'\"", &["rollcall.toml"], 0, "quotes; write \"live/\""),
+        ("allow_origins = ['https://*.vercel.app']", &["rollcall.toml"], 0, "anyone can publish"),
+        (
+            "allow_origins = ['https://*-a.vercel.app', 'null']",
+            &["rollcall.toml"],
+            0,
+            "sandboxed frame",
+        ),
+        (
+            "pusher.apps = [{ id = 1, key = 'k', secret = 's', origins = ['https://*.github.io'] }]",
+            &["rollcall.toml"],
+            0,
+            "Pusher app 1 has \"https://*.github.io\"",
+        ),
         ("", &[], 0, "pass --config rollcall.toml"),
     ] {
         fs::write(directory.path().join("rollcall.toml"), text).unwrap();

@@ -120,6 +120,44 @@ async fn errors_name_the_variable_and_never_a_secret() {
 }
 
 #[tokio::test]
+async fn booleans_take_any_case_and_stray_quotes_or_spaces_are_named() {
+    let (quote, space) =
+        ("starts or ends with a quotation mark", "starts or ends with white space");
+    let quoted_secret = format!("\"{SECRET}\"");
+    for (name, value, code, advice) in [
+        ("IN_MEMORY", "True", 0, ""),
+        ("ROOMS_0_MEMBERS_EDIT", "True", 0, ""),
+        ("ROOMS_0_UNORDERED_TRANSIENT", "0", 0, ""),
+        ("AUTH_ALLOW_HTTP_KEYS", "FALSE", 0, ""),
+        ("AUTH_ISSUER", "\"TOML\"", 0, ""),
+        ("AUTH_ISSUER", "'a'", 0, quote),
+        ("CLUSTER_SECRET_CONTENT", &quoted_secret, 0, quote),
+        ("DATA_DIR", "data ", 0, space),
+        ("IN_MEMORY", "'true'", 2, quote),
+        ("HEARTBEAT_MS", "100 ", 2, space),
+        ("ROOMS_0_MEMBERS_EDIT", "\"true\"", 2, quote),
+    ] {
+        let name = format!("ROLLCALL_{name}");
+        let variables = [
+            ("ROLLCALL_ROOMS_0_PREFIX", "a/"),
+            ("ROLLCALL_AUTH_SECRET", SECRET),
+            ("ROLLCALL_AUTH_DEFAULT_RIGHTS", "none"),
+            (&name, value),
+        ];
+        let done = run_with(&["check-config"], &variables, new_directory().path()).await;
+        let is_advised = if advice.is_empty() {
+            done.stderr.is_empty()
+        } else {
+            done.stderr.contains(&format!("{name} {advice}"))
+        };
+        assert!(
+            done.code == Some(code) && is_advised && !done.stderr.contains("hush"),
+            "{name}: {done:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn init_writes_new_secrets_once_and_its_printed_commands_work() {
     let directory = new_directory();
     let (path, run) =

@@ -131,8 +131,11 @@ fn policy(
     let mut connect = String::from("'self'");
     // Allowed origins may be other servers that the console can fail over to.
     let access = service.context.access();
-    // A policy cannot name an IPv6 address, and browsers log an error for one.
-    let listed = access.allow_origins.iter().filter(|origin| !origin.contains('['));
+    // A policy cannot name an IPv6 address or a part of a label, and browsers log an error for one.
+    let listed = access
+        .allow_origins
+        .iter()
+        .filter(|origin| !["[", "*-", "-*"].iter().any(|it| origin.contains(it)));
     let others = listed.cloned().chain(service.console_origins(local));
     for source in others.filter_map(|origin| Some(format!(" ws{}", origin.strip_prefix("http")?))) {
         connect.push_str(&source);
