@@ -2,10 +2,12 @@
 
 use std::{fs, path::Path, process::Command};
 
+use rustix::process::Signal;
+
 use crate::{
     foreign::Process,
     http::Metrics,
-    server::{Server, free_port},
+    server::{Server, free_port, send_signal},
     wire::eventually,
 };
 
@@ -33,6 +35,25 @@ impl Nats {
         });
         process.listens().await;
         Self { process }
+    }
+
+    /// Starts two servers that form a cluster.
+    pub async fn pair() -> [Self; 2] {
+        let ports = [free_port(), free_port()];
+        let config = |own: u16, other: u16| {
+            format!(
+                "lame_duck_grace_period: 110s\ncluster {{ name: it, listen: 127.0.0.1:{own}, routes: [\"nats://127.0.0.1:{other}\"] }}"
+            )
+        };
+        [
+            Self::with_config(&config(ports[0], ports[1])).await,
+            Self::with_config(&config(ports[1], ports[0])).await,
+        ]
+    }
+
+    /// Makes the server refuse new clients and notify the current ones. It closes their connections only later.
+    pub fn enter_lame_duck_mode(&self) {
+        send_signal(self.process.pid(), Signal::USR2);
     }
 
     /// The flag that makes a gateway use this server.

@@ -31,6 +31,10 @@ pub struct Broker {
     /// Use this private key for --broker-cert (PEM, unencrypted)
     #[arg(id = "broker_key", long = "broker-key", value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
+    /// Require TLS and start it before the broker's greeting, for a NATS server with `handshake_first` or behind a TLS
+    /// proxy
+    #[arg(id = "broker_tls_first", long = "broker-tls-first")]
+    pub(crate) tls_first: bool,
 }
 
 impl Broker {

@@ -1,5 +1,9 @@
 //! Unordered messages between gateways through a real NATS server, which is killed, paused and restricted.
 
+mod failover;
+mod login;
+mod revocation;
+
 use std::fs;
 
 use rollcall_tests::{
@@ -229,6 +233,30 @@ async fn a_brokers_payload_and_subscription_limits_lose_no_messages() {
     let data = json!((0..20_000).collect::<Vec<_>>());
     publish(&mut sender, "d", data.clone()).await;
     assert_eq!(next(&mut listeners[3]).await["data"], data);
+}
+
+#[tokio::test]
+async fn a_limit_on_subscription_tokens_costs_no_connection_and_no_messages() {
+    let etcd = Etcd::start(1).await;
+    for limit in [16, 3] {
+        let nats = Nats::with_config(&format!("max_subscription_tokens: {limit}")).await;
+        let [one, two] = gateways(&etcd.address(&format!("it{limit}")), &[&nats.flag()]).await;
+        let (mut sender, mut listeners) = (Client::new(&one).await, Vec::new());
+        let rooms = ["r", "boards/planning", "boards/planning-2"];
+        for room in rooms {
+            listeners.push(listen(&mut sender, &two, room).await);
+        }
+        for room in rooms {
+            publish(&mut sender, room, json!(room)).await;
+        }
+        for (listener, room) in listeners.iter_mut().zip(rooms) {
+            assert_eq!(next(listener).await["data"], room);
+        }
+        let mut listener = Client::new(&two).await;
+        call(&mut listener, "Subscribe", messages_of("prefix", "another/long/prefix/")).await;
+        probe(&mut sender, &mut listener, "another/long/prefix/a").await;
+        assert!(!two.log().contains("too many tokens"), "{}", two.log());
+    }
 }
 
 #[tokio::test]

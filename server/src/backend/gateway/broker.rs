@@ -8,6 +8,7 @@ mod frame;
 mod login;
 mod roster;
 mod senders;
+mod servers;
 mod subjects;
 mod subscriptions;
 

@@ -1,16 +1,17 @@
 //! The broker thread: connects to NATS, publishes what the relay has queued, and passes on what arrives.
 //!
 //! The NATS client buffers messages while it reconnects and sends them late. Each connection therefore gets a new
-//! client and event loop, which are dropped with their buffers when it fails.
+//! client and event loop, which are dropped with their buffers when it fails. Only the successor of a server
+//! in lame duck mode shares the loop, because the two connections overlap.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
-use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_nats::{Client, Event, Subscriber};
+use async_nats::{Client, Subscriber};
 use bytes::Bytes;
 use futures::stream::{AbortHandle, Abortable, SelectAll, abortable};
 use futures::{FutureExt as _, StreamExt as _};
@@ -19,9 +20,9 @@ use tokio::task::unconstrained;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::frame::{Frame, Key, OVERHEAD_BYTES};
-use super::login;
 use super::roster::{Roster, Token};
 use super::senders::{Senders, Verdict};
+use super::servers::{Connection, Failure, Failures, RETRY, Servers, TICK};
 use super::subjects::Subjects;
 use super::subscriptions::Subscriptions;
 use crate::backend::gateway::startup::Base;
@@ -34,6 +35,7 @@ pub(super) struct Driver {
     context: Arc<Context>,
     relay: Arc<Relay>,
     route: Route,
+    servers: Servers,
     subjects: Subjects,
     key: Key,
     token: Token,
@@ -59,13 +61,8 @@ impl Drop for Subscription {
     }
 }
 
-/// One connection, and the channel that passes its new subscribers to the receiving side.
-struct Connection {
-    client: Client,
-    subscribers: mpsc::Sender<Abortable<Subscriber>>,
-}
-
-type Failure = Box<dyn Error>;
+/// The channel that passes new subscribers to the receiving side.
+type Subscribers = mpsc::Sender<Abortable<Subscriber>>;
 
 impl Driver {
     pub(super) fn new(
@@ -78,6 +75,7 @@ impl Driver {
     ) -> Self {
         let subjects = Subjects::new(base.directory().0);
         Self {
+            servers: Servers::new(Arc::clone(&context), Arc::clone(&relay), token),
             context,
             route: relay.open(Reach::Broker),
             relay,
@@ -110,8 +108,9 @@ impl Driver {
                     error.into()
                 }
             };
+            // After a connection that lasted, the next server is tried at once.
+            pause = if self.failure.borrow().is_none() { Duration::ZERO } else { RETRY };
             self.disconnected(failure.to_string());
-            pause = RETRY;
         }
     }
 
@@ -120,7 +119,7 @@ impl Driver {
         metrics.connected.set(0);
         metrics.subscriptions.set(0);
         self.first_attempt.take();
-        self.subscriptions.borrow_mut().close_all();
+        self.subscriptions.borrow_mut().take_all();
         self.relay.dropped(Dropped::Unreachable, self.unconfirmed.take());
         if self.failure.borrow().as_ref() != Some(&error) && self.roster.has_changed().is_ok() {
             tracing::warn!(%error, "broker unavailable; dropping unordered messages");
@@ -130,57 +129,41 @@ impl Driver {
     }
 
     async fn connect_and_serve(&self, pause: Duration) -> Result<Infallible, Failure> {
-        let (report, mut failures) = mpsc::channel(1);
-        let client = tokio::select! {
-            client = sleep(pause).then(|()| self.connect(report)) => client?,
+        let connected = tokio::select! {
+            connected = sleep(pause).then(|()| self.servers.connect()) => connected?,
             never = self.discard() => match never {},
         };
         let (subscribers, subscribed) = mpsc::channel(NEW_SUBSCRIBERS);
-        let connection = Connection { client, subscribers };
         tokio::select! {
             biased;
-            Some(failure) = failures.recv() => {
-                if failure.contains("maximum subscriptions") {
-                    self.subscriptions.borrow_mut().limit = 0;
-                }
-                Err(failure.into())
-            }
             // The scheduler's budget must not hide a subscription's waiting messages.
             never = unconstrained(self.receive(subscribed)) => match never {},
-            failed = self.send(&connection) => failed,
+            failed = self.serve(connected, &subscribers) => failed,
         }
     }
 
-    /// Connects, and reports the connection's later failures to `report`. An error from the broker, such as a denied
-    /// subscription, is a failure too, because messages would be lost without it.
-    async fn connect(&self, report: mpsc::Sender<String>) -> Result<Client, Failure> {
-        let (settings, relay) = (&self.context.config.tuning.broker, Arc::clone(&self.relay));
-        let on_event = move |event| {
-            match event {
-                Event::Disconnected => {
-                    _ = report.try_send("connection closed or timed out".to_owned())
+    /// Sends on a connection and then on its successors, until one fails.
+    async fn serve(
+        &self,
+        mut connected: (Connection, Failures),
+        subscribers: &Subscribers,
+    ) -> Result<Infallible, Failure> {
+        loop {
+            let (connection, mut failures) = connected;
+            connected = tokio::select! {
+                biased;
+                Some(failure) = failures.recv() => {
+                    if failure.contains("maximum subscriptions") {
+                        self.subscriptions.borrow_mut().limit = 0;
+                    }
+                    return Err(failure.into());
                 }
-                Event::ServerError(error) => _ = report.try_send(error.to_string()),
-                Event::SlowConsumer(_) => relay.dropped(Dropped::QueueFull, 1),
-                _ => {}
-            }
-            std::future::ready(())
-        };
-        let servers = settings.url.as_ref().map(|url| url.servers.as_slice()).unwrap_or_default();
-        let client = login::options(settings)?
-            .name(format!("rollcall gateway {}", self.context.node()))
-            .no_echo()
-            .ignore_discovered_servers()
-            .reconnect_delay_callback(|_| Duration::ZERO)
-            .max_reconnects(servers.len())
-            .connection_timeout(CONNECT_TIMEOUT)
-            .ping_interval(TICK)
-            .client_capacity(CLIENT_COMMANDS)
-            .event_callback(on_event)
-            .connect(servers)
-            .await
-            .map_err(|error| login::explain(&error.to_string()))?;
-        Ok(client)
+                successor = self.send(&connection, subscribers) => successor?,
+            };
+            // NATS does not report when the other servers know the new subscriptions, so the old ones stay for a while.
+            let retired = (connection, self.subscriptions.borrow_mut().take_all());
+            tokio::spawn(sleep(OVERLAP).map(|()| drop(retired)));
+        }
     }
 
     /// Drops the relay's messages while there is no connection, and keeps track of its listeners.
@@ -211,11 +194,20 @@ impl Driver {
     }
 
     /// Publishes messages and heartbeats, and follows the listeners. While a slow broker blocks this, the relay's
-    /// bounded queue drops messages.
-    async fn send(&self, connection: &Connection) -> Result<Infallible, Failure> {
-        let client = &connection.client;
-        let heartbeats = client.subscribe(self.subjects.heartbeats()).await?;
-        connection.subscribers.send(abortable(heartbeats).0).await?;
+    /// bounded queue drops messages. Returns the connection that replaces this one.
+    async fn send(
+        &self,
+        connection: &Connection,
+        subscribers: &Subscribers,
+    ) -> Result<(Connection, Failures), Failure> {
+        let (client, mut max_tokens) = (&connection.client, connection.max_tokens.clone());
+        let _heartbeats = open(client, self.subjects.heartbeats(), subscribers).await?;
+        // A server does not announce its `max_subscription_tokens`. Its refusals reveal them before a listener needs them.
+        let known = self.subscriptions.borrow().max_tokens();
+        for sample in self.subjects.samples(known) {
+            client.subscribe(sample).await?.unsubscribe().await?;
+        }
+        let mut successor = pin!(self.servers.successor(connection));
         let (mut ticks, mut roster) = (interval(TICK), self.roster.clone());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (statistics, mut bytes_read, mut tick) = (client.statistics(), 0, 0_u64);
@@ -231,15 +223,20 @@ impl Driver {
                 _ = ticks.tick() => {
                     add_unconfirmed(0);
                     let missing = self.subscriptions.borrow_mut().sweep();
-                    self.subscribe(connection, missing).await?;
+                    self.subscribe(client, missing, subscribers).await?;
                     self.publish(client, self.subjects.heartbeats(), Bytes::new()).await?;
-                    self.report(tick, &mut silent_ticks);
+                    self.report(&connection.server, tick, &mut silent_ticks);
                     tick += 1;
                 }
                 changed = roster.changed() => {
                     changed?;
                     self.publish(client, self.subjects.heartbeats(), Bytes::new()).await?;
                 }
+                Ok(()) = max_tokens.changed() => {
+                    let missing = self.subscriptions.borrow_mut().restrict(*max_tokens.borrow_and_update());
+                    self.subscribe(client, missing, subscribers).await?;
+                }
+                connected = &mut successor => return Ok(connected),
                 next = self.route.next() => match next {
                     Outgoing::Message(envelope) => {
                         add_unconfirmed(1);
@@ -247,21 +244,21 @@ impl Driver {
                             self.publish(client, subject, envelope.bytes()).await?;
                         }
                     }
-                    change => self.subscribe(connection, self.track(&change)).await?,
+                    change => self.subscribe(client, self.track(&change), subscribers).await?,
                 },
             }
         }
     }
 
     /// Updates the metrics and the server log at a connection's tick with this number.
-    fn report(&self, tick: u64, silent_ticks: &mut u64) {
+    fn report(&self, server: &str, tick: u64, silent_ticks: &mut u64) {
         self.context.metrics.broker.connected.set(1);
         self.first_attempt.take();
         // A broker that denies a subject accepts the connection first, so log only one that lasts.
         if tick == 1 {
             self.failure.take();
             let broker = self.context.config.tuning.broker.url.as_ref();
-            tracing::info!(broker = broker.map(tracing::field::debug), "broker connected");
+            tracing::info!(broker = broker.map(tracing::field::debug), %server, "broker connected");
         }
         let gateways = self.count_silent_gateways();
         *silent_ticks = if gateways.is_empty() { 0 } else { *silent_ticks + 1 };
@@ -281,16 +278,13 @@ impl Driver {
 
     async fn subscribe(
         &self,
-        connection: &Connection,
+        client: &Client,
         subjects: Vec<String>,
+        subscribers: &Subscribers,
     ) -> Result<(), Failure> {
         for subject in subjects {
-            // The receiving side must have the subscriber before its first message can arrive.
-            let slot = connection.subscribers.reserve().await?;
-            let (subscriber, handle) =
-                abortable(connection.client.subscribe(subject.clone()).await?);
-            slot.send(subscriber);
-            self.subscriptions.borrow_mut().opened(subject, Subscription(handle));
+            let subscription = open(client, subject.clone(), subscribers).await?;
+            self.subscriptions.borrow_mut().opened(subject, subscription);
         }
         self.context.metrics.broker.subscriptions.set(self.subscriptions.borrow().count() as u64);
         Ok(())
@@ -355,7 +349,8 @@ impl Driver {
 
     fn deliver(&self, frames: Vec<Frame>) {
         let (now_ms, mut senders) = (now_ms(), self.senders.borrow_mut());
-        for frame in frames {
+        // While two connections overlap, each receives what the other publishes.
+        for frame in frames.into_iter().filter(|it| it.sender != self.token) {
             let ends_message = frame.is_last && !frame.body.is_empty();
             let verdict = senders.judge(now_ms, &frame, &self.roster.borrow());
             match verdict {
@@ -375,20 +370,26 @@ impl Driver {
     }
 }
 
+async fn open(
+    client: &Client,
+    subject: String,
+    subscribers: &Subscribers,
+) -> Result<Subscription, Failure> {
+    // The receiving side must have the subscriber before its first message can arrive.
+    let slot = subscribers.reserve().await?;
+    let (subscriber, handle) = abortable(client.subscribe(subject).await?);
+    slot.send(subscriber);
+    Ok(Subscription(handle))
+}
+
 fn now_ms() -> u64 {
     clock::now().as_micros() / 1000
 }
 
-/// The interval of heartbeats, pings and subscription sweeps. Three silent intervals end a connection.
-const TICK: Duration = Duration::from_secs(1);
 /// A warning is logged after other gateways have been unreachable for this many ticks.
 const SILENT_TICKS: u64 = 10;
-/// The pause before a new connection attempt.
-const RETRY: Duration = Duration::from_millis(500);
-/// The timeout for connecting to one NATS server.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Capacity of the NATS client's queue of frames and subscription changes.
-const CLIENT_COMMANDS: usize = 128;
+/// How long a replaced connection keeps its subscriptions.
+const OVERLAP: Duration = Duration::from_secs(3);
 /// Capacity of the channel of new subscribers.
 const NEW_SUBSCRIBERS: usize = 64;
 /// The lowest usable `max_payload` of a broker.

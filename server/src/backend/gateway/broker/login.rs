@@ -32,14 +32,19 @@ pub(super) fn options(broker: &Broker) -> Result<ConnectOptions, InvalidConfig> 
         (Some(token), None) | (None, Some(token)) => options.token(token),
         (None, None) => options,
     };
-    if url.is_tls || broker.ca.is_some() || broker.cert.is_some() || broker.key.is_some() {
+    if requires_tls(broker) {
         options = options.require_tls(true).tls_client_config(tls(broker)?);
     }
-    Ok(options)
+    Ok(if broker.tls_first { options.tls_first() } else { options })
+}
+
+fn requires_tls(broker: &Broker) -> bool {
+    let has_files = broker.ca.is_some() || broker.cert.is_some() || broker.key.is_some();
+    has_files || broker.tls_first || broker.url.as_ref().is_some_and(|it| it.is_tls)
 }
 
 /// Rewrites a connection error of the NATS client, whose advice names its own functions instead of settings.
-pub(super) fn explain(error: &str) -> String {
+pub(super) fn explain(error: &str, broker: &Broker) -> String {
     // The client prints every address with the scheme `nats://`, even if the URL has `tls://`.
     let error = error.replace("nats://", "");
     if let Some((_, rest)) = error.split_once("asks for TLS, but ") {
@@ -51,6 +56,15 @@ pub(super) fn explain(error: &str) -> String {
     } else if let Some((cause, _)) = error.split_once("; tls_server_name()") {
         format!(
             "{cause}; use one of the certificate's names in the broker URL, or issue a certificate for this host"
+        )
+    } else if broker.tls_first && error.contains("corrupt message") {
+        format!("{error}; remove broker_tls_first, or set `handshake_first` in the NATS server")
+    } else if requires_tls(broker)
+        && !broker.tls_first
+        && (error.contains("timed out") || error.contains("expected INFO"))
+    {
+        format!(
+            "{error}; if the NATS server has `handshake_first` or is behind a TLS proxy, set broker_tls_first"
         )
     } else {
         error

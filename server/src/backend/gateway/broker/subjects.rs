@@ -22,6 +22,13 @@ impl Subjects {
         format!("{}.heartbeats", self.0)
     }
 
+    /// One unused subject for each number of tokens that a room's subject can have, up to `max_tokens`.
+    pub(super) fn samples(&self, max_tokens: usize) -> impl Iterator<Item = String> {
+        let lengths = 0..=SPELLED_BYTES;
+        let all = lengths.map(|length| self.spelled(&"x".repeat(length)) + "sample");
+        all.take_while(move |it| tokens(it) <= max_tokens)
+    }
+
     pub(super) fn everything(&self) -> String {
         format!("{}.>", self.0)
     }
@@ -64,6 +71,26 @@ impl Subjects {
     }
 }
 
+pub(super) fn tokens(subject: &str) -> usize {
+    subject.split('.').count()
+}
+
+/// The narrowest subject with at most `max_tokens` that matches all messages of `subject`.
+pub(super) fn shorten(mut subject: String, max_tokens: usize) -> String {
+    if tokens(&subject) > max_tokens {
+        subject.truncate(subject.split_inclusive('.').take(max_tokens - 1).map(str::len).sum());
+        subject.push('>');
+    }
+    subject
+}
+
+/// The tokens of a subscription that a server has refused for exceeding its `max_subscription_tokens`, if `error`
+/// reports that and a shorter subject exists.
+pub(super) fn refused_tokens(error: &str) -> Option<usize> {
+    let subject = error.split('"').nth(1).filter(|_| error.contains("too many tokens"))?;
+    Some(tokens(subject)).filter(|it| *it > MIN_TOKENS)
+}
+
 fn with_digest(mut subject: String, name: &str) -> String {
     let hash = digest(&SHA256, name.as_bytes());
     let hash = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
@@ -73,6 +100,8 @@ fn with_digest(mut subject: String, name: &str) -> String {
 
 /// Prefixes that share this many bytes share a subscription. Each byte costs the broker one level of its index.
 const SPELLED_BYTES: usize = 24;
+/// The tokens of the heartbeats' subject, and of the wildcard for a whole deployment.
+const MIN_TOKENS: usize = 3;
 
 #[cfg(test)]
 mod tests {
@@ -88,6 +117,7 @@ mod tests {
             prefix in "[a2e.*> \r\né]{0,30}",
             rest in "[a2e.*> \r\né]{0,200}",
             other in "[a2e.*> \r\né]{0,3}",
+            max_tokens in MIN_TOKENS..32,
         ) {
             let (subjects, name) = (Subjects::new(1), format!("{prefix}{rest}"));
             let subject = subjects.room(&name);
@@ -95,6 +125,11 @@ mod tests {
             prop_assert!(subject.split('.').all(is_plain) && subject.len() < 128);
             let matches = |prefix: &str| subject.starts_with(subjects.prefix(prefix).trim_end_matches('>'));
             prop_assert!(matches(&prefix));
+            for short in [subject.clone(), subjects.prefix(&prefix)].map(|it| shorten(it, max_tokens)) {
+                prop_assert!(tokens(&short) <= max_tokens);
+                prop_assert!(short.strip_suffix('>').map_or(short == subject, |it| subject.starts_with(it)));
+            }
+            prop_assert!(subjects.samples(usize::MAX).any(|it| tokens(&it) == tokens(&subject)));
             prop_assert_eq!(matches(&other), name.starts_with(&other));
             prop_assert_ne!(&subject, &subjects.room(&format!("{name}a")));
             prop_assert_ne!(&subject, &Subjects::new(2).room(&name));
