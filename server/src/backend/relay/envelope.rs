@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rollcall_replica::command::{Principal, Publication};
-use rollcall_replica::{Format, StoredMessage};
+use rollcall_replica::command::{Principal, Publication, Token};
+use rollcall_replica::{Format, Since, StoredMessage, Users};
 use rollcall_shared::id::{Device, Revision, Username};
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,9 @@ pub(crate) struct Letter {
     pub(crate) publication: Publication,
     /// The sender, unless the message is published.
     pub(crate) member: Option<Member>,
+    /// The sender's JWT, for receivers that learn of its revocation before the sender's server does.
+    #[serde(with = "Since::<6>")]
+    pub(crate) token: Option<Token>,
 }
 
 /// The parts of a message that only `SendMessage` has.
@@ -43,9 +46,15 @@ pub(crate) struct Member {
 pub(crate) struct Malformed;
 
 impl Letter {
+    /// The log format from which every server can decode [`Letter::token`].
+    pub(crate) const TOKEN_SINCE: Format = Format(6);
+
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        match bytes.split_first().map(|(version, rest)| (*version, FORMAT.read(rest))) {
-            Some((VERSION, Ok((letter, [])))) => Ok(letter),
+        let (version, rest) = bytes.split_first().ok_or(Malformed)?;
+        let (_, format) =
+            [PLAIN, WITH_TOKEN].into_iter().find(|it| it.0 == *version).ok_or(Malformed)?;
+        match format.read(rest) {
+            Ok((letter, [])) => Ok(letter),
             _ => Err(Malformed),
         }
     }
@@ -90,8 +99,9 @@ impl Envelope {
     pub(crate) fn bytes(&self) -> Bytes {
         let encode = || {
             let mut bytes = Vec::with_capacity(self.weight());
-            bytes.push(VERSION);
-            FORMAT.write(&self.letter, bytes).expect("the format has every field").into()
+            let (version, format) = if self.letter.token.is_some() { WITH_TOKEN } else { PLAIN };
+            bytes.push(version);
+            format.write(&self.letter, bytes).expect("the format has every field").into()
         };
         self.bytes.get_or_init(encode).clone()
     }
@@ -117,15 +127,22 @@ impl Envelope {
         OVERHEAD_BYTES + self.letter.publication.data.as_str().len()
     }
 
+    /// Whether the sender's token is revoked in `users`.
+    pub(crate) fn is_revoked(&self, users: &Users) -> bool {
+        self.letter.token.as_ref().is_some_and(|Token { subject, issued_at_s }| {
+            users.revocations().refuses(subject, Some(*issued_at_s), self.letter.sent_at_ms)
+        })
+    }
+
     pub(super) fn is_expired(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.arrived) > MAX_WAIT
     }
 }
 
-/// The first byte of an encoded message.
-const VERSION: u8 = 1;
-/// The format of the fields that a message shares with the log.
-const FORMAT: Format = Format(5);
+/// The first byte of an encoded message without a token, and the format of the rest. Release 0.3 reads only these.
+const PLAIN: (u8, Format) = (1, Format(5));
+/// The same for a message with a token.
+const WITH_TOKEN: (u8, Format) = (2, Letter::TOKEN_SINCE);
 /// The estimated memory of a message without its data.
 const OVERHEAD_BYTES: usize = 512;
 /// How long a message may wait on one server.

@@ -1,5 +1,5 @@
-//! Decides when a shard's subscribers receive an unordered message: at most once, in its sender's order, and between
-//! the sender's join and leave. A pure state machine.
+//! Decides when a shard's subscribers receive an unordered message: at most once, in its sender's order, between
+//! the sender's join and leave, and not after its token is revoked. A pure state machine.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -46,6 +46,8 @@ impl Gate {
                 self.awaited =
                     Some(self.awaited.map_or(letter.follows, |it| it.min(letter.follows)));
                 dropped(Dropped::QueueFull, self.early.push(envelope));
+            } else if envelope.is_revoked(users) {
+                dropped(Dropped::Revoked, 1);
             } else if has_left(letter, users) {
                 dropped(Dropped::SenderLeft, 1);
             } else if !self.marks.advance(now, letter) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use rollcall_replica::Users;
-use rollcall_replica::command::{MessageOptions, Publication, Write};
+use rollcall_replica::command::{Call, MessageOptions, Publication, Token, Write};
 use rollcall_shared::id::{Device, Revision};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::Presence;
@@ -22,7 +22,15 @@ fn letter(name: &str, number: u64, bytes: usize) -> Letter {
     let data = Data::new(&format!("\"{}\"", "x".repeat(bytes))).unwrap();
     let options = MessageOptions::new(None, Some(false));
     let publication = Publication { username: name.parse().unwrap(), user: None, data, options };
-    Letter { stream, number, follows: Revision(0), sent_at_ms: 1, publication, member: None }
+    Letter {
+        stream,
+        number,
+        follows: Revision(0),
+        sent_at_ms: 1,
+        publication,
+        member: None,
+        token: None,
+    }
 }
 
 fn envelope(letter: Letter) -> Arc<Envelope> {
@@ -164,6 +172,33 @@ fn the_gate_drops_old_messages_and_forgets_silent_streams() {
     for (generations, expected) in [(1, None), (2, Some(Dropped::Superseded)), (3, None)] {
         let now = gate::GENERATION * generations;
         assert_eq!(offer(now, now), expected);
+    }
+}
+
+fn signed(subject: &str, issued_at_s: u64) -> Letter {
+    let token = Some(Token { subject: subject.parse().unwrap(), issued_at_s });
+    Letter { token, ..letter("a/ann", 1, 1) }
+}
+
+#[test]
+fn the_gate_drops_only_the_messages_of_revoked_tokens() {
+    let backend = InMemory::new(true);
+    let subject = "ann".parse().unwrap();
+    backend.call(Letter::TOKEN_SINCE, Call::Revoke { subject, issued_before: 10, until_ms: 5 });
+    for (letter, expected) in [
+        (signed("ann", 9), Some(Dropped::Revoked)),
+        (signed("ann", 0), Some(Dropped::Revoked)),
+        (signed("ann", 10), None),
+        (signed("bob", 9), None),
+        (Letter { sent_at_ms: 5, ..signed("ann", 9) }, None),
+        (letter("a/ann", 1, 1), None),
+    ] {
+        let received = Letter::decode(&envelope(letter).bytes()).unwrap();
+        let (mut next, mut reason) = (Some(envelope(received)), None);
+        let (now, users) = (Instant::now(), &backend.state().users);
+        let delivered =
+            Gate::default().poll(now, users, || next.take(), |why, _| reason = Some(why));
+        assert_eq!((delivered.is_some(), reason), (expected.is_none(), expected));
     }
 }
 

@@ -94,7 +94,7 @@ impl Caller {
             shard.current_users().await?;
         }
         login::check_revocation(self.grant.as_ref(), &shard.service.backend.state().users)?;
-        drafts.iter().for_each(|draft| shard.publish_unordered(draft));
+        drafts.iter().for_each(|draft| shard.publish_unordered(draft, self.grant.as_ref()));
         Ok(Some(vec![Revision(0); drafts.len()]))
     }
 

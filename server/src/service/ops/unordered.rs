@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
 
 use ring::digest::{SHA256, digest};
-use rollcall_replica::command::{Principal, Publication, Refusal, Write};
+use rollcall_replica::command::{Principal, Publication, Refusal, Token, Write};
 use rollcall_replica::webhooks::{Backlog, EventType};
 use rollcall_replica::{Format, Refused, Users};
 use rollcall_shared::id::{Device, RequestId, Revision, Username};
@@ -14,6 +14,7 @@ use rollcall_shared::wire::{Error, ErrorCode, Published, RequestKind, Sent, Writ
 use tokio::sync::oneshot;
 
 use super::results;
+use crate::auth::Grant;
 use crate::backend::relay::{Letter, Member};
 use crate::runtime::clock;
 use crate::service::error_texts;
@@ -114,10 +115,11 @@ impl Shard {
     }
 
     /// Sends a message that is published without a session.
-    pub(super) fn publish_unordered(&self, draft: &Draft) {
+    pub(super) fn publish_unordered(&self, draft: &Draft, grant: Option<&Grant>) {
         let (id, last) = self.published.get();
         self.published.set((id, last + 1));
-        self.relay(draft.letter(&id, last + 1, Revision(0), None));
+        let token = token(grant, &self.service.backend.state().users);
+        self.relay(draft.letter(&id, last + 1, Revision(0), None, token));
     }
 
     /// Waits until the published state includes every acknowledged write, and the connection's token is checked.
@@ -182,8 +184,9 @@ impl Draft {
         let state = link.state();
         check_revocation(state.grant.as_ref(), users).map_err(|_| results::revoked_meanwhile())?;
         let (session, follows) = ((&state.client, &state.principal), state.recent.revision);
+        let token = token(state.grant.as_ref(), users);
         let Some((device, to)) = &self.member else {
-            return Ok(self.letter(&session, id.0, follows, None));
+            return Ok(self.letter(&session, id.0, follows, None, token));
         };
         let registration = users.registration(&self.publication.username, device).filter(|it| {
             (Some(it.holder.client()), Some(it.holder.principal()))
@@ -193,7 +196,7 @@ impl Draft {
         let to = to.as_ref().map(|to| owners(users, to).map(|it| (to.clone(), it))).transpose()?;
         let connected_at_ms = registration.presence.connected_at_ms;
         let member = Member { device: device.clone(), connected_at_ms, to };
-        Ok(self.letter(&session, id.0, follows.max(registration.revision), Some(member)))
+        Ok(self.letter(&session, id.0, follows.max(registration.revision), Some(member), token))
     }
 
     fn letter(
@@ -202,13 +205,22 @@ impl Draft {
         number: u64,
         follows: Revision,
         member: Option<Member>,
+        token: Option<Token>,
     ) -> Letter {
         let publication = self.publication.clone();
         let identity = (session, &publication.username, &publication.user, &self.member);
         let identity = Format::FIRST.write(&identity, Vec::with_capacity(128));
         let hash = digest(&SHA256, &identity.expect("every format encodes names"));
         let stream = *hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-        Letter { stream, number, follows, sent_at_ms: clock::unix_millis(), publication, member }
+        Letter {
+            stream,
+            number,
+            follows,
+            sent_at_ms: clock::unix_millis(),
+            publication,
+            member,
+            token,
+        }
     }
 
     fn checksum(&self) -> u32 {
@@ -216,6 +228,12 @@ impl Draft {
         self.hash(&mut hasher);
         hasher.finish() as u32
     }
+}
+
+/// The claims by which receivers recognize a revoked sender. They are left out until all servers can decode them.
+fn token(grant: Option<&Grant>, users: &Users) -> Option<Token> {
+    let grant = grant.filter(|_| users.format() >= Letter::TOKEN_SINCE)?;
+    Some(Token { issued_at_s: grant.issued_at_s()?, subject: grant.subject.clone()? })
 }
 
 /// Whether a webhook endpoint selects the transient messages of this sender. Webhook events come only from the log.

@@ -17,11 +17,21 @@ pub(crate) enum Dropped {
     /// The message is a duplicate, or a later one of its sender has overtaken it.
     Superseded,
     SenderLeft,
+    /// The sender's token is revoked.
+    Revoked,
 }
 
 /// The label of each [`Dropped`], in order.
-const REASONS: [&str; 7] =
-    ["queue_full", "expired", "unreachable", "invalid", "slow_reader", "superseded", "sender_left"];
+const REASONS: [&str; 8] = [
+    "queue_full",
+    "expired",
+    "unreachable",
+    "invalid",
+    "slow_reader",
+    "superseded",
+    "sender_left",
+    "revoked",
+];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnorderedMetrics {
@@ -42,7 +52,7 @@ impl UnorderedMetrics {
             received from one";
         to.register("unordered_messages", help, stages);
         let help = "Unordered messages dropped, by reason: queue_full, expired (waited for 5 s), unreachable \
-            (peer or broker), invalid, slow_reader, superseded (duplicate or overtaken) or sender_left";
+            (peer or broker), invalid, slow_reader, superseded (duplicate or overtaken), sender_left or revoked";
         to.register("unordered_dropped", help, reasons);
         Self { accepted, forwarded, received, dropped }
     }
