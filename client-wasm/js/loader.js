@@ -1,18 +1,23 @@
 // Finds and starts the WebAssembly module, and explains what to configure when that fails.
 
 import { describe, failure, invalid } from "./arguments.js";
+import { WASM_URL_HINT, download } from "./download.js";
 
 /** @typedef {(options: { module_or_path: Response | BufferSource }) => Promise<unknown>} Init */
 /** @typedef {{ connect(options: unknown): Promise<unknown> }} Replacement The `Rollcall` of another copy of the client. */
 
 /**
  * How the module is obtained; the entry files set these functions. `replace` is called if `read` fails. `isPresent`
- * means that no download is needed.
- * @type {{ read: (wasmUrl?: string | URL) => Promise<Response | BufferSource>, replace?: () => Promise<Replacement | undefined>, isPresent?: boolean }}
+ * means that no download is needed. `start` takes the place of reading and instantiating the module.
+ * @type {{
+ *   read: (wasmUrl?: string | URL) => Promise<Response | BufferSource>,
+ *   replace?: () => Promise<Replacement | undefined>,
+ *   start?: () => Promise<undefined>,
+ *   isPresent?: boolean,
+ * }}
  */
 export const source = { read: download };
 
-const WASM_URL_HINT = "if your bundler does not copy it (esbuild does not), deploy rollcall-client/rollcall_bg.wasm and pass its location to connect() as wasmUrl";
 const WITHOUT_WASM_HINT = "use the HTTP API, Server-Sent Events, or pusher-js with the Pusher-compatible endpoint";
 
 /** @type {Promise<Replacement | undefined> | undefined} */
@@ -27,10 +32,13 @@ export function load(init, wasmUrl) {
   if (wasmUrl !== undefined && typeof wasmUrl !== "string" && !(wasmUrl instanceof URL)) {
     throw invalid("wasmUrl", `must be a string or a URL, got ${describe(wasmUrl)}`);
   }
-  if (typeof WebAssembly === "undefined") {
-    throw failure("internal", `rollcall: this runtime has no WebAssembly, as in React Native or Safari's Lockdown Mode; ${WITHOUT_WASM_HINT}`);
+  if (typeof WebAssembly === "undefined" && !source.start) {
+    throw failure("internal", `rollcall: this runtime has no WebAssembly, as in Safari's Lockdown Mode; install polywasm and import rollcall-client/react-native, or ${WITHOUT_WASM_HINT}`);
   }
-  loading ??= start(init, wasmUrl).catch((error) => {
+  if (typeof globalThis.crypto?.getRandomValues !== "function") {
+    throw failure("internal", 'rollcall: this runtime has no crypto.getRandomValues; in React Native, import "react-native-get-random-values" before connect()');
+  }
+  loading ??= (source.start?.() ?? start(init, wasmUrl)).catch((error) => {
     loading = undefined;
     throw error;
   });
@@ -66,24 +74,4 @@ function startHint(cause) {
   if (/disallowed by embedder|dynamic wasm/i.test(cause)) return `this runtime forbids compiling WebAssembly, as edge runtimes do; ${WITHOUT_WASM_HINT}`;
   // Servers of single-page applications answer a request for a missing file with their index page.
   return WASM_URL_HINT;
-}
-
-/** @param {string | URL} url */
-async function download(url = defaultUrl()) {
-  const response = await fetch(url).catch((cause) => {
-    throw failure("unreachable", `rollcall: could not fetch ${url} (${cause.message}); check the network, CORS and connect-src, or set wasmUrl`, cause);
-  });
-  if (response.ok) return response;
-  // Vite's development server maps files outside the application to this path, and refuses most of them.
-  const hint = String(url).includes("/@fs/") ? "npm linked the package, so install it with --install-links" : WASM_URL_HINT;
-  throw failure("unreachable", `rollcall: could not fetch ${url} (HTTP ${response.status}); ${hint}`);
-}
-
-function defaultUrl() {
-  try {
-    // Vite and webpack recognize exactly this expression and copy the file.
-    return new URL("./rollcall_bg.wasm", import.meta.url);
-  } catch (cause) {
-    throw failure("unreachable", `rollcall: could not locate rollcall_bg.wasm (this bundle has no module URL); ${WASM_URL_HINT}`, cause);
-  }
 }

@@ -5,6 +5,7 @@
 
 mod bundle;
 mod released;
+mod syntax;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,6 +18,8 @@ use wasm_bindgen_cli_support::{Bindgen, EncodeInto};
 use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
+use bundle::Bundler;
+use syntax::Script;
 
 /// The names and contents of a directory's files.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
@@ -54,16 +57,19 @@ fn build(workspace: &Workspace) -> Result<Files> {
     let mut files = released::files(&workspace.root.join("client-wasm/released"))?;
     let wasm = modules.remove("rollcall_bg.wasm").ok_or("the WebAssembly module was not built")?;
     let wasm_name = hashed_name("rollcall_bg", &wasm, "wasm");
-    let entry = bundle::bundle(&modules, "served.js")?;
-    let entry = replace_once(&entry, "\"./rollcall_bg.wasm\"", &format!("\"./{wasm_name}\""))?;
-    let entry = minify(&entry, "rollcall")?;
-    let standalone = minify(&bundle::bundle(&modules, "node.js")?, "rollcall")?;
+    let location = [("\"./rollcall_bg.wasm\"".to_owned(), format!("\"./{wasm_name}\""))];
+    let download = modules.get_mut("download.js").ok_or("download.js does not exist")?;
+    *download = Script::parse("download.js", str::from_utf8(download)?)?.replace(&location)?.into();
+    let mut bundler = Bundler::new(&modules);
+    let entry = with_types(&bundler.bundle("served.js")?, "rollcall");
+    let standalone = with_types(&bundler.bundle("node.js")?, "rollcall");
+    let order = Script::parse("order.js", str::from_utf8(&modules["order.js"])?)?.minify()?;
     files.extend([
         (wasm_name, wasm),
         (hashed_name("rollcall", &entry, "js"), entry.clone()),
         ("rollcall.js".to_owned(), entry),
         ("rollcall.standalone.js".to_owned(), standalone),
-        ("order.js".to_owned(), minify(str::from_utf8(&modules["order.js"])?, "order")?),
+        ("order.js".to_owned(), with_types(order.code(), "order")),
     ]);
     files.extend(["rollcall.d.ts", "order.d.ts"].iter().filter_map(|it| modules.remove_entry(*it)));
     Ok(files)
@@ -83,9 +89,9 @@ pub(crate) fn modules(workspace: &Workspace) -> Result<Files> {
     Ok(files)
 }
 
-/// Minifies a module, and adds the directive that tells some runtimes where its types are.
-fn minify(code: &str, types: &str) -> Result<Vec<u8>> {
-    Ok(format!("// @ts-self-types=\"./{types}.d.ts\"\n{}", minifier::js::minify(code)?).into())
+/// Adds the directive that tells some runtimes where a module's types are.
+fn with_types(code: &str, types: &str) -> Vec<u8> {
+    format!("// @ts-self-types=\"./{types}.d.ts\"\n{code}").into()
 }
 
 /// A file name with the content's 64-bit FNV-1a hash. `server/build.rs` marks files with such names as immutable.
@@ -96,7 +102,7 @@ fn hashed_name(stem: &str, content: &[u8], extension: &str) -> String {
     format!("{stem}.{hash:016x}.{extension}")
 }
 
-/// Replaces a piece of code that must occur exactly once.
+/// Replaces text that must occur exactly once. Only for the frozen files of releases; other code goes through [`Script`].
 fn replace_once(code: &str, from: &str, to: &str) -> Result<String> {
     match code.matches(from).count() {
         1 => Ok(code.replace(from, to)),
@@ -154,14 +160,14 @@ fn bindings(module: &Path) -> Result<Files> {
     // WebAssembly module themselves.
     let (types, _loading) = types.ok_or("wasm-bindgen's types do not end in those of loading")?;
     let types = types.into();
-    let mut script = output.js().to_owned();
+    let mut edits = Vec::from(GROWTH_CHECKS.map(|(from, to)| (from.to_owned(), to.to_owned())));
     let mut names = BTreeSet::new();
     for import in output.wasm_mut().imports.iter_mut() {
         if let Some(short) = short_import(&import.name).filter(|it| names.insert(it.clone())) {
-            script = script.replace(&import.name, &short);
-            import.name = short;
+            edits.push((std::mem::replace(&mut import.name, short.clone()), short));
         }
     }
+    let script = Script::parse("rollcall_bindings.js", output.js())?.replace(&edits)?;
     let wasm = output.wasm_mut().emit_wasm();
     let inline = format!("export const WASM_BASE64 = {:?};\n", BASE64_STANDARD.encode(&wasm));
     Ok(Files::from([
@@ -171,6 +177,19 @@ fn bindings(module: &Path) -> Result<Files> {
         ("rollcall_wasm.js".to_owned(), inline.into_bytes()),
     ]))
 }
+
+/// The bindings cache views of the module's memory, and expect growth to detach the old buffer. polywasm cannot detach
+/// a buffer on Hermes, so these replacements compare the buffers instead.
+const GROWTH_CHECKS: [(&str, &str); 2] = [
+    (
+        "cachedUint8ArrayMemory0.byteLength === 0",
+        "cachedUint8ArrayMemory0.buffer !== wasm.memory.buffer",
+    ),
+    (
+        "cachedDataViewMemory0.buffer.detached === true",
+        "cachedDataViewMemory0.buffer !== wasm.memory.buffer",
+    ),
+];
 
 /// Shortens a wasm-bindgen import name to the last digits of its hash, because hashes compress badly. Those digits
 /// are still enough to make the WebAssembly module fail to load with mismatched JavaScript bindings.

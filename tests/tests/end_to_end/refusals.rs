@@ -47,7 +47,7 @@ async fn symlinked_package_gives_an_error_with_install_advice() {
     let site = Site::serve(files, &[server.url()]).await;
     let page = Browser::open("linked", &site.url("/page.html")).await;
     let error = refused(&page, &site.url("/@fs"), &server.url()).await;
-    let has_hint = error[1].as_str().is_some_and(|text| text.ends_with("with --install-links"));
+    let has_hint = error[1].as_str().is_some_and(|text| text.contains("install its tarball"));
     page.assert_equal(&format!("the way out in {error}"), has_hint, true).await;
 }
 

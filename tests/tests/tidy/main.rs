@@ -314,7 +314,7 @@ fn rule_helpers_detect_their_patterns() {
     assert!(attribute("<p onclick=\"x()\">") && attribute("<p style=\"x\">"));
     assert!(!attribute("<p class=\"on\" data-style=\"x\" data-once=\"y\">"));
     assert_eq!(link_targets("[a](b.md#c) [d](https://e.f) [g](#h)"), ["b.md"]);
-    assert!(dependencies("xtask").contains(&"minifier".to_owned()));
+    assert!(dependencies("xtask").contains(&"tree-sitter".to_owned()));
     assert!(dependencies("crates/replica").contains(&"rollcall-shared".to_owned()));
     assert!(dependencies("crates/replica").contains(&"proptest".to_owned()));
 }

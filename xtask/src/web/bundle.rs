@@ -1,134 +1,181 @@
-//! Concatenates the browser client's ES modules into one, so that the build needs no JavaScript tool.
+//! Minifies the browser client's ES modules and links them into one, so that the build needs no JavaScript tool.
 //!
-//! Each module becomes a function scope that returns its exports. `import` and `export` statements must start a line.
-//! Unsupported forms are errors: import cycles, `export let`, `export default`, `import *` and imports of packages.
+//! Each module becomes a function scope that returns its exports. Unsupported forms are errors: import cycles,
+//! `export let`, `export default`, `import *` and imports of packages.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use tree_sitter::Node;
 
 use super::Files;
+use super::syntax::{Script, children};
 use crate::process::Result;
 
-/// Bundles `entry` with the modules that it imports. The bundle has the exports of `entry`.
-pub(super) fn bundle(modules: &Files, entry: &str) -> Result<String> {
-    let mut bundle = Bundle { modules, exports: BTreeMap::new(), code: String::new() };
-    let names = bundle.add(entry)?.join(", ");
-    Ok(format!("{}export const {{ {names} }} = {};\n", bundle.code, variable(entry)))
+pub(super) struct Bundler<'a> {
+    sources: &'a Files,
+    /// The translated modules, which bundles share. `None` while a module's imports are being translated.
+    modules: BTreeMap<String, Option<Rc<Module>>>,
 }
 
-struct Bundle<'a> {
-    modules: &'a Files,
-    /// The names that each module exports, or `None` while the module's imports are being added.
-    exports: BTreeMap<String, Option<Vec<String>>>,
-    code: String,
+#[derive(Default)]
+struct Module {
+    imports: Vec<String>,
+    /// The expression for each exported name.
+    exports: BTreeMap<String, String>,
+    body: String,
 }
 
-/// A module's exports: the expression for each exported name.
-type Exports = BTreeMap<String, String>;
+impl<'a> Bundler<'a> {
+    pub(super) const fn new(sources: &'a Files) -> Self {
+        Self { sources, modules: BTreeMap::new() }
+    }
 
-impl Bundle<'_> {
-    /// Appends a module after its imports, unless the bundle has it already. Returns the names that it exports.
-    fn add(&mut self, file: &str) -> Result<Vec<String>> {
-        if let Some(known) = self.exports.get(file) {
+    /// Bundles `entry` with the modules that it imports. The bundle has the exports of `entry`.
+    pub(super) fn bundle(&mut self, entry: &str) -> Result<String> {
+        let mut code = String::new();
+        self.append(entry, &mut Vec::new(), &mut code)?;
+        let names: Vec<_> = self.module(entry)?.exports.keys().cloned().collect();
+        Ok(format!("{code}export const{{{}}}={};\n", names.join(","), variable(entry)))
+    }
+
+    /// Appends a module after its imports, unless it is among the `included` ones.
+    fn append(&mut self, file: &str, included: &mut Vec<String>, code: &mut String) -> Result {
+        if included.iter().any(|it| it == file) {
+            return Ok(());
+        }
+        included.push(file.to_owned());
+        let module = self.module(file)?;
+        module.imports.iter().try_for_each(|import| self.append(import, included, code))?;
+        let fields: Vec<_> =
+            module.exports.iter().map(|(name, value)| field(name, value)).collect();
+        let (variable, body, fields) = (variable(file), &module.body, fields.join(","));
+        code.push_str(&format!("const {variable}=(()=>{{{body}\nreturn{{{fields}}}}})();"));
+        Ok(())
+    }
+
+    fn module(&mut self, file: &str) -> Result<Rc<Module>> {
+        if let Some(known) = self.modules.get(file) {
             return known.clone().ok_or_else(|| format!("{file} is in an import cycle").into());
         }
-        self.exports.insert(file.to_owned(), None);
-        let source = self.modules.get(file).ok_or_else(|| format!("{file} does not exist"))?;
-        let (mut body, mut exports) = (String::new(), Exports::new());
-        let mut lines = str::from_utf8(source)?.lines();
-        while let Some(line) = lines.next() {
-            if let Some(name) = declared_name(line) {
-                exports.insert(name.to_owned(), name.to_owned());
-                body.push_str(&line["export ".len()..]);
-            } else if line.starts_with("import ") || line.starts_with("export ") {
-                let mut statement = line.to_owned();
-                while !statement.contains(';') {
-                    statement.push_str(lines.next().unwrap_or(";"));
-                }
-                let linked = self.link(&statement, &mut exports);
-                body.push_str(&linked.map_err(|why| format!("{file}: `{line}`: {why}"))?);
-            } else {
-                body.push_str(line);
+        self.modules.insert(file.to_owned(), None);
+        let source = self.sources.get(file).ok_or_else(|| format!("{file} does not exist"))?;
+        let script = Script::parse(file, str::from_utf8(source)?)?.minify()?;
+        let (mut module, mut bindings, mut copied) = (Module::default(), String::new(), 0);
+        for statement in script.statements() {
+            if !matches!(statement.kind(), "import_statement" | "export_statement") {
+                continue;
             }
-            body.push('\n');
+            module.body.push_str(&script.code()[copied..statement.start_byte()]);
+            copied = statement.end_byte();
+            let linked = self.link(&script, statement, &mut module);
+            let text = script.text(statement);
+            bindings.push_str(&linked.map_err(|why| format!("{file}: `{text:.80}`: {why}"))?);
         }
-        let fields: Vec<_> =
-            exports.iter().map(|(name, value)| format!("{name}: {value}")).collect();
-        let (variable, fields) = (variable(file), fields.join(", "));
-        self.code.push_str(&format!(
-            "const {variable} = (() => {{\n{body}return {{ {fields} }};\n}})();\n"
-        ));
-        let names: Vec<_> = exports.into_keys().collect();
-        self.exports.insert(file.to_owned(), Some(names.clone()));
-        Ok(names)
+        // Imports are hoisted, as in a module.
+        module.body = bindings + &module.body + &script.code()[copied..];
+        let module = Rc::new(module);
+        self.modules.insert(file.to_owned(), Some(Rc::clone(&module)));
+        Ok(module)
     }
 
-    /// Translates an `import` statement or an `export` list into the code that replaces it in the bundle, and records
-    /// the exported names.
-    fn link(&mut self, statement: &str, exports: &mut Exports) -> Result<String> {
-        let (keyword, rest) = statement.split_once(' ').ok_or(UNSUPPORTED)?;
-        let rest = rest.split(';').next().unwrap_or_default();
-        let Some((clause, path)) = rest.split_once('"') else {
-            if keyword != "export" || !rest.starts_with('{') {
-                return Err(UNSUPPORTED.into());
+    /// Adds an `import` or `export` statement to `module`, and returns the code that binds the imported names.
+    fn link(
+        &mut self,
+        script: &Script,
+        statement: Node<'_>,
+        module: &mut Module,
+    ) -> Result<String> {
+        if let Some(declaration) = statement.child_by_field_name("declaration") {
+            let is_default = statement.child(1).is_some_and(|it| it.kind() == "default");
+            let names = declared_names(script, declaration).filter(|_| !is_default);
+            for name in names.ok_or(UNSUPPORTED)? {
+                module.exports.insert(name.to_owned(), name.to_owned());
             }
-            exports.extend(bindings(rest)?.into_iter().map(|(local, name)| (name, local)));
+            module.body.push_str(script.text(declaration));
+            return Ok(String::new());
+        }
+        let source = statement.child_by_field_name("source");
+        let mut names = Vec::new();
+        for clause in children(statement).into_iter().filter(|it| Some(*it) != source) {
+            list_names(script, clause, &mut names).ok_or(UNSUPPORTED)?;
+        }
+        let Some(source) = source else {
+            module.exports.extend(names.iter().map(|&(name, alias)| (alias.into(), name.into())));
             return Ok(String::new());
         };
-        let file = path.trim_end_matches('"').strip_prefix("./").ok_or(UNSUPPORTED)?;
-        let (available, module) = (self.add(file)?, variable(file));
-        let clause = clause.trim_end().trim_end_matches("from").trim();
-        if (keyword, clause) == ("export", "*") {
-            for name in available.iter().filter(|name| *name != "default") {
-                exports.entry(name.clone()).or_insert_with(|| format!("{module}.{name}"));
-            }
-            return Ok(String::new());
+        let path = script.text(source).trim_matches(['"', '\'']);
+        let file = path.strip_prefix("./").ok_or(UNSUPPORTED)?;
+        let (other, variable) = (self.module(file)?, variable(file));
+        module.imports.push(file.to_owned());
+        if let Some((name, _)) = names.iter().find(|(name, _)| !other.exports.contains_key(*name)) {
+            return Err(format!("{file} does not export {name}").into());
         }
-        let mut code = String::new();
-        for (name, alias) in bindings(clause)? {
-            if !available.contains(&name) {
-                return Err(format!("{file} does not export {name}").into());
-            } else if keyword == "export" {
-                exports.insert(alias, format!("{module}.{name}"));
-            } else {
-                code.push_str(&format!("const {alias} = {module}.{name};"));
+        if statement.kind() == "import_statement" {
+            let fields: Vec<_> = names.iter().map(|(name, alias)| field(name, alias)).collect();
+            return Ok(format!("const{{{}}}={variable};", fields.join(",")));
+        }
+        if statement.child(1).is_some_and(|it| it.kind() == "*") {
+            for name in other.exports.keys().filter(|name| *name != "default") {
+                module.exports.entry(name.clone()).or_insert_with(|| format!("{variable}.{name}"));
             }
         }
-        Ok(code)
+        for (name, alias) in names {
+            module.exports.insert(alias.to_owned(), format!("{variable}.{name}"));
+        }
+        Ok(String::new())
     }
 }
 
-/// The name that a line such as `export function join(…` declares.
-fn declared_name(line: &str) -> Option<&str> {
-    let line = line.strip_prefix("export ")?;
-    let line = line.strip_prefix("async ").unwrap_or(line);
-    let keywords = ["function* ", "function ", "class ", "const "];
-    let rest = keywords.iter().find_map(|keyword| line.strip_prefix(keyword))?;
-    rest.split(|c| !is_in_identifier(c)).next().filter(|name| !name.is_empty())
+/// The names that a function, class or `const` declaration introduces, or `None` for another form.
+fn declared_names<'a>(script: &'a Script, declaration: Node<'_>) -> Option<Vec<&'a str>> {
+    let name = |node: Node<'_>| {
+        let name = node.child_by_field_name("name").filter(|it| it.kind() == "identifier")?;
+        Some(script.text(name))
+    };
+    match declaration.child_by_field_name("kind") {
+        Some(kind) if kind.kind() == "const" => {
+            children(declaration).into_iter().map(name).collect()
+        }
+        _ => Some(vec![name(declaration)?]),
+    }
 }
 
-/// Parses a clause such as `init, { a, b as c }` into pairs of a name and its alias.
-fn bindings(clause: &str) -> Result<Vec<(String, String)>> {
-    let (default, list) = clause.split_once('{').unwrap_or((clause, ""));
-    let default = default.trim_matches([' ', ',']);
-    let default = (!default.is_empty()).then_some(("default", default));
-    let items = list.split([',', '}']).map(str::trim).filter(|item| !item.is_empty());
-    let pairs =
-        default.into_iter().chain(items.map(|it| it.split_once(" as ").unwrap_or((it, it))));
-    pairs
-        .map(|(name, alias)| {
-            let is_valid = name.chars().chain(alias.chars()).all(is_in_identifier);
-            if is_valid { Ok((name.to_owned(), alias.to_owned())) } else { Err(UNSUPPORTED.into()) }
-        })
-        .collect()
+/// Collects the pairs of a name and its alias from a clause such as `init, { a, b as c }`. Returns `None` for another
+/// form.
+fn list_names<'a>(
+    script: &'a Script,
+    node: Node<'_>,
+    names: &mut Vec<(&'a str, &'a str)>,
+) -> Option<()> {
+    match node.kind() {
+        "import_clause" | "named_imports" | "export_clause" => {
+            for child in children(node) {
+                if (node.kind(), child.kind()) == ("import_clause", "identifier") {
+                    names.push(("default", script.text(child)));
+                } else {
+                    list_names(script, child, names)?;
+                }
+            }
+        }
+        "import_specifier" | "export_specifier" => {
+            let name = node.child_by_field_name("name")?;
+            let alias = node.child_by_field_name("alias").unwrap_or(name);
+            names.push((script.text(name), script.text(alias)));
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
+/// A field of an object literal or pattern.
+fn field(name: &str, value: &str) -> String {
+    if name == value { name.to_owned() } else { format!("{name}:{value}") }
 }
 
 /// The variable that holds a module's exports in the bundle.
 fn variable(file: &str) -> String {
-    format!("${}", file.trim_end_matches(".js").replace(|c| !is_in_identifier(c), "_"))
-}
-
-const fn is_in_identifier(c: char) -> bool {
-    c.is_ascii_alphanumeric() || matches!(c, '_' | '$')
+    format!("${}", file.trim_end_matches(".js").replace(|c: char| !c.is_ascii_alphanumeric(), "_"))
 }
 
 const UNSUPPORTED: &str = "the bundler supports named imports from \"./FILE\", and exports of functions, classes and constants";
@@ -140,30 +187,43 @@ mod tests {
     fn check(entry: &str) -> Result<String> {
         let library = "export async function f() {}\nconst g = 1;\nexport { g as default, g };";
         let files = [("main.js", entry), ("lib.js", library)];
-        bundle(&files.map(|(name, code)| (name.to_owned(), code.into())).into(), "main.js")
+        Bundler::new(&files.map(|(name, code)| (name.to_owned(), code.into())).into())
+            .bundle("main.js")
     }
 
     #[test]
     fn modules_get_their_own_scope_once_and_local_exports_win() {
-        let entry = "import one, {\n  f as h,\n} from \"./lib.js\";\nexport class g {}\nexport * from \"./lib.js\";";
-        let expected = "const $lib = (() => {\nasync function f() {}\nconst g = 1;\n\n\
-            return { default: g, f: f, g: g };\n})();\n\
-            const $main = (() => {\nconst one = $lib.default;const h = $lib.f;\nclass g {}\n\n\
-            return { f: $lib.f, g: g };\n})();\nexport const { f, g } = $main;\n";
+        let entry = "export class g {} import one, {\n  f as h, // ;\n} from './lib.js';\nexport * from \"./lib.js\";";
+        let expected = "const $lib=(()=>{async function f(){}\nconst g=1;\nreturn{default:g,f,g}})();\
+            const $main=(()=>{const{default:one,f:h}=$lib;class g{}\n\nreturn{f:$lib.f,g}})();\
+            export const{f,g}=$main;\n";
         assert_eq!(check(entry).expect("the forms are supported"), expected);
+    }
+
+    #[test]
+    fn text_that_resembles_a_statement_is_preserved() {
+        let text = "`\nexport const a = 1;\nimport { b } from \"./c.js\";\n`";
+        let bundle = check(&format!("export const d = {text}, e = 2;")).expect("it is supported");
+        assert!(
+            bundle.contains(text) && bundle.ends_with("export const{d,e}=$main;\n"),
+            "{bundle}"
+        );
     }
 
     #[test]
     fn unsupported_forms_are_named() {
         for (entry, cause) in [
-            ("export let a = 1;", UNSUPPORTED),
-            ("export default 1;", UNSUPPORTED),
-            ("export const { a } = b;", UNSUPPORTED),
-            ("import * as all from \"./lib.js\";", UNSUPPORTED),
-            ("import { Doc } from \"yjs\";", UNSUPPORTED),
-            ("import { x } from \"./lib.js\";", "lib.js does not export x"),
-            ("import \"./main.js\";", "import cycle"),
-            ("import \"./other.js\";", "other.js does not exist"),
+            ("export let a=1;", UNSUPPORTED),
+            ("export var a=1;", UNSUPPORTED),
+            ("export default a;", UNSUPPORTED),
+            ("export default class a{}", UNSUPPORTED),
+            ("export const{a}=b;", UNSUPPORTED),
+            ("export*as all from\"./lib.js\";", UNSUPPORTED),
+            ("import*as all from\"./lib.js\";", UNSUPPORTED),
+            ("import{Doc}from\"yjs\";", UNSUPPORTED),
+            ("import{x}from\"./lib.js\";", "lib.js does not export x"),
+            ("import\"./main.js\";", "import cycle"),
+            ("import\"./other.js\";", "other.js does not exist"),
         ] {
             let error = check(entry).expect_err(entry).to_string();
             assert!(error.contains(entry) && error.contains(cause), "{error}");
