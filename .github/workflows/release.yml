@@ -28,10 +28,10 @@ jobs:
       - name: Run the npm package and the wheel
         run: |
           npx --yes ./target/dist/rollcall-server-*-*-*.tgz --version
-          pipx run --spec ./target/dist/*.whl rollcall --version
-      # Every platform builds the same package `rollcall-server`, so only one uploads it.
+          pipx run --spec ./target/dist/rollcall_server-*.whl rollcall --version
+      # Every platform builds the same clients and package `rollcall-server`, so only one uploads them.
       - if: matrix.runner != 'ubuntu-24.04'
-        run: rm "target/dist/rollcall-server-${GITHUB_REF_NAME#v}.tgz"
+        run: rm "target/dist/rollcall-server-${GITHUB_REF_NAME#v}.tgz" target/dist/rollcall?client-*
       - uses: actions/upload-artifact@v4
         with:
           name: server-${{ matrix.runner }}
@@ -62,22 +62,8 @@ jobs:
           name: image-${{ matrix.runner }}
           path: rollcall-image-*.tar.gz
           if-no-files-found: error
-  clients:
-    needs: version
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-      - run: mkdir clients
-      - run: cargo xtask npm && npm pack ./target/npm/rollcall-client --pack-destination clients
-      - run: pipx run build --outdir clients client-python
-      - uses: actions/upload-artifact@v4
-        with:
-          name: clients
-          path: clients
-          if-no-files-found: error
   draft:
-    needs: [server, image, clients]
+    needs: [server, image]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:

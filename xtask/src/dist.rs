@@ -1,5 +1,5 @@
 //! `cargo xtask dist`: packs the release binary for this machine's platform in `target/dist`: as an archive, as npm
-//! and PyPI packages, and on Linux as a Debian package.
+//! and PyPI packages, and on Linux as a Debian package. It adds the JavaScript and Python clients.
 //!
 //! `cli/Cargo.toml` lists the Debian package's contents, and the hand-written files are in `packaging`. [`mod@check`]
 //! validates those files, and the `packages` test installs and runs the results.
@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, tools, web};
+use crate::{dev, npm, python, tools, web};
 
-/// Build the archive and the npm, PyPI and Debian packages in target/dist
+/// Build the archive, the npm, PyPI and Debian packages and the clients in target/dist
 #[derive(clap::Args, Default)]
 pub(crate) struct Dist {
     /// Pack this binary instead of building one; omits the Debian package
@@ -48,7 +48,8 @@ impl Dist {
     }
 }
 
-/// Replaces the directory `dist` with one that holds the archive and the npm and PyPI packages of `binary`.
+/// Replaces the directory `dist` with one that holds the clients, and the archive and the npm and PyPI packages of
+/// `binary`.
 pub(crate) fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result {
     if dist.exists() {
         fs::remove_dir_all(dist)?;
@@ -57,7 +58,9 @@ pub(crate) fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result 
     write_tree(workspace, binary, &dist.join(&name))?;
     compress(dist, &name, &format!("{name}.tar.gz"))?;
     fs::rename(dist.join(name), dist.join(TREE))?;
-    registries::pack(workspace, &dist.join(TREE).join("rollcall"), dist)
+    registries::pack(workspace, &dist.join(TREE).join("rollcall"), dist)?;
+    npm::pack(workspace, dist)?;
+    python::build_wheel(workspace, dist).map(drop)
 }
 
 /// Checks that the stripped binary is small and, on Linux, needs no shared library.
@@ -103,7 +106,7 @@ fn copy_into(workspace: &Workspace, files: &[&str], dir: &Path) -> Result {
 }
 
 /// Compresses the directory `tree` of `dist` into the file `archive` beside it.
-fn compress(dist: &Path, tree: &str, archive: &str) -> Result {
+pub(crate) fn compress(dist: &Path, tree: &str, archive: &str) -> Result {
     let tar = if IS_LINUX { "tar --sort=name --owner=0 --group=0" } else { "tar --uid 0 --gid 0" };
     Task::words(tar)
         .args(["--numeric-owner", "-czf", archive, tree])

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
-use crate::{dev, npm, tools, web};
+use crate::{dev, npm, python, tools, web};
 
 /// An application in `examples`, with a `package.json` and a `run.py`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -57,9 +57,16 @@ impl Example {
         tools::virtualenv(workspace, name, &fs::read_to_string(file)?.lines().collect::<Vec<_>>())
     }
 
-    /// Installs the application's dependencies and bundles its pages. Needs the npm package.
+    /// Installs the application's dependencies, including both clients, and bundles its pages. Needs the npm package.
     fn build(self, workspace: &Workspace) -> Result {
-        self.python(workspace)?;
+        Task::new(self.python(workspace)?)
+            .args("-m pip install --quiet --no-deps --no-index --force-reinstall".split(' '))
+            .arg(
+                python::build_wheel(workspace, &workspace.root.join("target/python"))?
+                    .display()
+                    .to_string(),
+            )
+            .run(&workspace.root)?;
         let project = workspace.root.join("target").join(self.name());
         // Remove the installed client package and the old sources first. npm would keep an outdated client, because its
         // version number is unchanged.
@@ -70,8 +77,10 @@ impl Example {
         }
         Task::words(&format!("cp -R examples/common examples/{} target", self.name()))
             .run(&workspace.root)?;
-        Task::words("npm install --install-links --prefer-offline --no-package-lock --ignore-scripts --no-audit --no-fund")
-            .run(&project)?;
+        Task::words(
+            "npm install --prefer-offline --no-package-lock --ignore-scripts --no-audit --no-fund",
+        )
+        .run(&project)?;
         Task::words("npm run build").run(&project)
     }
 }
@@ -80,5 +89,5 @@ pub(crate) fn build_all(workspace: &Workspace) -> Result {
     Example::value_variants().iter().try_for_each(|example| example.build(workspace))
 }
 
-/// The directories, relative to the repository, from which the examples import shared modules and `rollcall`.
-pub(crate) const PYTHON_PATH: &str = "examples/common:client-python/src";
+/// The directory, relative to the repository, from which the examples import shared modules.
+pub(crate) const PYTHON_PATH: &str = "examples/common";

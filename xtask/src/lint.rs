@@ -32,7 +32,7 @@ pub(crate) fn python(workspace: &Workspace) -> Result {
         mypy.clone()
             .args(["--python-executable", &example.python(workspace)?])
             .args(own)
-            .env("MYPYPATH", PYTHON_PATH)
+            .env("MYPYPATH", format!("{PYTHON_PATH}:{client}"))
             .run(&workspace.root)?;
     }
     mypy.arg(client).args(others).run(&workspace.root)

@@ -5,45 +5,55 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::dist;
 use crate::process::{Result, Task};
 use crate::web::{self, Files};
 use crate::workspace::Workspace;
 
+/// Writes the tarball, and unpacks it beside itself, so that tests and linters see exactly what is shipped.
 pub(crate) fn run(workspace: &Workspace) -> Result {
+    let (tarball, dir) = (tarball(workspace), package_dir(workspace));
+    pack(workspace, &workspace.root.join(OUTPUT))?;
+    web::sync_dir(&dir, &Files::new())?;
+    Task::words("tar --strip-components=1 -xf").arg(tarball.display().to_string()).run(&dir)?;
+    eprintln!("wrote the npm package; in an application: npm install {}", tarball.display());
+    Ok(())
+}
+
+/// Writes the package's tarball to `dir`.
+pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
     let mut files = web::modules(workspace)?;
     files.remove("served.js");
     add(workspace, &mut files, "README.md", "client-wasm/README.md")?;
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
     files.insert("package.json".to_owned(), manifest().into_bytes());
-    let dir = package_dir(workspace);
-    web::sync_dir(&dir, &files)?;
-    eprintln!("wrote the npm package; in an application: {INSTALL} {}", dir.display());
-    Ok(())
+    web::sync_dir(&dir.join("package"), &files)?;
+    dist::compress(dir, "package", TARBALL)?;
+    Ok(fs::remove_dir_all(dir.join("package"))?)
 }
 
 /// The npm package's additional entry points, each with the name of its `.js` and `.d.ts` files in `client-wasm/js`.
 const ENTRIES: [(&str, &str); 3] = [("react", "react"), ("yjs", "yjs"), ("order.js", "order")];
 
-/// The command that installs the package from its directory. Without `--install-links` npm creates a symlink, and
-/// development servers refuse to serve files outside the application.
-const INSTALL: &str = "npm install --install-links";
+/// The output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
+const OUTPUT: &str = "target/npm";
+const TARBALL: &str = concat!("rollcall-client-", env!("CARGO_PKG_VERSION"), ".tgz");
 
-/// The package's output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
-pub(crate) fn package_dir(workspace: &Workspace) -> PathBuf {
-    workspace.root.join("target/npm/rollcall-client")
+fn tarball(workspace: &Workspace) -> PathBuf {
+    workspace.root.join(OUTPUT).join(TARBALL)
 }
 
-/// Installs the package into `project` with the documented command.
+/// The directory with the tarball's contents.
+pub(crate) fn package_dir(workspace: &Workspace) -> PathBuf {
+    workspace.root.join(OUTPUT).join("rollcall-client")
+}
+
+/// Installs the tarball into `project`.
 pub(crate) fn install(workspace: &Workspace, project: &Path) -> Result {
-    Task::words(INSTALL)
-        .args("--offline --no-save --no-package-lock --no-audit --no-fund".split(' '))
-        .arg(package_dir(workspace).display().to_string())
-        .run(project)?;
-    if project.join("node_modules/rollcall-client").is_symlink() {
-        return Err(format!("`{INSTALL}` made a link").into());
-    }
-    Ok(())
+    Task::words("npm install --offline --no-save --no-package-lock --no-audit --no-fund")
+        .arg(tarball(workspace).display().to_string())
+        .run(project)
 }
 
 fn add(workspace: &Workspace, files: &mut Files, name: &str, source: &str) -> Result {
@@ -73,18 +83,25 @@ fn manifest() -> String {
   "exports": {{
     ".": {{
       "types": "./rollcall.d.ts",
+      "react-native": "./react_native.js",
       "browser": "./rollcall.js",
       "node": "./node.js",
       "default": "./rollcall.js"
     }},
+    "./react-native": {{ "types": "./rollcall.d.ts", "default": "./react_native.js" }},
     {entries}
     "./rollcall_bg.wasm": "./rollcall_bg.wasm",
     "./package.json": "./package.json"
   }},
   "types": "./rollcall.d.ts",
-  "sideEffects": ["./node.js", "./rollcall.js"],
-  "peerDependencies": {{ "react": "*", "yjs": "*" }},
-  "peerDependenciesMeta": {{ "react": {{ "optional": true }}, "yjs": {{ "optional": true }} }},
+  "react-native": {{ "./download.js": false }},
+  "sideEffects": ["./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js"],
+  "peerDependencies": {{ "polywasm": "*", "react": "*", "yjs": "*" }},
+  "peerDependenciesMeta": {{
+    "polywasm": {{ "optional": true }},
+    "react": {{ "optional": true }},
+    "yjs": {{ "optional": true }}
+  }},
   "engines": {{ "node": ">=20" }}
 }}
 "#
@@ -96,11 +113,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn docs_contain_the_install_command() {
-        for page in ["docs/clients/javascript.md", "client-wasm/README.md"] {
-            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
+    fn the_manual_and_the_examples_install_the_tarball() {
+        let pages = ["docs/deployment/install.md", "client-wasm/README.md"].map(str::to_owned);
+        let examples = ["answers", "editor", "team-app"];
+        for file in examples.map(|it| format!("examples/{it}/package.json")).iter().chain(&pages) {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
             let text = fs::read_to_string(path).expect("the file exists");
-            assert!(text.contains(INSTALL), "{page}");
+            assert!(text.contains(TARBALL) && !text.contains("--install-links"), "{file}");
         }
     }
 

@@ -1,7 +1,8 @@
-//! The `python` step of `cargo xtask test`: runs the Python client's unit tests and builds its wheel in
-//! `target/python`.
+//! The Python client: its wheel, and the `python` step of `cargo xtask test`, which runs its unit tests.
 //!
 //! The `python` integration test uses the same virtual environment to test the client against servers.
+
+use std::path::{Path, PathBuf};
 
 use crate::process::{Result, Task};
 use crate::tools;
@@ -13,10 +14,14 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     Task::new(&python)
         .args("-m unittest discover --start-directory tests".split(' '))
         .env("PYTHONPATH", "src")
-        .run(&dir)?;
-    let wheels = workspace.root.join("target/python").display().to_string();
-    Task::new(&python)
-        .args("-m pip wheel --quiet --disable-pip-version-check --no-deps . --wheel-dir".split(' '))
-        .arg(wheels)
         .run(&dir)
+}
+
+/// Writes the client's wheel to `dir`, and returns its path.
+pub(crate) fn build_wheel(workspace: &Workspace, dir: &Path) -> Result<PathBuf> {
+    Task::new(tools::flit(workspace)?)
+        .args(["-m", "flit_core.wheel", "client-python", "--outdir"])
+        .arg(dir.display().to_string())
+        .run(&workspace.root)?;
+    Ok(dir.join(concat!("rollcall_client-", env!("CARGO_PKG_VERSION"), "-py3-none-any.whl")))
 }

@@ -124,6 +124,11 @@ pub(crate) fn pipx(workspace: &Workspace) -> Result {
     virtualenv(workspace, "pipx", &["pipx==1.18.4"]).map(drop)
 }
 
+/// Installs the Python client's build backend, and returns its interpreter.
+pub(crate) fn flit(workspace: &Workspace) -> Result<String> {
+    virtualenv(workspace, "flit", &["flit_core==4.2.0"])
+}
+
 /// Installs the linter for GitHub workflows, from conda-forge if micromamba is installed, and returns its command.
 pub(crate) fn actionlint(workspace: &Workspace) -> Result<Task> {
     let prefix = workspace.root.join("target/tools/actionlint");

@@ -33,8 +33,7 @@ impl Example {
         let mut python = Command::new(target("tools/common/bin/python"));
         python.arg(target(name).join("run.py")).args(["--port", "0", "--data-dir"]);
         python.arg(data.path()).env("ROLLCALL_BIN", binary()).current_dir(target(".."));
-        let mut program =
-            WebServer::start(python.env("PYTHONPATH", "examples/common:client-python/src"));
+        let mut program = WebServer::start(python.env("PYTHONPATH", "examples/common"));
         let mut servers = Vec::new();
         for id in 1..=3 {
             let (pid, port) = parse_line_of(id, &program.line().await).expect("a server's line");

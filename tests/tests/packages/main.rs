@@ -2,6 +2,8 @@
 //!
 //! The packages are in `ROLLCALL_PACKAGES`, or else in `target/dist`.
 
+mod managers;
+
 use std::{
     env, fs,
     os::unix::fs::symlink,
@@ -61,6 +63,20 @@ async fn pipx_runs_the_wheel() {
     };
     assert!(succeed(pipx("rollcall").arg("--version")).await.contains(VERSION));
     chat_through_dev("pipx", pipx("rollcall-server")).await;
+}
+
+#[tokio::test]
+async fn pip_installs_the_client_wheel() {
+    let user = User::new();
+    // This environment already has the wheel's dependency.
+    let python = || user.command(root().join("target/tools/python/bin/python"));
+    let install = "-m pip install --no-index --no-deps --target .".split(' ');
+    succeed(python().args(install).arg(package("rollcall_client-", ".whl"))).await;
+    let script =
+        "import rollcall; from rollcall import Rollcall, SyncRollcall; print(rollcall.__file__)";
+    let file = succeed(python().args(["-c", script])).await;
+    assert!(Path::new(file.trim()).starts_with(user.0.path()), "{file}");
+    assert!(user.0.path().join("rollcall/py.typed").is_file());
 }
 
 #[tokio::test]
@@ -134,7 +150,7 @@ impl User {
         let (directory, path) = (new_directory(), env::var_os("PATH").expect("PATH is set"));
         let programs = directory.path().join("programs");
         fs::create_dir(&programs).unwrap();
-        for name in ["node", "npm", "npx", "sh", "dirname"] {
+        for name in ["node", "npm", "npx", "sh", "dirname", "sed", "uname", "readlink"] {
             let found = env::split_paths(&path).map(|dir| dir.join(name)).find(|it| it.is_file());
             symlink(found.expect(name), programs.join(name)).unwrap();
         }

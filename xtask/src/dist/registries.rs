@@ -1,7 +1,7 @@
 //! Packs the binary for npm and PyPI under the name `rollcall-server`. It publishes nothing.
 //!
-//! On npm, each platform has a package with the binary. `rollcall-server` lists all of them as optional dependencies,
-//! of which npm installs the one that fits.
+//! On npm, each platform has a package with the binary. `rollcall-server` lists them as optional peers, because a package
+//! manager looks up even optional dependencies in the registry, which lacks them. Yarn and `npm ci` would then fail.
 
 use std::env::consts::{ARCH, OS};
 use std::fs;
@@ -22,8 +22,14 @@ pub(super) fn pack(workspace: &Workspace, program: &Path, dist: &Path) -> Result
     let fields =
         json!({ "bin": { &name: "rollcall" }, "os": [os], "cpu": [cpu], "preferUnplugged": true });
     pack_for_npm(workspace, &name, fields, program, dist)?;
-    let platforms: Map<_, _> = PLATFORMS.iter().map(|it| (it.npm_name(), VERSION.into())).collect();
-    let fields = json!({ "bin": { "rollcall": "rollcall" }, "optionalDependencies": platforms });
+    let peers = |value: Value| -> Map<_, _> {
+        PLATFORMS.iter().map(|it| (it.npm_name(), value.clone())).collect()
+    };
+    let fields = json!({
+        "bin": { "rollcall": "rollcall" },
+        "peerDependencies": peers(VERSION.into()),
+        "peerDependenciesMeta": peers(json!({ "optional": true })),
+    });
     pack_for_npm(workspace, NAME, fields, &workspace.root.join("packaging/npm/rollcall"), dist)?;
     Task::words("python3 packaging/pypi/build_wheel.py")
         .args([VERSION, platform.wheel_tags])
