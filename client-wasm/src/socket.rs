@@ -42,8 +42,10 @@ impl Socket {
             Some(socket) => socket.unchecked_into(),
             None => web_sys::WebSocket::new_with_str(url, SUBPROTOCOL).ok()?,
         };
-        let guard = LOSS_GUARD.with(|guard| guard.as_ref().clone());
-        host::call_method(&raw, "addEventListener", &["message".into(), guard])?;
+        for event in ["message", "close"] {
+            let guard = EVENT_GUARD.with(|guard| guard.as_ref().clone());
+            host::call_method(&raw, "addEventListener", &[event.into(), guard])?;
+        }
         let stream = RefCell::new(WebSocket::try_from(raw.clone()).ok()?);
         let inner = Rc::new(Inner { raw, stream, listener: RefCell::new(None) });
         // An early socket may have fired its `open` event already.
@@ -77,9 +79,14 @@ impl Socket {
 }
 
 thread_local! {
-    /// Node.js 22.0 to 22.2 deliver the message after a ping frame as `null`, on which gloo-net panics. The message
-    /// is lost, so the connection is closed and the session resumes on another one.
-    static LOSS_GUARD: Listener = host::listener(|event| {
+    /// Intercepts the nonstandard events on which gloo-net fails.
+    static EVENT_GUARD: Listener = host::listener(|event| {
+        // React Native on iOS reports a close frame without a reason as `null`.
+        if host::property(&event, "reason").is_null() {
+            host::set(&event, "reason", &"".into());
+        }
+        // Node.js 22.0 to 22.2 deliver the message after a ping frame as `null`. The message is lost, so the
+        // connection is closed and the session resumes on another one.
         if host::property(&event, "data").is_null() {
             let _ = host::call_method(&event, "stopImmediatePropagation", &[]);
             let _ = host::call_method(&host::property(&event, "target"), "close", &[]);

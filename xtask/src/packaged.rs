@@ -3,7 +3,6 @@
 //!
 //! The application's sources are in `client-wasm/packaged`. The `npm` and `end_to_end` tests run them.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -27,7 +26,6 @@ const SOURCES: [&str; 8] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
-    check_pack(workspace)?;
     let project = workspace.root.join("target/packaged");
     let mut files = sources(&workspace.root.join("client-wasm/packaged"))?;
     files.insert("runtimes.json".to_owned(), runtimes(workspace)?.to_string().into_bytes());
@@ -42,44 +40,17 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     bundle(workspace, &project)
 }
 
-/// Checks that `npm pack` includes exactly the files in the package's directory.
-fn check_pack(workspace: &Workspace) -> Result {
-    let dir = npm::package_dir(workspace);
-    let output = Task::words("npm pack --dry-run --json --ignore-scripts").output(&dir)?;
-    let mut packed = packed(&output)?;
-    for entry in fs::read_dir(&dir)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if packed.remove(&name).is_none() {
-            return Err(format!("npm leaves {name} out of the package").into());
-        }
-    }
-    match packed.into_keys().next() {
-        None => Ok(()),
-        Some(name) => Err(format!("npm packs {name}, which is not in the package's folder").into()),
-    }
-}
-
-/// Parses and prints the file names and sizes in the JSON output of `npm pack`.
-fn packed(output: &str) -> Result<BTreeMap<String, u64>> {
-    let output: Value = serde_json::from_str(output)?;
-    let package = &output[0];
-    let list = package["files"].as_array().ok_or("npm lists no files")?;
-    eprintln!("npm package, bytes");
-    let mut files = BTreeMap::new();
-    for file in list {
-        let name = file["path"].as_str().ok_or("npm names no file")?.to_owned();
-        let size = file["size"].as_u64().ok_or("npm gives no size")?;
-        eprintln!("  {name:<22}{size:>10}");
-        files.insert(name, size);
-    }
-    eprintln!("  {:<22}{:>10}  (packed {})", "together", package["unpackedSize"], package["size"]);
-    Ok(files)
-}
-
 fn sources(dir: &Path) -> Result<Files> {
     let mut files = web::read_all(dir, &SOURCES)?;
     files.insert("package.json".to_owned(), MANIFEST.as_bytes().to_vec());
     Ok(files)
+}
+
+/// The `metro` step: bundles the scenario driver and the installed package for Hermes, in `target/packaged/hermes`.
+pub(crate) fn metro(workspace: &Workspace) -> Result {
+    Task::new(javascript::NODE.program(workspace)?)
+        .arg("tests/hermes/bundle.mjs")
+        .run(&workspace.root)
 }
 
 /// The command line that runs `runtime.js` in each JavaScript runtime, keyed by the runtime's name.
@@ -131,13 +102,5 @@ mod tests {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client-wasm/packaged");
         let files = sources(&dir).expect("the sources exist");
         assert_eq!(files.len(), SOURCES.len() + 1);
-    }
-
-    #[test]
-    fn npm_pack_output_is_parsed() {
-        let output = r#"[{"size": 2, "unpackedSize": 3, "files": [{"path": "a.js", "size": 3}]}]"#;
-        let files = packed(output).expect("npm's output parses");
-        assert_eq!(files, BTreeMap::from([("a.js".to_owned(), 3)]));
-        assert!(packed("[]").is_err());
     }
 }

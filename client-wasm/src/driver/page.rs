@@ -7,8 +7,8 @@ use wasm_bindgen::prelude::*;
 
 use super::{Core, Driver};
 use crate::host::{self, Listener};
-use crate::identity;
 use crate::socket::NO_CLOSE_FRAME;
+use crate::{Rollcall, identity};
 
 /// The listener for lifecycle events. Dropping it detaches it.
 pub(super) struct Page {
@@ -44,6 +44,15 @@ impl Page {
 impl Drop for Page {
     fn drop(&mut self) {
         self.for_each_event("removeEventListener");
+    }
+}
+
+#[wasm_bindgen]
+impl Rollcall {
+    /// Checks the connections and retries at once. Call it when an application returns to the foreground or the network
+    /// changes. Pages in a browser do not need it.
+    pub fn wake(&self) {
+        self.driver.post(|core, now| core.session.handle_wake(now));
     }
 }
 

@@ -3,6 +3,8 @@
 //!
 //! `cargo xtask test packaged` builds the program from the sources in `client-wasm/packaged`.
 
+mod react_native;
+
 use std::{fs, process::Stdio};
 
 use rollcall_tests::{TEST_TIMEOUT, cluster::Cluster, packaged, program::Program, server::Server};
@@ -53,6 +55,7 @@ async fn a_runtime_without_webassembly_is_told_what_to_use() {
         );
         let error = evaluate(&script).await.to_string();
         assert!(error.contains("no WebAssembly") && error.contains("pusher-js"), "{error}");
+        assert!(error.contains("rollcall-client/react-native"), "{error}");
         assert!(!error.contains("bundler"), "{error}");
     }
 }

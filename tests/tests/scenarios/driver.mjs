@@ -1,10 +1,12 @@
-// Drives the npm package for the scenario suite: JSON commands on standard input, results and events on standard output.
+// Drives the JavaScript client for the scenario suite: JSON commands on standard input, results and events on standard output.
 // Commands start in the order they are read, and none waits for another.
 
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { createInterface } from "node:readline";
-import { Rollcall } from "../../../target/npm/rollcall-client/node.js";
+
+// `load.mjs` or `tests/hermes/app.cjs` has imported the build under test.
+const { Rollcall } = globalThis;
 
 let client;
 const tokenRequests = [];

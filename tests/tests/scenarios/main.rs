@@ -1,10 +1,12 @@
 //! Everyday situations, each run against the JavaScript, Python and Rust clients.
 //!
 //! A scenario controls its client through a driver program; [`driver`] describes the protocol.
-//! The filters `::javascript`, `::python` and `::rust` select one client.
+//! The filters `::python` and `::rust` select one client. The JavaScript client runs in every form that is shipped:
+//! `::javascript` is the npm tarball on Node.js, `::hermes` the same tarball through Metro, and `::served` and
+//! `::standalone` are the files that a server serves.
 
 /// Declares one test per client for each `async fn(Language)`, or for each `name = function(arguments)`.
-/// The prefix `on [javascript, rust]:` restricts them to those clients.
+/// The prefix `on [javascript, rust]:` restricts them to those clients; `javascript` must come first.
 macro_rules! scenarios {
     (on $clients:tt: $($name:ident),+ $(,)?) => { scenarios!(on $clients: $($name = $name()),+); };
     (on $clients:tt: $($name:ident = $function:ident $arguments:tt),+ $(,)?) => {$(
@@ -14,6 +16,9 @@ macro_rules! scenarios {
             scenarios!(@each $clients $function $arguments);
         }
     )+};
+    (@each [javascript $(, $client:ident)*] $function:ident $arguments:tt) => {
+        scenarios!(@each [served, standalone, hermes, javascript $(, $client)*] $function $arguments);
+    };
     (@each [$($client:ident),+] $function:ident $arguments:tt) => {$(
         #[tokio::test]
         async fn $client() {

@@ -73,7 +73,7 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     steps.extend(installations());
     steps.push(call(Quick, "web", &["wasm target"], web::run));
     steps.push(
-        call(Package, "dist", &["make", "web", "systemd"], dist::check::debian)
+        call(Package, "dist", &["make", "web", "systemd", "flit"], dist::check::debian)
             .installing("cargo-deb (in target/tools)")
             .in_background(LOW),
     );
@@ -94,7 +94,7 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string())
             .run(&workspace.root)
     }));
-    let needs = ["build", "chromium", "node", "pipx", "systemd"];
+    let needs = ["build", "chromium", "flit", "javascript", "pipx", "systemd", "virtualenv"];
     steps.push(call(Package, "test packages", &needs, test_packages));
     steps
 }
@@ -157,6 +157,9 @@ fn installations() -> Vec<Step> {
         ),
         install("namespaces", "iproute2, util-linux (apt-get, as root)", &[], tools::namespaces),
         install("pipx", "pipx from PyPI (in target/tools)", &[], tools::pipx),
+        install("flit", "flit_core from PyPI (in target/tools)", &[], |workspace| {
+            tools::flit(workspace).map(drop)
+        }),
         install("cargo-deny", "cargo-deny (in target/tools)", &[], tools::cargo_deny),
     ]
 }
@@ -189,7 +192,8 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
         call(Clients, "npm", &["wasm target"], npm::run),
         call(Clients, "types", &["javascript", "npm"], types::run),
         call(Clients, "packaged", &["javascript", "npm"], packaged::run),
-        call(Browser, "examples", &["node", "npm"], example::build_all)
+        call(Clients, "metro", &["packaged"], packaged::metro),
+        call(Browser, "examples", &["node", "npm", "flit"], example::build_all)
             .installing("the dependencies of the examples from npm and PyPI (in target)"),
         call(Clients, "python", &["virtualenv"], python::run),
         task(Lint, "bench units", &["make", "web"], Task::words(&bench_units)),
@@ -239,10 +243,10 @@ fn integration(name: &str) -> Step {
         "samples" => (Browser, &["chromium", "curl", "python", "nginx"]),
         "clients" | "short" => (Clients, &[]),
         "identity" => (Clients, &["virtualenv", "javascript"]),
-        "npm" => (Clients, &["packaged"]),
+        "npm" => (Clients, &["metro"]),
         "python" => (Clients, &["python"]),
         "released_clients" => (Clients, &["virtualenv", "packaged"]),
-        "scenarios" => (Clients, &["virtualenv", "packaged", "nginx"]),
+        "scenarios" => (Clients, &["virtualenv", "metro", "nginx"]),
         "gateways" | "log" => (Storage, &["etcd", "postgresql", "pgbouncer", "nats"]),
         "prometheus" => (Storage, &["etcd", "prometheus", "strace"]),
         "pods" => (Storage, &["namespaces", "postgresql", "nats"]),
