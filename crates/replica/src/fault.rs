@@ -137,11 +137,15 @@ pub enum Fault {
     StateGapUnreported,
     /// Injected bug: loading a snapshot drops the `ttl_s` of state entries.
     TtlLostInSnapshot,
+    /// Injected bug: a full history evicts its oldest change, whichever room is busy.
+    HistoryEvictsOldest,
+    /// Injected bug: one subject may fill a whole state budget.
+    NoStateShares,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 59] = [
+    pub const ALL: [Self; 61] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -201,6 +205,8 @@ impl Fault {
         Self::EphemeralOutlivesName,
         Self::StateGapUnreported,
         Self::TtlLostInSnapshot,
+        Self::HistoryEvictsOldest,
+        Self::NoStateShares,
     ];
 }
 

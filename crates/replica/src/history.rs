@@ -1,18 +1,18 @@
 //! Recent changes, retained so that a subscription can resume after its last revision (R36).
 //!
-//! Retention is limited by count and by bytes. Filtering is left to the subscriptions.
+//! Each kind of change has its own queue, limited by count and by bytes. Filtering is left to the subscriptions. A
+//! replay never reveals content that was later edited away or deleted.
 
-mod edits;
+mod queue;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::Vector;
+use imbl::OrdMap;
 use rollcall_shared::id::Revision;
-use smallvec::SmallVec;
+use rollcall_shared::wire::MessageEdited;
 
 use crate::directory::{Change, ChangeKind, Event, Messages, Scope, StoredMessage, Users};
-use edits::Edits;
+use queue::Queue;
 
 /// An element of a `History`: a change, possibly with data that the history's owner derived from it.
 pub trait HistoryItem: Clone {
@@ -33,49 +33,45 @@ impl HistoryItem for Arc<Change> {
     }
 }
 
-/// The most recent changes. Edits, changes to room state and all others have separate limits, so that they cannot
-/// displace each other. A clone copies only a few pointers.
+/// The most recent changes. Neither a busy room nor a frequent kind of change can displace the others. A clone copies
+/// only a few pointers.
 #[derive(Clone, Debug)]
 pub struct History<C: Clone = Arc<Change>> {
-    changes: Vector<C>,
-    bytes: usize,
+    /// The queue of each [`ChangeKind`].
+    queues: [Arc<Queue<C>>; ChangeKind::COUNT],
+    /// The last edit or deletion of each message that has a retained edit.
+    edited: OrdMap<Revision, Last>,
     max_changes: usize,
     max_bytes: usize,
-    floor: Revision,
+    start: Revision,
     newest: Revision,
-    pub(crate) edits: Arc<Edits<C>>,
-    /// A nested history for the changes to room state, which have separate limits. The field is `None` within that
-    /// nested history.
-    state: Option<Box<Self>>,
+}
+
+#[derive(Clone, Debug)]
+enum Last {
+    Edit(Arc<MessageEdited>),
+    /// The edited message was deleted after the edit with this revision.
+    DeletedAfter(Revision),
 }
 
 impl<C: HistoryItem> History<C> {
-    /// An empty history that begins after `floor` and keeps at most `max_changes` changes and
-    /// `max_bytes` bytes, as [`HistoryItem::memory_bytes`] counts them.
+    /// An empty history that begins after `start`. Of each kind, it keeps at most `max_changes` changes and `max_bytes`
+    /// bytes, as [`HistoryItem::memory_bytes`] counts them.
     #[must_use]
-    pub fn new(floor: Revision, max_changes: usize, max_bytes: usize) -> Self {
-        let (changes, newest, edits) =
-            (Vector::new(), floor, Arc::new(Edits::new(floor, max_changes, max_bytes)));
-        let empty =
-            Self { changes, bytes: 0, max_changes, max_bytes, floor, newest, edits, state: None };
-        Self { state: Some(Box::new(empty.clone())), ..empty }
+    pub fn new(start: Revision, max_changes: usize, max_bytes: usize) -> Self {
+        let queues = std::array::from_fn(|_| Arc::new(Queue::new(start, max_changes, max_bytes)));
+        Self { queues, edited: OrdMap::new(), max_changes, max_bytes, start, newest: start }
     }
 
-    /// Discards all changes and continues after revision `floor`.
-    pub fn reset(&mut self, floor: Revision) {
-        *self = Self::new(floor, self.max_changes, self.max_bytes);
+    /// Discards all changes and continues after revision `start`.
+    pub fn reset(&mut self, start: Revision) {
+        *self = Self::new(start, self.max_changes, self.max_bytes);
     }
 
-    /// The history of changes to room state.
-    #[must_use]
-    pub fn of_state(&self) -> &Self {
-        self.state.as_deref().unwrap_or(self)
-    }
-
-    /// The revision after which no change is missing, apart from those in [`History::of_state`].
+    /// The revision after which no change is missing.
     #[must_use]
     pub fn floor(&self) -> Revision {
-        self.floor.max(self.edits.floor)
+        self.queues.iter().map(|queue| queue.floor).fold(self.start, Ord::max)
     }
 
     /// The revision of the last change that was added.
@@ -84,38 +80,34 @@ impl<C: HistoryItem> History<C> {
         self.newest
     }
 
-    /// Adds the next change, and evicts the oldest changes while the count or byte limit is exceeded. A published
-    /// message is not stored here and only advances the revision. Messages are retained in the replicated state
-    /// instead, so that they cannot displace presence events.
+    /// Adds the next change, and evicts others of its kind while a limit is exceeded. A message only advances the
+    /// revision, because the replicated state retains it.
     ///
     /// # Panics
-    /// If `change` does not have the next revision, because subscribers would see a gap.
-    pub fn push(&mut self, change: C) {
-        let next = change.change().revision;
-        assert_eq!(next, self.newest.next(), "changes come without a gap");
-        self.newest = next;
-        match (&change.change().event, &mut self.state) {
-            (Event::Message(_), _) => {}
-            (Event::State(_), Some(state)) => state.retain(change),
-            (Event::Edited(_), _) => Arc::make_mut(&mut self.edits).push(change),
-            (Event::Deleted(deletion), _) => {
-                Arc::make_mut(&mut self.edits).hide(deletion.deleted);
-                self.retain(change);
+    /// If `item` does not have the next revision, because subscribers would see a gap.
+    pub fn push(&mut self, item: C) {
+        let change = item.change();
+        assert_eq!(change.revision, self.newest.next(), "changes come without a gap");
+        self.newest = change.revision;
+        let Some(kind) = change.kind() else { return };
+        match &change.event {
+            Event::Edited(edit) => {
+                _ = self.edited.insert(edit.edited, Last::Edit(Arc::clone(edit)))
             }
-            _ => self.retain(change),
+            Event::Deleted(deletion) => {
+                if let Some(last) = self.edited.get_mut(&deletion.deleted) {
+                    *last = Last::DeletedAfter(last.edit_revision());
+                }
+            }
+            _ => {}
         }
-    }
-
-    fn retain(&mut self, change: C) {
-        self.bytes += change.memory_bytes();
-        self.changes.push_back(change);
-        while self.changes.len() > self.max_changes || self.bytes > self.max_bytes {
-            let Some(oldest) = self.changes.pop_front() else {
-                break;
-            };
-            self.bytes -= oldest.memory_bytes();
-            self.floor = oldest.change().revision;
-        }
+        Arc::make_mut(&mut self.queues[kind as usize]).push(item, |evicted| {
+            if let Event::Edited(edit) = &evicted.change().event
+                && self.edited.get(&edit.edited).map(Last::edit_revision) == Some(edit.revision)
+            {
+                self.edited.remove(&edit.edited);
+            }
+        });
     }
 
     /// Whether this history may lack a change after `since` that has one of `kinds` and belongs to a room in `scope`.
@@ -127,59 +119,16 @@ impl<C: HistoryItem> History<C> {
         scope: Scope<'_>,
         kinds: &[ChangeKind],
     ) -> bool {
-        let is_own = |kind: &ChangeKind| !matches!(kind, ChangeKind::Edit | ChangeKind::State);
-        let own: SmallVec<[_; 2]> = kinds.iter().copied().filter(is_own).collect();
-        self.queue_has_gap(since, users, scope, &own)
-            || kinds.contains(&ChangeKind::Edit) && self.edits.has_gap_after(since, users, scope)
-            || kinds.contains(&ChangeKind::State)
-                && self.of_state().queue_has_gap(since, users, scope, &[ChangeKind::State])
-    }
-
-    /// Like [`History::has_gap_after`], for the kinds of change that are stored directly in this history.
-    ///
-    /// Each room records the revision of its last change, and each change that of its predecessor. If this chain
-    /// reaches an evicted change before it reaches `since`, there is a gap.
-    fn queue_has_gap(
-        &self,
-        since: Revision,
-        users: &Users,
-        scope: Scope<'_>,
-        kinds: &[ChangeKind],
-    ) -> bool {
-        if since >= self.floor {
-            return false;
-        }
-        let rooms = users.messages().records_since(since, (!kinds.is_empty()).then_some(scope));
-        let Some(rooms) = rooms.filter(|_| self.floor <= users.revision()) else { return true };
-        let (mut links, mut unresolved) = (0, BTreeSet::new());
-        for room in rooms {
-            for mut revision in kinds.iter().map(|kind| room.last_change(*kind)) {
-                while revision > self.floor && links < MAX_LINKS {
-                    let Ok(at) = self.position(revision) else { return true };
-                    (revision, links) = (self.changes[at].change().previous, links + 1);
-                }
-                if revision > self.floor {
-                    unresolved.insert(&*room.key);
-                } else if revision > since {
-                    return true;
-                }
-            }
-        }
-        let follows_gap = |change: &Change| {
-            (since.next()..=self.floor).contains(&change.previous)
-                && change.kind().is_some_and(|kind| kinds.contains(&kind))
-                && unresolved.contains(&*change.history_key())
-        };
-        !unresolved.is_empty() && self.changes.iter().map(HistoryItem::change).any(follows_gap)
+        // Even without any of these kinds, a subscription cannot resume from an earlier cluster incarnation.
+        since < self.start && users.messages().records_since(since, None).is_none()
+            || kinds.iter().any(|kind| self.queue(*kind).has_gap_after(since, users, scope, *kind))
     }
 
     /// The change or message with this revision, if it is retained.
     #[must_use]
     pub fn get<'a>(&'a self, revision: Revision, messages: &'a Messages) -> Option<Past<'a, C>> {
-        let find = |it: &'a Self| Some(Past::Changed(&it.changes[it.position(revision).ok()?]));
-        let change = || find(self).or_else(|| find(self.of_state()));
-        let edit = || self.edits.get(revision).map(Past::Changed);
-        messages.get(revision).map(Past::Message).or_else(change).or_else(edit)
+        let change = || self.queues.iter().find_map(|it| it.get(revision)).map(Past::Changed);
+        messages.get(revision).map(Past::Message).or_else(change)
     }
 
     /// A retained change as a replay delivers it. An edit has its message's newest content, and is omitted if the
@@ -187,16 +136,9 @@ impl<C: HistoryItem> History<C> {
     #[must_use]
     pub fn replayed(&self, change: &Change) -> Option<Change> {
         let Event::Edited(edit) = &change.event else { return Some(change.clone()) };
-        Some(Change { event: Event::Edited(Arc::new(self.edits.current(edit)?)), ..change.clone() })
-    }
-
-    pub(crate) fn changes_after(&self, revision: Revision) -> impl ExactSizeIterator<Item = &C> {
-        let seen = self.position(revision).map_or_else(|next| next, |at| at + 1);
-        self.changes.focus().narrow(seen..).into_iter()
-    }
-
-    fn position(&self, revision: Revision) -> Result<usize, usize> {
-        self.changes.binary_search_by_key(&revision, |change| change.change().revision)
+        let Last::Edit(last) = self.edited.get(&edit.edited)? else { return None };
+        let event = Event::Edited(Arc::new(MessageEdited::clone(last).revision(edit.revision)));
+        Some(Change { event, ..change.clone() })
     }
 
     /// The events after `revision` in order, merged from this history and the state's retained messages.
@@ -205,10 +147,21 @@ impl<C: HistoryItem> History<C> {
         revision: Revision,
         messages: &'a Messages,
     ) -> impl Iterator<Item = Past<'a, C>> {
-        let changes = |it: &'a Self| it.changes_after(revision).map(Past::Changed);
-        let stored = messages.after(revision).map(Past::Message);
-        let edits = self.edits.after(revision).map(Past::Changed);
-        merge(merge(changes(self), changes(self.of_state())), merge(stored, edits))
+        let [a, b, c, d] = self.queues.each_ref().map(|it| it.after(revision).map(Past::Changed));
+        merge(merge(merge(a, b), merge(c, d)), messages.after(revision).map(Past::Message))
+    }
+
+    pub(crate) fn queue(&self, kind: ChangeKind) -> &Queue<C> {
+        &self.queues[kind as usize]
+    }
+}
+
+impl Last {
+    fn edit_revision(&self) -> Revision {
+        match self {
+            Self::Edit(edit) => edit.revision,
+            Self::DeletedAfter(revision) => *revision,
+        }
     }
 }
 
@@ -243,10 +196,6 @@ impl<C: HistoryItem> Past<'_, C> {
         }
     }
 }
-
-/// The maximum number of links from a change to its predecessor that a gap check follows. Beyond it, one scan of the
-/// whole history is cheaper.
-const MAX_LINKS: usize = 512;
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::StoredMessage;
-use rollcall_replica::resume::ResumeIndex;
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe};
 use tokio::sync::Semaphore;
@@ -44,7 +43,6 @@ pub(crate) struct Hub {
     /// Limits how many large responses are encoded at once.
     large_responses: Rc<Semaphore>,
     subscriptions: RefCell<LiveSubscriptions>,
-    resume_index: RefCell<ResumeIndex>,
     /// Usernames with direct message subscriptions whose owning session may have changed.
     released: RefCell<Vec<Username>>,
     /// Subscriptions whose history replay continues once the shard has applied its next batch of changes.
@@ -93,7 +91,6 @@ impl Hub {
             subscribed: Cell::new(0),
             large_responses: Rc::new(Semaphore::new(LARGE_RESPONSES)),
             subscriptions: RefCell::default(),
-            resume_index: RefCell::default(),
             released: RefCell::default(),
             parked: RefCell::default(),
             waiting: RefCell::default(),

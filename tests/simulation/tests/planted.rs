@@ -81,6 +81,9 @@ const FAULTS: [(Fault, Kind, u64); 56] = [
 /// them.
 const BY_THE_CHECKER: [Fault; 3] = [LogByLastEntry, AdmitCountsItself, SupersededPromise];
 
+/// Planted bugs that let one user harm another without breaking a safety property. The server's unit tests find them.
+const BY_THE_SERVER: [Fault; 2] = [HistoryEvictsOldest, NoStateShares];
+
 /// Returns the number of seeds needed to find a fault, and the check that found it.
 fn find(fault: Fault, kind: Kind, seeds: u64) -> Option<(u64, String)> {
     plant(Some(fault));
@@ -123,8 +126,8 @@ fn every_planted_fault_is_found() {
 }
 
 #[test]
-fn every_fault_is_assigned_to_the_simulator_or_checker() {
-    let known = FAULTS.iter().map(|(fault, ..)| *fault).chain(BY_THE_CHECKER);
+fn every_fault_is_assigned_to_a_test() {
+    let known = FAULTS.iter().map(|(fault, ..)| *fault).chain(BY_THE_CHECKER).chain(BY_THE_SERVER);
     let mut known: Vec<_> = known.collect();
     known.sort();
     let mut all = Fault::ALL.to_vec();

@@ -44,7 +44,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    pub(super) const COUNT: usize = 4;
+    pub(crate) const COUNT: usize = 4;
 }
 
 /// Whether a join or leave took the user online or offline, and made the room occupied or empty.

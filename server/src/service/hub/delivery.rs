@@ -259,12 +259,7 @@ impl Hub {
         if missed.is_empty() {
             let nothing = Messages::default();
             let stored = if topic.wants_messages() { users.messages() } else { &nothing };
-            (missed, examined) = self.resume_index.borrow_mut().next_revisions(
-                history,
-                stored,
-                after,
-                topic.interest(),
-            );
+            (missed, examined) = history.next_revisions(stored, after, topic.interest());
         }
         let replayed = self.replay(link, number, &topic, &missed, max);
         after = missed.drain(..replayed).next_back().unwrap_or(after);

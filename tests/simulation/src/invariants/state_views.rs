@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use rollcall_replica::command::{EntryId, Operation};
-use rollcall_replica::resume::{Interest, ResumeIndex};
+use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, ChangeKind, Directory, History, Past, Scope, directory};
 use rollcall_shared::id::{Revision, RoomName};
 
@@ -86,9 +86,9 @@ impl Entries {
             return false;
         }
         let interest = Interest { changes: None, messages: scope, inbox: None, state: Some(scope) };
-        let (mut index, mut after) = (ResumeIndex::default(), since);
+        let mut after = since;
         while after < history.newest() {
-            for revision in index.next_revisions(history, users.messages(), after, interest).0 {
+            for revision in history.next_revisions(users.messages(), after, interest).0 {
                 after = revision;
                 if let Some(Past::Changed(change)) = history.get(revision, users.messages())
                     && let Change { event: directory::Event::State(it), .. } = &**change

@@ -1,6 +1,6 @@
 //! Simulates resuming a subscription to several rooms, using the same per-room event index as real servers.
 
-use rollcall_replica::resume::{Interest, ResumeIndex};
+use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, Directory, History, Past};
 use rollcall_shared::id::Revision;
 use rollcall_shared::wire::{Filter, RoomSet};
@@ -11,23 +11,18 @@ pub(super) fn filter(number: usize) -> Filter {
     Filter::Rooms(RoomSet::new(vec![room(number), room(number + 1)]))
 }
 
-/// The revision after which an event history is complete, including its changes to room state.
-pub(super) fn floor(history: &History) -> Revision {
-    history.floor().max(history.of_state().floor())
-}
-
 /// The events that a server replays to a subscription with `filter` that resumes from its oldest revision.
 pub(super) fn replay(history: &History, directory: &Directory, filter: &Filter) -> Vec<Change> {
-    let (messages, mut index) = (directory.users().messages(), ResumeIndex::default());
+    let messages = directory.users().messages();
     let interest = Interest {
         changes: Some(filter.into()),
         messages: filter.into(),
         inbox: None,
         state: Some(filter.into()),
     };
-    let mut listed = vec![floor(history)];
+    let mut listed = vec![history.floor()];
     while let Some(&after) = listed.last().filter(|after: &&Revision| **after < history.newest()) {
-        listed.extend(index.next_revisions(history, messages, after, interest).0);
+        listed.extend(history.next_revisions(messages, after, interest).0);
     }
     let events = listed[1..].iter().filter_map(|at| match history.get(*at, messages)? {
         Past::Changed(change) => history.replayed(change),

@@ -144,12 +144,8 @@ impl<W: World> Sim<W> {
             }
             let filter = &room_sets::filter(watcher);
             let events = &room_sets::replay(history, directory, filter);
-            let replayed = Event::RoomsReplayed {
-                filter,
-                since: room_sets::floor(history),
-                directory,
-                events,
-            };
+            let replayed =
+                Event::RoomsReplayed { filter, since: history.floor(), directory, events };
             if let Err((property, what)) = observe(&mut self.invariants, &self.truth, &replayed) {
                 return Err(self.failure(property, what));
             }
@@ -160,7 +156,7 @@ impl<W: World> Sim<W> {
                 if !is_whole {
                     self.counts.add(Count::Forgotten);
                 }
-                room_sets::floor(history) <= *since && *since <= now && is_whole
+                history.floor() <= *since && *since <= now && is_whole
             });
             known.since = Some(resumable.unwrap_or(now));
             let feed = Feed::CatchingUp(resumable.unwrap_or(now));
@@ -186,7 +182,7 @@ impl<W: World> Sim<W> {
             let Some(Front { history, .. }) = self.fronts.get(&node) else { return Ok(()) };
             let Some(directory) = self.world.directory(node) else { return Ok(()) };
             let messages = directory.users().messages();
-            if after < room_sets::floor(history) || lacks_messages(messages, after) {
+            if after < history.floor() || lacks_messages(messages, after) {
                 self.note(|| format!("watcher {watcher} is too slow"));
                 self.counts.add(Count::Overtaken);
                 self.unsubscribe(watcher);

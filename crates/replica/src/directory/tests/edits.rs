@@ -14,7 +14,7 @@ use crate::caller::{Attempt, Caller};
 use crate::command::{Call, CallId, Called, Command, Edit, Editor, Publication, Write};
 use crate::directory::{Effect, Event};
 use crate::erasure::Deadline;
-use crate::resume::{Interest, ResumeIndex};
+use crate::resume::Interest;
 use crate::{ChangeKind, Format, History, Refused, Rules, Scope};
 
 fn edit(revision: u64, data: &str) -> Edit {
@@ -112,7 +112,8 @@ fn a_replay_shows_no_superseded_or_deleted_edit() {
     // The history holds only three of the four edits. Evicting the first must not affect how the later ones are
     // replayed.
     let history = history_of(&app, 3, usize::MAX);
-    let replayed = history.edits.after(Revision(0)).filter_map(|it| history.replayed(it));
+    let replayed =
+        history.queue(ChangeKind::Edit).after(Revision(0)).filter_map(|it| history.replayed(it));
     let edits = replayed.filter_map(|change| match change.event {
         Event::Edited(edit) => Some(format!("{} {:?}", edit.revision, edit.data)),
         _ => None,
@@ -152,7 +153,7 @@ fn edit_in(app: &mut App, number: u64, bytes: usize) -> Revision {
 fn replay(history: &History, app: &App, room: &RoomName, since: Revision) -> Vec<Revision> {
     let (scope, messages) = (Scope::Room(room), app.users().messages());
     let interest = Interest { changes: Some(scope), messages: scope, inbox: None, state: None };
-    let listed = ResumeIndex::default().next_revisions(history, messages, since, interest).0;
+    let listed = history.next_revisions(messages, since, interest).0;
     let is_in_room = |revision: &Revision| {
         matches!(history.get(*revision, messages), Some(crate::Past::Changed(it))
             if RoomName::of(&it.username).as_ref() == Some(room))
@@ -190,7 +191,7 @@ proptest! {
         let edits: Vec<_> =
             edits.into_iter().map(|(room, bytes)| (room, edit_in(&mut app, room, bytes))).collect();
         let history = history_of(&app, max_changes, max_bytes);
-        let sizes = || history.edits.after(Revision(0)).map(|it| it.memory_bytes());
+        let sizes = || history.queue(ChangeKind::Edit).after(Revision(0)).map(|it| it.memory_bytes());
         prop_assert!(sizes().count() <= max_changes && sizes().sum::<usize>() <= max_bytes);
         for since in (4..=app.users().revision().0).map(Revision) {
             for number in 1..=4 {

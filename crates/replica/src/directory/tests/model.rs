@@ -486,19 +486,19 @@ fn principal(principal: &Principal) -> &str {
     }
 }
 
-/// Checks that the history is the longest suffix of all changes that fits both limits.
+/// Checks that the history of one room is the longest suffix of its changes that fits both limits.
 fn check_history(
     history: &History,
     changes: &[Arc<Change>],
     (max_changes, max_bytes): (usize, usize),
     users: &Users,
 ) -> Result<(), TestCaseError> {
-    let mut bytes = 0;
+    let (mut bytes, capacity) = (0, max_bytes.min(usize::MAX / 2));
     let sent = |change: &&Arc<Change>| matches!(change.event, Event::Message(_));
     let fits = changes.iter().rev().filter(|change| !sent(change)).take(max_changes);
     let fits = fits.take_while(|change| {
-        bytes += change.memory_bytes();
-        bytes <= max_bytes
+        bytes += change.memory_bytes().max(capacity / max_changes);
+        bytes <= capacity
     });
     let floor = changes.iter().filter(|change| !sent(change)).rev().nth(fits.count());
     let floor = floor.map_or(Revision(FIRST), |dropped| dropped.revision);

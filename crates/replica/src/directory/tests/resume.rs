@@ -9,19 +9,18 @@ use rollcall_shared::wire::{Filter, RoomSet};
 use super::app::{App, message};
 use crate::directory::pages::VISITS;
 use crate::directory::{Change, Effect};
-use crate::resume::{Interest, ResumeIndex};
+use crate::resume::Interest;
 use crate::{History, Past};
 
 struct Shard {
     app: App,
     history: History,
-    index: ResumeIndex,
 }
 
 impl Shard {
     fn new(retained: usize) -> Self {
         let history = History::new(Revision(0), retained, usize::MAX);
-        Self { app: App::new(), history, index: ResumeIndex::default() }
+        Self { app: App::new(), history }
     }
 
     fn join_and_publish(&mut self, name: &str) {
@@ -46,8 +45,7 @@ impl Shard {
         let (mut listed, mut after, mut cost) = (Vec::new(), since, 0);
         VISITS.set(0);
         while after < history.newest() {
-            let (revisions, visited) =
-                self.index.next_revisions(history, messages, after, interest);
+            let (revisions, visited) = history.next_revisions(messages, after, interest);
             cost += visited + revisions.len() + VISITS.take();
             after = *revisions.back().unwrap_or(&after);
             listed.extend(revisions);
@@ -73,8 +71,6 @@ fn a_resume_costs_the_same_with_a_hundred_times_the_unrelated_events() {
     ];
     let [few, many] = [0..10, 10..1000].map(|rooms| {
         rooms.for_each(|room| shard.join_and_publish(&format!("other/{room}/x")));
-        // The first subscription to resume indexes the new presence events for all later ones.
-        shard.resume(Revision(0), &filters[0]);
         filters.each_ref().map(|filter| shard.resume(Revision(0), filter))
     });
     assert_eq!(few, many);
@@ -87,8 +83,6 @@ fn resuming_a_hundred_rooms_costs_no_more_than_a_hundred_resumes() {
     (0..1500).for_each(|at| shard.join_and_publish(&format!("r{}/x{at}", at % 150)));
     let rooms: Vec<_> = (0..100).map(|at| format!("r{at}").parse().unwrap()).collect();
     let together = Filter::Rooms(RoomSet::new(rooms.clone()));
-    // The first subscription to resume indexes the presence events for all later ones.
-    shard.resume(Revision(0), &together);
     let apart: usize =
         rooms.into_iter().map(|it| shard.resume(Revision(0), &Filter::Room(it))).sum();
     let together = shard.resume(Revision(0), &together);

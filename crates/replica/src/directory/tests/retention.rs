@@ -168,13 +168,12 @@ fn only_the_latest_empty_rooms_keep_their_record() {
 
 #[test]
 fn presence_gaps_are_exact_for_each_room() {
-    for updates in [2, 600] {
+    for updates in [10, 600] {
         let mut app = ruled(Rule::default(), Vec::new());
         app.join("ann", "quiet/ann");
-        app.join("ann", "quiet/lost");
-        (0..5).for_each(|n| app.join("bob", &format!("busy/{n}")));
-        (0..updates).for_each(|n| app.join("ann", &format!("quiet/{n}")));
-        let mut history: History = History::new(Revision(0), updates + 1, usize::MAX);
+        app.join("ann", "quiet/bob");
+        (0..updates).for_each(|n| app.join("bob", &format!("busy/{n}")));
+        let mut history: History = History::new(Revision(0), updates, usize::MAX);
         for effect in &app.effects {
             let Effect::Changed(change) = effect else { continue };
             history.push(Arc::new(change.clone()));
@@ -182,11 +181,10 @@ fn presence_gaps_are_exact_for_each_room() {
         let has_gap = |name, since, kind| {
             history.has_gap_after(Revision(since), app.users(), Scope::Room(&room(name)), &[kind])
         };
-        assert!(
-            has_gap("quiet", 1, ChangeKind::Presence) && has_gap("busy", 2, ChangeKind::Presence)
-        );
-        assert!(!has_gap("quiet", 2, ChangeKind::Presence));
-        assert!(!has_gap("quiet", 1, ChangeKind::Deletion));
+        assert!(has_gap("busy", 3, ChangeKind::Presence));
+        assert!(!has_gap("busy", 4, ChangeKind::Presence));
+        assert!(!has_gap("busy", 0, ChangeKind::Deletion));
+        assert!(!has_gap("quiet", 0, ChangeKind::Presence), "the busy room loses its own first");
         assert!(!has_gap("unused", 0, ChangeKind::Presence));
     }
 }

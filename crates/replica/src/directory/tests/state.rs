@@ -18,8 +18,8 @@ use crate::command::{
 };
 use crate::directory::pages::VISITS;
 use crate::directory::{Effect, Outcome};
-use crate::resume::{Interest, ResumeIndex};
-use crate::{Event, Format, History, MembersWrite, Refused, Rule, Rules, Scope};
+use crate::resume::Interest;
+use crate::{ChangeKind, Event, Format, History, MembersWrite, Refused, Rule, Rules, Scope};
 
 type Change = (EntryId, Operation);
 
@@ -367,14 +367,36 @@ fn a_page_and_a_resume_cost_the_same_with_100_and_10_000_keys() {
         let nobody = Filter::Usernames(Vec::new());
         let state = Some(Scope::from(&room));
         let interest = Interest { changes: None, messages: (&nobody).into(), inbox: None, state };
-        let (revisions, visited) = ResumeIndex::default().next_revisions(
-            &history,
-            app.users().messages(),
-            since,
-            interest,
-        );
+        let (revisions, visited) = history.next_revisions(app.users().messages(), since, interest);
         assert_eq!(revisions, [since.next()]);
         visited + VISITS.take()
     });
     assert_eq!(few, many);
+}
+
+#[test]
+fn fifty_busy_rooms_lose_their_changes_before_a_quiet_one() {
+    let mut app = App::with_state(Rule::default(), Vec::new());
+    let mut missed = Vec::new();
+    for round in 0..200 {
+        if round % 40 == 0 {
+            app.change([set("quiet:k", "1")]);
+            missed.push(app.users().revision());
+        }
+        app.change((0..50).map(|room| set(&format!("busy/{room}:k"), "1")));
+    }
+    let mut history: History = History::new(Revision(0), 1000, usize::MAX);
+    for effect in app.effects.drain(..) {
+        let Effect::Changed(change) = effect else { continue };
+        history.push(Arc::new(change));
+    }
+    let [quiet, busy] = ["quiet", "busy/7"].map(|room| RoomName::new(room).unwrap());
+    let has_gap = |room| {
+        history.has_gap_after(Revision(0), app.users(), Scope::Room(room), &[ChangeKind::State])
+    };
+    assert_eq!((has_gap(&quiet), has_gap(&busy)), (false, true));
+    let scope = Scope::Room(&quiet);
+    let interest = Interest { changes: None, messages: scope, inbox: None, state: Some(scope) };
+    missed.push(history.newest());
+    assert_eq!(history.next_revisions(app.users().messages(), Revision(0), interest).0, missed);
 }
