@@ -149,9 +149,24 @@ impl Client {
         revision: Revision,
         data: impl Serialize,
     ) -> Result<Revision, Error> {
+        self.edit_message_with_lock(room, revision, data, None).await
+    }
+
+    /// Like [`Client::edit_message`]. A `lock` of `Some(true)` prevents the author from editing the message afterwards,
+    /// and `Some(false)` allows that again.
+    ///
+    /// # Errors
+    /// As [`Client::edit_message`], but a lock requires the `publish` permission.
+    pub async fn edit_message_with_lock(
+        &self,
+        room: &str,
+        revision: Revision,
+        data: impl Serialize,
+        lock: Option<bool>,
+    ) -> Result<Revision, Error> {
         let (data, encoding) = encode("data", data)?;
-        let request =
-            EditMessage::new(parse_name("room", room)?, revision, data).encoding(encoding);
+        let room = parse_name("room", room)?;
+        let request = EditMessage::new(room, revision, data).encoding(encoding).lock(lock);
         self.call(Request::EditMessage(request)).await.map(|Edited { revision, .. }| revision)
     }
 

@@ -77,6 +77,8 @@ features! {
     STATE = "state",
     /// A `Subscribe` waits for a `ConnectUser` of its `inbox` that is in flight on the same connection.
     PIPELINED_JOIN = "pipelined_join",
+    /// The server supports `lock` in `EditMessage`.
+    EDIT_LOCK = "edit_lock",
 }
 
 requests! {

@@ -8,7 +8,7 @@ use rollcall_shared::id::{Revision, RoomName, StateKey};
 use rollcall_shared::json;
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{
-    Commit, Committed, Condition, StateChange, StateEntry, StateOperation, StatePage,
+    Commit, Committed, Condition, StateChange, StateCleared, StateEntry, StateOperation, StatePage,
 };
 use serde_json::value::RawValue;
 
@@ -87,6 +87,18 @@ enum Action {
         #[command(flatten)]
         entry: Entry,
     },
+    /// Remove all entries of a room, or those with a key prefix
+    ///
+    /// Prints the number of removed entries. They are removed in commits of up to 500, so an entry that is written
+    /// meanwhile may stay, and an interrupted command may have removed some. Needs version 0.4 on the server.
+    Clear {
+        /// Clear this room, such as `board/7`
+        #[arg(value_name = "ROOM")]
+        room: RoomName,
+        /// Remove only the keys that start with this prefix, which cannot be empty
+        #[arg(long, value_name = "PREFIX")]
+        prefix: Option<StateKey>,
+    },
     /// Apply several changes and messages, all or none
     ///
     /// The JSON object has `conditions`, `changes` and `messages`, like the body of `POST /v1/commits`. Prints one
@@ -135,6 +147,7 @@ impl State {
             Action::Delete { entry } => {
                 entry.commit(api, entry.change(StateOperation::Delete)).await.map(drop)
             }
+            Action::Clear { room, prefix } => clear(api, &room, prefix.as_ref()).await,
             Action::Commit { commit: Some(body) } => commit(api, body.get()).await.map(drop),
             Action::Commit { commit: None } => commit(api, read_commit()?.get()).await.map(drop),
         }
@@ -155,13 +168,21 @@ impl Entry {
 }
 
 async fn commit(api: &mut Api, body: &str) -> Result<Committed, Failure> {
-    let committed: Committed = api.post("/v1/commits", body).await?;
+    let committed: Committed = api.write("POST", "/v1/commits", body).await?;
     let printed = if api.args.json {
         output::line(json::text(&committed))
     } else {
         committed.revisions.iter().try_for_each(output::line)
     };
     output::unless_closed(printed).map(|()| committed)
+}
+
+async fn clear(api: &mut Api, room: &RoomName, prefix: Option<&StateKey>) -> Result<(), Failure> {
+    let query = [("room", room.as_str()), ("prefix", prefix.map_or("", StateKey::as_str))];
+    let path = format!("/v1/state?{}", &query.map(parameter).concat()[1..]);
+    let cleared: StateCleared = api.write("DELETE", &path, "").await?;
+    let text = if api.args.json { json::text(&cleared) } else { cleared.deleted.to_string() };
+    output::unless_closed(output::line(text))
 }
 
 fn read_commit() -> Result<Box<RawValue>, Failure> {

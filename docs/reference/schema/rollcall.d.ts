@@ -258,6 +258,8 @@ export type ClientMessage = {
     data: unknown;
     /** `base64` if the message's `data` is a string that encodes bytes. */
     encoding?: "base64";
+    /** `true` prevents the message's author from editing it afterwards, and `false` allows that again. Either requires `publish`. */
+    lock?: boolean;
     /** The revision that identifies the message to edit. */
     revision: Revision;
     /** The room whose history holds the message to edit. */

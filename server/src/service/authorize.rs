@@ -13,7 +13,7 @@ use super::link::Link;
 use super::topic::Topic;
 use super::{Service, error_texts};
 use crate::auth::{Grant, matches_any, may_watch};
-pub(super) use commit::member_name;
+pub(super) use commit::{member_name, share_holder};
 
 /// Refuses an unauthenticated caller, if the server and the request type require a token.
 pub(crate) fn require_token(

@@ -88,6 +88,10 @@ pub(crate) fn refused(
             (ErrorCode::NotOwner, format!("{target} is not held by this session: {help}"))
         }
         Refusal::NotFound => (ErrorCode::NotFound, format!("{target} is not registered")),
+        Refusal::Locked => {
+            let message = "a publisher has locked this message; editing it requires `publish`";
+            (ErrorCode::Forbidden, message.to_owned())
+        }
     }
 }
 

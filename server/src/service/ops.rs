@@ -7,6 +7,7 @@
 pub(crate) mod adapter;
 pub(super) mod admit;
 pub(crate) mod caller;
+mod clear;
 pub(super) mod results;
 mod session;
 mod unordered;

@@ -246,18 +246,20 @@ impl Sessions<'_> {
     }
 }
 
-/// The protocol features that the replicated log's current format version supports. `feature::ALL` lists those of
-/// format 4 first.
+/// The protocol features that the replicated log's current format version supports. `feature::ALL` lists them in
+/// the order of their formats.
 fn features(users: &Users) -> &'static [&'static str] {
     let count = match users.format().0 {
         ..4 => 0,
         4 => FORMAT_4_FEATURES,
+        5 => FORMAT_5_FEATURES,
         _ => feature::ALL.len(),
     };
     &feature::ALL[..count]
 }
 
 const FORMAT_4_FEATURES: usize = 6;
+const FORMAT_5_FEATURES: usize = 12;
 
 /// A random client id for a connection that sends none.
 fn new_client_id() -> Result<ClientId, getrandom::Error> {

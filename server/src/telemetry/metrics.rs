@@ -128,7 +128,7 @@ impl Metrics {
         let help = "Connections and requests rejected or closed by a limit: address_connections (including \
             the connection rate), http_connections, max_connections, requests, control_frames, \
             refused_tokens, registrations, sessions, subscriptions, names, buffer_bytes, publish, \
-            messages, room_state_bytes, state_bytes, user_presence, user_bytes, shared_presence or shared_bytes";
+            messages, room_state_bytes, state_bytes, state_share, user_presence, user_bytes, shared_presence or shared_bytes";
         to.register("limited", help, self.limited.clone());
         let help = "Refusals of the Pusher protocol, by action (connection, subscription, sign_in, frame or \
             request) and reason (key, signature, origin, protocol, invalid, limit or unavailable)";

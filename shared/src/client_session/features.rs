@@ -33,9 +33,11 @@ impl Session {
         if link.is_renewing() || pending.uncertain {
             return None;
         }
-        let is_recent =
-            [names::STATE, names::EDIT, names::BYTES, names::READ_ROOMS].contains(&feature);
-        let version = if is_recent { "0.3.0 or later" } else { "0.2.0 or later" };
+        let version = match feature {
+            names::EDIT_LOCK => "0.4.0 or later",
+            names::STATE | names::EDIT | names::BYTES | names::READ_ROOMS => "0.3.0 or later",
+            _ => "0.2.0 or later",
+        };
         let fix = "\"; upgrade all servers to ";
         let message =
             ["the cluster does not support the feature \"", feature, fix, version].concat();

@@ -9,7 +9,8 @@ use crate::schema::{Known, Schema};
 use crate::wire::{
     Checkup, Commit, Committed, Condition, Deleted, Edited, Error, GetSequenceNumber, HttpError,
     MessagePatch, Messages, Publish, PublishBatch, Published, PublishedBatch, Revoke, Revoked,
-    RoomPresence, Rooms, SequenceNumber, StateChange, StatePage, StateRooms, UserAddress,
+    RoomPresence, Rooms, SequenceNumber, StateChange, StateCleared, StatePage, StateRooms,
+    UserAddress,
 };
 
 pub(super) fn document() -> Value {
@@ -18,7 +19,7 @@ pub(super) fn document() -> Value {
         "/v1/messages": { "post": publish(known), "get": history(known) },
         "/v1/messages/{revision}": { "patch": edit(known), "delete": delete(known) },
         "/v1/commits": { "post": commit(known) },
-        "/v1/state": { "get": state(known) },
+        "/v1/state": { "get": state(known), "delete": clear_state(known) },
         "/v1/state/rooms": { "get": state_rooms(known) },
         "/v1/rooms": { "get": rooms(known) },
         "/v1/presence": { "get": presence(known) },
@@ -121,10 +122,20 @@ fn state(known: &mut Known) -> Value {
         .value
 }
 
+fn clear_state(known: &mut Known) -> Value {
+    let summary = "Delete a room's state entries, in several commits if there are many.";
+    Operation::returning::<StateCleared>(known, "clearState", summary)
+        .room()
+        .query::<String>("prefix", "Delete only keys with this prefix.")
+        .value
+}
+
 fn state_rooms(known: &mut Known) -> Value {
-    let summary = "List the rooms with the most state; for operators.";
-    let mut operation =
-        Operation::returning::<StateRooms>(known, "getStateRooms", summary).limit().value;
+    let summary = "List the rooms and subjects with the most state; for operators.";
+    let mut operation = Operation::returning::<StateRooms>(known, "getStateRooms", summary)
+        .query::<Subject>("subject", "List the rooms in which this subject holds the most.")
+        .limit()
+        .value;
     operation["responses"]["401"] = json!({ "description": "Operator credentials are missing." });
     operation
 }

@@ -159,6 +159,9 @@ objects! {
         pub data: Data,
         /// `base64` if the message's `data` is a string that encodes bytes.
         pub encoding: Option<Encoding>,
+        /// `true` prevents the message's author from editing it afterwards, and `false` allows that again. Either
+        /// requires `publish`.
+        pub lock: Option<bool>,
     }
 
     /// Payload of `Edited`.

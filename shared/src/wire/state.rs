@@ -1,7 +1,7 @@
 //! Payloads about room state: commits, pages of entries and state events.
 
 use super::{Encoding, Error, Publish};
-use crate::id::{Revision, RoomName, StateKey, Username};
+use crate::id::{Revision, RoomName, StateKey, Subject, Username};
 use crate::json::{Fault, Field, Members, Object};
 use crate::limits;
 use crate::meta::Data;
@@ -137,6 +137,19 @@ objects! {
         pub bytes: u64,
         /// The size limit of the room's state in bytes: its `room_state_bytes` setting.
         pub limit_bytes: u64,
+        /// The part of `bytes` that the requested subject holds; absent unless the request names one.
+        pub subject_bytes: Option<u64>,
+    }
+
+    /// The state that one token subject holds in one budget: the entries that it last changed as a member.
+    #[non_exhaustive]
+    pub struct StateSubject {
+        /// The token subject (`sub` claim).
+        pub subject: Subject,
+        /// The size of the subject's entries in bytes, as counted against the `state_bytes` setting.
+        pub bytes: u64,
+        /// The prefix of the rule that sets the budget; absent for the top-level budget.
+        pub prefix: Option<String>,
     }
 
     /// The rooms that hold the most state.
@@ -148,6 +161,16 @@ objects! {
         pub entries: u64,
         /// The size of the state of all rooms, in bytes.
         pub bytes: u64,
+        /// The subjects that hold the most state, largest first; absent if none holds any.
+        pub subjects: Option<Vec<StateSubject>>,
+    }
+
+    /// The result of clearing a room's state.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct StateCleared {
+        /// The number of entries that this request deleted.
+        pub deleted: u64,
     }
 }
 

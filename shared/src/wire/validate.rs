@@ -15,6 +15,7 @@ impl Request {
     pub(super) const fn option_feature(&self) -> Option<&'static str> {
         Some(match self {
             Self::Subscribe(Subscribe { state: Some(true), .. }) => feature::STATE,
+            Self::EditMessage(EditMessage { lock: Some(_), .. }) => feature::EDIT_LOCK,
             Self::SendMessage(SendMessage { encoding: Some(_), .. })
             | Self::Publish(Publish { encoding: Some(_), .. }) => feature::BYTES,
             Self::Subscribe(Subscribe { filter: Filter::Rooms(_), .. })

@@ -54,6 +54,10 @@ async fn entries_are_set_appended_read_and_deleted() {
     assert_eq!(parse(&succeeds(url, "get board/7 log --json", "").await), entry);
     succeeds(url, &format!("delete board/7 log --if-revision {}", entry["revision"]), "").await;
     assert_eq!(succeeds(url, "get board/7 --prefix log", "").await, "");
+    fails(url, "clear board/7 --prefix=", 2, "empty").await;
+    assert_eq!(succeeds(url, "clear board/7 --prefix a&", "").await, "1");
+    assert_eq!(succeeds(url, "clear board/7 --json", "").await, r#"{"deleted":1}"#);
+    assert_eq!(succeeds(url, "get board/7", "").await, "");
 }
 
 #[tokio::test]

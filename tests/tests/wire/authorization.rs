@@ -4,6 +4,7 @@ mod authors;
 mod matrix;
 mod revocation;
 mod rooms;
+mod shares;
 
 use rollcall_tests::{
     api::{self, JSON},

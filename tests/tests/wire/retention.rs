@@ -143,13 +143,10 @@ async fn joins_elsewhere_do_not_interrupt_the_resume_of_a_quiet_room() {
     let since = publish(&mut client, "quiet", json!("old")).await;
     let cursor = Events::open(&server, "room=quiet", "").await.expect("Subscribed").await.id;
     let query = format!("room=quiet&messages=5&cursor={}", cursor.unwrap());
-    let flood = async |client: &mut Client| {
-        for port in 1..=20 {
-            client.register("busy/eve", port).await;
-        }
-    };
-    flood(&mut client).await;
     client.register("quiet/bob", 1).await;
+    for port in 1..=20 {
+        client.register("busy/eve", port).await;
+    }
     let resume = json!({ "room": "quiet", "messages": 5, "since": since });
     let mut reader = Client::new(&server).await;
     assert_eq!(reader.call("Subscribe", resume.clone()).await["recovered"], true);
@@ -158,10 +155,12 @@ async fn joins_elsewhere_do_not_interrupt_the_resume_of_a_quiet_room() {
     assert_eq!(events.expect("Subscribed").await.data["recovered"], true);
     assert_eq!(events.expect("UserConnected").await.data["username"], "quiet/bob");
 
-    // Flood the server until the quiet room's join event is evicted. From then on, only a subscription without presence
-    // events can resume without a snapshot.
+    // Join more rooms than the history can hold, which evicts the quiet room's join event. From then on, only a
+    // subscription without presence events can resume without a snapshot.
     publish(&mut client, "quiet", json!("new")).await;
-    flood(&mut client).await;
+    for room in 0..20 {
+        client.register(&format!("other/{room}/eve"), 1).await;
+    }
     let by_socket = client.call("Subscribe", resume).await;
     let by_stream = Events::open(&server, &query, "").await.expect("Subscribed").await.data;
     for (first, messages) in [(by_socket, json!(["new"])), (by_stream, json!(["old", "new"]))] {

@@ -43,8 +43,13 @@ impl Api {
         self.retry(attempt).await.map_err(|failed| failed.failure)
     }
 
-    /// Sends a write with an idempotency key, so that it is applied at most once.
-    pub(super) async fn post<T: Json>(&mut self, path: &str, body: &str) -> Result<T, Failure> {
+    /// Sends a write with an idempotency key, so that a commit is applied at most once.
+    pub(super) async fn write<T: Json>(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<T, Failure> {
         let random = || {
             getrandom::u64()
                 .map_err(|why| Failure::Refused(format!("cannot create an idempotency key: {why}")))
@@ -52,7 +57,7 @@ impl Api {
         let key = format!("{:016x}{:016x}", random()?, random()?);
         let attempt = async |api: &Self| {
             let request =
-                Request::builder().method("POST").header(CONTENT_TYPE, "application/json");
+                Request::builder().method(method).header(CONTENT_TYPE, "application/json");
             api.read(api.send(request.header("idempotency-key", &key), path, body).await?).await
         };
         self.retry(attempt).await.map_err(|failed| match failed.failure {
@@ -127,6 +132,12 @@ impl Api {
         let text = match ["message", "code", "field"].map(|name| error[name].as_str()) {
             [Some(message), Some(code @ "unauthenticated"), _] => {
                 format!("{message} ({code}); check --token or ROLLCALL_TOKEN")
+            }
+            _ if status == StatusCode::METHOD_NOT_ALLOWED => {
+                format!(
+                    "{} returned {status}; check that it runs version 0.4 or later",
+                    self.server()
+                )
             }
             [Some(message), Some(code), Some(field)] => format!("{message} ({code}, in {field})"),
             [Some(message), Some(code), None] if status != StatusCode::NOT_FOUND => {

@@ -254,13 +254,15 @@ impl Write {
         let is_long =
             |name: &Username| name.as_str().len() > rollcall_shared::limits::USERNAME_BYTES;
         match self {
-            Self::Edit { .. } | Self::DeleteOwn { .. } | Self::DeleteForUser { .. } => Format(5),
+            Self::Edit { edit, .. } => edit.min_format(),
+            Self::DeleteOwn { .. } | Self::DeleteForUser { .. } => Format(5),
             Self::SendMessage { options, .. }
             | Self::Publish { publication: Publication { options, .. }, .. }
                 if options.is_base64 =>
             {
                 Format(5)
             }
+            Self::Commit { commit, .. } if commit.subject.is_some() => Commit::SUBJECT_SINCE,
             Self::Commit { .. } => Format(5),
             Self::Publish { .. } | Self::Delete { .. } | Self::Close => Format(4),
             Self::SendMessage { options, .. } if *options != MessageOptions::default() => Format(4),
@@ -506,6 +508,8 @@ pub enum Refusal {
     NotOwner,
     /// There is no such registration.
     NotFound,
+    /// A publisher has locked the message against its author's edits, which is possible from format 6.
+    Locked,
 }
 
 /// Encodes a write's kind with a separate enum, so that the stored and peer formats do not depend on the client

@@ -28,13 +28,30 @@ impl Directory {
         if is_allowed { Ok(()) } else { Err(Refusal::NotOwner) }
     }
 
+    /// Applies an edit in the session of `client`, and returns its revision.
+    pub(super) fn edit_as(
+        &mut self,
+        client: &ClientId,
+        editor: &Editor,
+        edit: Edit,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Revision, Refusal> {
+        self.check_editor(client, editor, &edit.room, edit.revision)?;
+        let stored = || self.users.messages().find(&edit.room, edit.revision);
+        if *editor != Editor::Publisher && stored().is_some_and(|it| it.is_locked) {
+            return Err(Refusal::Locked);
+        }
+        self.edit(edit, effects).ok_or(Refusal::NotFound)
+    }
+
     /// Replaces the data of a retained message and returns the revision of the edit.
     pub(super) fn edit(&mut self, edit: Edit, effects: &mut Vec<Effect>) -> Option<Revision> {
-        let Edit { room, revision: edited, data, is_base64 } = edit;
+        let Edit { room, revision: edited, data, is_base64, lock } = edit;
         let mut stored = StoredMessage::clone(self.users.messages().find(&room, edited)?);
         let (revision, encoding) = (self.revision().next(), is_base64.then_some(Encoding::Base64));
         stored.message =
             stored.message.data(data.clone()).encoding(encoding).edit_revision(revision);
+        stored.is_locked = lock.unwrap_or(stored.is_locked);
         let stored = Arc::new(stored);
         self.users.set_revision(revision);
         self.users.messages_mut().replace(Arc::clone(&stored));

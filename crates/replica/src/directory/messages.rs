@@ -46,6 +46,8 @@ pub struct StoredMessage {
     pub transient: bool,
     /// An opaque tag of the one subscriber that must not receive the message.
     pub except: Option<Device>,
+    /// Whether only publishers may edit the message.
+    pub is_locked: bool,
 }
 
 /// The message retention limits. They are replicated so that all servers retain the same messages.
@@ -122,7 +124,7 @@ impl StoredMessage {
             .encoding(is_base64.then_some(Encoding::Base64))
             .user(user)
             .store(transient.then_some(false));
-        Self { message, recipients: Vec::new(), transient, except }
+        Self { message, recipients: Vec::new(), transient, except, is_locked: false }
     }
 
     const fn is_direct(&self) -> bool {

@@ -167,6 +167,8 @@ struct MessageExtras {
     is_base64: bool,
     #[serde(with = "Since::<5>")]
     edit_revision: Option<Revision>,
+    #[serde(with = "Since::<6>")]
+    is_locked: bool,
 }
 
 impl Directory {
@@ -294,7 +296,7 @@ impl RegistrationItem {
 
 impl MessageItem {
     fn new(stored: &StoredMessage) -> Self {
-        let StoredMessage { message, recipients, except, .. } = stored.clone();
+        let StoredMessage { message, recipients, except, is_locked, .. } = stored.clone();
         let Message {
             username,
             device,
@@ -310,13 +312,15 @@ impl MessageItem {
             ..
         } = message;
         let is_base64 = encoding.is_some();
-        let extras = MessageExtras { is_base64, edit_revision, event, published, user, except };
+        let extras =
+            MessageExtras { is_base64, edit_revision, event, published, user, except, is_locked };
         Self { username, device, to, data, revision, sent_at_ms, recipients, extras }
     }
 
     fn into_stored(self) -> StoredMessage {
         let Self { username, device, to, data, revision, sent_at_ms, recipients, extras } = self;
-        let MessageExtras { is_base64, edit_revision, event, published, user, except } = extras;
+        let MessageExtras { is_base64, edit_revision, event, published, user, except, is_locked } =
+            extras;
         let message = Message::new(username, device, data, revision, sent_at_ms)
             .to(to)
             .event(event)
@@ -324,7 +328,7 @@ impl MessageItem {
             .encoding(is_base64.then_some(Encoding::Base64))
             .edit_revision(edit_revision)
             .user(user);
-        StoredMessage { message, recipients, transient: false, except }
+        StoredMessage { message, recipients, transient: false, except, is_locked }
     }
 }
 

@@ -5,23 +5,26 @@
 
 mod commit;
 mod expiry;
+mod shares;
 mod transition;
+mod usage;
 mod value;
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use rollcall_shared::id::{ClientId, Revision, RoomName, StateKey, Username};
+use rollcall_shared::id::{ClientId, Revision, RoomName, StateKey, Subject, Username};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{self, Encoding, StateOperation};
 use serde::{Deserialize, Serialize};
 
 use super::{Rule, Rules, count_visit};
+use crate::Since;
 use crate::command::{EntryId, Operation};
 use crate::fault::{Fault, planted};
+pub(super) use shares::Holding;
+use shares::Shares;
 pub(super) use transition::Transition;
 use value::Value;
 
@@ -37,6 +40,7 @@ pub struct RoomStates {
     budgets: OrdMap<String, usize>,
     /// The bytes of each room member's own state entries (keys that start with `<member>/`), by room and member.
     members: OrdMap<EntryId, usize>,
+    shares: Shares,
     /// The state entries that have a time to live (`ttl_s`), by their expiry in Unix milliseconds.
     by_expiry: OrdSet<(u64, EntryId)>,
     /// The rooms whose state expires when idle (`state_age_s`), by their expiry in Unix milliseconds.
@@ -53,6 +57,8 @@ struct Entry {
     revision: Revision,
     expires_at_ms: Option<u64>,
     owner: Option<Arc<Owner>>,
+    /// The subject whose share of the budget includes the entry.
+    subject: Option<Subject>,
 }
 
 /// The session that owns an ephemeral state entry. The entry is deleted when that session ends.
@@ -80,6 +86,8 @@ pub(super) struct StoredEntry {
     pub(super) revision: Revision,
     expires_at_ms: Option<u64>,
     owner: Option<Owner>,
+    #[serde(with = "Since::<6>")]
+    subject: Option<Subject>,
 }
 
 /// An applied change to a state entry, for subscribers and webhooks.
@@ -138,6 +146,30 @@ impl RoomStates {
         prefix: Option<&'a StateKey>,
         after: Option<&StateKey>,
     ) -> impl Iterator<Item = wire::StateEntry> + use<'a> {
+        self.select(room, prefix, after).map(|(id, entry)| {
+            wire::StateEntry::new(id.key.clone(), entry.value.to_data(), entry.revision)
+                .encoding(entry.value.is_bytes().then_some(Encoding::Base64))
+        })
+    }
+
+    /// The keys of the first `limit` of [`RoomStates::entries`].
+    #[must_use]
+    pub fn keys(
+        &self,
+        room: &RoomName,
+        prefix: Option<&StateKey>,
+        after: Option<&StateKey>,
+        limit: usize,
+    ) -> Vec<StateKey> {
+        self.select(room, prefix, after).take(limit).map(|(id, _)| id.key.clone()).collect()
+    }
+
+    fn select<'a>(
+        &'a self,
+        room: &'a RoomName,
+        prefix: Option<&'a StateKey>,
+        after: Option<&StateKey>,
+    ) -> impl Iterator<Item = (&'a EntryId, &'a Arc<Entry>)> + use<'a> {
         let id = |key: &StateKey| EntryId { room: room.clone(), key: key.clone() };
         let start = match (prefix, after) {
             (_, Some(key)) if after >= prefix => Excluded(id(key)),
@@ -146,29 +178,7 @@ impl RoomStates {
         };
         let prefix = prefix.map_or("", StateKey::as_str);
         let entries = self.entries.range((start, Unbounded)).inspect(count_visit);
-        entries
-            .take_while(move |(id, _)| id.room == *room && id.key.as_str().starts_with(prefix))
-            .map(|(id, entry)| {
-                wire::StateEntry::new(id.key.clone(), entry.value.to_data(), entry.revision)
-                    .encoding(entry.value.is_bytes().then_some(Encoding::Base64))
-            })
-    }
-
-    /// The `limit` rooms that hold the most bytes of state. This visits every room.
-    #[must_use]
-    pub fn largest(&self, limit: usize, rules: &Rules) -> wire::StateRooms {
-        let mut largest = BinaryHeap::new();
-        for (name, room) in &self.rooms {
-            largest.push((Reverse(room.bytes), name, room.entries));
-            if largest.len() > limit {
-                largest.pop();
-            }
-        }
-        let rooms = largest.into_sorted_vec().into_iter().map(|(Reverse(bytes), name, entries)| {
-            let limit = rules.of_room(name).room_state_bytes;
-            wire::StateRoom::new(name.clone(), entries as u64, bytes as u64, limit as u64)
-        });
-        wire::StateRooms::new(rooms.collect(), self.len() as u64, self.bytes as u64)
+        entries.take_while(move |(id, _)| id.room == *room && id.key.as_str().starts_with(prefix))
     }
 
     /// Whether any state entry has a limited lifetime, and so can disappear without a client's write.
@@ -178,11 +188,38 @@ impl RoomStates {
 
     /// Inserts, replaces or removes a state entry. `at_ms` is the time of a client's change, or 0 for any other change.
     fn put(&mut self, id: &EntryId, new: Option<Arc<Entry>>, at_ms: u64, rules: &Rules) {
-        let old = match &new {
+        let old = self.replace(id, new.as_ref(), at_ms, rules);
+        let [old, new] = [old.as_deref(), new.as_deref()]
+            .map(|entry| Some((entry?.subject.as_ref()?, entry_bytes(id, entry))));
+        if old == new {
+            return;
+        }
+        let rules = self.rules_of(&id.room, rules).clone();
+        let mut resize = |subject: &Subject, before, after| {
+            let holding = (id.room.clone(), subject.clone());
+            self.shares.resize(&holding, rules.of_room(&id.room), before, after);
+        };
+        if let Some((subject, bytes)) = new {
+            resize(subject, 0, bytes);
+        }
+        if let Some((subject, bytes)) = old {
+            resize(subject, bytes, 0);
+        }
+    }
+
+    /// Like [`RoomStates::put`], without the subjects' totals. Returns the previous entry.
+    fn replace(
+        &mut self,
+        id: &EntryId,
+        new: Option<&Arc<Entry>>,
+        at_ms: u64,
+        rules: &Rules,
+    ) -> Option<Arc<Entry>> {
+        let previous = match new {
             Some(entry) => self.entries.insert(id.clone(), Arc::clone(entry)),
             None => self.entries.remove(id),
         };
-        let (old, new) = (old.as_deref(), new.as_deref());
+        let (old, new) = (previous.as_deref(), new.map(Arc::as_ref));
         let expiry = |entry: Option<&Entry>| entry?.expires_at_ms;
         reindex(&mut self.by_expiry, id, expiry(old), expiry(new));
         self.change_owner(id, old.and_then(Entry::owner), new.and_then(Entry::owner));
@@ -201,6 +238,7 @@ impl RoomStates {
             room.bytes = room.bytes + after - before;
             room.changed_at_ms = room.changed_at_ms.max(at_ms);
         });
+        previous
     }
 
     fn update_room(&mut self, name: &RoomName, rule: &Rule, update: impl FnOnce(&mut Room)) {
@@ -242,13 +280,24 @@ impl RoomStates {
         start: Bound<&EntryId>,
     ) -> impl Iterator<Item = (EntryId, StoredEntry)> {
         self.entries.range((start.cloned(), Unbounded)).map(|(id, entry)| {
-            let Entry { ref value, revision, expires_at_ms, .. } = **entry;
-            let (is_bytes, owner) = (value.is_bytes(), entry.owner().cloned());
-            (
-                id.clone(),
-                StoredEntry { value: value.to_data(), is_bytes, revision, expires_at_ms, owner },
-            )
+            let stored = StoredEntry {
+                value: entry.value.to_data(),
+                is_bytes: entry.value.is_bytes(),
+                revision: entry.revision,
+                expires_at_ms: entry.expires_at_ms,
+                owner: entry.owner().cloned(),
+                subject: entry.subject.clone(),
+            };
+            (id.clone(), stored)
         })
+    }
+
+    /// The bytes of each subject in each room from `start` on, for a snapshot.
+    pub(super) fn stored_holdings(
+        &self,
+        start: Bound<&Holding>,
+    ) -> impl Iterator<Item = (Holding, usize)> {
+        self.shares.holdings(start).map(|(holding, bytes)| (holding.clone(), bytes))
     }
 
     /// The rooms from `start` on with the time of their last change, for a snapshot.
@@ -261,10 +310,19 @@ impl RoomStates {
     }
 
     pub(super) fn restore_entry(&mut self, id: &EntryId, stored: StoredEntry, rules: &Rules) {
-        let StoredEntry { value, is_bytes, revision, expires_at_ms, owner } = stored;
+        let StoredEntry { value, is_bytes, revision, expires_at_ms, owner, subject } = stored;
         let expires_at_ms = expires_at_ms.filter(|_| !planted(Fault::TtlLostInSnapshot));
         let (value, owner) = (Value::new(value, is_bytes), owner.map(Arc::new));
-        self.put(id, Some(Arc::new(Entry { value, revision, expires_at_ms, owner })), 0, rules);
+        // Neighboring entries mostly have the same subject, and then share its memory as they did before the snapshot.
+        let neighbor = self.entries.get_max().and_then(|(_, entry)| entry.subject.as_ref());
+        let subject = neighbor.filter(|it| subject.as_ref() == Some(it)).cloned().or(subject);
+        let entry = Arc::new(Entry { value, revision, expires_at_ms, owner, subject });
+        self.replace(id, Some(&entry), 0, rules);
+    }
+
+    pub(super) fn restore_holding(&mut self, holding: &Holding, bytes: usize, rules: &Rules) {
+        let rules = self.rules_of(&holding.0, rules).clone();
+        self.shares.resize(holding, rules.of_room(&holding.0), 0, bytes);
     }
 
     /// Restores the time of a room's last state change from a snapshot. The room's entries must be restored first.
@@ -338,7 +396,8 @@ fn resize<K: Ord + Clone>(totals: &mut OrdMap<K, usize>, key: &K, before: usize,
     match totals.get_mut(key) {
         Some(total) if *total + after > before => *total = *total + after - before,
         Some(_) => _ = totals.remove(key),
-        None => _ = totals.insert(key.clone(), after),
+        None if after > 0 => _ = totals.insert(key.clone(), after),
+        None => {}
     }
 }
 

@@ -54,14 +54,10 @@ impl Directory {
                 Some(deleted(Ok(self.delete(Target::User(user), revision, effects))))
             }
             Write::Edit { edit, editor, .. } => {
-                let allowed =
-                    self.check_editor(holder.client(), &editor, &edit.room, edit.revision);
-                Some(
-                    match allowed.and_then(|()| self.edit(edit, effects).ok_or(Refusal::NotFound)) {
-                        Ok(revision) => Applied::Edited { revision },
-                        Err(refusal) => Applied::refused(RequestKind::EditMessage, refusal),
-                    },
-                )
+                Some(match self.edit_as(holder.client(), &editor, edit, effects) {
+                    Ok(revision) => Applied::Edited { revision },
+                    Err(refusal) => Applied::refused(RequestKind::EditMessage, refusal),
+                })
             }
             Write::Commit { commit, at_ms, .. } => {
                 let first = self.commit(&commit, Some(holder.client()), at_ms, effects);

@@ -22,7 +22,8 @@ pub(super) fn allow(
     refusal: Error,
 ) -> Result<(), Error> {
     let Some((room, revision)) = message_of(request) else { return Err(refusal) };
-    if grant.is_anonymous() || !link.sink.is_connection() {
+    let locks = matches!(request, Request::EditMessage(edit) if edit.lock.is_some());
+    if locks || grant.is_anonymous() || !link.sink.is_connection() {
         return Err(refusal);
     }
     let state = service.backend.state();

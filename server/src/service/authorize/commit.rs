@@ -1,7 +1,7 @@
 //! Checks the permissions of a commit's conditions, changes and messages.
 
 use rollcall_replica::{MembersWrite, Rule};
-use rollcall_shared::id::{RoomName, Username};
+use rollcall_shared::id::{RoomName, Subject, Username};
 use rollcall_shared::wire::{Commit, Error, ErrorCode, Request, StateChange};
 
 use super::{forbidden, may, may_read_room, may_register};
@@ -18,7 +18,7 @@ pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> R
         if let Some(by) = &commit.by {
             may_register(grant, "by", &member_name(&change.room, by)?)?;
         }
-        if !matches_any(&grant.rights.publish, grant.name(), change.room.as_str()) {
+        if !is_publisher(grant, change) {
             let rule = rules.of_room(&change.room);
             may_write_as_member(rule, change, commit.by.as_ref())
                 .map_err(|error| error.in_item("changes", index))?;
@@ -28,6 +28,16 @@ pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> R
         may(service, grant, &Request::Publish(message.clone()))
             .map_err(|error| error.in_item("messages", index))
     })
+}
+
+/// The subject whose share of the state budget an authorized commit uses. A publisher has none.
+pub(in crate::service) fn share_holder(grant: &Grant, commit: &Commit) -> Option<Subject> {
+    let is_member = commit.changes.iter().flatten().any(|change| !is_publisher(grant, change));
+    grant.subject.as_ref().filter(|_| is_member).cloned()
+}
+
+fn is_publisher(grant: &Grant, change: &StateChange) -> bool {
+    matches_any(&grant.rights.publish, grant.name(), change.room.as_str())
 }
 
 /// Builds the full username, `room/by`, of the member that makes a commit's changes in `room`.

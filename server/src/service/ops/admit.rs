@@ -209,7 +209,9 @@ fn to_write(
             check_sender(&publish)?;
             Write::Publish { publication: Publication::try_from(publish)?, sent_at_ms: 0, after }
         }
-        Request::Commit(it) => Write::Commit { commit: commit::validate(it)?, at_ms: 0, after },
+        Request::Commit(it) => {
+            Write::Commit { commit: commit::validate(service, link, it)?, at_ms: 0, after }
+        }
         Request::DeleteMessage(DeleteMessage { target, revision, .. }) => match target {
             Target::Room(room) => match authors::editor(service, link, &room, revision) {
                 Editor::Publisher => Write::Delete { room, revision },
@@ -218,9 +220,9 @@ fn to_write(
             Target::User(user) => Write::DeleteForUser { user, revision },
             _ => return Err(error_texts::unsupported()),
         },
-        Request::EditMessage(EditMessage { room, revision, data, encoding, .. }) => {
+        Request::EditMessage(EditMessage { room, revision, data, encoding, lock, .. }) => {
             let editor = authors::editor(service, link, &room, revision);
-            let edit = Edit { room, revision, data, is_base64: encoding.is_some() };
+            let edit = Edit { room, revision, data, is_base64: encoding.is_some(), lock };
             Write::Edit { edit, editor, after }
         }
         Request::EndSession(EndSession { username, device, .. }) => {

@@ -196,7 +196,7 @@ impl Caller {
         }
     }
 
-    fn check<T>(&self, shard: &Shard, check: impl FnOnce(&Rc<Link>) -> T) -> T {
+    pub(super) fn check<T>(&self, shard: &Shard, check: impl FnOnce(&Rc<Link>) -> T) -> T {
         let link = self.open(shard, Rc::new(OneshotSink(Cell::new(None))));
         let _unlink = UnlinkGuard(shard, &link);
         check(&link)

@@ -192,7 +192,7 @@ fn response(service: &Service, applied: Applied, pending: &Pending) -> Result<Re
             kind: RequestKind::EditMessage | RequestKind::DeleteMessage,
             refusal,
             ..
-        } => {
+        } if refusal != Refusal::Locked => {
             if refusal == Refusal::NotFound {
                 return Err(error_texts::no_such_message());
             }

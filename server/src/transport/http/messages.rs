@@ -59,7 +59,8 @@ pub(super) async fn edit(
     let patch = MessagePatch::from_members(&bodies::object(&body, MessagePatch::FIELDS)?)
         .map_err(Error::from)?;
     drop(body);
-    let edit = EditMessage::new(room, revision, patch.data).encoding(patch.encoding);
+    let edit =
+        EditMessage::new(room, revision, patch.data).encoding(patch.encoding).lock(patch.lock);
     ok(api.call(Request::EditMessage(edit)).await?)
 }
 

@@ -29,6 +29,7 @@ fn routes() -> Routes {
         .route("/v1/messages/{revision}", Kind::EditMessage, patch(messages::edit))
         .route("/v1/commits", Kind::Commit, post(state::commit))
         .route("/v1/state", Kind::GetState, get(state::read))
+        .route("/v1/state", Kind::Commit, delete(state::clear))
         .route("/v1/rooms", Kind::GetRooms, get(rooms::list))
         .route("/v1/presence", Kind::GetUserAddress, get(rooms::members))
         .route("/v1/sequence", Kind::GetSequenceNumber, post(sequence::allocate))

@@ -34,14 +34,26 @@ pub(super) async fn read(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     ok(api.call(Request::GetState(page)).await?)
 }
 
-/// Lists the rooms with the most state in this server's copy, for operators.
+pub(super) async fn clear(api: Api, uri: Uri) -> Result<Reply, ApiError> {
+    let query = Query(&uri);
+    // Ignoring a misspelled `prefix` would clear the whole room.
+    query.allow_only(&["room", "prefix"])?;
+    let entries = GetState::new(query.required("room")?).prefix(query.text("prefix")?);
+    let [prefix, _] = entries.keys()?;
+    let cleared = api.run(|caller, shard| caller.clear_state(shard, entries.room, prefix)).await?;
+    Ok(in_json(StatusCode::OK, &cleared))
+}
+
+/// Lists the rooms and subjects with the most state in this server's copy, for operators.
 pub(super) async fn largest_rooms(exchange: Exchange, uri: Uri) -> Result<Reply, ApiError> {
     let limit = page_size(Query(&uri).value("limit")?)?;
+    let subject = Query(&uri).name("subject")?;
     let service = Arc::clone(exchange.service());
     // Building the list visits every room. So, like a metrics scrape, it runs on a helper thread and only one at a
     // time.
     let _permit = service.scrapes.acquire().await;
     let users = service.backend.state().users.clone();
-    let rooms = spawn_blocking(move || users.state().largest(limit, users.rules())).await;
+    let rooms =
+        spawn_blocking(move || users.state().largest(limit, subject.as_ref(), users.rules())).await;
     Ok(in_json(StatusCode::OK, &rooms.expect("a panic ends the process")))
 }

@@ -95,7 +95,8 @@ impl Commits {
             // Accept any refusal at a byte limit. This model does not track sizes; the unit tests of the replicated
             // state do.
             (None, Err(found), None) => {
-                matches!(found.cause, Cause::RoomBytes | Cause::BudgetBytes) && changes.is_empty()
+                matches!(found.cause, Cause::RoomBytes | Cause::BudgetBytes | Cause::ShareBytes)
+                    && changes.is_empty()
             }
             (None, Ok(_), Some(_)) => false,
             (None, Ok(first), None) => {

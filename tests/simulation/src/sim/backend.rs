@@ -51,7 +51,8 @@ impl<W: World> Sim<W> {
         let message = &recent.next()?.message;
         let (room, revision) = (RoomName::of(&message.username)?, message.revision);
         let data = Data::trusted(&format!("\"{:08}\"", self.last_call));
-        Some(Call::Edit(Edit { room, revision, data, is_base64: self.last_call.is_multiple_of(2) }))
+        let is_base64 = self.last_call.is_multiple_of(2);
+        Some(Call::Edit(Edit { room, revision, data, is_base64, lock: None }))
     }
 
     /// Delivers one webhook request, whose response may be lost.

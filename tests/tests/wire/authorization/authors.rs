@@ -83,6 +83,30 @@ async fn only_the_session_that_holds_the_name_and_may_register_it_is_the_author(
 }
 
 #[tokio::test]
+async fn a_lock_keeps_the_author_from_undoing_a_redaction() {
+    let (server, mut ann, sent) = start(&[]).await;
+    let patch = async |body: Value| {
+        let request = format!("PATCH /v1/messages/{sent}?room=chat/1 {body}");
+        assert_eq!(http(&server, &backend(), &request).await.0, 200);
+    };
+    patch(json!({ "data": "plain" })).await;
+    ann.call("EditMessage", edit(sent)).await;
+    for body in [json!({ "data": "removed", "lock": true }), json!({ "data": "removed" })] {
+        patch(body).await;
+        let error = ann.refused("EditMessage", edit(sent), "forbidden").await;
+        assert!(error["message"].as_str().unwrap().contains("locked"), "{error}");
+    }
+    let unlock = json!({ "room": "chat/1", "revision": sent, "data": "mine", "lock": false });
+    ann.refused("EditMessage", unlock.clone(), "forbidden").await;
+    let page = ann.call("GetMessages", json!({ "room": "chat/1" })).await;
+    assert_eq!(page["messages"][0]["data"], "removed");
+    log_in(&server, &backend()).await.call("EditMessage", unlock).await;
+    ann.call("EditMessage", edit(sent)).await;
+    patch(json!({ "data": "removed", "lock": true })).await;
+    ann.call("DeleteMessage", deletion(sent)).await;
+}
+
+#[tokio::test]
 async fn an_edit_counts_as_a_message() {
     let (_server, mut ann, sent) = start(&["--session-messages-s", "1"]).await;
     for _ in 0..100 {

@@ -113,6 +113,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ("pw", "GET /v1/state?room=scores/1"),
     ("P", r#"POST /v1/commits {"changes": [{"room": "team", "key": "k", "delete": true}]}"#),
     ("O", r#"POST /v1/commits {"changes": [{"room": "scores/1", "key": "k", "set": 1}]}"#),
+    ("P", "DELETE /v1/state?room=team&prefix=k"),
     ("n", "POST /v1/sequence {}"),
     ("VA", r#"POST /v1/revocations {"sub": "mallory"}"#),
 ];

@@ -85,10 +85,13 @@ async fn state_has_a_history_of_its_own_and_a_snapshot_beyond_it() {
     assert_eq!(recovered, false);
     assert_eq!(column(&busy.expect_push("StateEntries").await["entries"], "value"), json!([2]));
 
-    // Delete the room's last state entry and let that event be evicted. A resuming subscriber must not conclude that
-    // the room is unchanged.
+    // Delete the room's last state entry. A busy room cannot evict that event, but many quiet ones can. A resuming
+    // subscriber must then not conclude that the room is unchanged.
     change(&mut writer, [json!({ "room": "quiet", "key": "k", "delete": true })]).await;
     change(&mut writer, vec![set("busy", "k", 3); 101]).await;
+    assert_eq!(resume(&server, "quiet", last).await.1, true);
+    let rooms: Vec<_> = (0..101).map(|room| set(&format!("other/{room}"), "k", 1)).collect();
+    change(&mut writer, rooms).await;
     assert_eq!(resume(&server, "quiet", last).await.1, false);
 }
 

@@ -201,7 +201,8 @@ impl Call {
     /// The oldest log format that can encode this call.
     pub(crate) fn min_format(&self) -> Format {
         match self {
-            Self::Edit(_) | Self::DeleteForUser { .. } => Format(5),
+            Self::Edit(edit) => edit.min_format(),
+            Self::DeleteForUser { .. } => Format(5),
             Self::Publish { messages, .. } if messages.iter().any(|it| it.options.is_base64) => {
                 Format(5)
             }

@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
-use rollcall_shared::id::{Revision, RoomName, StateKey, Username};
+use rollcall_shared::id::{Revision, RoomName, StateKey, Subject, Username};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{self, Encoding, Error, ErrorCode, StateOperation};
 use serde::{Deserialize, Serialize};
 
 use super::Publication;
+use crate::{Format, Since};
 
 /// Changes to room state and messages that are applied together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -23,6 +24,9 @@ pub struct Commit {
     pub messages: Vec<Publication>,
     /// The name of the room member on whose behalf the changes are made, without the `<room>/` prefix.
     pub by: Option<Username>,
+    /// The subject whose share of the state budget includes the changed entries: that of a member without `publish`.
+    #[serde(with = "Since::<6>")]
+    pub subject: Option<Subject>,
 }
 
 /// Identifies a state entry. Ids sort by room, then by the bytes of the key.
@@ -91,9 +95,14 @@ pub enum Cause {
     BudgetBytes,
     /// The session would own too many ephemeral state entries.
     Ephemeral,
+    /// The commit's subject would hold more than its share of `state_bytes`. Only a commit in format 6 has a subject.
+    ShareBytes,
 }
 
 impl Commit {
+    /// The first log format that stores [`Commit::subject`].
+    pub const SUBJECT_SINCE: Format = Format(6);
+
     /// The number of revisions that the transaction consumes: one per state change and one per message.
     #[must_use]
     pub const fn revisions(&self) -> usize {
@@ -161,6 +170,7 @@ impl TryFrom<wire::Commit> for Commit {
             changes: commit.changes.into_iter().flatten().map(change).collect::<Result<_, _>>()?,
             messages: messages.collect::<Result<_, _>>()?,
             by: commit.by,
+            subject: None,
         })
     }
 }

@@ -14,7 +14,7 @@ impl Write {
     /// The digest of this write, if a log in `format` stores digests.
     ///
     /// Snapshots contain digests, so the hashed bytes must never change: they are the write's encoding in format 5,
-    /// without the parts that can differ between attempts.
+    /// or in the first later one that can express it, without the parts that can differ between attempts.
     pub(crate) fn digest(&self, format: Format) -> Option<Digest> {
         if format < SINCE {
             return None;
@@ -39,6 +39,10 @@ impl Write {
                         .iter_mut()
                         .for_each(|it| it.options.last_only = false);
                 }
+                // The subject depends on the token and on the log's format.
+                if commit.subject.is_some() {
+                    Arc::make_mut(commit).subject = None;
+                }
                 *after = None;
             }
             // Exclude the permission to edit or delete from the hash. It can differ in a retry, because it depends on
@@ -49,7 +53,7 @@ impl Write {
             }
             _ => {}
         }
-        let bytes = SINCE.write(&write, Vec::new()).ok()?;
+        let bytes = write.min_format().max(SINCE).write(&write, Vec::new()).ok()?;
         let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         NonZeroU64::new(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
     }

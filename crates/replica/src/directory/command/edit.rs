@@ -4,6 +4,8 @@ use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::meta::Data;
 use serde::{Deserialize, Serialize};
 
+use crate::{Format, Since};
+
 /// New content for a message of a room's history.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Edit {
@@ -15,6 +17,16 @@ pub struct Edit {
     pub data: Data,
     /// Whether `data` is a base64 string that stands for bytes.
     pub is_base64: bool,
+    /// Whether the message's author is barred from editing it from now on, or `None` to leave that unchanged.
+    #[serde(with = "Since::<6>")]
+    pub lock: Option<bool>,
+}
+
+impl Edit {
+    /// The oldest log format that can encode this edit.
+    pub(super) const fn min_format(&self) -> Format {
+        Format(if self.lock.is_some() { 6 } else { 5 })
+    }
 }
 
 /// The permission under which a session edits or deletes a message.

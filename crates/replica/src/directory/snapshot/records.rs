@@ -14,7 +14,7 @@ use crate::consensus::ids::Index;
 use crate::directory::call_results::Origin;
 use crate::directory::keys::{Key, KeyRecord};
 use crate::directory::revocations::Revocation;
-use crate::directory::state::{StoredEntry, Transition};
+use crate::directory::state::{Holding, StoredEntry, Transition};
 use crate::format::OnlySince;
 use crate::webhooks::{Endpoint, EventTypes, Progress, Recorded};
 
@@ -35,6 +35,8 @@ pub(super) enum Record {
     StateEntry(#[serde(with = "OnlySince::<5>")] EntryId, StoredEntry),
     /// A room that has state, and the time of its last change in Unix milliseconds.
     StateRoom(#[serde(with = "OnlySince::<5>")] RoomName, u64),
+    /// The bytes of state that a subject holds in a room.
+    StateHolding(#[serde(with = "OnlySince::<6>")] Holding, usize),
 }
 
 /// The position of a record in a snapshot.
@@ -54,6 +56,7 @@ pub(super) enum RecordPlace {
     StateTransition,
     StateEntry(#[serde(with = "OnlySince::<5>")] EntryId),
     StateRoom(#[serde(with = "OnlySince::<5>")] RoomName),
+    StateHolding(#[serde(with = "OnlySince::<6>")] Holding),
 }
 
 impl Record {
@@ -70,6 +73,7 @@ impl Record {
             Self::StateTransition(_) => RecordPlace::StateTransition,
             Self::StateEntry(id, _) => RecordPlace::StateEntry(id.clone()),
             Self::StateRoom(room, _) => RecordPlace::StateRoom(room.clone()),
+            Self::StateHolding(holding, _) => RecordPlace::StateHolding(holding.clone()),
             Self::Queued(name, _, recorded) => {
                 RecordPlace::Webhook(name.clone(), recorded.revision)
             }
@@ -126,15 +130,20 @@ impl Directory {
     }
 
     fn state_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
-        let (entries, rooms) = match place {
-            RecordPlace::StateEntry(id) => (Some(Excluded(id)), Unbounded),
-            RecordPlace::StateRoom(room) => (None, Excluded(room)),
-            _ => (Some(Unbounded), Unbounded),
+        let (entries, rooms, holdings) = match place {
+            RecordPlace::StateEntry(id) => (Some(Excluded(id)), Some(Unbounded), Unbounded),
+            RecordPlace::StateRoom(room) => (None, Some(Excluded(room)), Unbounded),
+            RecordPlace::StateHolding(holding) => (None, None, Excluded(holding)),
+            _ => (Some(Unbounded), Some(Unbounded), Unbounded),
         };
         let state = self.users.state();
         let entries = entries.into_iter().flat_map(|start| state.stored_entries(start));
-        let rooms = state.stored_rooms(rooms).map(|(room, at_ms)| Record::StateRoom(room, at_ms));
-        entries.map(|(id, entry)| Record::StateEntry(id, entry)).chain(rooms)
+        let rooms = rooms.into_iter().flat_map(|start| state.stored_rooms(start));
+        let holdings = state.stored_holdings(holdings);
+        entries
+            .map(|(id, entry)| Record::StateEntry(id, entry))
+            .chain(rooms.map(|(room, at_ms)| Record::StateRoom(room, at_ms)))
+            .chain(holdings.map(|(holding, bytes)| Record::StateHolding(holding, bytes)))
     }
 }
 
@@ -176,6 +185,13 @@ impl Builder {
             Record::StateRoom(room, changed_at_ms) => {
                 let (state, rules) = users.state_mut();
                 state.restore_room(&room, changed_at_ms, rules);
+            }
+            Record::StateHolding(holding, bytes) => {
+                let (state, rules) = users.state_mut();
+                if bytes > state.room_bytes(&holding.0) {
+                    return Err(BadPiece::Order);
+                }
+                state.restore_holding(&holding, bytes, rules);
             }
             Record::Queued(name, types, recorded) => {
                 let backlog = users.webhooks.get_mut(&name).ok_or(BadPiece::Order)?;

@@ -4,12 +4,12 @@ use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_shared::id::{ClientId, Device, Revision, Username};
+use rollcall_shared::id::{ClientId, Device, Revision, Subject, Username};
 use rollcall_shared::limits;
 
 use super::{Entry, Owner, RoomStates, StateEvent, Value, entry_bytes, member_of};
 use crate::command::{Cause, Commit, EntryId, Operation, Uncommitted};
-use crate::directory::{Change, Directory, Edges, Effect, Event, MembersWrite, Rules};
+use crate::directory::{Change, Directory, Edges, Effect, Event, MembersWrite, Rule, Rules};
 use crate::fault::{Fault, planted};
 
 /// The state entries that a transaction would change, computed before any of them is stored.
@@ -26,6 +26,8 @@ struct Planned {
 #[derive(Clone, Copy, Default)]
 struct Growth {
     removed: usize,
+    /// The part of `removed` that the commit's subject held.
+    removed_own: usize,
     added: usize,
     /// The position, within the transaction, of the last change that makes a state entry larger.
     index: usize,
@@ -53,7 +55,7 @@ impl Directory {
             return Err(refusal(Cause::NotText, index as usize));
         }
         let plan = state.plan(commit, client, first, at_ms)?;
-        state.check_bytes(&plan, commit.by.as_ref(), rules)?;
+        state.check_bytes(&plan, commit, rules)?;
         state.check_ephemeral(&plan, client)?;
         for (id, planned) in plan {
             state.put(id, planned.after, at_ms, rules);
@@ -149,11 +151,13 @@ impl RoomStates {
                             .map(|it| at_ms.saturating_add(it.saturating_mul(1000))),
                         owner: owner
                             .map(|client| Arc::new(Owner { client, by: commit.by.clone() })),
+                        subject: commit.subject.clone(),
                     })
                 }
                 Operation::Append { ref text, offset } => {
                     let appended = append(planned.after.as_deref(), text, offset, revision);
-                    Some(appended.map_err(|cause| refusal(cause, index))?)
+                    let entry = appended.map_err(|cause| refusal(cause, index))?;
+                    Some(Entry { subject: commit.subject.clone(), ..entry })
                 }
                 Operation::Delete => None,
             };
@@ -167,7 +171,7 @@ impl RoomStates {
     fn check_bytes(
         &self,
         plan: &Plan<'_>,
-        by: Option<&Username>,
+        commit: &Commit,
         rules: &Rules,
     ) -> Result<(), Uncommitted> {
         let mut rooms = BTreeMap::<_, Growth>::new();
@@ -175,9 +179,11 @@ impl RoomStates {
         for (id, Planned { before, after, index }) in plan {
             let (removed, added) =
                 (entry_bytes(id, before.as_deref()), entry_bytes(id, after.as_deref()));
-            let growth = Growth { removed, added, index: *index };
+            let is_own = before.as_ref().is_some_and(|it| it.subject == commit.subject);
+            let removed_own = if is_own { removed } else { 0 };
+            let growth = Growth { removed, removed_own, added, index: *index };
             rooms.entry(&id.room).or_default().add(growth);
-            if by.is_some_and(|by| id.key_owner() == Some(by.as_str()))
+            if commit.by.as_ref().is_some_and(|by| id.key_owner() == Some(by.as_str()))
                 && let Some(member) = member_of(id)
             {
                 members.entry(member).or_default().add(growth);
@@ -203,8 +209,24 @@ impl RoomStates {
             }
         }
         budgets.into_values().try_for_each(|(owner, limit, growth)| {
-            growth.check(self.budget_bytes(owner), limit, Cause::BudgetBytes)
+            growth.check(self.budget_bytes(owner), limit, Cause::BudgetBytes)?;
+            let subject = commit.subject.as_ref().filter(|_| !planted(Fault::NoStateShares));
+            subject.map_or(Ok(()), |subject| self.check_share(subject, owner, limit, growth))
         })
+    }
+
+    /// Refuses growth that would leave a subject with more of the budget of `rule` than is still free. So one subject
+    /// gets at most half of what the others leave, and no commit is refused while the budget is at most half full.
+    fn check_share(
+        &self,
+        subject: &Subject,
+        rule: &Rule,
+        limit: usize,
+        growth: Growth,
+    ) -> Result<(), Uncommitted> {
+        let held =
+            (self.shares.held(subject, rule) + growth.added).saturating_sub(growth.removed_own);
+        growth.check(self.budget_bytes(rule) + held, limit, Cause::ShareBytes)
     }
 
     fn check_ephemeral(
@@ -220,7 +242,8 @@ impl RoomStates {
         };
         let mut growth = Growth::default();
         for Planned { before, after, index } in plan.values() {
-            growth.add(Growth { removed: count(before), added: count(after), index: *index });
+            let (removed, added) = (count(before), count(after));
+            growth.add(Growth { removed, removed_own: removed, added, index: *index });
         }
         let owned = self.by_owner.get(client).map_or(0, |owned| owned.len());
         growth.check(owned, limits::EPHEMERAL_ENTRIES, Cause::Ephemeral)
@@ -230,6 +253,7 @@ impl RoomStates {
 impl Growth {
     fn add(&mut self, other: Self) {
         self.removed += other.removed;
+        self.removed_own += other.removed_own;
         self.added += other.added;
         if other.added > other.removed {
             self.index = self.index.max(other.index);
@@ -249,7 +273,13 @@ fn append(
     offset: Option<u64>,
     revision: Revision,
 ) -> Result<Entry, Cause> {
-    let empty = || Entry { value: Value::empty_text(), revision, expires_at_ms: None, owner: None };
+    let empty = || Entry {
+        value: Value::empty_text(),
+        revision,
+        expires_at_ms: None,
+        owner: None,
+        subject: None,
+    };
     let mut entry = old.map_or_else(empty, |old| Entry { revision, ..old.clone() });
     let length = entry.value.text_bytes().ok_or(Cause::NotText)? as u64;
     if offset.is_some_and(|offset| offset != length) {

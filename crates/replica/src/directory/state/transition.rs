@@ -33,11 +33,16 @@ impl RoomStates {
         let Some(transition) = self.transition.take() else { return };
         let (Transition { old, new, next }, rooms) = (&*transition, self.rooms.clone());
         let mut rooms = rooms.range(next.clone()..).inspect(count_visit);
-        for (name, room) in rooms.by_ref().take(MOVED_AT_ONCE) {
+        let mut moved = 0;
+        while moved < MOVED_AT_ONCE
+            && let Some((name, room)) = rooms.next()
+        {
+            moved += 1;
             let [old, new] = [old, new].map(|rules| rules.of_room(name));
             if own_budget(old) != own_budget(new) {
                 self.resize_budget(old, room.bytes, 0);
                 self.resize_budget(new, 0, room.bytes);
+                moved += self.shares.move_room(name, old, new);
             }
             reindex(&mut self.by_age, name, room.expiry_ms(old), room.expiry_ms(new));
         }
@@ -77,6 +82,6 @@ impl RoomStates {
     }
 }
 
-/// The maximum number of rooms that one log command switches to new room rules: a few milliseconds of work. Changing it
-/// requires a new log format.
+/// The number of rooms and subjects' holdings after which a log command stops switching rooms to new rules: a few
+/// milliseconds of work. Changing it requires a new log format.
 const MOVED_AT_ONCE: usize = 4096;

@@ -19,7 +19,7 @@ use crate::{ChangeKind, Format, History, Refused, Rules, Scope};
 
 fn edit(revision: u64, data: &str) -> Edit {
     let (room, data) = ("a".parse().unwrap(), Data::trusted(data));
-    Edit { room, revision: Revision(revision), data, is_base64: false }
+    Edit { room, revision: Revision(revision), data, is_base64: false, lock: None }
 }
 
 fn bytes() -> Publication {
@@ -44,6 +44,22 @@ fn new_writes() -> [Write; 4] {
         Write::DeleteForUser { user: "ann".parse().unwrap(), revision },
         Write::Publish { publication: bytes(), sent_at_ms: 0, after: None },
     ]
+}
+
+#[test]
+fn a_lock_needs_format_6_and_survives_a_snapshot() {
+    let locking = Edit { lock: Some(true), ..edit(1, "2") };
+    let write = |edit| Write::Edit { edit, editor: Editor::Publisher, after: None };
+    assert_eq!(write(locking.clone()).min_format(), Format(6));
+    assert_eq!(Call::Edit(locking.clone()).min_format(), Format(6));
+    let digest = |edit| write(edit).digest(Format(6)).unwrap();
+    assert_ne!(digest(locking.clone()), digest(edit(1, "2")));
+    let mut app = App::new();
+    app.apply(&Command::Format(Format(6)));
+    app.publish(message("a/x"));
+    app.call(Call::Edit(locking));
+    app.restore();
+    assert!(app.users().messages().get(Revision(1)).unwrap().is_locked);
 }
 
 #[test]

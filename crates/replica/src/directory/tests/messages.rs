@@ -61,7 +61,13 @@ fn stored_message(
         revision,
     )
     .to(to.map(|to| Username::new(to).unwrap()));
-    Arc::new(StoredMessage { message, recipients: Vec::new(), transient: false, except: None })
+    Arc::new(StoredMessage {
+        message,
+        recipients: Vec::new(),
+        transient: false,
+        except: None,
+        is_locked: false,
+    })
 }
 
 fn retained_revisions(messages: &Messages) -> Vec<u64> {

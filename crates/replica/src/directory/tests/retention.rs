@@ -85,7 +85,13 @@ fn an_edit_does_not_evict_its_own_message() {
         let mut app = ruled(top, Vec::new());
         ["a/x", other, other].into_iter().for_each(|name| app.publish(sized(name, 1)));
         let (revision, data) = (Revision(1), sized("a/x", 1000).data);
-        app.call(Call::Edit(Edit { room: room("a"), revision, data, is_base64: false }));
+        app.call(Call::Edit(Edit {
+            room: room("a"),
+            revision,
+            data,
+            is_base64: false,
+            lock: None,
+        }));
         let kept = app.users().messages().after(Revision(0)).map(|it| it.message.revision.0);
         assert_eq!(kept.collect::<Vec<_>>(), [1, 3]);
         app.check_snapshot();

@@ -2,6 +2,7 @@
 //! reference.
 
 mod model;
+mod shares;
 
 use std::sync::Arc;
 

@@ -183,7 +183,8 @@ impl Recorded {
             }
             Event::Edited(edit) => {
                 let MessageEdited { room, edited, data, encoding, .. } = (*edit).clone();
-                Detail::Edited(Edit { room, revision: edited, data, is_base64: encoding.is_some() })
+                let is_base64 = encoding.is_some();
+                Detail::Edited(Edit { room, revision: edited, data, is_base64, lock: None })
             }
             Event::State(event) => Detail::State(event),
             Event::Deleted(it) => Detail::Deleted(it.target.room()?.clone(), it.deleted),

@@ -85,6 +85,15 @@ fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
                 format!("state would exceed {setting} ({bytes} bytes); delete entries or raise it");
             too_large("state_bytes", message)
         }
+        Cause::ShareBytes => {
+            let (owner, bytes) = rules.state_budget(rule);
+            let message = format!(
+                "this user's entries would take more of {} ({bytes} bytes) than is still free; \
+                 delete some or raise it",
+                owner.setting("state_bytes")
+            );
+            too_large("state_share", message)
+        }
         Cause::Ephemeral => {
             let message = format!(
                 "a session may own at most {EPHEMERAL_ENTRIES} ephemeral entries; delete some"
