@@ -7,6 +7,7 @@ use std::ffi::OsStr;
 use std::ops::Range;
 use std::path::Path;
 
+use rollcall_config_files::environment::QUOTES;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
@@ -89,7 +90,8 @@ fn parse(
     reader.diagnostics.retain(|(line, _)| !invalid_lines.contains(line));
     for (line, error) in invalid_lines.into_iter().zip(&errors) {
         if !reader.diagnostics.iter().any(|(known, _)| *known == line) {
-            reader.diagnostics.push((line, format!("invalid TOML: {}", error.message())));
+            let advice = text.lines().nth(line - 1).and_then(typography).unwrap_or_default();
+            reader.diagnostics.push((line, format!("invalid TOML: {}{advice}", error.message())));
         }
     }
     reader.diagnostics.sort_by_key(|(line, _)| *line);
@@ -97,6 +99,14 @@ fn parse(
         reader.diagnostics.iter().map(|(line, message)| format!("{name}:{line}: {message}")),
     );
     entries
+}
+
+/// Advice for a line with the spaces or quotes that a word processor or a web page puts in place of plain ones.
+fn typography(line: &str) -> Option<String> {
+    let found =
+        line.chars().find(|c| !c.is_ascii() && (c.is_whitespace() || QUOTES.contains(c)))?;
+    let plain = if found.is_whitespace() { "space" } else { "quotation mark" };
+    Some(format!("; replace the character U+{:04X} with a plain {plain}", u32::from(found)))
 }
 
 struct Reader<'a> {

@@ -37,10 +37,21 @@ pub(crate) fn load(tuning: &Tuning) -> Result<Rules, Vec<StartError>> {
 pub(crate) fn warnings(rules: &Rules) -> impl Iterator<Item = String> {
     rules.iter().filter_map(|rule| {
         let prefix = rule.prefix.as_deref()?;
+        if let Some(code) = prefix.chars().find(|it| is_deceptive(*it)).map(u32::from) {
+            return Some(format!(
+                "[[rooms]] prefix {prefix:?} matches only names with the character U+{code:04X}, which is easy to \
+                 overlook; copy the prefix from a room's name"
+            ));
+        }
         let (cause, intended) = mistake(prefix)?;
         let rooms = if intended.is_empty() { "" } else { " that start with that text" };
         Some(format!("[[rooms]] prefix {prefix:?} matches only names with {cause}; write {intended:?} for all rooms{rooms}"))
     })
+}
+
+/// Whether a character is invisible, an accent apart from its letter, or a lookalike of an ASCII character.
+const fn is_deceptive(c: char) -> bool {
+    matches!(c as u32, 0xAD | 0x300..=0x36F | 0x200B | 0x200E..=0x2015 | 0x2060 | 0xFEFF..=0xFF5E)
 }
 
 /// The first thing in a prefix that room names rarely have, and the prefix without any of them.

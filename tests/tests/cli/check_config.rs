@@ -204,6 +204,9 @@ async fn likely_mistakes_are_explained() {
             0,
             "Pusher app 1 has \"https://*.github.io\"",
         ),
+        ("[[rooms]]\nprefix = 'cafe\u{301}/'", &["rollcall.toml"], 0, "the character U+0301"),
+        ("log\u{a0}= 'info'", &["rollcall.toml"], 2, "U+00A0 with a plain space"),
+        ("log = “info”", &["rollcall.toml"], 2, "U+201C with a plain quotation mark"),
         ("", &[], 0, "pass --config rollcall.toml"),
     ] {
         fs::write(directory.path().join("rollcall.toml"), text).unwrap();
