@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use crate::{
     foreign::Process,
     http::Metrics,
+    process,
     server::{Server, free_port, send_signal},
     wire::eventually,
 };
@@ -49,6 +50,17 @@ impl Nats {
             Self::with_config(&config(ports[0], ports[1])).await,
             Self::with_config(&config(ports[1], ports[0])).await,
         ]
+    }
+
+    /// Pauses the server with SIGSTOP, and waits until all its threads have stopped.
+    pub async fn pause(&self) {
+        self.process.pause();
+        let is_stopped = async || {
+            process::is_stopped(self.process.pid())
+                .then_some(())
+                .ok_or_else(|| "it runs".to_owned())
+        };
+        eventually("the server stops", is_stopped).await;
     }
 
     /// Makes the server refuse new clients and notify the current ones. It closes their connections only later.

@@ -127,7 +127,7 @@ async fn a_paused_broker_gets_drops_and_replays_nothing() {
     let [one, two] = gateways(&etcd.address("it"), &flags).await;
     let mut sender = Client::new(&one).await;
     let mut listener = listen(&mut sender, &two, "r").await;
-    nats.process.pause();
+    nats.pause().await;
     // This is more than the socket buffers and the queue hold.
     for _ in 0..300 {
         publish(&mut sender, "r", json!("x".repeat(100_000))).await;
