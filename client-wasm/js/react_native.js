@@ -5,7 +5,9 @@
 import "./react_native_globals.js";
 import { failure } from "./arguments.js";
 import { source } from "./loader.js";
+// @ts-expect-error: the build generates this file.
 import { initSync } from "./rollcall_bindings.js";
+// @ts-expect-error: the build generates this file.
 import { WASM_BASE64 } from "./rollcall_wasm.js";
 
 export * from "./rollcall.js";
@@ -28,6 +30,7 @@ source.start = async () => {
 async function importPolyfill() {
   // Metro treats an import as optional only inside a `try` block.
   try {
+    // @ts-expect-error: polywasm has no type declarations.
     return (await import("polywasm")).WebAssembly;
   } catch (cause) {
     throw failure("internal", "rollcall: this runtime has no WebAssembly; install the package polywasm", cause);

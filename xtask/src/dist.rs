@@ -56,7 +56,7 @@ pub(crate) fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result 
     }
     let name = format!("{TREE}-{VERSION}-{}-{}", std::env::consts::ARCH, std::env::consts::OS);
     write_tree(workspace, binary, &dist.join(&name))?;
-    compress(dist, &name, &format!("{name}.tar.gz"))?;
+    tools::compress(dist, &name, &format!("{name}.tar.gz"))?;
     fs::rename(dist.join(name), dist.join(TREE))?;
     registries::pack(workspace, &dist.join(TREE).join("rollcall"), dist)?;
     npm::pack(workspace, dist)?;
@@ -103,16 +103,6 @@ fn copy_into(workspace: &Workspace, files: &[&str], dir: &Path) -> Result {
         fs::copy(workspace.root.join(file), dir.join(name)).map_err(|e| format!("{file}: {e}"))?;
     }
     Ok(())
-}
-
-/// Compresses the directory `tree` of `dist` into the file `archive` beside it.
-pub(crate) fn compress(dist: &Path, tree: &str, archive: &str) -> Result {
-    let tar = if IS_LINUX { "tar --sort=name --owner=0 --group=0" } else { "tar --uid 0 --gid 0" };
-    Task::words(tar)
-        .args(["--numeric-owner", "-czf", archive, tree])
-        // Without `COPYFILE_DISABLE`, tar on macOS adds an extra file with each file's extended attributes.
-        .env("COPYFILE_DISABLE", "1")
-        .run(dist)
 }
 
 const IS_LINUX: bool = cfg!(target_os = "linux");

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::dist;
 use crate::process::{Result, Task};
+use crate::tools;
 use crate::web::{self, Files};
 use crate::workspace::Workspace;
 
@@ -29,7 +29,7 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
     files.insert("package.json".to_owned(), manifest().into_bytes());
     web::sync_dir(&dir.join("package"), &files)?;
-    dist::compress(dir, "package", TARBALL)?;
+    tools::compress(dir, "package", TARBALL)?;
     Ok(fs::remove_dir_all(dir.join("package"))?)
 }
 

@@ -367,6 +367,20 @@ pub(crate) fn build_book(workspace: &Workspace, source: &Path, site: &Path) -> R
         .run(&workspace.root)
 }
 
+/// Compresses the directory `tree` of `dir` into the file `archive` beside it.
+pub(crate) fn compress(dir: &Path, tree: &str, archive: &str) -> Result {
+    let tar = if cfg!(target_os = "linux") {
+        "tar --sort=name --owner=0 --group=0"
+    } else {
+        "tar --uid 0 --gid 0"
+    };
+    Task::words(tar)
+        .args(["--numeric-owner", "-czf", archive, tree])
+        // Without `COPYFILE_DISABLE`, tar on macOS adds an extra file with each file's extended attributes.
+        .env("COPYFILE_DISABLE", "1")
+        .run(dir)
+}
+
 /// Writes a Debian package of the existing release build to `dir`.
 pub(crate) fn package_for_debian(workspace: &Workspace, dir: &Path) -> Result {
     CARGO_DEB

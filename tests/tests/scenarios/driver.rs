@@ -35,11 +35,11 @@
 //! | `members` | `handle` | a list of `name`, `meta` |
 //! | `subscribe` | `handle`, `prefix`, `usernames`, `user`, `messages`, `since` | `cursor`, `recovered`, `users` |
 
-use rollcall_tests::{TEST_TIMEOUT, program::Program, server::Server, wire::Client};
+use rollcall_tests::{program::Program, server::Server, wire::Client};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::launch::Language;
+use crate::launch::{Language, output_timeout};
 
 /// A running driver program, which runs one client on the test's commands. Dropping it kills the process.
 pub(crate) struct Driver {
@@ -133,7 +133,7 @@ impl Driver {
         if let Some(at) = self.unread.iter().position(&wanted) {
             return self.unread.remove(at);
         }
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + output_timeout();
         while let Ok(Some(line)) = timeout_at(deadline, self.program.next_line()).await {
             let line = serde_json::from_str(&line).unwrap_or_else(|why| panic!("{why}: {line}"));
             if wanted(&line) {

@@ -3,8 +3,10 @@
 use std::{
     cell::Cell,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
+use rollcall_tests::TEST_TIMEOUT;
 use tokio::process::Command;
 
 /// The client under test.
@@ -41,6 +43,11 @@ impl Language {
         command.current_dir(root());
         command
     }
+}
+
+/// How long to wait for a driver's output. Hermes needs seconds of CPU to translate the WebAssembly module.
+pub(crate) fn output_timeout() -> Duration {
+    TEST_TIMEOUT * if BUILD.get() == "hermes" { 3 } else { 1 }
 }
 
 fn javascript_command() -> Command {

@@ -9,8 +9,9 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use super::{VERSION, compress, copy_into};
+use super::{VERSION, copy_into};
 use crate::process::{Result, Task};
+use crate::tools;
 use crate::workspace::Workspace;
 
 pub(super) fn pack(workspace: &Workspace, program: &Path, dist: &Path) -> Result {
@@ -55,7 +56,7 @@ fn pack_for_npm(
     fs::copy(command, dir.join("rollcall"))?;
     fs::copy(workspace.root.join("packaging/description.txt"), dir.join("README.md"))?;
     copy_into(workspace, &["LICENSE-MIT", "LICENSE-APACHE"], &dir)?;
-    compress(dist, "package", &format!("{name}-{VERSION}.tgz"))?;
+    tools::compress(dist, "package", &format!("{name}-{VERSION}.tgz"))?;
     Ok(fs::remove_dir_all(dir)?)
 }
 
