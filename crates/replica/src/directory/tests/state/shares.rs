@@ -68,11 +68,11 @@ fn an_entry_counts_toward_its_last_writer_until_it_ends() {
     assert_eq!(app.shares(), ["ann 967"]);
     app.member("bob", [append("a:t", "x", None)]);
     assert_eq!(app.shares(), ["ann 644", "bob 324"]);
-    app.check_snapshot();
-    app.restore();
-    app.change([append("a:t", "x", None)]);
-    app.expire_at(5000);
     app.leave("ann", "b/ann", "ann");
+    app.restore();
+    assert_eq!(app.shares(), ["bob 324", "ann 322"]);
+    app.call(Call::Commit { commit: Arc::new(changing([append("a:t", "x", None)])), key: None });
+    app.expire_at(5000);
     assert!(app.shares().is_empty(), "{:?}", app.shares());
 }
 
