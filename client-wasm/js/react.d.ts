@@ -1,5 +1,8 @@
 import type { ReactElement, ReactNode } from "react";
-import type { ConnectOptions, Json, Member, Meta, Rollcall, RollcallError, Room, RoomMessage, SetOptions, SharedState } from "./rollcall.js";
+import type {
+  AppMessage, AppTypes, AppValue, ConnectOptions, JsonLike, Member, PlainObject, Rollcall, RollcallError, Room, RoomMessage, SetOptions,
+  SharedState, StateKey, ValueAt, Writable, WritableMeta,
+} from "./rollcall.js";
 
 /** The options of `Rollcall.connect`, or a client that the application creates and closes itself. */
 export type RollcallProviderProps = { children?: ReactNode } & (
@@ -14,33 +17,33 @@ export function RollcallProvider(props: RollcallProviderProps): ReactElement;
 export function useRollcall(): Rollcall | null;
 
 /** Joins exactly this room, without nested rooms, while the component is mounted. `null` joins nothing. */
-export function useRoom<Data = Json, Value = Json>(room: string | null | undefined, options?: RoomOptions<Data>): RoomState<Data, Value>;
+export function useRoom<Data = AppMessage, Value = AppValue, Given = PlainObject>(room: string | null | undefined, options?: RoomOptions<Data, Given>): RoomState<Data, Value>;
 
 /** Receives the messages that back ends publish to the token's subject. */
-export function useNotifications<Data = Json>(options?: NotificationOptions<Data>): FeedState<Data>;
+export function useNotifications<Data = AppMessage>(options?: NotificationOptions<Data>): FeedState<Data>;
 
 export type { RoomMessage };
 
 /** `connecting` and `reconnecting` retry automatically; `error` lasts until `retry()`. */
 export type FeedStatus = "idle" | "connecting" | "connected" | "reconnecting" | "error";
 
-export interface FeedOptions<Data = Json> {
+export interface FeedOptions<Data = AppMessage> {
   /** Start with this many messages from history: 0 to 1000. Default 0. */
   history?: number | undefined;
   /** Called for each new message, including those sent with `store: false`. Not called for history. */
   onMessage?: ((message: RoomMessage<Data>) => void) | undefined;
 }
 
-export interface NotificationOptions<Data = Json> extends FeedOptions<Data> {
+export interface NotificationOptions<Data = AppMessage> extends FeedOptions<Data> {
   /** The recipient. Required only on a server without authentication. */
   user?: string | undefined;
 }
 
-export interface RoomOptions<Data = Json> extends FeedOptions<Data> {
+export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends FeedOptions<Data> {
   /** The name in the room. Without it, the hook only reads messages, like `listen`. */
   as?: string | undefined;
   /** This member's metadata. It is sent again whenever its JSON changes. */
-  meta?: Meta | undefined;
+  meta?: WritableMeta<Given> | undefined;
   /** Defaults to a per-tab device with a token, and to "default" without one. */
   device?: string | undefined;
   /** Stay in the room during a page reload. */
@@ -49,7 +52,7 @@ export interface RoomOptions<Data = Json> extends FeedOptions<Data> {
   state?: boolean | undefined;
 }
 
-export interface FeedState<Data = Json> {
+export interface FeedState<Data = AppMessage> {
   /** The last 1000 messages, oldest first and as edited, without deleted ones and those sent with `store: false`. */
   messages: readonly RoomMessage<Data>[];
   /** Whether eviction or expiry removed messages that `messages` would otherwise have. */
@@ -63,7 +66,11 @@ export interface FeedState<Data = Json> {
   retry(): void;
 }
 
-export interface RoomState<Data = Json, Value = Json> extends FeedState<Data> {
+type StateObject<Value> = AppTypes extends { state: infer Keys }
+  ? (string extends StateKey<Value> ? { readonly [key: string]: Value | undefined } : Readonly<Partial<Keys>>)
+  : { readonly [key: string]: Value | undefined };
+
+export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedState<Data> {
   members: readonly Member[];
   /** Like `room.send`. Waits for a join in progress, except with `store: false`. */
   send: Room<Data>["send"];
@@ -74,11 +81,11 @@ export interface RoomState<Data = Json, Value = Json> extends FeedState<Data> {
   /** Like `room.edit`. */
   editMessage: Room<Data>["edit"];
   /** The room's entries by key. It is empty until connected, and without the option `state`. */
-  state: { readonly [key: string]: Value | undefined };
+  state: StateObject<Value>;
   /** The revision of an entry in this render's `state`, or 0 if it is absent. Pass it as `ifRevision`. */
-  revisionOf(key: string): number;
+  revisionOf(key: StateKey<Value>): number;
   /** Like `room.state.set`. `undefined` deletes the entry. */
-  setState(key: string, value: Value | undefined, options?: SetOptions): Promise<{ revision: number }>;
+  setState<Key extends StateKey<Value>, Given = JsonLike>(key: Key, value: Writable<ValueAt<Value, Key>, Given> | undefined, options?: SetOptions): Promise<{ revision: number }>;
   /** Like `room.state.append`. */
   appendState: SharedState<Value>["append"];
   /** Like `room.state.commit`. */

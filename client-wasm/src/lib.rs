@@ -54,12 +54,8 @@ impl Rollcall {
 
     /// Registers a user. The client keeps the registration through reconnects and failovers
     /// until `disconnectUser` or `close`, or until another session takes it over.
-    #[wasm_bindgen(js_name = connectUser, unchecked_return_type = "Promise<Registered>")]
-    pub fn connect_user(
-        &self,
-        #[wasm_bindgen(unchecked_param_type = "string")] username: JsValue,
-        #[wasm_bindgen(unchecked_optional_param_type = "Registration")] registration: JsValue,
-    ) -> Promise {
+    #[wasm_bindgen(js_name = connectUser, skip_typescript)]
+    pub fn connect_user(&self, username: JsValue, registration: JsValue) -> Promise {
         let named = [("username", &username)];
         self.request(RequestKind::ConnectUser, &named, &registration, ResolveWith::Payload)
     }
@@ -106,13 +102,8 @@ impl Rollcall {
     }
 
     /// Sends a message from a username that this client registered, to its subscribers or `to` one user.
-    #[wasm_bindgen(js_name = sendMessage, unchecked_return_type = "Promise<Sent>")]
-    pub fn send_message(
-        &self,
-        #[wasm_bindgen(unchecked_param_type = "string")] username: JsValue,
-        #[wasm_bindgen(unchecked_param_type = "Json | Bytes")] data: JsValue,
-        #[wasm_bindgen(unchecked_optional_param_type = "SendOptions")] options: JsValue,
-    ) -> Promise {
+    #[wasm_bindgen(js_name = sendMessage, skip_typescript)]
+    pub fn send_message(&self, username: JsValue, data: JsValue, options: JsValue) -> Promise {
         let named = [("username", &username), ("data", &data)];
         self.request(RequestKind::SendMessage, &named, &options, ResolveWith::Payload)
     }

@@ -1,5 +1,6 @@
 //! The TypeScript declarations of results and events, and functions that build event objects.
 
+mod application;
 mod state;
 
 use rollcall_shared::client_session::{Code, State, StateUpdate, WatchEvent};
@@ -109,6 +110,7 @@ pub(crate) const EVENTS: [&str; 9] = [
 // omit absent properties. The `reference` directives load the libraries that wasm-bindgen and `for await` need.
 #[expect(dead_code, reason = "wasm-bindgen's use of it is not seen as one")]
 const TYPES: &str = r#"
+/// <reference lib="es2015.symbol.wellknown" />
 /// <reference lib="es2018.asynciterable" />
 /// <reference lib="esnext.disposable" />
 
@@ -129,7 +131,7 @@ export interface ConnectOptions {
   /** A fixed token. Use `getToken` for tokens that expire. */
   token?: string | undefined;
   /** Returns the token, or `null` while no user is signed in. With `refresh`, it must bypass its cache. Overrides `token`. */
-  getToken?: (() => TokenResult) | ((request: { refresh: boolean }) => TokenResult) | undefined;
+  getToken?: (() => TokenResult) | ((...request: { refresh: boolean }[]) => TokenResult) | undefined;
   /** The operator key of the server in `servers`, instead of a token. It is sent to no other server. */
   key?: string | undefined;
   /** Resolve immediately instead of waiting for a connection. Calls then wait for one. */
@@ -167,10 +169,10 @@ export type Whereabouts =
     }
   | { ip?: undefined; port?: undefined };
 
-export type Registration = Whereabouts & {
+export type Registration<Given = PlainObject> = Whereabouts & {
   /** The user's device. Defaults to "default". */
   device?: string | undefined;
-  meta?: Meta | undefined;
+  meta?: WritableMeta<Given> | undefined;
 };
 
 export interface Registered {
@@ -183,7 +185,7 @@ export interface Address {
   device: string;
   ip?: string;
   port?: number;
-  meta?: Meta;
+  meta?: AppMeta;
   /** When the device registered, in Unix milliseconds, if known. */
   connected_at_ms?: number;
   revision: number;
@@ -244,8 +246,8 @@ export interface Dropped {
 }
 
 /** A message for a room, or for the notifications of a token subject. */
-export type Publication = ({ room: string; user?: undefined } | { user: string; room?: undefined }) & {
-  data: Json | Bytes;
+export type Publication<Given = JsonLike> = ({ room: string; user?: undefined } | { user: string; room?: undefined }) & {
+  data: Writable<AppMessage, Given>;
   event?: string | undefined;
   /** The sender's name, without a slash. Defaults to "server". */
   from?: string | undefined;
@@ -260,7 +262,7 @@ export interface HistoryOptions {
   limit?: number | undefined;
 }
 
-export interface HistoryPage<Data = Json> {
+export interface HistoryPage<Data = AppMessage> {
   /** Oldest first. */
   messages: RoomMessage<Data>[];
   /** Whether older messages are retained or, with `after`, newer ones. */
@@ -303,7 +305,7 @@ export interface UserHere extends ChangeBase {
   type: "UserConnected" | "UserUpdated";
   ip?: string;
   port?: number;
-  meta?: Meta;
+  meta?: AppMeta;
   connected_at_ms?: number;
 }
 
@@ -316,7 +318,7 @@ export interface UserGone extends ChangeBase {
 /** A message. Delivered only to subscriptions with `messages` or `inbox`. */
 export interface Message extends ChangeBase {
   type: "Message";
-  data: Json;
+  data: AppMessage;
   /** The recipient, if this is a direct message. */
   to?: string;
   /** When the message was sent, in Unix milliseconds. */
@@ -354,7 +356,7 @@ export type Change = UserHere | UserGone | Message;
 
 export type JoinOptions = JoinSettings & { as: string };
 
-export type JoinSettings = Whereabouts & ReadOptions & {
+export type JoinSettings<Given = PlainObject> = Whereabouts & ReadOptions & {
   /** The name in the room. Defaults to the token's subject. */
   as?: string | undefined;
   /** Load and follow the room's state. Implies `exact`. */
@@ -363,7 +365,7 @@ export type JoinSettings = Whereabouts & ReadOptions & {
   exact?: boolean | undefined;
   /** Stay in the room during a reload. The user leaves after the grace period unless the tab joins again. */
   keepOnReload?: boolean | undefined;
-  meta?: Meta | undefined;
+  meta?: WritableMeta<Given> | undefined;
   /** Defaults to a per-tab device with a token, and to "default" without one. */
   device?: string | undefined;
 };
@@ -382,22 +384,22 @@ interface RoomEventBase {
   own?: true;
 }
 
-export type RoomEvent<Data = Json> =
-  | (RoomEventBase & { type: "joined"; ip?: string; port?: number; meta?: Meta; connected_at_ms?: number })
-  | (RoomEventBase & { type: "updated"; ip?: string; port?: number; meta?: Meta; connected_at_ms?: number; reason?: "left" | "expired" })
+export type RoomEvent<Data = AppMessage> =
+  | (RoomEventBase & { type: "joined"; ip?: string; port?: number; meta?: AppMeta; connected_at_ms?: number })
+  | (RoomEventBase & { type: "updated"; ip?: string; port?: number; meta?: AppMeta; connected_at_ms?: number; reason?: "left" | "expired" })
   | (RoomEventBase & { type: "left"; reason: "left" | "expired" })
   | RoomMessage<Data>;
 
-export type RoomMessage<Data = Json> = RoomEventBase & Omit<Message, keyof ChangeBase | "type" | "data"> & { type: "message"; data: Data };
+export type RoomMessage<Data = AppMessage> = RoomEventBase & Omit<Message, keyof ChangeBase | "type" | "data"> & { type: "message"; data: Data };
 export type RoomDeletion = Omit<MessageDeleted, "type"> & { type: "deleted" };
 
 /** A handle that only reads. `leave()` ends it. */
-export interface Feed<Data = Json, Value = Json> extends Omit<Room<Data, Value>, "name" | "update" | "send" | typeof Symbol.asyncIterator> {
+export interface Feed<Data = AppMessage, Value = AppValue> extends Omit<Room<Data, Value>, "name" | "update" | "send" | typeof Symbol.asyncIterator> {
   [Symbol.asyncIterator](): Feed<Data, Value>;
 }
 
 /** A handle to a joined room: its members and its ordered events. `Data` is the type of its messages, `Value` of its state. */
-export interface Room<Data = Json, Value = Json> extends Position {
+export interface Room<Data = AppMessage, Value = AppValue> extends Position {
   /** This member's name. */
   readonly name: string;
   /** The room's state. Reading this property throws without the option `state`. */
@@ -413,18 +415,18 @@ export interface Room<Data = Json, Value = Json> extends Position {
   /** After a gap, these messages are no longer in the history. They may have been deleted or edited. */
   on(type: "evicted", handler: (event: RoomEviction) => void): () => void;
   /** A state entry changed. The whole commit has been applied. The iterator does not yield this event. */
-  on(type: "state", handler: (event: StateEvent<Value>) => void): () => void;
+  on(type: "state", handler: (event: KeyedStateEvent<Value>) => void): () => void;
   /** The handle ended: its permission was withdrawn, another session took over the name, or it could not be restored. */
   on(type: "error", handler: (error: RollcallError) => void): () => void;
   /** Replaces this member's address and metadata; omitted fields are cleared. Members receive `updated`. */
-  update(registration: Whereabouts & { meta?: Meta | undefined }): Promise<Registered>;
+  update<Given = PlainObject>(registration: Whereabouts & { meta?: WritableMeta<Given> | undefined }): Promise<Registered>;
   /** Sends a message to the room, or `to` one member. */
-  send(data: Sendable<Data>, options: Omit<SendOptions, "device"> & StoreOption): Promise<Sent | Dropped>;
-  send(data: Sendable<Data>, options?: Omit<SendOptions, "device">): Promise<Sent>;
+  send<Given = JsonLike>(data: Writable<Data, Given>, options: Omit<SendOptions, "device"> & StoreOption): Promise<Sent | Dropped>;
+  send<Given = JsonLike>(data: Writable<Data, Given>, options?: Omit<SendOptions, "device">): Promise<Sent>;
   /** Reads a page of this room's history, without nested rooms and direct messages. */
   history(options?: HistoryOptions): Promise<HistoryPage<Data>>;
   /** Replaces a message's data. Requires the `publish` permission, or `members_edit` for the author. */
-  edit(revision: number, data: Sendable<Data>): Promise<{ revision: number }>;
+  edit<Given = JsonLike>(revision: number, data: Writable<Data, Given>): Promise<{ revision: number }>;
   /** Deletes a message. Requires the same as `edit`. */
   delete(revision: number): Promise<{ revision: number }>;
   /** The next event, or `done` after leaving. Rejects once if another session takes over the name. */
@@ -556,21 +558,20 @@ export interface RollcallEvents {
 
 export interface Rollcall {
   /** Registers as `room/as` and subscribes to the room. Overlapping joins share the registration. */
-  join<Data = Json, Value = Json>(room: string, options?: JoinSettings): Promise<Room<Data, Value>>;
+  join<Data = AppMessage, Value = AppValue, Given = PlainObject>(room: string, options?: JoinSettings<Given>): Promise<Room<Data, Value>>;
   /** Reads exactly this room without joining. `presence: true` adds its members, which a public room does not allow. */
-  listen<Data = Json, Value = Json>(room: string, options?: ListenOptions): Promise<Feed<Data, Value>>;
+  listen<Data = AppMessage, Value = AppValue>(room: string, options?: ListenOptions): Promise<Feed<Data, Value>>;
   /** Reads the messages published to the token's subject. Without authentication, pass `user`. */
-  notifications<Data = Json>(options?: ReadOptions & { user?: string | undefined }): Promise<Omit<Feed<Data>, "state" | "edit">>;
+  notifications<Data = AppMessage>(options?: ReadOptions & { user?: string | undefined }): Promise<Feed<Data>>;
   /** Publishes without joining. Requires the `publish` or `publish_users` permission. */
-  publish(message: Publication & StoreOption): Promise<Sent | Dropped>;
-  publish(message: Publication): Promise<Sent>;
+  publish<Given = JsonLike>(message: Publication<Given> & StoreOption): Promise<Sent | Dropped>;
+  publish<Given = JsonLike>(message: Publication<Given>): Promise<Sent>;
   /** Reads a page of a room's history, or of the token subject's notifications, without subscribing. */
-  getMessages<Data = Json>(options: HistoryOptions & Target): Promise<HistoryPage<Data>>;
+  getMessages<Data = AppMessage>(options: HistoryOptions & Target): Promise<HistoryPage<Data>>;
   /** Lists the rooms that have members, by name. `after` is the last room of the previous page. */
   getRooms(options?: { prefix?: string | undefined; after?: string | undefined; limit?: number | undefined; usage?: boolean | undefined }): Promise<RoomList>;
   /** Deletes a message, and resolves to the revision of the deletion. Requires the `publish` permission. */
   deleteMessage(message: Target & { revision: number }): Promise<{ revision: number }>;
-  sendMessage(username: string, data: Json | Bytes, options: SendOptions & StoreOption): Promise<Sent | Dropped>;
   /** A subscription that also yields edits and, with `deletions`, deletions. */
   subscribe(filter: Filter & { edits: boolean; deletions?: boolean }): Promise<Omit<Watch, "next" | typeof Symbol.asyncIterator> & AsyncIterableIterator<Change | MessageDeleted | MessageEdited>>;
   /** A subscription that also yields deletions. */

@@ -133,6 +133,42 @@ export async function talking(rollcall: Rollcall): Promise<void> {
   }
 }
 
+interface Lossy { title: string; tags: Set<string> }
+interface Callable { inner: { run(): void } }
+
+export async function writing(rollcall: Rollcall, lossy: Lossy, callable: Callable, unknown: unknown): Promise<void> {
+  // @ts-expect-error an interface with a Set
+  await rollcall.publish({ room: "a", data: lossy });
+  // @ts-expect-error an interface with a nested function
+  await rollcall.editMessage({ room: "a", revision: 1, data: [callable] });
+  // @ts-expect-error a value of an unknown type
+  await rollcall.publish({ room: "a", data: unknown });
+  // @ts-expect-error undefined is no message
+  await rollcall.publish({ room: "a", data: undefined });
+  // @ts-expect-error a BigInt
+  await rollcall.publish({ room: "a", data: { id: 1n } });
+  // @ts-expect-error the second change is not JSON
+  await rollcall.commit({ changes: [{ room: "a", key: "k", set: { a: 1 } }, { room: "a", key: "l", set: lossy }] });
+  // @ts-expect-error a message is not JSON
+  await rollcall.commit({ messages: [{ room: "a", data: callable }] });
+  // @ts-expect-error a misspelled lifetime
+  await rollcall.commit({ changes: [{ room: "a", key: "k", set: 1, ttl: 5 }] });
+  // @ts-expect-error metadata is not JSON
+  await rollcall.connectUser("ann", { meta: callable });
+  // @ts-expect-error metadata is not an array
+  await rollcall.join<string>("a", { meta: [1] });
+  // @ts-expect-error metadata is not a function
+  await rollcall.join<string>("a", { meta: () => {} });
+  // @ts-expect-error metadata is not JSON
+  const room = await rollcall.join("a", { meta: lossy });
+  // @ts-expect-error a value is not JSON
+  await room.state.set("k", lossy);
+  // @ts-expect-error a message is not JSON
+  await room.send({ run() {} });
+  // @ts-expect-error only a partial feed yields lost rooms
+  for await (const { type } of await rollcall.listen(["a", "b"])) if (type === "lost") return;
+}
+
 export function listening(rollcall: Rollcall): void {
   // @ts-expect-error an event that does not exist
   rollcall.on("close", () => {});

@@ -263,6 +263,74 @@ export async function sharing(rollcall: Rollcall): Promise<void> {
   for await (const { room } of feed) exactly<string | undefined>()(room);
 }
 
+export async function losing(rollcall: Rollcall): Promise<void> {
+  const feed = await rollcall.listen(["a", "b"], { partial: true });
+  feed.on("lost", ({ room, error }) => [exactly<string>()(room), exactly<RollcallError>()(error)]);
+  for await (const event of feed) if (event.type === "lost") exactly<client.RoomLoss>()(event);
+  for await (const event of await rollcall.listen(["a", "b"])) exactly<client.RoomsEvent>()(event);
+}
+
+// Values typed with `interface` -------------------------------------------------------------------------------------
+
+interface Profile { color: string; away?: boolean; note?: string | undefined }
+interface Card { title: string; owner: Profile; children: readonly Card[] }
+
+export async function interfaces(rollcall: Rollcall, meta: Profile, card: Card, cards: Card[]): Promise<void> {
+  await rollcall.publish({ room: "a", data: card });
+  await rollcall.publish({ user: "ann", data: { cards, meta }, store: false });
+  await rollcall.editMessage({ room: "a", revision: 1, data: cards });
+  await rollcall.sendMessage("ann", card);
+  await rollcall.connectUser("ann", { meta });
+  await rollcall.commit({
+    changes: [{ room: "a", key: "k", set: card }, { room: "a", key: "l", delete: true }, { room: "a", key: "m", set: meta }],
+    messages: [{ room: "a", data: meta }, { user: "ann", data: cards }],
+  });
+  await rollcall.commit({ changes: cards.map((set) => ({ room: "a", key: set.title, set })) });
+  await rollcall.join<Card>("a", { meta });
+  const room = await rollcall.join("a", { meta });
+  await room.update({ meta });
+  await room.edit((await room.send(card)).revision, cards);
+  await room.state.set("k", card);
+  await room.state.commit({ changes: [{ key: "k", set: card }], messages: [{ data: meta }] });
+  const publication: client.Publication = { room: "a", data: cards };
+  const commit: client.Commit = { changes: [{ room: "a", key: "k", set: card }] };
+  const options: JoinOptions = { as: "ann", meta };
+  await Promise.all([rollcall.publish(publication), rollcall.commit(commit), rollcall.join("a", options)]);
+}
+
+// What compiled against earlier releases ----------------------------------------------------------------------------
+
+export async function released(rollcall: Rollcall, options: ConnectOptions, registration: Registration, publication: client.Publication): Promise<unknown> {
+  exactly<client.TokenResult>()(options.getToken?.());
+  exactly<client.TokenResult>()(options.getToken?.({ refresh: true }));
+  await Rollcall.connect({ ...options, getToken: (request: { refresh: boolean }) => String(request.refresh) });
+  const getToken: (() => client.TokenResult) | undefined = options.getToken;
+  const first: Omit<client.Feed<string>, "history"> = await rollcall.notifications<string>();
+  const second: Omit<client.Feed<string>, "state" | "edit"> = await rollcall.notifications<string>();
+  const meta: Meta | undefined = registration.meta;
+  const data: Json | client.Bytes = publication.data;
+  const commit: Rollcall["commit"] = async ({ changes = [] }: client.Commit) => ({ revisions: changes.map(() => 1) });
+  const edits: (Json | client.Bytes)[] = [];
+  const edit: Rollcall["editMessage"] = async ({ data }) => ({ revision: edits.push(data) });
+  const argument: Parameters<Rollcall["commit"]>[0] = { changes: [{ room: "a", key: "k", set: 1 }] };
+  await rollcall.commit(argument);
+  const message: Parameters<Room["send"]>[0] = { a: 1 };
+  await rollcall.publish({ room: "a", data: message });
+  return [commit, edit, getToken, first, second, meta, data];
+}
+
+export async function generic<Data extends Json, Value, Key extends string>(rollcall: Rollcall, room: Room<Data, Value>, data: Data, key: Key, value: Value): Promise<unknown> {
+  await Promise.all([room.send(data), rollcall.publish({ room: "a", data }), room.state.set(key, value), room.state.append(key, "x")]);
+  await room.state.commit({ changes: [{ key, set: value }], messages: [{ data }] });
+  await room.state.commit({ changes: key ? [{ key, set: value }] : [{ key, delete: true }, { key, append: "x" }], messages: [] });
+  await rollcall.commit({ changes: [...[1, 2].map((set) => ({ room: "a", key, set })), { room: "a", key, set: "x" }] });
+  const commit: client.Commit<Value> = { changes: [{ room: "a", key, set: value }] };
+  await room.state.commit(commit);
+  room.on("state", (event) => exactly<client.StateEvent<Value>>()(event));
+  const read: [Value | undefined, [string, Value][]] = [room.state.get(key), room.state.entries(key)];
+  return read;
+}
+
 export function ordering(): void {
   const order = new Order<{ number: number; text: string }>({ begin: 1, patience: 100 });
   order.push({ number: 1, text: "hello" });

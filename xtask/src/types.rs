@@ -13,7 +13,15 @@ use crate::workspace::Workspace;
 use crate::{javascript, npm};
 
 /// The TypeScript test programs and their compiler settings.
-const SOURCES: [&str; 4] = ["exact.ts", "refused.ts", "surface.ts", "tsconfig.json"];
+const SOURCES: [&str; 7] = [
+    "declared.json",
+    "declared.ts",
+    "exact.ts",
+    "manual.json",
+    "refused.ts",
+    "surface.ts",
+    "tsconfig.json",
+];
 
 /// Compiler flags for the two environments to check: Node.js module resolution without DOM types, and bundler
 /// resolution with them.
@@ -26,9 +34,11 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     let project = workspace.root.join("target/types");
     create_project(workspace, &project)?;
     let compiler = javascript::package(workspace, "typescript/bin/tsc").display().to_string();
-    for environment in ENVIRONMENTS {
+    // A declaration of `AppTypes` applies to its whole program, so each has a project of its own.
+    let declared = ["declared.json", "manual.json"].map(|it| (it, ENVIRONMENTS[0]));
+    for (settings, environment) in ENVIRONMENTS.map(|it| (".", it)).into_iter().chain(declared) {
         Task::new("node")
-            .args([compiler.as_str(), "--project", ".", "--pretty", "false"])
+            .args([compiler.as_str(), "--project", settings, "--pretty", "false"])
             .args(environment.iter().copied())
             .run(&project)
             .map_err(|error| format!("{error}\n   the programs are in client-wasm/types"))?;
@@ -52,10 +62,12 @@ fn create_project(workspace: &Workspace, project: &Path) -> Result {
     web::sync_dir(project, &sources(&workspace.root.join("client-wasm/types"))?)?;
     let readme = fs::read_to_string(npm::package_dir(workspace).join("README.md"))?;
     fs::write(project.join("readme.ts"), example(&readme)?)?;
+    let manual = fs::read_to_string(workspace.root.join("docs/clients/typescript.md"))?;
+    fs::write(project.join("manual.ts"), example(&manual.replace("```ts\n", "```js\n"))?)?;
     npm::install(workspace, project)
 }
 
-/// Extracts the first example in the package's README as a TypeScript module.
+/// Extracts the first example of a page as a TypeScript module.
 fn example(readme: &str) -> Result<String> {
     let code = readme.split_once("```js\n").and_then(|(_, rest)| rest.split_once("```"));
     let (code, _) = code.ok_or("the package's README has no example in JavaScript")?;

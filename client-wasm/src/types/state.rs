@@ -2,9 +2,10 @@
 
 use wasm_bindgen::prelude::*;
 
-// The `reference` directives work only at the top of the file, and either section may come first.
+// The `reference` directives work only at the top of the file, and any section may come first.
 #[wasm_bindgen(typescript_custom_section)]
 const SECTION: &str = r#"
+/// <reference lib="es2015.symbol.wellknown" />
 /// <reference lib="es2018.asynciterable" />
 /// <reference lib="esnext.disposable" />
 
@@ -39,7 +40,7 @@ export interface Position {
   readonly truncated: boolean;
 }
 
-export interface MessageEdited<Data = Json> {
+export interface MessageEdited<Data = AppMessage> {
   type: "MessageEdited";
   room: string;
   /** The revision of the edited message. */
@@ -48,7 +49,7 @@ export interface MessageEdited<Data = Json> {
   revision: number;
 }
 
-export type RoomEdit<Data = Json> = Omit<MessageEdited<Data>, "type"> & { type: "edited" };
+export type RoomEdit<Data = AppMessage> = Omit<MessageEdited<Data>, "type"> & { type: "edited" };
 
 export interface RoomEviction {
   type: "evicted";
@@ -56,23 +57,31 @@ export interface RoomEviction {
 }
 
 /** An event of a feed of several rooms. A notification has `user` instead of `room`. */
-export type RoomsEvent<Data = Json> = (Exclude<RoomEvent<Data>, { type: "message" }> & { room: string }) | (RoomMessage<Data> & { room?: string });
+export type RoomsEvent<Data = AppMessage> = (Exclude<RoomEvent<Data>, { type: "message" }> & { room: string }) | (RoomMessage<Data> & { room?: string });
 
-/** A handle that reads several rooms as one ordered stream. */
-export interface RoomsFeed<Data = Json, Value = Json> extends Position {
+/** A feed with `partial: true` may no longer read this room, and continues with the others. */
+export interface RoomLoss {
+  type: "lost";
+  room: string;
+  error: RollcallError;
+}
+
+/** A handle that reads several rooms as one ordered stream. `Loss` is `RoomLoss` with `partial: true`. */
+export interface RoomsFeed<Data = AppMessage, Value = AppValue, Loss = never> extends Position {
   readonly members: (Member & { room: string })[];
   on<Type extends RoomEvent["type"]>(type: Type, handler: (event: Extract<RoomsEvent<Data>, { type: Type }>) => void): () => void;
   on(type: "deleted", handler: (event: RoomDeletion) => void): () => void;
   on(type: "edited", handler: (event: RoomEdit<Data>) => void): () => void;
   on(type: "evicted", handler: (event: RoomEviction) => void): () => void;
-  on(type: "state", handler: (event: StateEvent<Value>) => void): () => void;
+  on(type: "state", handler: (event: KeyedStateEvent<Value>) => void): () => void;
+  on(type: "lost", handler: (event: RoomLoss) => void): () => void;
   on(type: "error", handler: (error: RollcallError) => void): () => void;
   /** The state of one of the rooms. Throws without the option `state`. */
   stateOf(room: string): SharedState<Value>;
   history(options: HistoryOptions & Target): Promise<HistoryPage<Data>>;
-  next(): Promise<IteratorResult<RoomsEvent<Data>, undefined>>;
-  return(): Promise<IteratorResult<RoomsEvent<Data>, undefined>>;
-  [Symbol.asyncIterator](): RoomsFeed<Data, Value>;
+  next(): Promise<IteratorResult<RoomsEvent<Data> | Loss, undefined>>;
+  return(): Promise<IteratorResult<RoomsEvent<Data> | Loss, undefined>>;
+  [Symbol.asyncIterator](): RoomsFeed<Data, Value, Loss>;
   leave(): Promise<void>;
 }
 
@@ -95,18 +104,26 @@ export interface Lifetime {
 
 export type SetOptions = WriteOptions & Lifetime;
 
-export type StateChange<Value = Json> = { key: string } & (
-  | ({ set: Sendable<Value>; append?: undefined; delete?: undefined } & Lifetime)
-  | { append: string; offset?: number | undefined; set?: undefined; delete?: undefined }
+export type StateChange<Value = AppValue, Given = JsonLike, Key = StateKey<Value>> = Key extends unknown ? { key: Key } & (
+  | ({ set: Writable<ValueAt<Value, Key>, Given>; append?: undefined; delete?: undefined } & Lifetime)
+  | { key: TextKey<Value>; append: string; offset?: number | undefined; set?: undefined; delete?: undefined }
   | { delete: true; set?: undefined; append?: undefined }
-);
+) : never;
+
+type CommitMessage<Where, Given> = (Where | Target) & Omit<Publication, "room" | "user" | "data"> & { data: Writable<AppMessage, Given> };
 
 /** Conditions, changes and messages that apply all or not at all. */
-export interface Commit<Value = Json, Where = { room: string }> {
+export interface Commit<Value = AppValue, Where = { room: string }> {
   /** Each requires the entry's last change to have this revision. 0 requires it to be absent. */
-  conditions?: readonly (Where & { key: string; revision: number })[] | undefined;
+  conditions?: readonly (Where & { key: StateKey<Value>; revision: number })[] | undefined;
   changes?: readonly (Where & StateChange<Value>)[] | undefined;
-  messages?: readonly ((Where | Target) & Omit<Publication, "room" | "user">)[] | undefined;
+  messages?: readonly CommitMessage<Where, JsonLike>[] | undefined;
+}
+
+/** A commit whose values and messages are each checked to be JSON. TypeScript infers their types as `Sets` and `Sends`. */
+export interface CheckedCommit<Value, Where, Sets extends readonly unknown[], Sends extends readonly unknown[]> extends Pick<Commit<Value, Where>, "conditions"> {
+  changes?: readonly [...{ [At in keyof Sets]: Where & StateChange<Value, Sets[At]> }] | readonly (Where & StateChange<Value, never>)[] | undefined;
+  messages?: readonly [...{ [At in keyof Sends]: CommitMessage<Where, Sends[At]> }] | readonly CommitMessage<Where, never>[] | undefined;
 }
 
 export interface Committed {
@@ -114,14 +131,16 @@ export interface Committed {
   revisions: number[];
 }
 
-export interface StatePage<Value = Json> {
+type StoredEntry<Value, Key = StateKey<Value>> = Key extends unknown ? { key: Key; value: ValueAt<Value, Key>; revision: number } : never;
+
+export interface StatePage<Value = AppValue> {
   /** Sorted by the bytes of their keys. */
-  entries: { key: string; value: Value; revision: number }[];
+  entries: StoredEntry<Value>[];
   more: boolean;
   revision: number;
 }
 
-export interface StateEvent<Value = Json> {
+export interface StateEvent<Value = AppValue> {
   type: "state";
   room: string;
   key: string;
@@ -138,31 +157,38 @@ export interface StateEvent<Value = Json> {
 }
 
 /** The local copy of a room's state. Writes resolve once the copy shows them, and reject with a `CommitError`. */
-export interface SharedState<Value = Json> {
+export interface SharedState<Value = AppValue> {
   readonly size: number;
   /** The entry's value. Do not modify it. */
-  get(key: string): Value | undefined;
-  has(key: string): boolean;
+  get<Key extends StateKey<Value>>(key: Key): ValueAt<Value, Key> | undefined;
+  has(key: StateKey<Value>): boolean;
   /** The revision of the entry's last change, or 0 if it is absent. */
-  revision(key: string): number;
+  revision(key: StateKey<Value>): number;
   /** The keys with this prefix and their values, sorted by the bytes of the keys. */
-  entries(prefix?: string): [string, Value][];
-  set(key: string, value: Sendable<Value>, options?: SetOptions): Promise<{ revision: number }>;
+  entries<Prefix extends string = "">(prefix?: Prefix): StateEntry<Value, Prefix>[];
+  set<Key extends StateKey<Value>, Given = JsonLike>(key: Key, value: Writable<ValueAt<Value, Key>, Given>, options?: SetOptions): Promise<{ revision: number }>;
   /** Extends or creates a string. `offset` must equal its length in UTF-8 bytes. */
-  append(key: string, text: string, options?: WriteOptions & { offset?: number | undefined }): Promise<{ revision: number }>;
-  delete(key: string, options?: WriteOptions): Promise<{ revision: number }>;
+  append(key: TextKey<Value>, text: string, options?: WriteOptions & { offset?: number | undefined }): Promise<{ revision: number }>;
+  delete(key: StateKey<Value>, options?: WriteOptions): Promise<{ revision: number }>;
   /** `room` defaults to this room. */
-  commit(commit: Commit<Value, { room?: string | undefined }>): Promise<Committed>;
+  commit<Sets extends readonly unknown[] = JsonLike[], Sends extends readonly unknown[] = JsonLike[]>(commit: CheckedCommit<Value, { room?: string | undefined }, Sets, Sends>): Promise<Committed>;
 }
 
 export interface Rollcall {
+  /** Registers a user, through reconnects and failovers, until `disconnectUser`, `close` or a takeover by another session. */
+  connectUser<Given = PlainObject>(username: string, registration?: Registration<Given>): Promise<Registered>;
+  /** Sends a message from a username that this client registered, to its subscribers or `to` one user. */
+  sendMessage<Given = JsonLike>(username: string, data: Writable<AppMessage, Given>, options: SendOptions & StoreOption): Promise<Sent | Dropped>;
+  sendMessage<Given = JsonLike>(username: string, data: Writable<AppMessage, Given>, options?: SendOptions): Promise<Sent>;
+  /** With `partial`, a room that the client may not read yields `lost` instead of ending the feed, unless it is the last. */
+  listen<Data = AppMessage, Value = AppValue>(rooms: readonly string[], options: ListenOptions & { user?: string | true | undefined; partial: boolean | undefined }): Promise<RoomsFeed<Data, Value, RoomLoss>>;
   /** Reads 1 to 256 rooms as one stream. `user` adds a subject's notifications; `true` stands for the token's. */
-  listen<Data = Json, Value = Json>(rooms: readonly string[], options?: ListenOptions & { user?: string | true | undefined }): Promise<RoomsFeed<Data, Value>>;
+  listen<Data = AppMessage, Value = AppValue>(rooms: readonly string[], options?: ListenOptions & { user?: string | true | undefined }): Promise<RoomsFeed<Data, Value>>;
   /** Replaces a message's data, and resolves to the revision of the edit. */
-  editMessage(message: { room: string; revision: number; data: Json | Bytes }): Promise<{ revision: number }>;
+  editMessage<Given = JsonLike>(message: { room: string; revision: number; data: Writable<AppMessage, Given> }): Promise<{ revision: number }>;
   /** Changes state and publishes in any rooms, atomically. Requires `publish`, or `by`: a name that this client has in each changed room. */
-  commit(commit: Commit & { by?: string | undefined }): Promise<Committed>;
+  commit<Sets extends readonly unknown[] = JsonLike[], Sends extends readonly unknown[] = JsonLike[]>(commit: CheckedCommit<AppValue, { room: string }, Sets, Sends> & { by?: string | undefined }): Promise<Committed>;
   /** Reads a page of a room's state without subscribing. `after` is the last key of the previous page. */
-  getState<Value = Json>(options: { room: string; prefix?: string | undefined; after?: string | undefined; limit?: number | undefined }): Promise<StatePage<Value>>;
+  getState<Value = AppValue>(options: { room: string; prefix?: string | undefined; after?: string | undefined; limit?: number | undefined }): Promise<StatePage<Value>>;
 }
 "#;

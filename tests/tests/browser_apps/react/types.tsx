@@ -15,6 +15,16 @@ function Chat() {
   return <p>{members[0]?.name} {messages[0]?.data.text} {error?.code}</p>;
 }
 
+interface Profile { color: string }
+
+export function useInterfaces(meta: Profile) {
+  const { send, setState, update } = useRoom("general", { as: "ann", meta });
+  useRoom<{ text: string }>("general", { as: "ann", meta });
+  // @ts-expect-error: not JSON
+  void setState("k", { tags: new Set() });
+  return [send(meta), setState("k", meta), update({ meta })];
+}
+
 <RollcallProvider servers={["ws://a"]} getToken={async () => "token"}><Chat /></RollcallProvider>;
 <RollcallProvider client={Rollcall.connect({ servers: ["ws://a"] })} />;
 // @ts-expect-error: neither servers nor a client
