@@ -1,54 +1,47 @@
 // Reading rooms or a user's notifications: members, state, handlers and an async iterator on top of one subscription.
 //
-// The subscription has two readers. One is drained at once, for `members`, state and the handlers. The other is read at the
-// iterator's pace, and the WebAssembly module pauses it when it falls behind.
+// One reader is drained at once, for the state and the handlers. The iterator is the same reader at the application's pace.
 
 import { checkHistory, describe, failure, invalid, readOptions, toName, toNames } from "./arguments.js";
+import { Backlog, isAmendment } from "./backlog.js";
+import { bindHandle } from "./handle.js";
+import { Reader } from "./reader.js";
 import { Reloader } from "./reload.js";
 import { encodeData, getMessages, retryForbidden, subjectOf } from "./requests.js";
 import { Roster } from "./roster.js";
 import { StateStore } from "./state.js";
+import { subscribe, subscribeToRest } from "./subscription.js";
 
-/** @import { Failure, Options } from "./arguments.js" */
+/** @import { Failure } from "./arguments.js" */
 /** @import { Holder, Membership } from "./membership.js" */
-/** @import { Reader } from "./requests.js" */
-/** @import { Change, RoomEvent, User } from "./roster.js" */
-/** @import { StateUpdate } from "./state.js" */
-/**
- * @typedef {{ users: User[], revision: number, cursor: string, recovered?: boolean, truncated: boolean, gaps: number }} Position
- * @typedef {Position & { next(): Promise<IteratorResult<Change>>, return(): unknown, fork(): Watch, detach(): void }} Watch
- */
-/**
- * A subscription's two readers, and its first state.
- * @typedef {{ watch: Watch, live: Watch, users: User[], revision: number, state: StateUpdate | undefined }} Subscription
- */
+/** @import { FeedEvent, Step } from "./reader.js" */
+/** @import { Requester } from "./requests.js" */
+/** @import { Start } from "./subscription.js" */
 /** @typedef {{ room: string } | { user: string } | undefined} Target The history that a feed reads; absent for several rooms. */
-/**
- * A reader that starts after a full backlog, with the revisions of the last message, deletion or edit that the main
- * reader skipped and that this one delivered.
- * @typedef {{ watch: Watch, skipped: number, delivered: number }} Overflow
- */
-/** @typedef {{ type?: string, deleted?: unknown, edited?: unknown, data?: unknown, revision?: unknown }} Notice An event for handlers. */
-/** @typedef {{ event: Notice & { type: string, revision: number, store?: false }, cursor: string }} Postponed A message, or after a resume a deletion or edit that had no handler. */
-/** @typedef {(event: Notice | Failure) => void} Handler */
+/** @typedef {(event: FeedEvent | Failure) => void} Handler */
 
 /**
- * @param {Reader} client
+ * @param {Requester} client
  * @param {unknown} name One room or an array of rooms.
  * @param {unknown} options
  */
 export async function listen(client, name, options) {
   const target = Array.isArray(name) ? undefined : { room: toName("room", name) };
-  const filter = target ?? { rooms: toNames(name, "rooms") };
-  const { history = 0, presence = false, user, ...others } = readOptions("listen", options, ["history", "presence", "since", "state", "user"]);
+  const rooms = target ? undefined : [...new Set(toNames(name, "rooms"))];
+  const { history = 0, presence = false, user, partial = false, ...others } = readOptions("listen", options, ["history", "presence", "since", "state", "user", "partial"]);
   checkHistory(history);
   if (target && user !== undefined) throw invalid("user", "needs an array of rooms, such as listen([room], { user })");
+  if (typeof partial !== "boolean") throw invalid("partial", `must be true or false, got ${describe(partial)}`);
   const subject = user === true ? await subjectOf(client, "user") : user;
-  return new Feed(client, target, await retryForbidden(client, () => subscribe(client, { ...filter, ...others, user: subject, presence, messages: history })));
+  const filter = { ...target, rooms, ...others, user: subject, presence, messages: history };
+  const losable = (partial && rooms) || [];
+  // A room is given up only after a new token has not helped.
+  const starting = retryForbidden(client, () => subscribe(client, filter, losable));
+  return new Feed(client, target, await starting.catch((error) => subscribeToRest(client, filter, losable, error)));
 }
 
 /**
- * @param {Reader} client
+ * @param {Requester} client
  * @param {unknown} options
  */
 export async function notifications(client, options) {
@@ -60,37 +53,23 @@ export async function notifications(client, options) {
   return new Feed(client, target, await retryForbidden(client, () => subscribe(client, { ...target, since, messages: history })));
 }
 
-/**
- * @param {Reader} client
- * @param {Options} filter
- * @returns {Promise<Subscription>}
- */
-export async function subscribe(client, filter) {
-  const [watch, live] = await client.subscribePair({ ...filter, deletions: true, edits: true });
-  const { users, revision } = watch;
-  // The session queues the state as the first event.
-  const state = filter.state === true ? (await live.next()).value : undefined;
-  return { watch, live, users, revision, state };
-}
-
 export class Feed {
   #client;
   #target;
   #membership;
   #holder;
-  #watch;
-  #live;
+  #subscription;
+  #reader;
+  #iterator;
+  #backlog = new Backlog();
   #store;
   #reloader;
-  /** The gaps of the live reader that the reloader knows. */
+  /** The gaps that the reloader knows. */
   #gaps;
-  /** The position after the last event that handlers received, and the same for the iterator. */
+  /** The position after the last event that handlers received. */
   #handledCursor;
-  #iteratedCursor;
-  /** The members after the last event received. */
-  #current;
-  /** The members after the last event that the iterator returned. */
-  #iterated;
+  /** @type {Promise<unknown>} The iterator's last call, which the next one waits for. */
+  #reading = Promise.resolve();
   #isIterated = false;
   /** After `break`, `members` stays as of the last event read. */
   #hasLeftLoop = false;
@@ -98,10 +77,8 @@ export class Feed {
   #isClosed = false;
   /** @type {Map<string, Set<{ handler: Handler }>>} */
   #handlers = new Map(EVENT_TYPES.map((type) => [type, new Set()]));
-  /** @type {Postponed[] | undefined} The events that wait for the first message handler. */
-  #backlog = [];
-  /** @type {Overflow | undefined} Supplies the messages that did not fit into the backlog. */
-  #overflow;
+  /** @type {FeedEvent[]} The lost rooms that wait for their first handler. */
+  #losses = [];
   #prefix;
   /** @type {Promise<void> | undefined} */
   #left;
@@ -110,47 +87,47 @@ export class Feed {
   #error;
 
   /**
-   * @param {Reader} client
+   * @param {Requester} client
    * @param {Target} target
-   * @param {Subscription} subscription
+   * @param {Start} start
    * @param {Membership} [membership] The registration of a joined room, which ends together with the feed.
    * @param {Holder} [holder]
    */
-  constructor(client, target, { watch, live, state, ...snapshot }, membership, holder) {
+  constructor(client, target, { subscription, watches, snapshot, state }, membership, holder) {
     this.#client = client;
     this.#target = target;
     this.#membership = membership;
     this.#holder = holder;
-    this.#watch = watch;
-    this.#live = live;
-    this.#gaps = live.gaps;
-    this.#handledCursor = this.#iteratedCursor = watch.cursor;
+    this.#subscription = subscription;
+    this.#prefix = target && ("room" in target ? `${target.room}/` : "");
+    const roster = new Roster(this.#prefix, membership?.username, snapshot);
+    this.#reader = new Reader(subscription, watches[1], roster);
+    this.#iterator = new Reader(subscription, watches[0], roster.copy());
+    this.#gaps = this.#reader.gaps;
+    this.#handledCursor = this.#iterator.cursor;
     this.#store = state && new StateStore(state, async (commit) => client.sendRequest("Commit", { ...commit, by: this.#author() }));
-    this.#reloader = new Reloader(client, (event) => this.#amend(event));
+    this.#reloader = new Reloader(client, (event) => this.#emit(event));
     client.on("resync", this.#checkForGap);
-    const prefix = target && ("room" in target ? `${target.room}/` : "");
-    this.#prefix = prefix;
-    this.#current = new Roster(prefix, membership?.username, snapshot);
-    this.#iterated = new Roster(prefix, membership?.username, snapshot);
     if (holder) {
       holder.onLost = (error) => {
         this.#error = error;
         this.#fail(error);
       };
     }
-    this.#follow(live).catch((error) => this.#fail(error));
+    bindHandle(this, ["name", "state", "cursor", "recovered", "truncated"]);
+    this.#follow().catch((error) => this.#fail(error));
   }
 
   get cursor() {
-    return this.#isIterated && !this.#isDispatching ? this.#iteratedCursor : this.#handledCursor;
+    return this.#isIterated && !this.#isDispatching ? this.#iterator.cursor : this.#handledCursor;
   }
 
   get recovered() {
-    return (this.#isIterated ? this.#watch : this.#live).recovered;
+    return (this.#isIterated ? this.#iterator : this.#reader).recovered;
   }
 
   get truncated() {
-    return (this.#isIterated ? this.#watch : this.#live).truncated;
+    return (this.#isIterated ? this.#iterator : this.#reader).truncated;
   }
 
   get state() {
@@ -167,8 +144,8 @@ export class Feed {
 
   get members() {
     if (this.#left && !this.#hasLeftLoop) return [];
-    if (this.#isIterated && !this.#isDispatching) return this.#iterated.members;
-    return this.#isClosed ? [] : this.#current.members;
+    if (this.#isIterated && !this.#isDispatching) return this.#iterator.members;
+    return this.#isClosed ? [] : this.#reader.members;
   }
 
   /**
@@ -182,6 +159,7 @@ export class Feed {
     const entry = { handler };
     handlers.add(entry);
     if (type === "message") queueMicrotask(() => this.#flushBacklog());
+    if (type === "lost") queueMicrotask(() => this.#flushLosses());
     return () => {
       handlers.delete(entry);
     };
@@ -211,8 +189,8 @@ export class Feed {
   }
 
   leave() {
-    this.#watch.return();
-    this.#backlog = undefined;
+    this.#subscription.close();
+    this.#backlog.close();
     this.#stop();
     this.#leaving.abort();
     return (this.#left ??= this.#release());
@@ -223,24 +201,10 @@ export class Feed {
     return this.#leaving.signal;
   }
 
-  async next() {
+  next() {
     this.#isIterated = true;
-    for (let next = await this.#watch.next(); !next.done; next = await this.#watch.next()) {
-      this.#iteratedCursor = this.#watch.cursor;
-      const event = this.#iterated.apply(next.value);
-      if (!event) continue;
-      // An application that reads live messages here does not expect them again in a later handler.
-      if (event.type === "message" && !event.history) {
-        this.#flushBacklog();
-        if (this.#backlog) this.#endOverflow();
-        this.#backlog = undefined;
-      }
-      return { value: event, done: false };
-    }
-    const error = this.#error;
-    this.#error = undefined;
-    if (error) throw error;
-    return { value: undefined, done: true };
+    const read = () => this.#read();
+    return (this.#reading = this.#reading.then(read, read));
   }
 
   async return() {
@@ -262,11 +226,11 @@ export class Feed {
 
   // The client does not say which subscription had a gap.
   #checkForGap = () => {
-    const { gaps, revision } = this.#live;
+    const { gaps, revision } = this.#reader;
     if (gaps === this.#gaps) return;
     this.#gaps = gaps;
     const isNoticed = ["deleted", "edited", "evicted"].some((type) => this.#handlers.get(type)?.size);
-    if (isNoticed || this.#backlog?.length) this.#reloader.handleGap(revision);
+    if (isNoticed || !this.#backlog.isEmpty) this.#reloader.handleGap(revision);
   };
 
   #stop() {
@@ -279,105 +243,79 @@ export class Feed {
     if (this.#holder) await this.#membership?.release(this.#holder);
   }
 
-  /** @param {Watch} watch */
-  async #follow(watch) {
-    for (let next = await watch.next(); !next.done; next = await watch.next()) {
+  async #read() {
+    for (let step = await this.#iterator.next(); step; step = await this.#iterator.next()) {
+      const { event } = step;
+      if (!event || isAmendment(event)) continue;
+      // An application that reads live messages here does not expect them again in a later handler.
+      if (event.type === "message" && !event.history) {
+        this.#flushBacklog();
+        if (this.#backlog.phase === "waiting") this.#backlog.close();
+      }
+      return { value: event, done: false };
+    }
+    const error = this.#error;
+    this.#error = undefined;
+    if (error) throw error;
+    return { value: undefined, done: true };
+  }
+
+  async #follow() {
+    for (let step = await this.#reader.next(); step; step = await this.#reader.next()) {
       this.#flushBacklog();
-      this.#receive(next.value, watch);
+      this.#receive(step);
     }
     this.#isClosed = true;
     this.#stop();
     await this.#release();
   }
 
-  /**
-   * @param {Change} change
-   * @param {Watch} watch The reader that returned the change.
-   */
-  #receive(change, watch) {
-    const event = this.#current.apply(change);
-    const amendment = toAmendment(change);
-    this.#reloader.observe(change);
-    if (this.#overflow && (event?.type === "message" || amendment)) return this.#skip(this.#overflow, change);
-    if (event?.type === "message" && this.#backlog) return this.#postpone(this.#backlog, event, watch);
+  /** @param {Step} step */
+  #receive(step) {
+    const { change, event } = step;
+    if (change) this.#reloader.observe(change);
+    if (event && this.#mustWait(event)) {
+      // The handlers of deletions and edits do not wait for a message handler.
+      if (isAmendment(event) && this.#backlog.phase === "waiting") this.#emit(event);
+      return this.#backlog.add(step, this.#reader);
+    }
+    if (this.#backlog.isEmpty) this.#handledCursor = step.cursor;
+    if (event?.type === "lost") {
+      this.#store?.remove(String(event.room));
+      this.#reloader.removeRoom(String(event.room));
+      this.#losses.push(event);
+      this.#flushLosses();
+      this.#checkForGap();
+    } else if (event) this.#emit(event);
+    else if (change?.type === "State") for (const changed of this.#store?.apply(change) ?? []) this.#emit(changed);
+  }
+
+  /** @param {FeedEvent} event */
+  #mustWait(event) {
+    if (this.#backlog.phase === "closed") return false;
+    if (!isAmendment(event)) return event.type === "message";
     // A resume can replay a deletion or edit of a message from an earlier run before the application has added handlers.
-    if (amendment && this.#backlog && watch.recovered !== undefined && !this.#handlers.get(amendment.type)?.size) {
-      this.#amend(amendment);
-      return this.#postpone(this.#backlog, amendment, watch);
-    }
-    if (!this.#overflow && !this.#backlog?.length) this.#handledCursor = watch.cursor;
-    if (event) this.#dispatch(event.type, event);
-    else if (amendment) this.#amend(amendment);
-    else if (change.type === "State") for (const changed of this.#store?.apply(change) ?? []) this.#dispatch("state", changed);
-  }
-
-  /**
-   * @param {Postponed[]} backlog
-   * @param {Postponed["event"]} event
-   * @param {Watch} watch The reader that returned the event.
-   */
-  #postpone(backlog, event, watch) {
-    if (event.store === false || backlog.push({ event, cursor: watch.cursor }) < MAX_BACKLOG) return;
-    this.#overflow = { watch: watch.fork(), skipped: event.revision, delivered: event.revision };
-  }
-
-  /**
-   * Leaves a message, deletion or edit to the overflow reader.
-   * @param {Overflow} overflow
-   * @param {Change} change
-   */
-  #skip(overflow, change) {
-    if (change.ordered === false) return;
-    overflow.skipped = change.revision;
-    // Without a message handler the overflow reader is not read, but other handlers must not wait for it.
-    const amendment = toAmendment(change);
-    if (amendment && this.#backlog) this.#amend(amendment);
-    if (overflow.delivered === overflow.skipped) this.#endOverflow();
-  }
-
-  /**
-   * Passes the messages after the backlog to the handlers, until the main reader can take over.
-   * @param {Overflow} overflow
-   */
-  async #drain(overflow) {
-    const roster = new Roster(this.#prefix, this.#membership?.username, { users: [], revision: 0 });
-    while (overflow.delivered !== overflow.skipped) {
-      const { done, value } = await overflow.watch.next();
-      if (done) return;
-      const amendment = toAmendment(value);
-      if (value.type !== "Message" && !amendment) continue;
-      if (value.ordered !== false) overflow.delivered = value.revision;
-      this.#handledCursor = overflow.watch.cursor;
-      const event = roster.apply(value);
-      if (event) this.#dispatch("message", event);
-      else if (amendment) this.#amend(amendment);
-    }
-    this.#endOverflow();
-  }
-
-  #endOverflow() {
-    this.#overflow?.watch.detach();
-    this.#overflow = undefined;
-  }
-
-  /** @param {Notice & { type: string }} notice An event about earlier messages. */
-  #amend(notice) {
-    this.#backlog = this.#backlog?.filter(({ event }) => event.revision !== notice.deleted);
-    const edited = this.#backlog?.find(({ event }) => event.revision === notice.edited);
-    if (edited) Object.assign(edited.event, { data: notice.data, edit_revision: notice.revision });
-    this.#dispatch(notice.type, notice);
+    return this.#backlog.isFull || (this.#reader.recovered !== undefined && !this.#handlers.get(event.type)?.size);
   }
 
   #flushBacklog() {
-    const backlog = this.#backlog;
-    if (!backlog || this.#handlers.get("message")?.size === 0) return;
-    this.#backlog = undefined;
-    for (const { event, cursor } of backlog) {
-      if (this.#left) return;
+    if (this.#backlog.phase !== "waiting" || this.#handlers.get("message")?.size === 0) return;
+    const draining = this.#backlog.drain(({ event, cursor }) => {
+      if (!event || this.#left) return;
       this.#handledCursor = cursor;
-      this.#dispatch(event.type, event);
-    }
-    if (this.#overflow) this.#drain(this.#overflow).catch((error) => this.#fail(error));
+      this.#emit(event);
+    });
+    draining.catch((error) => this.#fail(error));
+  }
+
+  #flushLosses() {
+    if (this.#handlers.get("lost")?.size) for (const loss of this.#losses.splice(0)) this.#emit(loss);
+  }
+
+  /** @param {FeedEvent} event */
+  #emit(event) {
+    if (isAmendment(event)) this.#backlog.amend(event);
+    this.#dispatch(event.type, event);
   }
 
   /** @param {Failure} error */
@@ -385,13 +323,14 @@ export class Feed {
     // The signed-in user has changed, and the state may be private to the previous one.
     if (error.field === "sub") this.#store?.clear();
     if (this.#left) return;
+    if (this.#subscription.close(error)) this.#error = error;
     this.leave().catch(() => {});
     this.#dispatch("error", error);
   }
 
   /**
    * @param {string} type
-   * @param {Notice | Failure} event
+   * @param {FeedEvent | Failure} event
    */
   #dispatch(type, event) {
     const handlers = this.#handlers.get(type) ?? new Set();
@@ -408,14 +347,4 @@ export class Feed {
   }
 }
 
-/**
- * The handler event for a deletion or an edit.
- * @param {Change} change
- */
-function toAmendment(change) {
-  if (change.deleted) return { ...change, type: "deleted" };
-  return change.edited ? { ...change, type: "edited" } : undefined;
-}
-
-const EVENT_TYPES = ["message", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "error"];
-const MAX_BACKLOG = 1024;
+const EVENT_TYPES = ["message", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "lost", "error"];

@@ -26,6 +26,11 @@ export class Order {
     this.#patience = patience;
     this.#capacity = integer("capacity", capacity, 1);
     this.#now = now;
+    // As `bindHandle` does. This file is served alone, so it cannot import that function.
+    for (const key of ["push", "note", "join", "leave", "end", "poll", "next", "return", Symbol.asyncIterator]) {
+      Object.defineProperty(this, key, { value: this[key].bind(this), writable: true, configurable: true });
+    }
+    Object.defineProperty(this, "missing", { get: () => Reflect.get(Object.getPrototypeOf(this), "missing", this), configurable: true });
   }
 
   push(message) {

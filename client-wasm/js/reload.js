@@ -5,7 +5,7 @@ import { TEMPORARY_CODES } from "./arguments.js";
 import { getMessages } from "./requests.js";
 import { roomOf } from "./roster.js";
 
-/** @import { Reader } from "./requests.js" */
+/** @import { Requester } from "./requests.js" */
 /** @import { Change, RoomEvent } from "./roster.js" */
 /**
  * A delivered message. `version` is the revision of its last known edit, or its own.
@@ -31,7 +31,7 @@ export class Reloader {
   #timer;
 
   /**
-   * @param {Reader} client
+   * @param {Requester} client
    * @param {(event: { type: string } & Record<string, unknown>) => void} emit
    */
   constructor(client, emit) {
@@ -80,6 +80,11 @@ export class Reloader {
     this.#revision = revision;
     this.#doubted = new Set(this.#known);
     this.#run();
+  }
+
+  /** @param {string} room One that can no longer be read. */
+  removeRoom(room) {
+    for (const message of this.#known) if ("room" in message.target && message.target.room === room) this.#forget(message);
   }
 
   stop() {

@@ -6,12 +6,12 @@ import { userChanged } from "./membership.js";
 import { Roster } from "./roster.js";
 
 /** @import { Failure, Options } from "./arguments.js" */
-/** @import { Watch } from "./feed.js" */
+/** @import { Watch } from "./subscription.js" */
 /** @import { Change, RoomEvent } from "./roster.js" */
 
 /**
  * The part of the generated client class that reading and requests need.
- * @typedef {object} Reader
+ * @typedef {object} Requester
  * @property {{ features?: string[], subject?: string, cluster: string } | null} welcome
  * @property {() => Promise<void>} ping
  * @property {() => Promise<void>} refreshToken
@@ -23,7 +23,7 @@ import { Roster } from "./roster.js";
 
 /**
  * Reads a page of history as room events.
- * @param {Reader} client
+ * @param {Requester} client
  * @param {unknown} given
  * @param {string} [username] This client's own.
  * @returns {Promise<{ messages: RoomEvent[], more: boolean, truncated?: true }>}
@@ -37,7 +37,7 @@ export async function getMessages(client, given, username) {
 }
 
 /**
- * @param {Reader} client
+ * @param {Requester} client
  * @param {unknown} given
  */
 export async function getState(client, given) {
@@ -108,7 +108,7 @@ export function encodeData(payload) {
 
 /**
  * The subject of the client's token.
- * @param {Reader} client
+ * @param {Requester} client
  * @param {string} field The option that the subject is the default of.
  */
 export async function subjectOf(client, field) {
@@ -125,7 +125,7 @@ export async function subjectOf(client, field) {
  * Repeats a forbidden attempt once, with a token that was fetched after the attempt began.
  * Concurrent attempts share one refresh.
  * @template T
- * @param {Reader} client
+ * @param {Requester} client
  * @param {() => Promise<T>} attempt
  */
 export async function retryForbidden(client, attempt) {
@@ -143,5 +143,5 @@ export async function retryForbidden(client, attempt) {
 }
 
 export const PUBLISH_OPTIONS = ["room", "user", "data", "event", "from", "store"];
-/** @type {WeakMap<Reader, Promise<void>>} The latest refresh that a forbidden attempt started. */
+/** @type {WeakMap<Requester, Promise<void>>} The latest refresh that a forbidden attempt started. */
 const REFRESHES = new WeakMap();

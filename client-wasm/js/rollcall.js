@@ -7,6 +7,7 @@ import { readOptions, readToken, requestToken, toName, toNames } from "./argumen
 import { decodeBytes } from "./bytes.js";
 import { EarlySockets } from "./early_sockets.js";
 import { listen, notifications } from "./feed.js";
+import { bindHandle } from "./handle.js";
 import { claim, releaseUnclaimed } from "./handover.js";
 import { load, source } from "./loader.js";
 import { Membership } from "./membership.js";
@@ -19,13 +20,13 @@ export function Rollcall() {
 }
 Rollcall.prototype = Bindings.prototype;
 Rollcall.prototype.join = function (room, options) {
-  return join(this, room, options);
+  return explained(this, join(this, room, options));
 };
 Rollcall.prototype.listen = function (room, options) {
-  return listen(this, room, options);
+  return explained(this, listen(this, room, options));
 };
 Rollcall.prototype.notifications = function (options) {
-  return notifications(this, options);
+  return explained(this, notifications(this, options));
 };
 Rollcall.prototype.getMessages = function (options) {
   return getMessages(this, options);
@@ -44,7 +45,8 @@ Watch.prototype.next = async function () {
 };
 const { subscribe } = Bindings.prototype;
 Rollcall.prototype.subscribe = function (filter) {
-  return retryForbidden(this, () => subscribe.call(this, filter));
+  const subscribing = retryForbidden(this, () => subscribe.call(this, filter));
+  return explained(this, subscribing).then((watch) => bindHandle(watch, ["cursor", "recovered", "gaps", "truncated"]));
 };
 
 // Each function returns the checked arguments of the method with its name.
@@ -94,6 +96,7 @@ for (const [name, [type, fields]] of Object.entries(REQUESTS)) {
 const CONNECT_OPTIONS = ["servers", "token", "getToken", "key", "clientId", "timeout", "minReconnectDelay", "maxReconnectDelay", "lazy", "wasmUrl"];
 
 let blocked;
+const SERVERS = new WeakMap();
 
 Rollcall.connect = async function (given) {
   const options = readOptions("connect", given, CONNECT_OPTIONS);
@@ -116,13 +119,24 @@ Rollcall.connect = async function (given) {
 async function start(options) {
   blocked = undefined;
   try {
-    const client = await Bindings.connect(adaptGetToken(options));
+    const client = bindHandle(await Bindings.connect(adaptGetToken(options)));
+    SERVERS.set(client, options.servers);
     releaseUnclaimed(client, (username, device) => Membership.exists(client, username, device));
     return client;
   } catch (error) {
-    if (error.code === "unreachable" && globalThis.WebSocket) error.message += `: ${reason(options.servers)}`;
-    throw error;
+    throw explain(error, options.servers);
   }
+}
+
+// A lazy client, such as React's, has no failed `connect` that could name the cause.
+function explained(client, opening) {
+  return opening.catch((error) => Promise.reject(explain(error, SERVERS.get(client))));
+}
+
+function explain(error, servers) {
+  // Concurrent joins can share an error, which must be extended only once.
+  if (error.code === "unreachable" && error.message.endsWith("could be reached")) error.message += `: ${reason(servers)}`;
+  return error;
 }
 
 // The bindings pass `refresh` as a plain boolean.
@@ -147,7 +161,7 @@ function reason(servers) {
   } catch {
     return `a page at https:// may not open ${insecure}; use wss://`;
   }
-  return "check that the server is running, allows this page's origin (--allow-origin), has a trusted certificate, and is not blocked by a proxy or firewall";
+  return "check that the server is running, allows this page's origin (--allow-origin), has a trusted certificate, and is not blocked by a proxy or firewall; a proxy must forward the Upgrade header";
 }
 
 export * from "./rollcall_bindings.js";

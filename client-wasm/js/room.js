@@ -1,17 +1,18 @@
 // Joining a room: a feed combined with a shared registration.
 
 import { checkHistory, failure, invalid, readOptions, toName, usernameIn, warnOnce } from "./arguments.js";
-import { Feed, subscribe } from "./feed.js";
+import { Feed } from "./feed.js";
 import { Membership } from "./membership.js";
 import { retryForbidden, subjectOf } from "./requests.js";
+import { subscribe } from "./subscription.js";
 
 /** @import { Failure, Options } from "./arguments.js" */
-/** @import { Subscription } from "./feed.js" */
-/** @import { Reader } from "./requests.js" */
+/** @import { Start } from "./subscription.js" */
+/** @import { Requester } from "./requests.js" */
 /** @import { Client, Holder } from "./membership.js" */
 
 /**
- * @param {Client & Reader & { device: string }} client
+ * @param {Client & Requester & { device: string }} client
  * @param {unknown} room
  * @param {unknown} options
  */
@@ -41,9 +42,9 @@ export async function join(client, room, options) {
   const membership = Membership.acquire(client, username, String(device), holder);
   try {
     const start = () => subscribe(client, { ...filter, messages: history, inbox: username, since, state });
-    const subscription = await retryForbidden(client, () => registerAndSubscribe(membership, registration, start));
-    if (!lost) return new Room(client, name, membership, holder, subscription);
-    subscription.watch.return();
+    const started = await retryForbidden(client, () => registerAndSubscribe(membership, registration, start));
+    if (!lost) return new Room(client, name, membership, holder, started);
+    started.subscription.close();
     throw lost;
   } catch (thrown) {
     membership.release(holder).catch(() => {});
@@ -55,7 +56,7 @@ export async function join(client, room, options) {
  * Starts the subscription together with the registration's request, so that they share a round trip.
  * @param {Membership} membership
  * @param {Options} registration
- * @param {() => Promise<Subscription>} start
+ * @param {() => Promise<Start>} start
  */
 async function registerAndSubscribe(membership, registration, start) {
   if (!membership.needsRequest(registration)) return membership.register(registration).then(start);
@@ -66,7 +67,7 @@ async function registerAndSubscribe(membership, registration, start) {
   try {
     await registering;
   } catch (error) {
-    subscribing.then(({ watch }) => watch.return(), () => {});
+    subscribing.then(({ subscription }) => subscription.close(), () => {});
     throw error;
   }
   return subscribing;
@@ -92,14 +93,14 @@ class Room extends Feed {
   #hasLeft = false;
 
   /**
-   * @param {Reader} client
+   * @param {Requester} client
    * @param {string} name
    * @param {Membership} membership
    * @param {Holder} holder
-   * @param {Subscription} subscription
+   * @param {Start} start
    */
-  constructor(client, name, membership, holder, subscription) {
-    super(client, { room: name }, subscription, membership, holder);
+  constructor(client, name, membership, holder, start) {
+    super(client, { room: name }, start, membership, holder);
     this.#name = name;
     this.#membership = membership;
   }

@@ -2,6 +2,7 @@
 
 import { checkJson, describe, invalid, readStrictOptions, toName } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
+import { bindHandle } from "./handle.js";
 import { readCommit } from "./requests.js";
 
 /** @import { Options } from "./arguments.js" */
@@ -63,6 +64,15 @@ export class StateStore {
   /** Discards all entries, without events. */
   clear() {
     for (const entries of this.#rooms.values()) entries.clear();
+  }
+
+  /**
+   * Discards the entries of a room that is no longer followed, without events.
+   * @param {string} room
+   */
+  remove(room) {
+    this.#rooms.get(room)?.clear();
+    this.#rooms.delete(room);
   }
 
   /**
@@ -154,6 +164,7 @@ class SharedState {
   constructor(entries, commit) {
     this.#entries = entries;
     this.#commit = commit;
+    bindHandle(this);
   }
 
   get size() {

@@ -4,6 +4,7 @@
 
 import * as Y from "yjs";
 import { describe, failure, invalid, readOptions } from "./arguments.js";
+import { bindHandle, unwrap } from "./handle.js";
 import { Awareness, AwarenessChannel } from "./yjs_awareness.js";
 import { PART_BYTES, PREFIX, UpdateLog } from "./yjs_log.js";
 
@@ -39,16 +40,18 @@ export class YjsProvider extends Y.AbstractConnector {
   #rewriteAt = 0;
 
   /**
-   * @param {Room<any, any>} room
+   * @param {Room<any, any>} handle
    * @param {Y.Doc} doc
    * @param {unknown} [options]
    */
-  constructor(room, doc, options) {
+  constructor(handle, doc, options) {
+    const room = unwrap(handle);
     if (typeof room?.on !== "function" || !room.state) throw invalid("room", `must be the result of await join(name, { state: true }), got ${describe(room)}`);
     if (!(doc instanceof Y.Doc)) throw invalid("doc", `must be a Y.Doc from the application's only copy of yjs, got ${describe(doc)}`);
     const { awareness = new Awareness(doc) } = readOptions("YjsProvider", options, ["awareness"]);
     if (!(/** @type {Awareness} */ (awareness).states instanceof Map)) throw invalid("awareness", `must be an Awareness, got ${describe(awareness)}`);
     super(doc, awareness);
+    bindHandle(this);
     this.#isReadOnly = !room.send;
     this.#mayCompact = !this.#isReadOnly;
     this.#log = new UpdateLog(room.state, doc.gc);

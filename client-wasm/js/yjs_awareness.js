@@ -1,6 +1,7 @@
 // Yjs awareness, such as cursors and names, carried by transient messages. It is never stored.
 
 import * as Y from "yjs";
+import { bindHandle } from "./handle.js";
 
 /** @import { Room, RoomMessage } from "rollcall-client" */
 /** @typedef {Record<string, any>} State */
@@ -18,6 +19,7 @@ export class Awareness extends Y.AbstractConnector {
   /** @param {Y.Doc} doc */
   constructor(doc) {
     super(doc, undefined);
+    bindHandle(this);
     this.clientID = doc.clientID;
     this.setLocalState({});
   }

@@ -5,6 +5,7 @@
 mod answers;
 mod editor;
 mod example;
+mod handles;
 mod outbox;
 mod react;
 mod team_app;

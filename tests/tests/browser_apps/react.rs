@@ -1,7 +1,7 @@
 //! `rollcall-client/react` in React's development build under StrictMode, served by Vite with
 //! server-side rendering and hot reload. The application is in `react/`.
 
-use std::fs;
+use std::{fs, io, net::SocketAddr};
 
 use rollcall_tests::{
     browser::Browser,
@@ -13,7 +13,11 @@ use rollcall_tests::{
 };
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::{net::TcpSocket, process::Command};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy_bidirectional},
+    net::{TcpListener, TcpSocket, TcpStream},
+    process::Command,
+};
 
 use crate::{WebServer, assert_no_errors, shows, target};
 
@@ -230,12 +234,48 @@ async fn hooks_follow_sign_in_a_login_switch_and_sign_out() {
 }
 
 #[tokio::test]
+async fn a_room_behind_a_proxy_without_websockets_names_the_cause() {
+    let server = Server::with_long_timeouts();
+    let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("ws://{}/ws", proxy.local_addr().expect("the socket is bound"));
+    let address = server.address();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = proxy.accept().await {
+            tokio::spawn(forward_without_upgrade(client, address));
+        }
+    });
+    let (_project, _vite, page) = open("react-upgrade", &url).await;
+    page.value("hydrate()").await;
+    page.wait_equal("the error", "return hooks.a?.error?.code", "unreachable").await;
+    let message = page.value("return hooks.a.error.message").await.to_string();
+    assert_eq!(message.matches("a proxy must forward the Upgrade header").count(), 1, "{message}");
+    shows(&page, "#a", "connecting [] []").await;
+}
+
+async fn forward_without_upgrade(client: TcpStream, server: SocketAddr) -> io::Result<()> {
+    let (mut client, mut server) = (BufReader::new(client), TcpStream::connect(server).await?);
+    let mut line = String::new();
+    while line != "\r\n" {
+        line.clear();
+        if client.read_line(&mut line).await? == 0 {
+            return Ok(());
+        }
+        if !line.starts_with("Upgrade:") {
+            server.write_all(line.as_bytes()).await?;
+        }
+    }
+    copy_bidirectional(&mut client, &mut server).await.map(drop)
+}
+
+#[tokio::test]
 async fn the_published_types_accept_correct_code_only() {
     let project = project();
-    let mut tsc = Command::new("node");
-    tsc.arg("../node_modules/typescript/bin/tsc").current_dir(&project);
-    let output = tsc.output().await.expect("node starts");
-    assert!(output.status.success(), "{output:?}");
+    for settings in ["tsconfig.json", "declared.json"] {
+        let mut tsc = Command::new("node");
+        tsc.args(["../node_modules/typescript/bin/tsc", "--project", settings]);
+        let output = tsc.current_dir(&project).output().await.expect("node starts");
+        assert!(output.status.success(), "{output:?}");
+    }
 }
 
 /// A copy of the application with the package installed, inside the directory that has React and Vite.

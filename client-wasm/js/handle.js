@@ -1,0 +1,39 @@
+// Makes the objects that applications hold work in reactive stores. A proxy passes itself as `this`, but has neither the
+// private fields nor the identity of its target.
+
+/**
+ * Binds all methods and accessors of a handle to it, and tells Vue not to wrap it.
+ * @template {object} T
+ * @param {T} handle
+ * @param {string[]} [assignable] Getters that an assignment replaces. Programs that are older than them use these names.
+ */
+export function bindHandle(handle, assignable = []) {
+  const prototype = Object.getPrototypeOf(handle);
+  /** @type {(key: PropertyKey, value: unknown) => unknown} */
+  const define = (key, value) => Object.defineProperty(handle, key, { value, writable: true, configurable: true });
+  for (let owner = prototype; Object.getPrototypeOf(owner); owner = Object.getPrototypeOf(owner)) {
+    for (const key of Reflect.ownKeys(owner)) {
+      if (key === "constructor" || Object.getOwnPropertyDescriptor(handle, key)) continue;
+      const { get, set, value } = Object.getOwnPropertyDescriptor(owner, key) ?? {};
+      if (typeof value === "function") define(key, (/** @type {unknown[]} */ ...args) => prototype[key].apply(handle, args));
+      if (!get) continue;
+      const replace = assignable.includes(String(key)) ? (/** @type {unknown} */ given) => define(key, given) : undefined;
+      Object.defineProperty(handle, key, { get: get.bind(handle), set: set?.bind(handle) ?? replace, configurable: true });
+    }
+  }
+  define("__v_skip", true);
+  // A function, because a deep proxy would wrap the handle itself again.
+  define(TARGET, () => handle);
+  return handle;
+}
+
+/**
+ * The handle behind any number of proxies.
+ * @template T
+ * @param {T} handle
+ * @returns {T}
+ */
+export const unwrap = (handle) => Object(handle)[TARGET]?.() ?? handle;
+
+/** The handle may come from another bundle. */
+const TARGET = Symbol.for("rollcall.handle");

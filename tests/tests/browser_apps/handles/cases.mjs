@@ -1,0 +1,212 @@
+// The cases of handles.rs. Its server keeps 16 changes, and each token but "all" is named after the rooms that it may read.
+
+import assert from "node:assert/strict";
+import process from "node:process";
+import { afterEach, test } from "node:test";
+import { Rollcall } from "rollcall-client";
+import { Order } from "rollcall-client/order.js";
+import { YjsProvider } from "rollcall-client/yjs";
+import { reactive, readonly, ref } from "vue";
+import * as Y from "yjs";
+
+const clients = [];
+afterEach(() => clients.splice(0).forEach((client) => client.close()));
+
+async function connect(token = "all") {
+  const login = { token };
+  const client = await Rollcall.connect({ servers: [process.argv[2]], timeout: 20_000, getToken: () => login.token });
+  clients.push(client);
+  return Object.assign(client, { use: (next) => ((login.token = next), client.refreshToken()) });
+}
+
+const brief = ({ type, room, name, data }) => [type, room, data ?? name].filter((it) => it !== undefined).join(" ");
+const take = (feed, count) => Promise.all(Array.from({ length: count }, async () => brief((await feed.next()).value)));
+
+/** Records the events of these types. `until` waits for one. */
+function record(feed, ...types) {
+  const events = [];
+  let wake;
+  for (const type of types) feed.on(type, (event) => (events.push(brief(event)), wake?.()));
+  const until = async (last) => {
+    while (!events.includes(last)) await new Promise((resolve) => (wake = resolve));
+    return events;
+  };
+  return { events, until };
+}
+
+/** Publishes the numbers below `count`, and returns their revisions. */
+async function publishMany(client, room, count) {
+  const revisions = [];
+  for (let start = 0; start < count; start += 50) {
+    const messages = Array.from({ length: Math.min(50, count - start) }, (_, i) => ({ room, data: start + i }));
+    revisions.push(...(await client.commit({ messages })).revisions);
+  }
+  return revisions;
+}
+
+/** Runs `work` when the client next subscribes, and makes that subscription wait for it. */
+function beforeSubscribing(client, work) {
+  const { subscribePair } = client;
+  client.subscribePair = async (filter) => {
+    client.subscribePair = subscribePair;
+    await work();
+    return subscribePair(filter);
+  };
+}
+
+const isHandle = (value) => typeof value === "object" && value !== null && !(value instanceof Map);
+const deep = (target) => new Proxy(target, { get: (...args) => (isHandle(Reflect.get(...args)) ? deep(Reflect.get(...args)) : Reflect.get(...args)) });
+const WRAPPERS = { ref: (it) => ref(it).value, reactive: (it) => reactive({ it }).it, readonly, plain: (it) => new Proxy(it, {}), deep };
+
+for (const [name, wrap] of Object.entries(WRAPPERS)) {
+  test(`every handle works through ${name}`, async () => {
+    const raw = await connect();
+    const client = wrap(raw);
+    const watch = wrap(await client.subscribe({ room: name }));
+    const room = wrap(await client.join(name, { as: "ann", state: true }));
+    assert.deepEqual([(await watch.next()).value.username, watch.users.length], [`${name}/ann`, 1]);
+    // The proxy and the client share the registration.
+    await (await raw.join(name, { as: "ann" })).leave();
+    const feed = wrap(await client.listen([name], { state: true }));
+    await room.send(reactive([1]));
+    for await (const event of feed) if (brief(event) === `message ${name} 1`) break;
+    await wrap(room.state).set("k", 1);
+    assert.deepEqual([room.name, room.members.length, room.state.get("k"), wrap(room.state).size], ["ann", 1, 1, 1]);
+
+    const doc = new Y.Doc();
+    const provider = wrap(new YjsProvider(room, doc));
+    provider.on("saved", () => {});
+    wrap(provider.awareness).setLocalStateField("color", "red");
+    doc.getText().insert(0, "x");
+    await provider.flush();
+    assert.deepEqual([provider.saved, room.state.size, provider.awareness.getLocalState()], [true, 2, { color: "red" }]);
+    if (wrap !== deep) assert.equal(provider.doc, doc);
+    provider.destroy();
+    await Promise.all([room.leave(), watch.unsubscribe()]);
+    const order = wrap(new Order({ begin: 1 }));
+    order.push({ number: 1 });
+    assert.deepEqual([order.poll().type, order.missing.length], ["Message", 0]);
+  });
+}
+
+test("an application can keep its own values under the names of newer properties", async () => {
+  const client = await connect();
+  const room = await client.join("own", { as: "ann", state: true });
+  const own = { name: "mine", state: "open", cursor: 1, recovered: 2, truncated: 3 };
+  for (const handle of [room, await client.listen("own"), await client.subscribe({ room: "own" })]) {
+    Object.assign(handle, own);
+    for (const [key, value] of Object.entries(own)) assert.equal(handle[key], value);
+  }
+  await room.send(1);
+  await room.stateOf("own").set("k", 1);
+  assert.deepEqual(await take(room, 1), ["message 1"]);
+});
+
+test("messages that wait for a handler are amended, also beyond the backlog", async () => {
+  const client = await connect();
+  const feed = await client.listen("waiting", { state: true });
+  const start = feed.cursor;
+  await client.publish({ room: "waiting", data: "transient", store: false });
+  const revisions = await publishMany(client, "waiting", 1030);
+  const deletions = record(feed, "deleted");
+  await client.deleteMessage({ room: "waiting", revision: revisions[0] });
+  await client.editMessage({ room: "waiting", revision: revisions[1], data: "edited" });
+  await feed.state.set("k", 1);
+  assert.deepEqual([deletions.events.length, feed.cursor], [1, start]);
+  const { until } = record(feed, "message");
+  await client.publish({ room: "waiting", data: "live" });
+  const rest = revisions.map((_, i) => `message ${i}`).slice(2);
+  assert.deepEqual(await until("message live"), ["message edited", ...rest, "message live"]);
+});
+
+test("a feed ends with any of its rooms, unless it is partial", async () => {
+  const reader = await connect("abc");
+  const feed = await reader.listen(["a", "b"]);
+  await reader.use("bc");
+  await assert.rejects(feed.next(), { code: "forbidden", field: "rooms[0]" });
+  await assert.rejects(reader.listen(["a", "b"]), { code: "forbidden" });
+  await assert.rejects(reader.listen(["a", "x"], { partial: true }), { code: "forbidden" });
+  await assert.rejects(reader.listen(["b"], { partial: "yes" }), { field: "partial" });
+});
+
+test("a partial feed continues without a gap or a duplicate, and ends with its last room", async () => {
+  const [backend, reader] = [await connect(), await connect("abc")];
+  await backend.commit({ changes: [{ room: "a", key: "k", set: 1 }] });
+  await backend.connectUser("a/eve");
+  const feed = await reader.listen(["a", "a", "b", "c"], { partial: true, presence: true, state: true });
+  const [state, { until }] = [feed.stateOf("a"), record(feed, "message", "joined", "left", "lost")];
+  const failed = new Promise((resolve) => feed.on("error", resolve));
+  await backend.publish({ room: "b", data: 1 });
+  await until("message b 1");
+  beforeSubscribing(reader, async () => {
+    for (const room of ["a", "b"]) await backend.publish({ room, data: 2 });
+    await backend.commit({ changes: [{ room: "b", key: "k", set: 2 }] });
+    await backend.connectUser("c/bob");
+  });
+  let subscriptions = 0;
+  reader.on("message", ({ text }) => (subscriptions += text.includes('"Subscribe"')));
+  await reader.use("bc");
+  const expected = ["message b 1", "lost a", "message b 2", "joined c bob"];
+  assert.deepEqual(await until("joined c bob"), expected);
+  assert.deepEqual([feed.members.map(({ name }) => name), state.size, feed.stateOf("b").get("k"), feed.recovered], [["bob"], 0, 2, undefined]);
+  const before = subscriptions;
+  assert.deepEqual([await take(feed, 4), subscriptions], [expected, before]);
+  await reader.use("x");
+  assert.equal((await failed).code, "forbidden");
+  const { value } = await feed.next();
+  assert.deepEqual([brief(value), value.error.code, await until("lost b")], ["lost b", "forbidden", [...expected, "lost b"]]);
+  await assert.rejects(feed.next(), { code: "forbidden" });
+  assert.equal((await feed.next()).done, true);
+  await Promise.all(["a/eve", "c/bob"].map((name) => backend.disconnectUser(name)));
+});
+
+test("rooms that are forbidden from the start are reported to a late handler", async () => {
+  const [backend, reader] = [await connect(), await connect("c")];
+  const feed = await reader.listen(["a", "c", "b"], { partial: true });
+  await backend.publish({ room: "c", data: 1 });
+  assert.deepEqual(await take(feed, 3), ["lost a", "lost b", "message c 1"]);
+  assert.deepEqual(await record(feed, "lost").until("lost b"), ["lost a", "lost b"]);
+});
+
+test("a paused iterator and a full backlog miss nothing when a room is lost", async () => {
+  const [backend, reader] = [await connect(), await connect("abc")];
+  const feed = await reader.listen(["a", "b"], { partial: true });
+  const numbers = (await publishMany(backend, "b", 1100)).map((_, i) => `message b ${i}`);
+  await reader.getMessages({ room: "b", limit: 1 });
+  await reader.use("bc");
+  await record(feed, "lost").until("lost a");
+  await backend.publish({ room: "b", data: "after" });
+  const { until } = record(feed, "message");
+  assert.deepEqual(await until("message b after"), [...numbers, "message b after"]);
+  const events = await take(feed, 1102);
+  assert.deepEqual(events.filter((it) => it !== "lost a"), [...numbers, "message b after"]);
+  await backend.publish({ room: "b", data: "live" });
+  assert.deepEqual([await take(feed, 1), (await until("message b live")).length], [["message b live"], 1102]);
+});
+
+test("the members are right after a gap between the subscriptions", async () => {
+  const [backend, reader] = [await connect(), await connect("abc")];
+  await Promise.all(["b/stays", "b/goes"].map((name) => backend.connectUser(name)));
+  const feed = await reader.listen(["a", "b"], { partial: true, presence: true });
+  const { until } = record(feed, "joined", "updated", "left", "lost");
+  beforeSubscribing(reader, async () => {
+    await backend.disconnectUser("b/goes");
+    for (let i = 0; i < 40; i++) await backend.connectUser("b/comes", { meta: { i } });
+  });
+  await reader.use("bc");
+  assert.deepEqual(await until("left b goes"), ["lost a", "joined b comes", "left b goes"]);
+  assert.deepEqual(feed.members.map(({ name, meta }) => [name, meta?.i]), [["stays", undefined], ["comes", 39]]);
+});
+
+test("a partial feed retries a temporary failure, and discards unread events when the user changes", async () => {
+  const [backend, reader] = [await connect(), await connect("abc")];
+  const feed = await reader.listen(["a", "b"], { partial: true });
+  const { until } = record(feed, "message", "lost");
+  await backend.publish({ room: "b", data: "private" });
+  await until("message b private");
+  beforeSubscribing(reader, () => Promise.reject(Object.assign(new Error("no quorum"), { code: "no_quorum" })));
+  await reader.use("bc");
+  await until("lost a");
+  await Promise.all([new Promise((resolve) => feed.on("error", resolve)), reader.use("ab")]);
+  await assert.rejects(feed.next(), { field: "sub" });
+});
