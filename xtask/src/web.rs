@@ -224,8 +224,9 @@ pub(crate) fn sync_dir(dir: &Path, files: &Files) -> Result {
 fn print_sizes(files: &Files) -> Result {
     let mut totals = (0, 0);
     eprintln!("{:<36}{:>10}{:>10}", "browser client, bytes", "raw", "gzip");
+    let entry = str::from_utf8(&files["rollcall.js"])?;
     let is_loaded = |name: &str| {
-        name == "rollcall.js" || (name.ends_with(".wasm") && name != "rollcall_bg.wasm")
+        name == "rollcall.js" || (name.ends_with(".wasm") && entry.contains(&format!("./{name}\"")))
     };
     for (name, content) in files.iter().filter(|(name, _)| is_loaded(name)) {
         let packed = gzip_size(content)?;

@@ -50,6 +50,15 @@ async fn pages_of_releases_work_wherever_their_requests_go() {
     }
 }
 
+#[tokio::test]
+async fn the_bundle_of_f04dab1a_works_when_all_other_requests_reach_upgraded_servers() {
+    let mut setup = Setup::start("mixed-bundle").await;
+    // The page may not use the standalone client here, so the server must have the bundle's own module.
+    assert_eq!(setup.load("f04dab1a", 0, "none").await, "current");
+    // A build of f04dab1a by another compiler has a module that no upgraded server knows.
+    assert_eq!(setup.load("f04dab1a", 99, "standalone").await, "current");
+}
+
 /// The ways to split the client's files between two releases: each entry lists the files that come from the server
 /// under test, while the rest come from the older release.
 fn orders(release: &str) -> Vec<String> {
@@ -93,7 +102,7 @@ impl Setup {
         Self { server, page, balancer, loads: 0, _tasks: tasks }
     }
 
-    /// Loads the client, joins a room and sends a message. Returns whether the client is the current one.
+    /// Loads the client, joins a room and sends a message. Returns "current" for a client of f04dab1a or later.
     ///
     /// The files listed in `current` come from the server under test. So do files with a content hash in their name,
     /// except in the first `misses` requests for them.
@@ -141,7 +150,8 @@ async fn balance<B>(
             .filter(|it| it.status == 200)
             .map(|it| it.body)
     } else {
-        released(other, file)
+        // No server of f04dab1a is left once it has sent the entry file.
+        released(other, file).filter(|_| other != "f04dab1a" || (!is_hashed && query.is_none()))
     };
     let kind = if file.ends_with("wasm") { "application/wasm" } else { "text/javascript" };
     // Omit the CORS header from a 404 response, as a real server does.

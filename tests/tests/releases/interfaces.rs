@@ -2,7 +2,10 @@
 //!
 //! `cli/src/settings/tests.rs` checks the environment variables.
 
-use std::fs;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -14,14 +17,14 @@ use rollcall_tests::{
 use serde_json::json;
 use tokio::process::Command;
 
-const RELEASES: [&str; 2] = ["4d150c8", "6aee268"];
+const RELEASES: [&str; 3] = ["4d150c8", "6aee268", "f04dab1a"];
 
 fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
 }
 
 /// Reads each past release's copy of the test input `name`.
-fn frozen(name: &str) -> [String; 2] {
+fn frozen(name: &str) -> [String; 3] {
     RELEASES.map(|release| read(&format!("releases/{release}/{name}")))
 }
 
@@ -46,11 +49,15 @@ async fn every_flag_is_accepted() {
         !errors.contains("unexpected argument") && !errors.contains("unrecognized subcommand")
     };
     assert!(!is_known("serve", "--made-up").await && !is_known("made-up", "--config").await);
-    for line in frozen("flags.txt").concat().lines() {
+    let (lists, mut commands) = (frozen("flags.txt").concat(), BTreeMap::<_, BTreeSet<_>>::new());
+    for line in lists.lines() {
         let (command, flags) = line.split_once(": ").expect("a command and its flags");
+        commands.entry(command).or_default().extend(flags.split(' '));
+    }
+    for (command, flags) in commands {
         let help = run(&command.split(' ').chain(["-h"]).collect::<Vec<_>>()).await.stdout;
         // The help does not list deprecated aliases.
-        for flag in flags.split(' ').filter(|flag| !help.contains(&format!("\n      {flag} "))) {
+        for flag in flags.iter().filter(|flag| !help.contains(&format!("\n      {flag} "))) {
             assert!(is_known(command, flag).await, "rollcall {command} {flag}");
         }
     }
@@ -125,7 +132,7 @@ async fn every_metric_keeps_its_name_and_type() {
 #[test]
 fn every_metric_keeps_its_labels() {
     let page = read("../docs/reference/metrics.md");
-    for line in read("releases/6aee268/metrics.txt").lines() {
+    for line in frozen("metrics.txt").concat().lines() {
         let [name, kind, labels @ ..] = &line.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };

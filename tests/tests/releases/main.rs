@@ -12,12 +12,19 @@ mod program;
 #[path = "../../releases/6aee268/program.rs"]
 mod program_6aee268;
 #[allow(deprecated)]
+#[path = "../../releases/f04dab1a/program.rs"]
+mod program_f04dab1a;
+#[allow(deprecated)]
 #[path = "../../releases/4d150c8/types.rs"]
 mod types;
 #[allow(warnings, clippy::all, reason = "generated, and only compiled")]
 #[rustfmt::skip]
 #[path = "../../releases/6aee268/types/mod.rs"]
 mod types_6aee268;
+#[allow(warnings, clippy::all, reason = "generated, and only compiled")]
+#[rustfmt::skip]
+#[path = "../../releases/f04dab1a/types/mod.rs"]
+mod types_f04dab1a;
 
 use std::{fs, path::Path};
 
@@ -33,6 +40,12 @@ async fn the_rust_program_works() {
 #[tokio::test]
 async fn the_rust_program_with_an_embedded_server_works() {
     within("the program", program_6aee268::run()).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_with_room_state_works() {
+    let server = Server::with_auth(include_str!("../../releases/f04dab1a/rollcall.toml"), &[], &[]);
+    within("the program", program_f04dab1a::run(server.url())).await.expect("the program succeeds");
 }
 
 #[test]

@@ -1,8 +1,10 @@
-//! The files that pages of releases 4d150c8 and 6aee268 request after their entry file.
+//! The files that pages of earlier releases request after their entry file.
 //!
-//! Those releases use unversioned names, and during an upgrade each request can reach an old or a new server. The names
+//! Releases 4d150c8 and 6aee268 use unversioned names, and during an upgrade each request can reach an old or a new server. The names
 //! therefore keep the content that they had in 6aee268, from `client-wasm/released`. Two files are extended so that
 //! they also work with the entry file of 4d150c8.
+//!
+//! Release f04dab1a names its files by their content, so they are served unchanged.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +12,7 @@ use std::path::Path;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use libdeflater::Decompressor;
 
-use super::{Files, replace_once};
+use super::{Files, hashed_name, replace_once};
 use crate::process::Result;
 
 pub(super) fn files(dir: &Path) -> Result<Files> {
@@ -20,6 +22,9 @@ pub(super) fn files(dir: &Path) -> Result<Files> {
     let room = room(text(&older, "room.js")?, text(&files, "room.js")?)?;
     files.insert("rollcall_bindings.js".to_owned(), bindings.into());
     files.insert("room.js".to_owned(), room.into());
+    files.extend(unpack(&dir.join("f04dab1a"))?);
+    let entry = files.remove("rollcall.js").ok_or("release f04dab1a lacks rollcall.js")?;
+    files.insert(hashed_name("rollcall", &entry, "js"), entry);
     Ok(files)
 }
 
