@@ -63,7 +63,7 @@ async fn long_replay_is_complete(language: Language) {
 }
 
 async fn evicted_changes_are_reported_as_a_gap(language: Language) {
-    let server = Server::with(&["--history-changes", "4"]);
+    let server = Server::with(&["--history-changes", "4", "--heartbeat-ms", "120000"]);
     let mut bob = bob(&server).await;
     send_as_bob(&mut bob, "processed").await;
     let (_, saved) = subscribe(language, &server, None).await;
