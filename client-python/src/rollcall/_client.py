@@ -7,34 +7,31 @@ import secrets
 import ssl
 import time
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable
 from random import SystemRandom
 from types import TracebackType
-from typing import Any, overload
+from typing import Any
 
 from . import _arguments as arguments
 from . import _commits as commits
 from ._arguments import Name
+from ._base import BaseClient
 from ._commits import Changes, Conditions, Messages
-from ._connections import USER_CHANGED
-from ._driver import CLOSE_S, Driver, GetToken, NoToken
-from ._feed import Cursor, read_users, users
+from ._driver import CLOSE_S, GetToken
+from ._feed import read_users, users
 from ._listener import Listener
 from ._room import Room
 from ._scope import Scope, read_history
 from ._session import Session
 from ._streams import Subscription
-from ._tokens import callback_error
-from ._types import Event, History, RollcallError, RoomInfo, RoomList, State, StateChanged, StatePage, UserAddress
-from ._values import value_fields
+from ._types import Event, History, RollcallError, RoomInfo, RoomList, StateChanged, StatePage, UserAddress
 from ._wire import unsupported, without_none
 
 MOST_EVENTS = 1024
 """So many events wait for whoever reads them; then the oldest go."""
 
 
-class Rollcall(Driver):
+class Rollcall(BaseClient):
     """A client of a Rollcall cluster. `async with` closes it and removes its registrations."""
 
     @classmethod
@@ -96,27 +93,6 @@ class Rollcall(Driver):
             raise RollcallError(*session.ended.args)
         return client
 
-    async def connect_user(
-        self,
-        username: Name,
-        ip: str | None = None,
-        port: int | None = None,
-        *,
-        device: Name = "default",
-        meta: dict[str, Any] | None = None,
-    ) -> int:
-        """Registers a user's device until `disconnect_user` or `close`. Returns the revision.
-
-        `ip="observed"` registers the address that the server sees.
-        """
-        payload = without_none({**registration(username, device), "ip": ip, "port": port, "meta": meta})
-        return int((await self._call("ConnectUser", payload))["revision"])
-
-    async def disconnect_user(self, username: Name, *, device: Name = "default") -> int:
-        """Removes a registration. Returns the revision."""
-        payload = registration(username, device)
-        return int((await self._call("DisconnectUser", payload))["revision"])
-
     async def get_user_address(self, usernames: Name | Iterable[Name]) -> UserAddress:
         """Looks up 1 to 1000 names, all at one revision."""
         names = arguments.names("usernames", usernames)
@@ -127,43 +103,6 @@ class Rollcall(Driver):
     async def get_sequence_number(self, count: int = 1) -> int:
         """Reserves `count` consecutive numbers of the cluster-wide sequence. Returns the first."""
         return int((await self._call("GetSequenceNumber", {"count": count}))["first"])
-
-    @overload
-    async def send_message(
-        self, username: Name, data: Any, *, device: Name = ..., to: Name | None = ..., event: str | None = ...
-    ) -> int: ...
-    @overload
-    async def send_message(
-        self,
-        username: Name,
-        data: Any,
-        *,
-        device: Name = "default",
-        to: Name | None = None,
-        event: str | None = None,
-        store: bool,
-    ) -> int | None: ...
-
-    async def send_message(
-        self,
-        username: Name,
-        data: Any,
-        *,
-        device: Name = "default",
-        to: Name | None = None,
-        event: str | None = None,
-        store: bool = True,
-    ) -> int | None:
-        """Sends a JSON value or bytes as a user that this client has registered. Returns the revision.
-
-        With `to`, only that user receives it. Concurrent calls are delivered in the order in which they start.
-        `event` and `store` are as in `publish`.
-        """
-        payload = {**registration(username, device), **value_fields("data", data)}
-        payload.update(arguments.message_options(event, store))
-        if to is not None:
-            payload["to"] = arguments.name("to", to)
-        return (await self._call("SendMessage", payload)).get("revision")
 
     async def publish(
         self,
@@ -232,24 +171,6 @@ class Rollcall(Driver):
     ) -> StatePage:
         """Returns a page of a room's state, without subscribing. `after` is the last key of the previous page."""
         return commits.read_state(await self._call("GetState", commits.state_query(room, prefix, after, limit)))
-
-    async def refresh_token(self) -> None:
-        """Calls `get_token` once and renews all connections. If that fails, the previous token stays in use.
-
-        A token of another subject, or `None`, ends the previous user's calls, subscriptions and registrations.
-        """
-        self._check_usable()
-        session = self._session
-        if not session.renews_token:
-            raise RollcallError("invalid_argument", "the token cannot be refreshed; connect with get_token", "token")
-        async with self._refreshing:
-            try:
-                await asyncio.wait_for(self._refresh(await self._fetch()), session.timeout_s)
-            except NoToken as error:
-                raise callback_error(str(error)) from error.__cause__
-            except asyncio.TimeoutError:
-                why = f"no server accepted the token within {session.timeout_s:g} s"
-                raise session.refusal or RollcallError("timeout", why) from None
 
     async def end_session(self, username: Name, *, device: Name | None = None) -> int:
         """Ends all sessions of a user, or only the session of `device`. Returns the revision.
@@ -375,11 +296,6 @@ class Rollcall(Driver):
         return joined
 
     @property
-    def state(self) -> State:
-        """`connecting`, `connected`, `disconnected` or `closed`."""
-        return self._session.state if self._unusable() is None else "closed"
-
-    @property
     def features(self) -> frozenset[str]:
         """The optional protocol features that the whole cluster supports."""
         return frozenset(self._session.welcome.get("features", ()))
@@ -438,43 +354,7 @@ class Rollcall(Driver):
             raise RollcallError("invalid_argument", f"{argument} is required without a token", argument)
         return subject
 
-    async def _subscribe(self, wanted: dict[str, Any], since: Cursor | None = None) -> Subscription:
-        self._check_usable()
-        call, feed = self._session.subscribe(self._now(), without_none(wanted), since)
-        subscription = Subscription(self, feed)
-        self._listeners[feed.number] = subscription._news.set
-        try:
-            await self._answer(call)
-        except BaseException:
-            await subscription.unsubscribe()
-            raise
-        return subscription
-
-    async def _retry_forbidden(self, attempt: Callable[[], Awaitable[Subscription]]) -> Subscription:
-        """Repeats a forbidden attempt once, with a token that was fetched after the attempt began."""
-        earlier, user_changes = self._last_refresh, self._session.user_changes
-        try:
-            return await attempt()
-        except RollcallError as error:
-            if error.code != "forbidden" or not self._session.renews_token:
-                raise
-        # Concurrent attempts share one refresh, which outlives the cancellation of any of them.
-        if self._last_refresh is None or self._last_refresh is earlier:
-            self._last_refresh = self._start(self._try_refresh())
-        await asyncio.wait([self._last_refresh])
-        if self._session.user_changes != user_changes:
-            raise RollcallError(*USER_CHANGED.args)
-        return await attempt()
-
-    async def _try_refresh(self) -> None:
-        with suppress(RollcallError):  # It is reported as an `error` event.
-            await self.refresh_token()
-
 
 def reading(history: int, state: bool) -> dict[str, Any]:
     """The `Subscribe` fields of every handle. Servers without edits ignore that field."""
     return {"messages": arguments.history(history), "deletions": True, "edits": True, "state": True if state else None}
-
-
-def registration(username: Name, device: Name) -> dict[str, Any]:
-    return {"username": arguments.name("username", username), "device": arguments.name("device", device)}

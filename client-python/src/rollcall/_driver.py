@@ -23,8 +23,8 @@ from . import _outputs as outputs
 from ._feed import MOST_WAITING, Feed, FeedEvent
 from ._fork import Owner
 from ._links import OPEN_S
+from ._membership import Membership
 from ._requests import Key
-from ._room import Membership
 from ._session import ASLEEP_S, Session
 from ._tokens import call_back, describe
 from ._types import Event, RegistrationLost, RollcallError, SessionReplaced, StateChanged
@@ -41,7 +41,7 @@ GetToken = Callable[..., str | None | Awaitable[str | None]]
 
 
 class Driver:
-    """The base of `Rollcall`."""
+    """The connections of a `Rollcall`."""
 
     def __init__(self, session: Session, device: str, tls: ssl.SSLContext | None) -> None:
         """Use `Rollcall.connect`."""

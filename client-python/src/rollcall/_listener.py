@@ -13,11 +13,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 from . import _arguments as arguments
 from ._arguments import Name
 from ._connections import USER_CHANGED
+from ._driver import Driver
 from ._feed import Arrival, Cursor, Feed, Here, read_message
 from ._requests import Key
 from ._roster import Roster
@@ -42,9 +43,6 @@ from ._types import (
     Updated,
 )
 
-if TYPE_CHECKING:
-    from ._client import Rollcall
-
 EVENT_TYPES = ("message", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "error")
 Handled = RoomEvent | Amendment | StateEvent
 Self = TypeVar("Self", bound="Listener")
@@ -56,7 +54,7 @@ class Listener:
     If the permission is withdrawn, the iterator raises `forbidden`.
     """
 
-    def __init__(self, client: Rollcall, scope: Scope) -> None:
+    def __init__(self, client: Driver, scope: Scope) -> None:
         """Use `Rollcall.listen` or `Rollcall.notifications`."""
         self._client = client
         self._scope = scope

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, overload
+from typing import Any, overload
 
 from . import _arguments as arguments
 from ._arguments import Name
+from ._base import BaseClient
 from ._feed import Cursor
 from ._listener import Listener
+from ._membership import Membership
 from ._requests import Key
 from ._scope import Scope
 from ._streams import Subscription
 from ._types import RollcallError
-
-if TYPE_CHECKING:
-    from ._client import Rollcall
 
 ALREADY_GONE = ("closed", "not_found", "not_owner", "forbidden")
 
@@ -27,24 +25,15 @@ def discard(subscribing: asyncio.Task[Subscription]) -> None:
         subscribing.result()._close()
 
 
-@dataclass
-class Membership:
-    """The registration that a client's handles for one username and device share."""
-
-    handles: set[Room] = field(default_factory=set)
-    registering: asyncio.Lock = field(default_factory=asyncio.Lock)
-    is_registered: bool = False
-    unconfirmed: int = 0
-    """Registration requests that are in flight or were cancelled, and may still be applied."""
-
-
 class Room(Listener):
     """A handle on a joined room, and an async iterator of its events. `async with` leaves the room.
 
     If another session takes the name over, the iterator raises `not_owner`.
     """
 
-    def __init__(self, client: Rollcall, room: str, name: str, device: str) -> None:
+    _client: BaseClient
+
+    def __init__(self, client: BaseClient, room: str, name: str, device: str) -> None:
         """Use `Rollcall.join`."""
         self._room, self._prefix, self._username = room, f"{room}/", f"{room}/{name}"
         super().__init__(client, Scope((room,), username=self._username))

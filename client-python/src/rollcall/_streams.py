@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from ._connections import USER_CHANGED
+from ._driver import Driver
 from ._feed import Feed
 from ._roster import Roster
 from ._types import Change, Deleted, Edited, Evicted, Message, RollcallError, User, UserDisconnected
-
-if TYPE_CHECKING:
-    from ._client import Rollcall
 
 
 class Subscription:
@@ -21,7 +18,7 @@ class Subscription:
     Iteration stops when the client closes. If a server refuses the subscription later, the iterator raises the error.
     """
 
-    def __init__(self, client: Rollcall, feed: Feed) -> None:
+    def __init__(self, client: Driver, feed: Feed) -> None:
         self._client = client
         self._feed = feed
         self._news = asyncio.Event()
