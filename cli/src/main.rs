@@ -185,7 +185,7 @@ fn unread_file_warning(command: &Command, file: Option<&str>) -> Option<String> 
 
 /// Runs the command that the arguments specify.
 fn run(arguments: &[OsString]) -> Result<(), Failure> {
-    let Invocation { cli, matches, mut warnings, file, .. } =
+    let Invocation { cli, matches, mut warnings, file, origins, .. } =
         resolve(arguments, "\nerror: ").map_err(settings::variables::explain)?;
     warnings.extend(settings::variables::warnings(""));
     warnings.extend(unread_file_warning(&cli.command, file.as_deref()));
@@ -210,7 +210,7 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
         Command::Init(init) => init.run(),
         Command::CheckConfig(check) => check.run(file.as_deref()),
         Command::Dev(dev) => {
-            let passed = dev::passed_flags(&matches);
+            let passed = dev::passed_flags(&matches, origins.contains_key("unordered_transient"));
             current_thread()?.block_on(dev.run(passed))
         }
         Command::Connect(connect) => current_thread()?.block_on(connect.run()),

@@ -51,7 +51,7 @@ pub(crate) struct Invocation {
     /// Warnings about deprecated settings and about variables that may be misspelled.
     pub(crate) warnings: Vec<String>,
     /// The variable or file line that set each setting, unless it came from the command line.
-    origins: BTreeMap<String, String>,
+    pub(crate) origins: BTreeMap<String, String>,
     /// The configuration file, if there is one.
     pub(crate) file: Option<String>,
 }
@@ -195,9 +195,7 @@ pub(crate) fn keys_of<A: Args>() -> Vec<String> {
 
 /// Builds the clap command, adding each flag's environment variable and configuration key to its help.
 pub(crate) fn command() -> Command {
-    let is_on = |arg: Arg| arg.default_value("true");
-    let mut command =
-        Cli::command().mut_subcommand("dev", |dev| dev.mut_arg("unordered_transient", is_on));
+    let mut command = Cli::command();
     let names: Vec<String> =
         command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
     let describe = |command: &str, arg: Arg| {
@@ -212,7 +210,6 @@ pub(crate) fn command() -> Command {
         let mut help = arg.get_help().cloned().unwrap_or_else(StyledStr::new);
         // Add only the defaults that clap does not print itself.
         let default = match (arg.get_action(), arg.get_default_values()) {
-            (ArgAction::SetTrue, [value]) if value == "true" => " [default: on]",
             (ArgAction::SetTrue, _) => " [default: off]",
             (_, []) if !help.to_string().contains("[default: ") => " [default: none]",
             _ => "",

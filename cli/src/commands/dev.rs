@@ -39,8 +39,8 @@ use pusher::DevApp;
 /// exits, the command exits with status 1. Ctrl-C stops the cluster.
 ///
 /// Each server stores its state in a subdirectory of --data-dir. Without --data-dir or --in-memory, a temporary
-/// directory is used and removed on exit. Tuning flags apply to every server. --unordered-transient is on, unless its
-/// variable or key is false.
+/// directory is used and removed on exit. Tuning flags apply to every server. The room of the cursors example,
+/// unordered-cursors, has unordered messages, unless unordered_transient is set or a [[rooms]] rule matches the room.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Dev {
@@ -70,11 +70,17 @@ pub(crate) struct Dev {
     common: CommonArgs,
 }
 
-/// The flags of `dev` that are passed on to its servers.
-pub(crate) fn passed_flags(matches: &ArgMatches) -> Vec<OsString> {
+/// The flags of `dev` that are passed on to its servers. `sets_unordered` is whether the environment or the
+/// configuration file has a value for `unordered_transient`.
+pub(crate) fn passed_flags(matches: &ArgMatches, sets_unordered: bool) -> Vec<OsString> {
     let mut keys = settings::keys_of::<CommonArgs>();
     keys.extend(settings::keys_of::<GlobalArgs>().into_iter().filter(|key| key != "config"));
-    settings::flags(matches, &keys)
+    let mut flags = settings::flags(matches, &keys);
+    if !sets_unordered {
+        // Clients before version 0.3 ignore unordered messages, so only a room that they never used gets them.
+        flags.push("--default-unordered-prefix=unordered-cursors/".into());
+    }
+    flags
 }
 
 impl Dev {

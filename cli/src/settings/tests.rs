@@ -407,22 +407,6 @@ fn resolved_settings_convert_back_to_valid_flags() {
 }
 
 #[test]
-fn only_dev_enables_unordered_messages_by_default() {
-    let variable = |value| [("ROLLCALL_UNORDERED_TRANSIENT", value)];
-    for (command, variables, file, expected) in [
-        ("dev", &[][..], None, true),
-        ("dev", &variable("false"), None, false),
-        ("dev", &[], Some("unordered_transient = false"), false),
-        ("serve", &[], None, false),
-        ("serve", &variable("true"), None, true),
-    ] {
-        let invocation = resolve(command, variables, file).expect("the input is valid");
-        let passed = flags(&invocation.matches, &["unordered_transient".to_owned()]);
-        assert_eq!(!passed.is_empty(), expected, "{command} {variables:?} {file:?}");
-    }
-}
-
-#[test]
 fn auth_table_makes_the_config_file_the_auth_file() {
     let file = Some("[auth]\nkeys = \"keys.json\"\n");
     let invocation = resolve("dev", &[], file).expect("the input is valid");

@@ -17,7 +17,7 @@ use crate::error::StartError;
 /// Combines the top-level settings with the rules of the `rooms` file, or returns every error in it.
 pub(crate) fn load(tuning: &Tuning) -> Result<Rules, Vec<StartError>> {
     let top = tuning.top_rule();
-    let Some(file) = &tuning.rooms else { return Ok(Rules::new(top, Vec::new())) };
+    let Some(file) = &tuning.rooms else { return Ok(combine(tuning, top, Vec::new())) };
     tables::read("rooms", file, |reader, root| {
         let Some(rooms) = root.get("rooms") else {
             return reader.fail(0..0, "no [[rooms]] table; add one, or `rooms = []` for none");
@@ -29,8 +29,27 @@ pub(crate) fn load(tuning: &Tuning) -> Result<Rules, Vec<StartError>> {
             reader.fail::<()>(extra.span(), error);
         }
         let rules = tables.iter().filter_map(|it| rule(reader, it, &top, &mut prefixes)).collect();
-        Some(Rules::new(top, rules))
+        Some(combine(tuning, top, rules))
     })
+}
+
+/// Adds the rule of `default_unordered_prefix`, unless it would take a room away from a configured rule.
+fn combine(tuning: &Tuning, top: Rule, mut rules: Vec<Rule>) -> Rules {
+    if let Some(prefix) = &tuning.default_unordered_prefix
+        && !top.unordered_transient
+        && rules.len() < Rules::MAX
+        && !rules.iter().filter_map(|it| it.prefix.as_ref()).any(|it| prefix.starts_with(it))
+    {
+        let (prefix, message_bytes, state_bytes) = (Some(prefix.clone()), None, None);
+        rules.push(Rule {
+            prefix,
+            message_bytes,
+            state_bytes,
+            unordered_transient: true,
+            ..top.clone()
+        });
+    }
+    Rules::new(top, rules)
 }
 
 /// Returns a warning for each rule whose prefix is valid, but unlikely to match the rooms that it was written for.

@@ -168,6 +168,9 @@ pub struct Tuning {
     /// relative to other senders. Clients before version 0.3 ignore them. The leader's value applies
     #[arg(long)]
     pub(crate) unordered_transient: bool,
+    /// Enable unordered messages for the rooms with this prefix, unless a `[[rooms]]` rule matches them (for `dev`)
+    #[arg(long, hide = true, value_name = "PREFIX")]
+    pub(crate) default_unordered_prefix: Option<String>,
     /// Limit the memory for the state of rooms, in bytes; a write that does not fit is refused. The leader's value
     /// applies
     #[arg(long, value_name = "BYTES", default_value_t = Rule::STATE_BYTES,

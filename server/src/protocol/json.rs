@@ -145,6 +145,10 @@ impl Sink for Native {
         }
     }
 
+    fn is_compact(&self) -> bool {
+        self.compact.borrow().is_some()
+    }
+
     fn event_form(&self, event: &Announcement, number: SubscriptionId) -> Form {
         let mut encoder = self.compact.borrow_mut();
         let form = encoder.as_mut().and_then(|it| Some(it.advance(events::packed(event)?, number)));

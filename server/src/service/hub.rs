@@ -160,6 +160,7 @@ impl Hub {
         let users = &applied.users;
         let resume_from =
             since.filter(|since| *since <= users.revision() && topic.can_resume(*since, &applied));
+        self.report_old_client(&link, &topic);
         let number = account(&link, &topic, bytes);
         let feed = if let Some(since) = resume_from {
             let payload = Subscribed::new(number, since, Vec::new())
@@ -252,6 +253,9 @@ impl Hub {
         let isolation = self.service.isolation(grant.as_ref());
         isolation.subscribe(filter, messages, subscribe.wants_presence())?;
         subscribe.inbox.iter().try_for_each(|inbox| isolation.register("inbox", inbox))?;
+        if let Some((grant, inbox)) = grant.as_ref().zip(subscribe.inbox.as_ref()) {
+            may_register(grant, "inbox", inbox)?;
+        }
         if let Some(inbox) = &subscribe.inbox
             && !link.holds(inbox, &self.applied.borrow().users)
         {
@@ -259,9 +263,6 @@ impl Hub {
                 format!("{inbox} is not registered by this session; send ConnectUser first");
             let error = Error::in_field("inbox", message);
             return Err(error.code(ErrorCode::NotOwner));
-        }
-        if let Some((grant, inbox)) = grant.as_ref().zip(subscribe.inbox.as_ref()) {
-            may_register(grant, "inbox", inbox)?;
         }
         Ok(())
     }

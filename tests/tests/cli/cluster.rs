@@ -7,7 +7,7 @@ use rollcall_tests::{
     command::{Running, run},
     process::is_alive,
     raw::upgrade_request,
-    server::{Server, parse_line_of, parse_ready_line, send_signal},
+    server::{Server, new_directory, parse_line_of, parse_ready_line, send_signal},
     wire::{Client, eventually},
 };
 use rustix::process::Signal;
@@ -182,6 +182,44 @@ async fn dev_forwards_flags_to_its_servers() {
     assert_eq!(client.call("Hello", json!({})).await["session_grace_ms"], 77);
     dev.interrupt();
     dev.finished().await;
+}
+
+#[tokio::test]
+async fn dev_enables_unordered_messages_only_for_the_cursors_example() {
+    let example = include_str!("../../../examples/cursors.html");
+    let example = example.split("join(\"").nth(1).and_then(|it| it.split('"').next());
+    let rooms = [example.expect("the example joins a room"), "cursors", "boards/1"];
+    for (config, flags, variable, expected) in [
+        ("", &[][..], "", [true, false, false]),
+        ("", &["--unordered-transient"], "", [true; 3]),
+        ("", &[], "false", [false; 3]),
+        ("unordered_transient = false", &[], "", [false; 3]),
+        ("[[rooms]]\nprefix = 'boards/'\nunordered_transient = true", &[], "", [true, false, true]),
+        ("[[rooms]]\nprefix = ''\ndata_bytes = 100", &[], "", [false; 3]),
+    ] {
+        let directory = new_directory();
+        std::fs::write(directory.path().join("dev.toml"), config).expect("the file is writable");
+        let arguments = ["dev", "--size=1", "--base-port=0", "--in-memory", "--config=dev.toml"];
+        let environment = [("ROLLCALL_UNORDERED_TRANSIENT", variable)];
+        let mut dev =
+            Running::start_in(directory.path(), &[&arguments, flags].concat(), &environment);
+        let (_, port) = parse_ready_line(&dev.line().await).expect("a ready line");
+        assert_eq!(dev.line().await, "ready");
+        let mut client = Client::at(([127, 0, 0, 1], port).into(), 1).await;
+        // The leader replicates its rules before this write.
+        client.call("Publish", json!({ "room": "first", "data": 1 })).await;
+        for (room, is_unordered) in rooms.into_iter().zip(expected) {
+            let sent =
+                client.call("Publish", json!({ "room": room, "data": 1, "store": false })).await;
+            assert_eq!(
+                sent["ordered"] == false,
+                is_unordered,
+                "{room} {config} {flags:?} {variable}"
+            );
+        }
+        dev.interrupt();
+        dev.finished().await;
+    }
 }
 
 #[tokio::test]

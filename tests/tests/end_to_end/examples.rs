@@ -228,7 +228,7 @@ async fn cursors_follow_the_pointer_and_stay_out_of_history() {
     bob.wait_equal("ann's cursor", cursors, "300").await;
     ann.wait_equal("no cursor of her own", cursors, "").await;
     let server = cluster.server(cluster.leader().await);
-    let history = http::get(server, "/v1/messages?room=cursors").await.text();
+    let history = http::get(server, "/v1/messages?room=unordered-cursors").await.text();
     assert!(history.contains(r#""messages":[]"#), "{history}");
     assert_only_connection_errors(&pages).await;
     ann.goto("about:blank").await;

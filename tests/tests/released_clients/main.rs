@@ -107,6 +107,7 @@ async fn the_released_browser_client_shares_a_room_with_newer_features() {
     );
     let mut node = node(project.path());
     assert_eq!(within("the program", output(node.args(["room.mjs", &server.url()]))).await, "ok\n");
+    server.wait_for_log("a client before version 0.3 subscribed").await;
 }
 
 /// Starts a server with the configuration that the release's programs expect.

@@ -49,6 +49,11 @@ pub(crate) trait Sink: Any {
         false
     }
 
+    /// Whether the client has asked for the compact envelope, as client libraries do since version 0.3.
+    fn is_compact(&self) -> bool {
+        false
+    }
+
     /// Applies a reloaded configuration.
     fn reload(&self, _: &Link, _: &Access) {}
 

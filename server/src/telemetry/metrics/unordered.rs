@@ -38,6 +38,7 @@ pub(crate) struct UnorderedMetrics {
     pub(crate) accepted: Counter,
     pub(crate) forwarded: Counter,
     pub(crate) received: Counter,
+    pub(crate) old_clients: Counter,
     dropped: [Counter; REASONS.len()],
 }
 
@@ -54,7 +55,11 @@ impl UnorderedMetrics {
         let help = "Unordered messages dropped, by reason: queue_full, expired (waited for 5 s), unreachable \
             (peer or broker), invalid, slow_reader, superseded (duplicate or overtaken), sender_left or revoked";
         to.register("unordered_dropped", help, reasons);
-        Self { accepted, forwarded, received, dropped }
+        let old_clients = Counter::default();
+        let help = "Subscriptions of clients before version 0.3 to rooms with unordered messages, which such \
+            clients ignore";
+        to.register("unordered_old_client_subscriptions", help, old_clients.clone());
+        Self { accepted, forwarded, received, old_clients, dropped }
     }
 
     pub(crate) fn dropped(&self, why: Dropped, count: u64) {

@@ -84,7 +84,8 @@ async fn a_former_member_loses_the_inbox_and_can_still_leave() {
     ann.skip_ids_to(10);
     ann.call("Hello", narrower).await;
     ann.refused_field("Subscribe", inbox("team/ann"), "forbidden", "inbox").await;
-    ann.refused_field("Subscribe", inbox("team/bob"), "not_owner", "inbox").await;
+    ann.refused_field("Subscribe", inbox("team/bob"), "forbidden", "inbox").await;
+    ann.refused_field("Subscribe", inbox("lobby/ann"), "not_owner", "inbox").await;
     ann.refused("DisconnectUser", json!({ "username": "team/bob" }), "forbidden").await;
     let revision = ann.unregister("team/ann").await;
     let retry =
