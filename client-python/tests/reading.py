@@ -1,8 +1,12 @@
 """Resuming, paging, edits, bytes and state in both clients, against the server given as the argument."""
 
 import asyncio
+import json
 import sys
 import unittest
+from datetime import date
+from decimal import Decimal
+from uuid import UUID
 
 import suite
 from rollcall import Deleted, Edited, Evicted, EvictedMessage, Publication, Rollcall, RollcallError, SyncRollcall
@@ -216,6 +220,64 @@ class State(Base):
             self.assertEqual([it.data for it in await take(source, MOST_WAITING + 10)], list(range(MOST_WAITING + 10)))
         await feed.state.append("text", "d")
         self.assertEqual(feed.state["text"], "abcd")
+
+
+class Encoder(json.JSONEncoder):
+    def default(self, value):
+        return str(value) if isinstance(value, (Decimal, date, UUID)) else super().default(value)
+
+
+class Values(Base):
+    async def test_an_encoder_applies_to_every_value(self):
+        value = {"price": Decimal("1.10"), "day": [date(2020, 1, 2)], "id": UUID(int=1)}
+        expected = {"price": "1.10", "day": ["2020-01-02"], "id": str(UUID(int=1))}
+        self.assertEqual(await self.error(self.client.publish(value, room="json")), ("invalid_argument", "data"))
+        client = await Rollcall.connect(sys.argv[1], timeout=15, json_encoder=Encoder)
+        self.addAsyncCleanup(client.close)
+        room = await client.join("json", as_="ann", meta=value, state=True)
+        await room.send(value)
+        await client.publish(value, room="json")
+        await room.edit(await room.send(0), value)
+        await client.edit_message("json", await room.send(0), value)
+        await room.state.set("a", value)
+        await client.commit(changes=[{"room": "json", "key": "b", "set": value}])
+        with SyncRollcall(sys.argv[1], timeout=30, json_encoder=str) as sync:
+            sync.publish(value, room="json")
+            sync.publish_batch([Publication(value, room="json")])
+            sync.edit_message("json", sync.publish(0, room="json"), value)
+            change = {"room": "json", "key": "c", "set": value}
+            sync.commit(changes=[change], messages=[{"room": "json", "data": value}])
+        found = [it.data for it in (await room.history()).messages]
+        found += [it.value for it in (await client.get_state("json")).entries]
+        self.assertEqual([*found, room.members[0].meta], [expected] * 12)
+        self.assertEqual(await self.error(room.state.set("a", {1})), ("invalid_argument", "changes[0].set"))
+
+    async def test_an_encoder_runs_once_per_value(self):
+        with SyncRollcall(sys.argv[1], timeout=30, json_encoder=list) as sync:
+            sync.commit(messages=[Publication(iter([1, 2]), room="once")])
+            self.assertEqual(sync.get_messages("once").messages[0].data, [1, 2])
+
+    async def test_at_most_once_takes_the_unordered_path(self):
+        feed = await self.client.listen("fast")
+        options = {"room": "fast", "store": False}
+        cases = [(1, False, True), (2, True, False), (b"3", True, True), (b"4", True, False)]
+        for data, at_most_once, is_ordered in cases:
+            revision = self.sync.publish(data, at_most_once=at_most_once, **options)
+            event = await anext(feed)
+            self.assertEqual((event.data, event.ordered, revision > 0), (data, is_ordered, is_ordered))
+        self.assertEqual(self.sync.publish_batch([Publication(5, **options)], at_most_once=True), [0])
+
+    async def test_a_program_may_keep_its_own_attributes_on_a_room(self):
+        room = await self.client.join("own", as_="ann", state=True)
+        for name in ("name", "state", "cursor", "recovered", "truncated"):
+            setattr(room, name, [name])
+            self.assertEqual(getattr(room, name), [name])
+        await room.state_of("own").set("k", 1)
+        await room.send("hello")
+        event = await anext(room)
+        self.assertEqual((event.name, event.own, room.state_of("own")["k"]), ("ann", True, 1))
+        await room.leave()
+        self.assertEqual((await self.client.get_user_address("own/ann")).users, ())
 
 
 suite.run()

@@ -6,6 +6,7 @@ from random import Random
 
 from rollcall import Edited
 from rollcall._state import SharedState, apply_update
+from rollcall._state_updates import StateUpdates
 from test_session import MEMBERS, Play
 
 FEATURES = ["subscribe_options", "read_rooms", "state", "history"]
@@ -151,3 +152,11 @@ class State(unittest.TestCase):
             play.answer(link, "Hello", "Welcome", {"features": older})
             self.assertIn(f'"{feature}"; upgrade all servers to 0.3.0', play.done[call].message)
             self.assertEqual(play.asked(link, kind), [])
+
+
+class LostRoom(unittest.TestCase):
+    def test_a_commit_is_completed_without_a_room_that_was_lost(self):
+        updates, kept = StateUpdates(), {"room": "a", "revision": 2}
+        for change in ({"room": "b", "revision": 1, "more": True}, kept):
+            self.assertIsNone(updates.take_change(change))
+        self.assertEqual(updates.forget_room("b").changes, (kept,))

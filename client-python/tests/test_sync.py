@@ -70,6 +70,18 @@ class Sync(unittest.TestCase):
         sent = [(it.path, it.headers["Idempotency-Key"]) for it in self.server.requests]
         self.assertEqual(sent, [("/realtime/v1/messages", sent[0][1])] * 5)
 
+    def test_at_most_once_repeats_only_a_request_that_was_refused(self):
+        for uncertain in (LOST, (502, "bad gateway"), refusal(503, "outcome_unknown"), refusal(500, "internal")):
+            client = self.serve(refusal(503, "no_quorum"), refusal(429, "rate_limited"), uncertain)
+            self.assertEqual(self.error(client.publish, 1, room="r", at_most_once=True).code, "outcome_unknown")
+            self.assertEqual([it.headers["Idempotency-Key"] for it in self.server.requests], [None] * 3)
+        error = self.error(client.publish, 1, room="r", at_most_once=True, idempotency_key="k")
+        self.assertEqual(error.field, "at_most_once")
+
+    def test_a_request_that_is_not_repeated_waits_until_the_deadline(self):
+        attempts = Attempts(Call("POST", "/", is_repeatable=False), 2, 0, 0.0, 10.0, Random(0))
+        self.assertEqual((attempts.time_limit(0.0), attempts.response_limit(0.0)), (2.0, 10.0))
+
     def test_a_refusal_after_a_lost_response_is_an_unknown_outcome(self):
         client = self.serve(refusal(403, "forbidden"), LOST, refusal(403, "forbidden"))
         codes = [self.error(client.publish, 1, room="r").code for _ in range(2)]

@@ -5,7 +5,7 @@ Start with `Rollcall.connect` in asyncio programs, and with `SyncRollcall` elsew
 
 from ._client import Rollcall
 from ._commits import Condition, StateChange
-from ._listener import Listener
+from ._listener import Listener, PartialListener
 from ._room import Room
 from ._state import SharedState
 from ._streams import Subscription
@@ -23,6 +23,7 @@ from ._types import (
     History,
     Joined,
     Left,
+    Lost,
     Member,
     MemberList,
     Message,
@@ -65,9 +66,11 @@ __all__ = [
     "Joined",
     "Left",
     "Listener",
+    "Lost",
     "Member",
     "MemberList",
     "Message",
+    "PartialListener",
     "Publication",
     "RegistrationLost",
     "RegistrationRenewed",

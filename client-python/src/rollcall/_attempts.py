@@ -31,6 +31,8 @@ class Call:
     """The error that a repetition of this write gets. After a lost response, it yields an empty result."""
     feature: str | None = None
     """The feature that a server without this route lacks."""
+    is_repeatable: bool = True
+    """Whether another attempt may follow one that a server may have applied."""
 
 
 class Attempts:
@@ -54,11 +56,17 @@ class Attempts:
         """How long the next attempt may take. With one URL too it is limited: a balancer may pick another server."""
         return max(min(self._patience_s + self._call.hold_s, self.deadline - now), 0.001)
 
+    def response_limit(self, now: float) -> float:
+        """Like `time_limit`, once connected. A request that cannot be repeated gains nothing by giving up early."""
+        return self.time_limit(now) if self._call.is_repeatable else max(self.deadline - now, 0.001)
+
     def handle_failure(self, now: float, why: str, was_sent: bool, is_timeout: bool = False) -> None:
         """Takes an attempt that got no response from Rollcall."""
         self.may_be_applied |= was_sent and self._call.method != "GET"
         self._patience_s *= 2 if is_timeout else 1
-        if was_sent:
+        if was_sent and not (is_timeout or self._call.is_repeatable):
+            self._error = RollcallError("outcome_unknown", why)
+        elif was_sent:
             self._error = RollcallError("timeout", f"no response within {self._timeout_s:g} s: {why}")
         elif self._error.code == "unreachable":
             self._error = RollcallError("unreachable", f"no server could be reached: {why}")
@@ -88,7 +96,7 @@ class Attempts:
         return None
 
     def is_over(self, now: float) -> bool:
-        return max(now, self.ready_at) >= self.deadline
+        return max(now, self.ready_at) >= self.deadline or (self.may_be_applied and not self._call.is_repeatable)
 
     def final_error(self, error: RollcallError | None = None) -> RollcallError:
         """The error of the call. It never claims that a write was refused if an earlier attempt may have applied it."""

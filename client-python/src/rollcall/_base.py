@@ -103,9 +103,12 @@ class BaseClient(Driver):
         """`connecting`, `connected`, `disconnected` or `closed`."""
         return self._session.state if self._unusable() is None else "closed"
 
-    async def _subscribe(self, wanted: dict[str, Any], since: Cursor | None = None) -> Subscription:
+    async def _subscribe(
+        self, wanted: dict[str, Any], since: Cursor | None = None, is_partial: bool = False
+    ) -> Subscription:
         self._check_usable()
         call, feed = self._session.subscribe(self._now(), without_none(wanted), since)
+        feed.is_partial = is_partial
         subscription = Subscription(self, feed)
         self._listeners[feed.number] = subscription._news.set
         try:

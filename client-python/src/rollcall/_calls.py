@@ -12,7 +12,7 @@ from ._feed import Feed
 from ._holds import Holds
 from ._requests import Key, Request, Requests
 from ._types import RollcallError
-from ._values import encode_checked, value_field
+from ._values import Default, encode_checked, value_field
 
 MOST_CALLS = 1024
 """The limit on pending calls. Superseded updates do not count."""
@@ -23,7 +23,8 @@ LARGEST_PAYLOAD = 255 * 1024
 class Calls:
     """Pending calls, by number."""
 
-    def __init__(self, timeout_s: float) -> None:
+    def __init__(self, timeout_s: float, json_default: Default = None) -> None:
+        self._json_default = json_default
         self._timeout_s = timeout_s
         self._all: OrderedDict[int, tuple[float, Request | Feed]] = OrderedDict()
         """Ordered by deadline."""
@@ -45,7 +46,7 @@ class Calls:
         if self.is_full(MOST_CALLS * (2 if is_urgent else 1)):
             return RollcallError("overloaded", f"{MOST_CALLS} calls are pending; await some before making more")
         try:
-            text = encode_checked(payload)
+            text = encode_checked(payload, self._json_default)
         except RollcallError as error:
             return error
         size, argument = len(text.encode()), value_field(payload)

@@ -10,7 +10,7 @@ import zlib
 from collections.abc import AsyncIterator, Iterable
 from random import SystemRandom
 from types import TracebackType
-from typing import Any
+from typing import Any, Literal, overload
 
 from . import _arguments as arguments
 from . import _commits as commits
@@ -19,12 +19,13 @@ from ._base import BaseClient
 from ._commits import Changes, Conditions, Messages
 from ._driver import CLOSE_S, GetToken
 from ._feed import read_users, users
-from ._listener import Listener
+from ._listener import Listener, PartialListener
 from ._room import Room
 from ._scope import Scope, read_history
 from ._session import Session
 from ._streams import Subscription
 from ._types import Event, History, RollcallError, RoomInfo, RoomList, StateChanged, StatePage, UserAddress
+from ._values import JsonEncoder, default_of
 from ._wire import unsupported, without_none
 
 MOST_EVENTS = 1024
@@ -45,6 +46,7 @@ class Rollcall(BaseClient):
         client_id: str | None = None,
         tls: ssl.SSLContext | None = None,
         lazy: bool = False,
+        json_encoder: JsonEncoder = None,
     ) -> Rollcall:
         """Connects to a cluster. One URL is enough, of a server or of a load balancer.
 
@@ -52,7 +54,9 @@ class Rollcall(BaseClient):
         `timeout`, in seconds, applies to this call and all later ones. `client_id` is a secret that identifies the
         session: reuse it to keep registrations across a restart. `tls` replaces Python's default TLS settings.
         With `lazy`, this call returns at once, and the client keeps trying until a server accepts it.
+        `json_encoder`, a `json.JSONEncoder` or a function, converts values such as `Decimal` that JSON cannot carry.
         """
+        json_default = default_of(json_encoder)
         if token is not None:
             get_token = lambda: token  # noqa: E731
         servers = [servers] if isinstance(servers, str) else list(servers)
@@ -69,9 +73,10 @@ class Rollcall(BaseClient):
             int(time.time() * 1000),
             timeout,
             renews_token=token is None and get_token is not None,
+            json_default=json_default,
         )
         client = cls(session, device, tls)
-        client._get_token = get_token
+        client._get_token, client._json_default = get_token, json_default
         session.outlasts_refusals = lazy
         client._carry_out()
         if lazy:
@@ -163,7 +168,8 @@ class Rollcall(BaseClient):
         Returns one revision for each change and message. A failed condition raises `conflict`, whose `field` names it.
         With `by`, the changes are made as the member of that name.
         """
-        payload = {**commits.commit(conditions, changes, messages), "by": arguments.optional_name("by", by)}
+        payload = commits.commit(conditions, changes, messages, self._json_default)
+        payload["by"] = arguments.optional_name("by", by)
         return list((await self._call("Commit", without_none(payload)))["revisions"])
 
     async def get_state(
@@ -221,6 +227,31 @@ class Rollcall(BaseClient):
         cursor = arguments.cursor(since)
         return await self._retry_forbidden(lambda: self._subscribe(wanted, cursor))
 
+    @overload
+    async def listen(
+        self,
+        room: Name | Iterable[Name],
+        *,
+        history: int = ...,
+        presence: bool = ...,
+        since: str | int | None = ...,
+        state: bool = ...,
+        user: Name | bool | None = ...,
+        partial: Literal[True],
+    ) -> PartialListener: ...
+    @overload
+    async def listen(
+        self,
+        room: Name | Iterable[Name],
+        *,
+        history: int = ...,
+        presence: bool = ...,
+        since: str | int | None = ...,
+        state: bool = ...,
+        user: Name | bool | None = ...,
+        partial: bool = ...,
+    ) -> Listener: ...
+
     async def listen(
         self,
         room: Name | Iterable[Name],
@@ -230,11 +261,13 @@ class Rollcall(BaseClient):
         since: str | int | None = None,
         state: bool = False,
         user: Name | bool | None = None,
+        partial: bool = False,
     ) -> Listener:
         """Reads exactly this room, or up to 256 rooms as one ordered stream, without joining.
 
         `presence` adds the members, which a public room does not allow. `user` adds the notifications of a subject, or
-        with `True` those of the token's. `since` and `state` are as in `join`.
+        with `True` those of the token's. `since` and `state` are as in `join`. With `partial`, a room that the
+        client may not read yields a `Lost` event instead of ending the feed, unless it is the last one.
         """
         rooms = [arguments.name_part("room", it) for it in arguments.names("room", room)]
         if not rooms:
@@ -245,8 +278,16 @@ class Rollcall(BaseClient):
         subject = None if user is False else arguments.optional_name("user", user)
         wanted.update({"room": rooms[0]} if len(rooms) == 1 and subject is None else {"rooms": rooms, "user": subject})
         wanted["presence"] = None if presence else False
-        subscription = await self._retry_forbidden(lambda: self._subscribe(wanted, cursor))
-        return Listener(self, Scope(tuple(dict.fromkeys(rooms)), subject))._start(subscription)
+        try:
+            subscription = await self._retry_forbidden(lambda: self._subscribe(wanted, cursor))
+        except RollcallError as error:
+            if not partial or error.code != "forbidden":
+                raise
+            # A room is given up only after a new token has not helped.
+            subscription = await self._subscribe(wanted, cursor, is_partial=True)
+        subscription._feed.is_partial = partial
+        kind = PartialListener if partial else Listener
+        return kind(self, Scope(tuple(dict.fromkeys(rooms)), subject))._start(subscription)
 
     async def notifications(
         self, *, history: int = 0, user: Name | None = None, since: str | int | None = None

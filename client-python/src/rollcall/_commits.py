@@ -8,7 +8,7 @@ from typing import Any, TypedDict
 from . import _arguments as arguments
 from ._arguments import Name
 from ._types import Publication, RollcallError, StateEntry, StatePage
-from ._values import encode_checked, read_value, value_fields
+from ._values import Default, converted_checked, read_value, value_fields
 from ._wire import without_none
 
 
@@ -39,7 +39,9 @@ Messages = Iterable[Publication | Mapping[str, Any]]
 MESSAGE_FIELDS = ("data", "room", "user", "event", "from", "store")
 
 
-def commit(conditions: object, changes: object, messages: object, room: str | None = None) -> dict[str, Any]:
+def commit(
+    conditions: object, changes: object, messages: object, default: Default, room: str | None = None
+) -> dict[str, Any]:
     """Returns the payload. `room` is the default of every item. Errors name the item, as the server's do."""
     payload: dict[str, Any] = {}
     parts = {"conditions": (conditions, condition), "changes": (changes, change), "messages": (messages, message)}
@@ -48,7 +50,7 @@ def commit(conditions: object, changes: object, messages: object, room: str | No
             raise arguments.invalid(argument, "a list", items)
         for index, item in enumerate(items):
             try:
-                payload.setdefault(argument, []).append(convert(item, room))
+                payload.setdefault(argument, []).append(converted_checked(convert(item, room), default))
             except RollcallError as error:
                 path = f"{argument}[{index}]" + (f".{error.field}" if error.field else "")
                 raise RollcallError(error.code, error.message, path) from None
@@ -69,7 +71,6 @@ def change(item: object, room: str | None) -> dict[str, Any]:
         payload.update(value_fields("set", fields["set"]))
     if not isinstance(fields.get("append", ""), str):
         raise arguments.invalid("append", "a string", fields["append"])
-    encode_checked(payload)
     return payload
 
 
@@ -81,9 +82,7 @@ def message(item: object, room: str | None) -> dict[str, Any]:
         raise RollcallError("invalid_argument", "data is required; pass None for a message without content", "data")
     data, target, user, event, from_ = map(fields.get, MESSAGE_FIELDS[:-1])
     target = room if target is None and user is None else target
-    payload = arguments.publication(data, target, user, event, from_, fields.get("store", True))
-    encode_checked(payload)
-    return payload
+    return arguments.publication(data, target, user, event, from_, fields.get("store", True))
 
 
 def known_fields(item: object, known: Iterable[str]) -> dict[str, Any]:

@@ -103,6 +103,10 @@ class Delivered:
                 missed.append(Deleted(before.room, at, revision, user=before.user))
         return [*missed, Evicted(tuple(evicted))] if evicted else missed
 
+    def forget_room(self, room: str) -> None:
+        for revision in [at for at, it in self._messages.items() if it.room == room]:
+            self._forget(revision)
+
     def skip_page(self) -> None:
         """Leaves the requested messages as they are."""
         self._doubted.difference_update(self._asked or ())

@@ -16,7 +16,7 @@ from math import inf
 from typing import Any
 
 from websockets.asyncio.client import ClientConnection, connect
-from websockets.exceptions import ConnectionClosed, WebSocketException
+from websockets.exceptions import ConnectionClosed, InvalidStatus, WebSocketException
 from websockets.typing import Subprotocol
 
 from . import _outputs as outputs
@@ -28,6 +28,7 @@ from ._requests import Key
 from ._session import ASLEEP_S, Session
 from ._tokens import call_back, describe
 from ._types import Event, RegistrationLost, RollcallError, SessionReplaced, StateChanged
+from ._values import Default
 
 LARGEST_MESSAGE = 1024 * 1024
 """In bytes; servers send a quarter of it at most."""
@@ -46,6 +47,7 @@ class Driver:
     def __init__(self, session: Session, device: str, tls: ssl.SSLContext | None) -> None:
         """Use `Rollcall.connect`."""
         self._session = session
+        self._json_default: Default = None
         self._device = device
         self._tls = tls
         self._get_token: GetToken | None = None
@@ -201,7 +203,9 @@ class Driver:
         future = self._calls.pop(done.call, None)
         if future is None or future.done():
             return  # Nobody waits for it any more.
-        if isinstance(done.result, RollcallError):
+        if isinstance(done.result, RollcallError) and done.result.code == "unreachable":
+            future.set_exception(RollcallError("unreachable", f"{done.result.message}: {self._last_failure}"))
+        elif isinstance(done.result, RollcallError):
             future.set_exception(RollcallError(*done.result.args))
         else:
             future.set_result(done.result)
@@ -257,6 +261,8 @@ class Driver:
             code, why = socket.close_code or code, socket.close_reason or ""
         except ConnectionClosed as end:
             code, why = (end.rcvd.code, end.rcvd.reason) if end.rcvd else (code, str(end))
+        except InvalidStatus as error:
+            why = f"{error}{refusal_detail(error.response.status_code, error.response.body)}"
         except Exception as error:
             why = str(error) or type(error).__name__
             if not isinstance(error, (OSError, WebSocketException, NoToken)):
@@ -331,6 +337,14 @@ class Driver:
 
 class NoToken(Exception):
     """The application's function gave none."""
+
+
+def refusal_detail(status: int, body: bytes | bytearray | None) -> str:
+    """Explains a refused WebSocket handshake, as a suffix for the error message."""
+    if status == 426:  # This client sends a valid handshake, so it was changed on the way.
+        return "; a proxy removed the Upgrade header, configure it to forward WebSocket connections"
+    line = (body or b"")[:200].decode(errors="replace").partition("\n")[0].strip()
+    return f": {line}" if line and line.isprintable() else ""
 
 
 async def write(socket: ClientConnection, outbox: asyncio.Queue[str]) -> None:

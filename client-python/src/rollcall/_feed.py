@@ -19,6 +19,7 @@ from ._types import (
     Deleted,
     Edited,
     Evicted,
+    Lost,
     Message,
     RollcallError,
     User,
@@ -40,7 +41,7 @@ OVERLAP_S = 15
 FILTERS = frozenset(("usernames", "prefix", "all", "room", "rooms", "user"))
 """By what a subscription may choose names; one that has none of these is of an inbox alone."""
 
-FeedEvent = Change | Amendment
+FeedEvent = Change | Amendment | Lost
 
 Here = dict[tuple[str, str], Address]
 """Who is there, by username and device."""
@@ -70,6 +71,8 @@ class Feed:
     def __init__(self, number: int, wanted: dict[str, Any], since: Cursor | None = None) -> None:
         self.number = number
         self.wanted = wanted
+        self.is_partial = False
+        """Whether the feed continues after the loss of one of its rooms."""
         self.place: tuple[int, int] | None = None
         """The link that it is subscribed on, and its number there."""
         self.asked_on: int | None = None
@@ -192,6 +195,19 @@ class Feed:
         self.revision = revision
         return True
 
+    def lose_room(self, error: RollcallError) -> bool:
+        """Takes a refused `Subscribe`. Returns whether to subscribe again, without the room that it names."""
+        rooms = self.wanted.get("rooms", ())
+        room = next((it for index, it in enumerate(rooms) if error.field == f"rooms[{index}]"), None)
+        remaining = [it for it in rooms if it != room]
+        if not self.is_partial or error.code != "forbidden" or room is None or not remaining:
+            return False
+        self.wanted, self.asked_on = {**self.wanted, "rooms": remaining}, None
+        self.delivered.forget_room(room)
+        self._tell_state(self.state.forget_room(room), None)
+        self._queue(Lost(room, error), None, applies=True)
+        return True
+
     def take_page(self, page: dict[str, Any] | RollcallError, reports_truncation: bool) -> None:
         """Takes the response to `delivered.request`."""
         if isinstance(page, RollcallError):
@@ -242,7 +258,8 @@ class Feed:
         It replaces the earlier fork `ahead`, of whose changes it repeats only the messages.
         """
         source = ahead or self
-        fork = Feed(number, self.wanted)
+        fork = Feed(number, source.wanted)
+        fork.is_partial = self.is_partial
         fork.cluster, fork.revision, fork.is_lossy = self.cluster, self.revision, self.is_lossy
         fork.here, fork.tap, source.tap = source.latest(), source.tap, None
         fork.delivered, fork.unordered_ms = self.delivered.copy(), source.unordered_ms
@@ -306,16 +323,19 @@ class Feed:
             self._tell(change, None)
         self.cluster, self.revision, self.replays_to = cluster, revision, None
 
-    def _tell(self, change: FeedEvent, cursor: Cursor | None, applies: bool = True) -> None:
+    def _tell(self, change: Change | Amendment, cursor: Cursor | None, applies: bool = True) -> None:
         if self.is_lossy and isinstance(change, Message) and change.store:
             self.is_lossy = False
             change = replace(change, lost=True)
         if self.wanted.get("deletions") and self.wanted.keys() & (FILTERS - {"user"} | {"edits"}):
             if (evicted := self.delivered.note(change)) is not None:
                 self._tell(evicted, None)
+        self._queue(change, cursor, applies)
+
+    def _queue(self, change: FeedEvent, cursor: Cursor | None, applies: bool) -> None:
         self.waiting.append(change)
         self._effects.append((cursor, applies))
-        is_repeated = not (applies or isinstance(change, (Message, Evicted)) or change.revision > self.repeats_to)
+        is_repeated = not (applies or isinstance(change, (Message, Evicted, Lost)) or change.revision > self.repeats_to)
         if self.tap is not None and not is_repeated:
             self.tap.append(Arrival(change, cursor, applies))
 
@@ -332,6 +352,9 @@ def apply(here: Here, change: FeedEvent) -> None:
         here[change.username, change.address.device] = change.address
     elif isinstance(change, UserDisconnected):
         here.pop((change.username, change.device), None)
+    elif isinstance(change, Lost):
+        for key in [it for it in here if it[0].rpartition("/")[0] == change.room]:
+            del here[key]
 
 
 def differences(old: Here, new: Here, revision: int) -> tuple[list[Change], list[Change]]:
@@ -397,7 +420,7 @@ def read_message(payload: dict[str, Any], history: bool = False) -> Message:
     )
 
 
-def read_change(kind: str, payload: dict[str, Any]) -> FeedEvent:
+def read_change(kind: str, payload: dict[str, Any]) -> Change | Amendment:
     if kind == "MessageDeleted":
         return Deleted(payload.get("room", ""), payload["deleted"], payload["revision"], user=payload.get("user"))
     if kind == "MessageEdited":

@@ -69,13 +69,19 @@ class Pool:
         self._idle: deque[tuple[float, HTTPConnection]] = deque()
 
     def exchange(
-        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str | bytes], timeout_s: float
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: Mapping[str, str | bytes],
+        connect_s: float,
+        timeout_s: float,
     ) -> Response:
         connection, was_sent = self._take(), False
         deadline = monotonic() + timeout_s
         try:
             if connection.sock is None:
-                connection.timeout = timeout_s
+                connection.timeout = connect_s
                 connection.connect()
             assert connection.sock is not None, "connect() opens the socket or raises"
             connection.sock.settimeout(max(deadline - monotonic(), 0.001))

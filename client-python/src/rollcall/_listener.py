@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from . import _arguments as arguments
 from ._arguments import Name
@@ -34,6 +34,7 @@ from ._types import (
     History,
     Joined,
     Left,
+    Lost,
     Member,
     Message,
     RollcallError,
@@ -43,9 +44,28 @@ from ._types import (
     Updated,
 )
 
-EVENT_TYPES = ("message", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "error")
-Handled = RoomEvent | Amendment | StateEvent
+EVENT_TYPES = ("message", "lost", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "error")
+Handled = RoomEvent | Amendment | StateEvent | Lost
 Self = TypeVar("Self", bound="Listener")
+Value = TypeVar("Value")
+
+
+class AssignableProperty(Generic[Value]):
+    """A property that an attribute of the same name hides. Older programs keep their own data under these names.
+
+    The handle itself must not read such a property.
+    """
+
+    def __init__(self, read: Callable[[Any], Value]) -> None:
+        self._read = read
+        self.__doc__ = read.__doc__
+
+    def __get__(self, handle: object, owner: type | None = None) -> Value:
+        return self if handle is None else self._read(handle)  # type: ignore[return-value]
+
+    if TYPE_CHECKING:
+
+        def __set__(self, handle: object, value: Any) -> None: ...
 
 
 class Listener:
@@ -74,6 +94,7 @@ class Listener:
         """The running coroutine handlers, and the cursor after each one's event."""
         self._live_cursor: Cursor | None = None
         self._states: dict[str, SharedState] = {}
+        self._lost: dict[str, RollcallError] = {}
         self._state_revision = 0
         self._state_changed = asyncio.Event()
         self._is_dispatching = False
@@ -93,7 +114,7 @@ class Listener:
             return None
         return self._roster().get(f"{self._room_or_default(room)}/{arguments.name('name', name)}")
 
-    @property
+    @AssignableProperty
     def cursor(self) -> str:
         """The position after the last event that the application received. Pass it as `since` to resume from there.
 
@@ -106,17 +127,17 @@ class Listener:
         is_handled = self._read is None and self._handlers.keys() - {"error"}
         return str(self._live_cursor if is_handled else self._feed.cursor)
 
-    @property
+    @AssignableProperty
     def recovered(self) -> bool | None:
         """Whether every event after `since` is delivered: false after a gap, `None` without `since`."""
         return None if self._feed.since is None else not (self._feed.gaps or (self._fork and self._fork.gaps))
 
-    @property
+    @AssignableProperty
     def truncated(self) -> bool:
         """Whether eviction or expiry removed messages that `history` or a resume asked for."""
         return self._feed.truncated or (self._fork is not None and self._fork.truncated)
 
-    @property
+    @AssignableProperty
     def state(self) -> SharedState:
         """The room's state, which requires `state=True`. It is current whether or not events are read."""
         return self.state_of(self._room_or_default(None))
@@ -127,6 +148,8 @@ class Listener:
             raise RollcallError("invalid_argument", "this handle has no state; pass state=True", "state")
         if (state := self._states.get(arguments.name("room", room))) is None:
             raise arguments.invalid("room", "one of this handle's rooms", room)
+        if state._room in self._lost:
+            raise RollcallError(*self._lost[state._room].args)
         return state
 
     async def history(
@@ -183,6 +206,8 @@ class Listener:
     @overload
     def on(self, type: Literal["state"], handler: Callable[[StateEvent], object]) -> Callable[[], None]: ...
     @overload
+    def on(self, type: Literal["lost"], handler: Callable[[Lost], object]) -> Callable[[], None]: ...
+    @overload
     def on(self, type: Literal["error"], handler: Callable[[RollcallError], object]) -> Callable[[], None]: ...
 
     def on(self, type: str, handler: Callable[[Any], object]) -> Callable[[], None]:
@@ -217,19 +242,9 @@ class Listener:
         return self
 
     async def __anext__(self) -> RoomEvent:
-        if self._subscription is not None:
-            if self._read is None:
-                self._read = self._new_roster(self._subscription._feed.here)
-                if not self._handlers and not self._states:
-                    self._stop_live_view(self._subscription._feed)
-            change = await anext(self._subscription, None)
-            if change is not None:
-                if self._states:
-                    self._dispatch()  # The state is never older than the event.
-                return self._scope.apply(self._read, change, self._feed.read_is_new)
-        if self._ended is not None:
-            raise RollcallError(*self._ended.args)
-        raise StopAsyncIteration
+        event = await self._next()
+        assert not isinstance(event, Lost), "only a PartialListener loses rooms"
+        return event
 
     async def __aenter__(self: Self) -> Self:
         return self
@@ -239,6 +254,31 @@ class Listener:
     ) -> None:
         await self.leave()
 
+    async def _next(self) -> RoomEvent | Lost:
+        if (subscription := self._subscription) is not None:
+            if self._read is None:
+                self._read = self._new_roster(subscription._feed.here)
+                if not self._handlers and not self._states:
+                    self._stop_live_view(subscription._feed)
+            while isinstance(change := await subscription._next(), Amendment):
+                pass  # Only handlers receive these.
+            if change is not None:
+                if self._states:
+                    self._dispatch()  # The state is never older than the event.
+                if isinstance(change, Lost):
+                    return self._lose(self._read, change)
+                return self._scope.apply(self._read, change, self._feed.read_is_new)
+        if self._ended is not None:
+            raise RollcallError(*self._ended.args)
+        raise StopAsyncIteration
+
+    def _lose(self, roster: Roster[Member], lost: Lost) -> Lost:
+        roster.remove_room(lost.room)
+        self._lost[lost.room] = lost.error
+        if lost.room in self._states:
+            self._states[lost.room]._entries.clear()
+        return lost
+
     def _start(self: Self, subscription: Subscription) -> Self:
         self._subscription = subscription
         self._feed = feed = subscription._feed
@@ -247,8 +287,12 @@ class Listener:
         if feed.since is not None:  # Handlers also get the replayed events that have arrived already.
             self._live, self._live_cursor = self._new_roster(feed.here), feed.cursor
             self._arrived.extend(feed.unread())
+        else:
+            self._arrived.extend(it for it in feed.unread() if isinstance(it.event, Lost))
+        self._lost = {it.room: it.error for it in feed.waiting if isinstance(it, Lost)}
         if "state" in feed.wanted:
-            self._states = {room: SharedState(room, self._commit) for room in self._scope.rooms}
+            default = self._client._json_default
+            self._states = {room: SharedState(room, self._commit, default) for room in self._scope.rooms}
             for update in feed.early_state or ():
                 self._update_state(update)
         feed.early_state = None
@@ -292,7 +336,8 @@ class Listener:
         by = {} if author is None else {"by": self._scope.split(author[0])[1]}
         revisions: list[int] = (await self._client._call("Commit", {**payload, **by}, author))["revisions"]
         changes = zip(payload.get("changes", ()), revisions, strict=False)
-        last = max((revision for change, revision in changes if change["room"] in self._states), default=0)
+        rooms = self._states.keys() - self._lost.keys()
+        last = max((revision for change, revision in changes if change["room"] in rooms), default=0)
         if self._state_revision < last:
             with suppress(asyncio.TimeoutError):  # The commit has succeeded, even if the subscription is interrupted.
                 await asyncio.wait_for(self._state_reaches(last), self._client._session.timeout_s)
@@ -377,6 +422,8 @@ class Listener:
                     self._emit(event)
             elif isinstance(change, Amendment):
                 self._emit(change)
+            elif isinstance(change, Lost):
+                self._emit(self._lose(self._live, change))
             else:
                 self._emit(self._scope.apply(self._live, change, is_new))
         if self._subscription is not None:
@@ -425,3 +472,15 @@ class Listener:
 
     def _new_roster(self, here: Here) -> Roster[Member]:
         return Roster(here, self._scope.member)
+
+
+class PartialListener(Listener):
+    """A handle from `listen(..., partial=True)`. Its iterator also yields `Lost`."""
+
+    @property
+    def lost(self) -> Mapping[str, RollcallError]:
+        """The rooms that this handle no longer reads, each with the cause."""
+        return dict(self._lost)
+
+    async def __anext__(self) -> RoomEvent | Lost:  # type: ignore[override]
+        return await self._next()

@@ -42,3 +42,8 @@ class Roster(Generic[Entry]):
         self._usernames[place] = [username] if addresses else []
         self._entries[place] = [self._make(username, tuple(addresses))] if addresses else []
         self._snapshot = None
+
+    def remove_room(self, room: str) -> None:
+        kept = [at for at, it in enumerate(self._usernames) if it.rpartition("/")[0] != room]
+        self._usernames, self._entries = [self._usernames[at] for at in kept], [self._entries[at] for at in kept]
+        self._snapshot = None

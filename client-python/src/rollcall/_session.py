@@ -20,6 +20,7 @@ from ._links import LATE_S, REFUSING_S, Link, Links, delay_s
 from ._outputs import AskToken, Close, Done, News, Open, Send
 from ._requests import Key, Request, Requests
 from ._types import Failover, RegistrationLost, Resync, RollcallError, SessionReplaced, UserChanged
+from ._values import Default
 from ._wire import encode, read_error, read_members, required_feature, unsupported
 
 ASLEEP_S = 2.0
@@ -48,6 +49,7 @@ class Session(Connections):
         unix_ms: int,
         timeout_s: float = 5.0,
         renews_token: bool = False,
+        json_default: Default = None,
     ) -> None:
         super().__init__(Links(servers, random), client_id, random, now, min(unix_ms * 1024, LARGEST_ID // 2))
         self.ended: RollcallError | None = None
@@ -59,7 +61,7 @@ class Session(Connections):
         self._rate_limited_until = now
         self._last_call = 0
         self._holds = Holds()
-        self._calls = Calls(timeout_s)
+        self._calls = Calls(timeout_s, json_default)
         self._settle()
 
     # What the application wants.
@@ -482,7 +484,10 @@ class Session(Connections):
         """A subscription was granted or refused."""
         is_alive = feed in self._feeds
         if isinstance(result, RollcallError):
-            return self._end_feed(feed, result) if is_alive else None
+            if not (is_alive and feed.lose_room(result)):
+                return self._end_feed(feed, result)
+            self._move(feed, None)
+            return self.outputs.append(News(feed))
         link = request.answer[0] if request.answer is not None else 0
         place, feed.asked_on = (link, result["subscription"]), None
         present = self._links.get(feed.place[0]) if feed.place is not None else None

@@ -12,7 +12,7 @@ from ._arguments import Name
 from ._commits import Changes, Conditions, Messages, StateChange
 from ._state_updates import StateUpdate
 from ._types import StateEvent
-from ._values import read_value
+from ._values import Default, read_value
 
 
 class Entry:
@@ -37,10 +37,13 @@ class SharedState(Mapping[str, Any]):
     they start, and raise `conflict` if a condition fails.
     """
 
-    def __init__(self, room: str, send: Callable[[dict[str, Any]], Awaitable[list[int]]]) -> None:
+    def __init__(
+        self, room: str, send: Callable[[dict[str, Any]], Awaitable[list[int]]], default: Default = None
+    ) -> None:
         """Use `state=True` with `Rollcall.join` or `Rollcall.listen`."""
         self._room = room
         self._send = send
+        self._json_default = default
         self._entries: dict[str, Entry] = {}
 
     def __getitem__(self, key: Name) -> Any:
@@ -93,7 +96,7 @@ class SharedState(Mapping[str, Any]):
 
     async def commit(self, *, conditions: Conditions = (), changes: Changes = (), messages: Messages = ()) -> list[int]:
         """As `Rollcall.commit`, with this room as the default of each item."""
-        return await self._send(commits.commit(conditions, changes, messages, self._room))
+        return await self._send(commits.commit(conditions, changes, messages, self._json_default, self._room))
 
     async def _change(self, change: StateChange, if_revision: int | None) -> int:
         change["key"] = key = arguments.name("key", change["key"])

@@ -41,10 +41,19 @@ class StateUpdates:
             self.unfinished_rooms.add(change["room"])
         else:
             self.unfinished_rooms.discard(change["room"])
-        if self.unfinished_rooms:
-            return None
-        changes, self.held = tuple(self.held), []
-        return StateUpdate(self.revision, changes=changes)
+        return self._finished()
+
+    def forget_room(self, room: str) -> StateUpdate | None:
+        """Returns the rest of a commit that was waiting only for this room."""
+        self.held = [it for it in self.held if it["room"] != room]
+        self.unfinished_rooms.discard(room)
+        return self._finished()
 
     def copy(self) -> StateUpdates:
         return replace(self, held=list(self.held), unfinished_rooms=set(self.unfinished_rooms))
+
+    def _finished(self) -> StateUpdate | None:
+        if self.unfinished_rooms or not self.held:
+            return None
+        changes, self.held = tuple(self.held), []
+        return StateUpdate(self.revision, changes=changes)

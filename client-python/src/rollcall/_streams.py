@@ -7,9 +7,9 @@ from types import TracebackType
 
 from ._connections import USER_CHANGED
 from ._driver import Driver
-from ._feed import Feed
+from ._feed import Feed, FeedEvent
 from ._roster import Roster
-from ._types import Change, Deleted, Edited, Evicted, Message, RollcallError, User, UserDisconnected
+from ._types import Change, Deleted, Edited, Evicted, Lost, Message, RollcallError, User, UserDisconnected
 
 
 class Subscription:
@@ -61,23 +61,13 @@ class Subscription:
 
     async def next_event(self) -> Change | Deleted | None:
         """Returns the next event, or `None` at the end. Unlike iteration, this includes requested deletions."""
-        while True:
-            if self._feed.ended is None:
-                self._client._check_usable()
-            change = self._client._read(self._feed)
-            if isinstance(change, (Edited, Evicted)):
-                continue  # Only handlers receive these.
-            if change is not None:
-                if self._users is not None and not isinstance(change, (Message, Deleted)):
-                    device = change.device if isinstance(change, UserDisconnected) else change.address.device
-                    self._users.set(change.username, device, self._feed.here.get((change.username, device)))
-                return change
-            if self._feed.ended is not None:
-                if self._feed.is_unwanted:
-                    return None
-                raise RollcallError(*self._feed.ended.args)
-            self._news.clear()
-            await self._news.wait()
+        change = await self._next()
+        while isinstance(change, (Edited, Evicted, Lost)):  # Only room handles pass these on.
+            change = await self._next()
+        if change is not None and self._users is not None and not isinstance(change, (Message, Deleted)):
+            device = change.device if isinstance(change, UserDisconnected) else change.address.device
+            self._users.set(change.username, device, self._feed.here.get((change.username, device)))
+        return change
 
     async def __aenter__(self) -> Subscription:
         return self
@@ -89,6 +79,19 @@ class Subscription:
         trace: TracebackType | None,
     ) -> None:
         await self.unsubscribe()
+
+    async def _next(self) -> FeedEvent | None:
+        while True:
+            if self._feed.ended is None:
+                self._client._check_usable()
+            if (change := self._client._read(self._feed)) is not None:
+                return change
+            if self._feed.ended is not None:
+                if self._feed.is_unwanted:
+                    return None
+                raise RollcallError(*self._feed.ended.args)
+            self._news.clear()
+            await self._news.wait()
 
     def _close(self) -> None:
         self._feed.discard()

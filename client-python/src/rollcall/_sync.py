@@ -18,7 +18,7 @@ from ._http import Address
 from ._scope import read_history
 from ._transport import Transport
 from ._types import History, Member, MemberList, Publication, RollcallError, RoomInfo, RoomList, StatePage, User
-from ._values import encode_checked, value_field, value_fields
+from ._values import JsonEncoder, default_of, encode_checked, value_field, value_fields
 from ._wire import unsupported, without_none
 
 LONGEST_TIMEOUT_S = 500
@@ -41,11 +41,12 @@ class SyncRollcall:
         get_token: Callable[..., str] | None = None,
         timeout: float = 10.0,
         tls: ssl.SSLContext | None = None,
+        json_encoder: JsonEncoder = None,
     ) -> None:
         """`servers` are HTTP or WebSocket URLs, of every server or of a load balancer.
 
         The result of `get_token` is reused until it is about to expire or is refused. `timeout`, in seconds, applies to
-        each call, including its retries.
+        each call, including its retries. `json_encoder` is as in `Rollcall.connect`.
         """
         addresses = [Address.parse(it) for it in ([servers] if isinstance(servers, str) else servers)]
         if not addresses:
@@ -53,7 +54,9 @@ class SyncRollcall:
         if not isinstance(timeout, (int, float)) or not 0 < timeout <= LONGEST_TIMEOUT_S:
             raise arguments.invalid("timeout", f"above 0 and at most {LONGEST_TIMEOUT_S} seconds", timeout)
         self._transport = Transport(addresses, token, get_token, timeout, tls)
+        self._json_default = default_of(json_encoder)
         self._reads_rooms = False
+        self._has_published_bytes = False
 
     def publish(
         self,
@@ -65,28 +68,35 @@ class SyncRollcall:
         from_: Name | None = None,
         store: bool = True,
         idempotency_key: str | None = None,
+        at_most_once: bool = False,
     ) -> int:
         """Publishes a JSON value or bytes to a room or to a token subject, once. Returns the revision.
 
-        Pass `idempotency_key` if the application may repeat the call, as a retried task does.
+        Pass `idempotency_key` if the application may repeat the call, as a retried task does. With `at_most_once`,
+        no key is sent and a request that may have arrived is not repeated. That lets a message with `store=False`
+        bypass the log where `unordered_transient` is enabled; its revision is then 0.
         """
         payload = arguments.publication(data, room, user, event, from_, store)
-        if "encoding" not in payload:
-            return int(self._write("/v1/messages", payload, idempotency_key)["revision"])
+        key = key_header(idempotency_key, at_most_once)
+        if not self._needs_commit([payload], key):
+            return int(self._write("/v1/messages", payload, key)["revision"])
         try:
-            return self._publish_bytes([payload], idempotency_key)[0]
+            return self._publish_bytes([payload], key)[0]
         except RollcallError as error:
             field = error.field and error.field.removeprefix("messages[0].")
             raise RollcallError(error.code, error.message, "data" if field == "messages" else field) from None
 
-    def publish_batch(self, messages: Iterable[Publication], *, idempotency_key: str | None = None) -> list[int]:
-        """Publishes up to 100 messages in order, all or none. Returns their revisions."""
+    def publish_batch(
+        self, messages: Iterable[Publication], *, idempotency_key: str | None = None, at_most_once: bool = False
+    ) -> list[int]:
+        """Publishes up to 100 messages in order, all or none. Returns their revisions. Options are as in `publish`."""
         payloads = [batch_entry(index, it) for index, it in enumerate(messages)]
         if not payloads:
             return []
-        if any("encoding" in it for it in payloads):
-            return self._publish_bytes(payloads, idempotency_key)
-        return list(self._write("/v1/messages", {"messages": payloads}, idempotency_key)["revisions"])
+        key = key_header(idempotency_key, at_most_once)
+        if self._needs_commit(payloads, key):
+            return self._publish_bytes(payloads, key)
+        return list(self._write("/v1/messages", {"messages": payloads}, key)["revisions"])
 
     def commit(
         self,
@@ -100,8 +110,8 @@ class SyncRollcall:
 
         Returns one revision for each change and message. A failed condition raises `conflict`, whose `field` names it.
         """
-        payload = commits.commit(conditions, changes, messages)
-        return list(self._write("/v1/commits", payload, idempotency_key, "state")["revisions"])
+        payload = commits.commit(conditions, changes, messages, self._json_default)
+        return list(self._write("/v1/commits", payload, key_header(idempotency_key), "state")["revisions"])
 
     def get_state(
         self, room: Name, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50
@@ -163,7 +173,7 @@ class SyncRollcall:
     def edit_message(self, room: Name, revision: int, data: Any) -> int:
         """Replaces the data of a message. Returns the revision of the edit, which a retry may have repeated."""
         path = with_query(message_path(revision), room=arguments.name_part("room", room))
-        call = Call("PATCH", path, body_of(value_fields("data", data)), feature="edit")
+        call = Call("PATCH", path, self._body(value_fields("data", data)), feature="edit")
         return int(self._transport.run(call)["revision"])
 
     def delete_message(
@@ -180,7 +190,7 @@ class SyncRollcall:
 
     def revoke(self, subject: Name, *, ttl_s: int | None = None) -> int:
         """Invalidates the subject's tokens for `ttl_s`. Returns the Unix second from which new ones are valid."""
-        body = body_of(without_none({"sub": arguments.name("subject", subject), "ttl_s": ttl_s}))
+        body = self._body(without_none({"sub": arguments.name("subject", subject), "ttl_s": ttl_s}))
         # The server waits for the next whole second. A repeated revocation only moves that second.
         return int(self._transport.run(Call("POST", "/v1/revocations", body, hold_s=1.0))["issued_before"])
 
@@ -197,13 +207,29 @@ class SyncRollcall:
     def _read(self, path: str, **query: object) -> dict[str, Any]:
         return self._transport.run(Call("GET", with_query(path, **query)))
 
-    def _write(self, path: str, payload: dict[str, Any], key: str | None, feature: str | None = None) -> dict[str, Any]:
-        """Posts to a route that applies each `Idempotency-Key` once."""
-        return self._transport.run(Call("POST", path, body_of(payload), key_header(key), feature=feature))
+    def _write(
+        self, path: str, payload: dict[str, Any], key: bytes | None, feature: str | None = None
+    ) -> dict[str, Any]:
+        """Posts to a route that applies each `Idempotency-Key` once. Without a key, it would apply a repetition."""
+        call = Call("POST", path, self._body(payload), key, feature=feature, is_repeatable=key is not None)
+        return self._transport.run(call)
 
-    def _publish_bytes(self, messages: list[dict[str, Any]], key: str | None) -> list[int]:
-        """Uses a commit, which an older server refuses. Its publish route would store the base64 text as a string."""
-        return list(self._write("/v1/commits", {"messages": messages}, key, "bytes")["revisions"])
+    def _body(self, payload: dict[str, Any]) -> bytes:
+        body = encode_checked(payload, self._json_default).encode()
+        if len(body) > LARGEST_BODY:
+            why = f"request is {len(body)} bytes; the limit is {LARGEST_BODY}"
+            raise RollcallError("too_large", why, value_field(payload))
+        return body
+
+    def _needs_commit(self, messages: list[dict[str, Any]], key: bytes | None) -> bool:
+        """A commit never bypasses the log, so a call without a key uses one only until one has succeeded."""
+        return any("encoding" in it for it in messages) and not (key is None and self._has_published_bytes)
+
+    def _publish_bytes(self, messages: list[dict[str, Any]], key: bytes | None) -> list[int]:
+        """Uses a commit, which fails while any server is too old. Such a server would publish the base64 text."""
+        revisions = list(self._write("/v1/commits", {"messages": messages}, key, "bytes")["revisions"])
+        self._has_published_bytes = True
+        return revisions
 
     def _require_read_rooms(self) -> None:
         """An older server ignores `after` and `user`. It also lacks the state route, which is checked once."""
@@ -244,22 +270,16 @@ def batch_entry(index: int, message: object) -> dict[str, Any]:
         raise RollcallError(error.code, error.message, f"messages[{index}].{error.field}") from None
 
 
-def body_of(payload: dict[str, Any]) -> bytes:
-    body = encode_checked(payload).encode()
-    if len(body) > LARGEST_BODY:
-        why = f"request is {len(body)} bytes; the limit is {LARGEST_BODY}"
-        raise RollcallError("too_large", why, value_field(payload))
-    return body
-
-
 def with_query(path: str, **query: object) -> str:
     text = urlencode(without_none(query), errors="surrogatepass")
     return f"{path}?{text}" if text else path
 
 
-def key_header(key: object) -> bytes:
+def key_header(key: object, at_most_once: bool = False) -> bytes | None:
     if key is None:
-        return secrets.token_urlsafe(16).encode()
+        return None if at_most_once else secrets.token_urlsafe(16).encode()
+    if at_most_once:
+        raise RollcallError("invalid_argument", "pass at_most_once or idempotency_key, not both", "at_most_once")
     text = arguments.name("idempotency_key", key)
     if not text.isprintable() or text != text.strip() or not 0 < len(text.encode()) <= KEY_BYTES:
         raise arguments.invalid("idempotency_key", f"1 to {KEY_BYTES} printable bytes without surrounding spaces", key)

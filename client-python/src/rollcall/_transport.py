@@ -97,8 +97,10 @@ class Transport:
             headers["Idempotency-Key"] = call.key
         if token is not None:
             headers["Authorization"] = f"Bearer {token}".encode()
+        now = time.monotonic()
+        limits = attempts.time_limit(now), attempts.response_limit(now)
         try:
-            response = pool.exchange(call.method, call.path, call.body, headers, attempts.time_limit(time.monotonic()))
+            response = pool.exchange(call.method, call.path, call.body, headers, *limits)
         except NoResponse as error:
             attempts.handle_failure(time.monotonic(), f"{pool.address}: {error}", error.was_sent, error.is_timeout)
             return None

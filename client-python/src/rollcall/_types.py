@@ -163,6 +163,15 @@ class Evicted:
     messages: tuple[EvictedMessage, ...]
 
 
+@dataclass(frozen=True)
+class Lost:
+    """A feed with `partial` may no longer read `room`, and continues with its other rooms."""
+
+    type: ClassVar[Literal["lost"]] = "lost"
+    room: str
+    error: RollcallError
+
+
 Amendment = Deleted | Edited | Evicted
 """An event about earlier messages. Iterators do not yield these."""
 

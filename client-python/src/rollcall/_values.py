@@ -5,10 +5,27 @@ from __future__ import annotations
 import json
 import warnings
 from base64 import b64decode, b64encode
+from collections.abc import Callable
 from typing import Any
 
 from ._types import RollcallError
 from ._wire import encode
+
+Default = Callable[[Any], Any] | None
+"""Converts a value that JSON cannot carry, as `default` does in `json.dumps`."""
+JsonEncoder = type[json.JSONEncoder] | json.JSONEncoder | Default
+
+
+def default_of(encoder: object) -> Default:
+    """Takes only an encoder's `default` method. Its other settings could produce text that servers refuse."""
+    if isinstance(encoder, type) and issubclass(encoder, json.JSONEncoder):
+        encoder = encoder()
+    if isinstance(encoder, json.JSONEncoder):
+        return encoder.default
+    if encoder is None or callable(encoder):
+        return encoder
+    why = f"json_encoder must be a json.JSONEncoder or a function, got {type(encoder).__name__}"
+    raise RollcallError("invalid_argument", why, "json_encoder")
 
 
 def value_field(payload: dict[str, Any]) -> str | None:
@@ -27,16 +44,30 @@ def read_value(payload: dict[str, Any], name: str) -> Any:
     return b64decode(payload[name]) if payload.get("encoding") == "base64" else payload.get(name)
 
 
-def encode_checked(payload: dict[str, Any]) -> str:
+def encode_checked(payload: dict[str, Any], default: Default = None) -> str:
     """Returns JSON that is valid UTF-8 and has lost nothing. Raises `invalid_argument` otherwise."""
+
+    def convert(value: object) -> object:
+        if default is None:
+            raise TypeError(f"type {type(value).__name__} is not supported; convert the value or pass json_encoder")
+        converted = default(value)
+        check_keys(converted)
+        return converted
+
     try:
-        text = encode(payload)
+        text = encode(payload, convert)
         text.encode()
         check_keys(payload)
-    except (TypeError, ValueError, RecursionError) as error:
+    except Exception as error:  # The application's encoder may raise anything.
         why = f"value cannot be serialized as JSON: {error}"
         raise RollcallError("invalid_argument", why, value_field(payload)) from None
     return text
+
+
+def converted_checked(payload: dict[str, Any], default: Default) -> dict[str, Any]:
+    """Checks a part of a request, and applies `default`. A second call of that could find an iterator exhausted."""
+    text = encode_checked(payload, default)
+    return payload if default is None else dict(json.loads(text))
 
 
 def check_keys(value: object) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from typing import Any
 
 from ._types import RollcallError
@@ -24,9 +25,9 @@ FEATURES = {
 }
 
 
-def encode(value: Any) -> str:
+def encode(value: Any, default: Callable[[Any], Any] | None = None) -> str:
     """Returns compact JSON. Raises `ValueError` or `TypeError` if the value is not serializable."""
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default)
 
 
 def hello(number: int, client_id: str, token: str | None, session: int | None) -> str:
@@ -46,6 +47,9 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
     if kind == "SendMessage" and payload.keys() & {"event", "store"}:
         return "message_options"
     if kind == "Subscribe" and payload.keys() & {"room", "user", "presence"}:
+        return "subscribe_options"
+    # Handles add `deletions` and `edits` by themselves, and work without them. Here the application asked.
+    if kind == "Subscribe" and "deletions" in payload and "edits" not in payload:
         return "subscribe_options"
     return FEATURES.get(kind)
 

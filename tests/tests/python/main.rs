@@ -71,7 +71,8 @@ async fn rooms_support_handlers_cancellation_and_many_members() {
 #[tokio::test]
 async fn both_clients_resume_page_edit_and_share_state() {
     let rules = "[[rooms]]\nprefix = \"small/\"\nroom_message_bytes = 65536\n\
-        [[rooms]]\nprefix = \"large/\"\ndata_bytes = 131072\n";
+        [[rooms]]\nprefix = \"large/\"\ndata_bytes = 131072\n\
+        [[rooms]]\nprefix = \"fast/\"\nunordered_transient = true\n";
     let server = Server::with_auth(rules, &[], &["--history-changes", "1500"]);
     assert_suite_passes("reading.py", &[server.url()]).await;
 }
@@ -173,6 +174,13 @@ async fn tokens_are_sent_renewed_and_group_devices_into_one_user() {
     ]);
     let ended = json!(["forbidden", ["eve"], "leader"]);
     assert_eq!(seen, json!([["connected", "closed"], room, ended]));
+}
+
+#[tokio::test]
+async fn a_partial_feed_drops_the_members_and_state_of_a_lost_room() {
+    let keys = tokens::keys(&[&Issuer::with_secret("python", SECRET.as_bytes())]);
+    let server = Server::with_auth("[auth]\nkeys = \"keys.json\"\n", &[("keys.json", &keys)], &[]);
+    assert_suite_passes("partial.py", &[server.url(), SECRET.to_owned()]).await;
 }
 
 /// The Python client's source directory.

@@ -1,0 +1,51 @@
+"""A feed with `partial` that loses a room. The arguments are the server's URL and its token secret."""
+
+import asyncio
+import sys
+import time
+import unittest
+
+import jwt
+import suite
+from rollcall import Lost, Publication, Rollcall, RollcallError
+from rollcall._feed import MOST_WAITING
+
+
+def sign(subject, **rights):
+    return jwt.encode({"sub": subject, "exp": int(time.time()) + 600, "rollcall": rights}, sys.argv[2])
+
+
+class Partial(unittest.IsolatedAsyncioTestCase):
+    async def connect(self, get_token):
+        client = await Rollcall.connect(sys.argv[1], get_token=get_token, timeout=15)
+        self.addAsyncCleanup(client.close)
+        return client
+
+    async def test_handlers_and_a_paused_iterator_each_lose_the_room_once(self):
+        asyncio.get_running_loop().set_debug(False)
+        rooms = ["a", "b"]
+        backend = await self.connect(lambda: sign("bob", register=["*"], watch=["*"], publish=["*"]))
+        for room in rooms:
+            await (await backend.join(room, state=True)).state.set("k", 0)
+        client = await self.connect(lambda: sign("ann", rooms=rooms))
+        feed, handled = await client.listen(rooms, presence=True, state=True, partial=True), asyncio.Queue()
+        for type in ("message", "lost"):
+            feed.on(type, handled.put_nowait)
+        state, count = feed.state_of("a"), (MOST_WAITING // 100 + 1) * 100
+        for start in range(0, count, 100):
+            await backend.commit(messages=[Publication(start + it, room="b") for it in range(100)])
+        rooms.remove("a")
+        await client.refresh_token()
+        changes = [{"room": it, "key": "k", "set": 1} for it in "ab"]
+        await backend.commit(changes=changes, messages=[Publication(count, room=it) for it in "ab"])
+
+        for read in (handled.get, feed.__anext__):
+            events = [await read() for _ in range(count + 2)]
+            self.assertEqual([(it.room, it.error.code) for it in events if isinstance(it, Lost)], [("a", "forbidden")])
+            self.assertEqual([it.data for it in events if it.room == "b"], list(range(count + 1)))
+            self.assertEqual([it.room for it in feed.members], ["b"])
+        self.assertEqual((dict(state), dict(feed.state_of("b")), list(feed.lost)), ({}, {"k": 1}, ["a"]))
+        self.assertRaisesRegex(RollcallError, "forbidden", feed.state_of, "a")
+
+
+suite.run()
