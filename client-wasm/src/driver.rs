@@ -12,7 +12,7 @@ use std::rc::Rc;
 use js_sys::{Function, Promise};
 use rollcall_shared::client_session::{
     Baseline, CallId, Code, Cursor, Error, Event, LinkId, Output, Session, State, Table,
-    WatchEvent, WatchId,
+    WatchEvent, WatchId, WatchOptions,
 };
 use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{Request, Subscribe};
@@ -230,11 +230,12 @@ impl Driver {
         &self,
         subscription: Subscribe,
         since: Option<Cursor>,
+        options: WatchOptions,
         granted: Granted,
     ) -> Promise {
         let (promise, settle) = host::promise();
         self.post(move |core, now| {
-            let (call, watch) = core.session.subscribe(now, subscription, since);
+            let (call, watch) = core.session.subscribe_with(now, subscription, since, options);
             core.waiting.insert(call, (ResolveWith::Watch(watch, granted), settle));
         });
         promise

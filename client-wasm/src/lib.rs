@@ -13,7 +13,7 @@ mod types;
 mod watch;
 
 use js_sys::{Function, Promise};
-use rollcall_shared::client_session::Error;
+use rollcall_shared::client_session::{Error, WatchOptions};
 use rollcall_shared::wire::RequestKind;
 use wasm_bindgen::prelude::*;
 
@@ -136,14 +136,14 @@ impl Rollcall {
         &self,
         #[wasm_bindgen(unchecked_param_type = "Filter")] filter: JsValue,
     ) -> Promise {
-        self.watch(&filter, Watch::granted)
+        self.watch(&filter, WatchOptions::default(), Watch::granted)
     }
 
     /// Subscribes, and resolves to two independent readers of that subscription. This is internal: it is used to
     /// implement rooms.
     #[wasm_bindgen(js_name = subscribePair, skip_typescript)]
     pub fn subscribe_pair(&self, filter: &JsValue) -> Promise {
-        self.watch(filter, Watch::granted_pair)
+        self.watch(filter, WatchOptions::of_room_handle(), Watch::granted_pair)
     }
 
     /// Ends the sessions that hold a device of this user, or only the one that holds `device`. Requires the
@@ -217,9 +217,11 @@ impl Rollcall {
 }
 
 impl Rollcall {
-    fn watch(&self, filter: &JsValue, granted: Granted) -> Promise {
+    fn watch(&self, filter: &JsValue, options: WatchOptions, granted: Granted) -> Promise {
         match args::subscription(filter) {
-            Ok((subscription, since)) => self.driver.subscribe(subscription, since, granted),
+            Ok((subscription, since)) => {
+                self.driver.subscribe(subscription, since, options, granted)
+            }
             Err(error) => rejected(&error),
         }
     }

@@ -59,6 +59,7 @@ pub(crate) fn change(event: &WatchEvent) -> JsValue {
         WatchEvent::Deleted(it) => return typed(tag::MESSAGE_DELETED, &json::text(it)),
         WatchEvent::Edited(it) => return typed(tag::MESSAGE_EDITED, &json::text(it)),
         WatchEvent::State(update) => return state_update(update),
+        WatchEvent::Lost(_) => return JsValue::UNDEFINED,
         _ => return JsValue::UNDEFINED,
     };
     let value = typed(change.kind.tag(), &json::text(&change.change));

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use rollcall_shared::client_session::{
     CallId, Code, Config, Error, Event as SessionEvent, LinkId, Output, Session, State, WatchEvent,
-    WatchId,
+    WatchId, WatchOptions,
 };
 use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{ConnectUser, ErrorCode, Request, Subscribe, User};
@@ -29,15 +29,45 @@ use crate::{Cursor, Event};
 /// A command from a `Client` handle to the driver task.
 #[derive(Debug)]
 pub(crate) enum Command {
-    Call { request: Request, done: Done<String> },
-    Join { handle: Arc<Membership>, request: ConnectUser, replaces: bool, done: Done<String> },
-    RoomCall { handle: Arc<Membership>, request: Request, done: Done<String> },
-    Leave { handle: Arc<Membership>, done: Done<()> },
-    Users { watch: WatchId, done: Done<Vec<User>> },
-    Subscribe { subscription: Subscribe, since: Option<Cursor>, done: Done<Feed> },
-    Unsubscribe { watch: WatchId, done: Option<Done<()>> },
-    RefreshToken { done: Done<()> },
-    Close { done: oneshot::Sender<()> },
+    Call {
+        request: Request,
+        done: Done<String>,
+    },
+    Join {
+        handle: Arc<Membership>,
+        request: ConnectUser,
+        replaces: bool,
+        done: Done<String>,
+    },
+    RoomCall {
+        handle: Arc<Membership>,
+        request: Request,
+        done: Done<String>,
+    },
+    Leave {
+        handle: Arc<Membership>,
+        done: Done<()>,
+    },
+    Users {
+        watch: WatchId,
+        done: Done<Vec<User>>,
+    },
+    Subscribe {
+        subscription: Subscribe,
+        since: Option<Cursor>,
+        options: WatchOptions,
+        done: Done<Feed>,
+    },
+    Unsubscribe {
+        watch: WatchId,
+        done: Option<Done<()>>,
+    },
+    RefreshToken {
+        done: Done<()>,
+    },
+    Close {
+        done: oneshot::Sender<()>,
+    },
 }
 
 pub(crate) type Done<T> = oneshot::Sender<Result<T, Error>>;
@@ -207,8 +237,8 @@ impl Driver {
                 let users = self.session.view(watch).map(|(view, _)| view.users().collect());
                 let _ = done.send(Ok(users.unwrap_or_default()));
             }
-            Command::Subscribe { subscription, since, done } => {
-                let (call, watch) = self.session.subscribe(now, subscription, since);
+            Command::Subscribe { subscription, since, options, done } => {
+                let (call, watch) = self.session.subscribe_with(now, subscription, since, options);
                 self.waiting.insert(call, PendingCall::Watch(watch, done));
             }
             Command::Unsubscribe { watch, done } => {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use rollcall_shared::client_session::StateUpdate;
+use rollcall_shared::client_session::{RoomLost, StateUpdate};
 use rollcall_shared::wire::{self, StateChanged, StateOperation};
 use serde_json::Value;
 
 use crate::content::decode;
-use crate::{Bytes, Revision};
+use crate::{Bytes, Error, Revision};
 
 /// A key of a room's state with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +63,8 @@ impl StateEvent {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {
     rooms: BTreeMap<String, BTreeMap<String, Arc<StateEntry>>>,
+    /// The rooms that the subscription no longer reads, each with the cause.
+    pub(crate) lost: BTreeMap<String, Error>,
     pub(crate) revision: Revision,
 }
 
@@ -83,6 +85,11 @@ impl Entries {
         let bounds = (Bound::Included(prefix), Bound::Unbounded);
         let entries = self.rooms.get(room).into_iter().flat_map(|it| it.range::<str, _>(bounds));
         entries.take_while(|(key, _)| key.starts_with(prefix)).map(|it| Arc::clone(it.1)).collect()
+    }
+
+    pub(crate) fn lose(&mut self, lost: &RoomLost) {
+        self.rooms.remove(lost.room.as_str());
+        self.lost.insert(lost.room.to_string(), lost.error.clone().into());
     }
 
     /// Applies an update, and returns one event for each key that it changed.

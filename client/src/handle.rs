@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::ready;
 use futures::stream::BoxStream;
-use rollcall_shared::client_session;
+use rollcall_shared::client_session::{self, WatchOptions};
 use rollcall_shared::id::{ClientId, Device, Username};
 use rollcall_shared::json::Json;
 use rollcall_shared::message::api::{self, WelcomeExtras};
@@ -305,22 +305,20 @@ impl Client {
         subscription: api::Subscribe,
         since: Option<Cursor>,
     ) -> Result<Watch, Error> {
-        self.watch(subscription.into(), since).await
+        let (subscription, options) = (subscription.into(), WatchOptions::default());
+        self.retry_forbidden(|| self.watch(&subscription, since.as_ref(), options)).await
     }
 
+    /// Makes one attempt to subscribe.
     pub(crate) async fn watch(
         &self,
-        subscription: wire::Subscribe,
-        since: Option<Cursor>,
+        subscription: &wire::Subscribe,
+        since: Option<&Cursor>,
+        options: WatchOptions,
     ) -> Result<Watch, Error> {
-        let subscribe = || {
-            self.execute(|done| Command::Subscribe {
-                subscription: subscription.clone(),
-                since: since.clone(),
-                done,
-            })
-        };
-        Ok(Watch::new(self.retry_forbidden(subscribe).await?, self.clone()))
+        let (subscription, since) = (subscription.clone(), since.cloned());
+        let feed = self.execute(|done| Command::Subscribe { subscription, since, options, done });
+        Ok(Watch::new(feed.await?, self.clone()))
     }
 
     /// Returns the status of the primary server and its view of the cluster.

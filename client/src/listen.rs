@@ -2,7 +2,7 @@
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rollcall_shared::client_session;
+use rollcall_shared::client_session::{self, RoomLost, WatchOptions};
 use rollcall_shared::id::Subject;
 use rollcall_shared::wire::{Filter, Request, RoomSet, Subscribe};
 
@@ -57,6 +57,7 @@ pub struct Listen {
     since: Option<Cursor>,
     edits: bool,
     state: bool,
+    partial: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -83,6 +84,7 @@ impl Listen {
             since: None,
             edits: false,
             state: false,
+            partial: false,
         }
     }
 
@@ -115,6 +117,13 @@ impl Listen {
         self
     }
 
+    /// With `true`, a room that the client may not read yields [`RoomEventKind::Lost`](crate::RoomEventKind::Lost)
+    /// instead of ending the stream, unless it is the last one.
+    pub const fn partial(mut self, partial: bool) -> Self {
+        self.partial = partial;
+        self
+    }
+
     /// Adds the messages that are published to the subject of this client's token.
     pub fn with_notifications(self) -> Self {
         Self { user: Some(Recipient::Subject), ..self }
@@ -143,18 +152,30 @@ impl Listen {
             (Source::Notifications, None) => unreachable!("notifications have a recipient"),
             (Source::Rooms(rooms), user) => (room_set(rooms, user)?, None),
         };
-        let subscription = Subscribe::new(filter)
+        let mut subscription = Subscribe::new(filter)
             .messages(self.history)
             .presence(self.presence)
             .deletions(true)
             .edits(true)
             .state(self.state.then_some(true));
         Request::Subscribe(subscription.clone()).checked().map_err(client_session::Error::from)?;
-        let watch = self.client.watch(subscription, self.since).await?;
-        let mut events = RoomEvents::listening(&self.client, watch, prefix);
+        let (client, since) = (&self.client, self.since.as_ref());
+        let options = WatchOptions::of_room_handle().partial(self.partial);
+        let mut result =
+            client.retry_forbidden(|| client.watch(&subscription, since, options)).await;
+        let mut lost = Vec::new();
+        // A room is given up only after a new token has not helped.
+        while self.partial
+            && let Err(error) = &result
+            && let Some(room) = RoomLost::take(&mut subscription.filter, &error.clone().into())
+        {
+            lost.push(room);
+            result = client.watch(&subscription, since, options).await;
+        }
+        let mut events = RoomEvents::listening(client, result?, prefix, &lost);
         events.has_edits = self.edits;
         if self.state {
-            events.load_state(&self.client).await?;
+            events.load_state(client).await?;
         }
         Ok(events)
     }

@@ -76,6 +76,9 @@ impl Reloader {
                 },
             ));
             self.known.drain(..self.known.len().saturating_sub(MAX_KNOWN));
+        } else if change.kind == RoomEventKind::Lost {
+            let lost = change.room.clone().map(HistoryName::Room);
+            self.known.retain(|it| Some(&it.history) != lost.as_ref());
         } else if let Some(revision) = change.deleted {
             self.known.retain(|it| it.revision != revision);
         } else if let Some(revision) = change.edited

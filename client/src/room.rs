@@ -129,6 +129,7 @@ impl Join {
             .deletions(true)
             .edits(true)
             .state(state.then_some(true));
+        let options = rollcall_shared::client_session::WatchOptions::of_room_handle();
 
         let me = Arc::new(Membership::new(&request));
         let guard = LeaveOnDrop(Speaker {
@@ -145,7 +146,7 @@ impl Join {
                 // Queue both before awaiting either, so that they share a round trip.
                 let join = |done| Command::Join { handle, request, replaces, done };
                 let registered = client.begin(join).await?;
-                let subscribe = |done| Command::Subscribe { subscription, since, done };
+                let subscribe = |done| Command::Subscribe { subscription, since, options, done };
                 let subscribed = client.begin(subscribe).await?;
                 client.finish(registered).await?;
                 client.finish(subscribed).await

@@ -1,11 +1,11 @@
 //! A room event with all its details.
 
-use rollcall_shared::client_session::WatchChange;
+use rollcall_shared::client_session::{RoomLost, WatchChange};
 use rollcall_shared::wire::{Message, MessageDeleted, MessageEdited, Target};
 use serde_json::Value;
 
 use crate::content::decode;
-use crate::{Bytes, Device, Presence, Reason, Revision, RoomEvent, StateEvent, Username};
+use crate::{Bytes, Device, Error, Presence, Reason, Revision, RoomEvent, StateEvent, Username};
 
 /// The type of a [`RoomChange`], for [`Room::on`](crate::Room::on).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +28,8 @@ pub enum RoomEventKind {
     Evicted,
     /// A key of the room's state changed. Needs the option `state`.
     State,
+    /// The client may no longer read `room`, and the stream continues without it. Needs the option `partial`.
+    Lost,
 }
 
 /// An event of a room. Fields that do not apply to its `kind` are empty.
@@ -83,6 +85,8 @@ pub struct RoomChange {
     pub evicted: Option<Revision>,
     /// The change of the room's state.
     pub state: Option<StateEvent>,
+    /// Why the room was lost.
+    pub error: Option<Error>,
 }
 
 impl RoomChange {
@@ -112,6 +116,7 @@ impl RoomChange {
             edited: None,
             evicted: None,
             state: None,
+            error: None,
         }
     }
 
@@ -182,6 +187,11 @@ impl RoomChange {
         Self { room, edited, data, bytes, ..Self::empty(RoomEventKind::Edited, it.revision) }
     }
 
+    pub(crate) fn loss(it: &RoomLost) -> Self {
+        let (room, error) = (Some(it.room.to_string()), Some(it.error.clone().into()));
+        Self { room, error, ..Self::empty(RoomEventKind::Lost, it.revision) }
+    }
+
     pub(crate) fn of_state(event: StateEvent, me: Option<&str>) -> Self {
         let empty = Self::empty(RoomEventKind::State, event.revision);
         Self {
@@ -213,7 +223,8 @@ impl RoomChange {
             RoomEventKind::Deleted
             | RoomEventKind::Edited
             | RoomEventKind::Evicted
-            | RoomEventKind::State => return None,
+            | RoomEventKind::State
+            | RoomEventKind::Lost => return None,
         })
     }
 }

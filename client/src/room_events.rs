@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::Stream;
-use rollcall_shared::client_session::{WatchChange, WatchEvent, WatchQueue};
+use rollcall_shared::client_session::{RoomLost, WatchChange, WatchEvent, WatchQueue};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -160,9 +160,14 @@ impl RoomEvents {
         Self { membership: Some(membership), reloads: false, ..events }
     }
 
-    pub(crate) fn listening(client: &Client, watch: Watch, prefix: Option<String>) -> Self {
+    pub(crate) fn listening(
+        client: &Client,
+        watch: Watch,
+        prefix: Option<String>,
+        lost: &[RoomLost],
+    ) -> Self {
         let events = Self::new(client, Arc::clone(&watch.inbox), prefix, watch.users().to_vec());
-        Self { _watch: Some(watch), ..events }
+        Self { _watch: Some(watch), pending: lost.iter().map(RoomChange::loss).collect(), ..events }
     }
 
     /// Takes the state snapshot, which is the first event of a subscription with `state`, and starts to follow it.
@@ -228,7 +233,8 @@ impl RoomEvents {
     /// The state of one of the rooms that [`Client::listen_rooms`] follows.
     ///
     /// # Errors
-    /// `invalid_argument` without [`Listen::state`](crate::Listen::state), or for another room.
+    /// `invalid_argument` without [`Listen::state`](crate::Listen::state), or for another room. `forbidden` for a
+    /// room that was lost since the stream started.
     pub fn state_of(&self, room: &str) -> Result<SharedState, Error> {
         let message = "the state of a joined room is available from Room::state";
         let client =
@@ -244,6 +250,9 @@ impl RoomEvents {
     ) -> Result<SharedState, Error> {
         let message = "state is not loaded; join or listen with .state(true)";
         let live = self.live.clone().ok_or_else(|| Error::invalid("state", message.to_owned()))?;
+        if let Some(error) = live.loss_of(room) {
+            return Err(error);
+        }
         if !live.has_room(room) {
             let message =
                 format!("room {room:?} is not one of this stream's; pass one to state_of");
@@ -295,6 +304,11 @@ impl RoomEvents {
                 let events = self.entries.apply(&update).into_iter();
                 self.pending.extend(events.map(|event| RoomChange::of_state(event, me)));
                 return None;
+            }
+            WatchEvent::Lost(lost) => {
+                self.members.retain(|_, user| !lost.room.contains(&user.username));
+                self.entries.lose(&lost);
+                return Some(RoomChange::loss(&lost));
             }
             _ => return None,
         };

@@ -14,7 +14,7 @@ use rollcall_shared::limits;
 use rollcall_shared::message::SUBPROTOCOL;
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::client::ClientRequestBuilder;
-use tokio_tungstenite::tungstenite::http::Uri;
+use tokio_tungstenite::tungstenite::http::{StatusCode, Uri};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
@@ -182,9 +182,13 @@ async fn connect(url: &str, roots: &Roots) -> Result<Stream, String> {
         .map_err(|error| format!("{url}: {error}{}", response_detail(&error)))
 }
 
-/// The first line of the response body of a rejected upgrade, if it arrived, as a suffix for the error message.
+/// The cause of a rejected upgrade, usually the first line of the response body, as a suffix for the error message.
 fn response_detail(error: &Error) -> String {
     let Error::Http(response) = error else { return String::new() };
+    if response.status() == StatusCode::UPGRADE_REQUIRED {
+        // This client sends a valid handshake, so it was changed on the way.
+        return "; a proxy removed the Upgrade header, configure it to forward WebSocket connections".to_owned();
+    }
     let text = response.body().as_deref().map(String::from_utf8_lossy).unwrap_or_default();
     let line = text.lines().next().filter(|line| !line.contains(char::is_control));
     line.map_or_else(String::new, |line| format!(": {}", &line[..line.floor_char_boundary(200)]))

@@ -61,7 +61,7 @@ impl SharedState {
     /// The error that ended the updates of this local copy of the room's state, or `None` while it is still updated.
     #[must_use]
     pub fn ended(&self) -> Option<Error> {
-        self.live.inbox.ended()
+        self.live.loss_of(&self.room).or_else(|| self.live.inbox.ended())
     }
 
     /// Creates or replaces an entry of the room's state. Any earlier expiry of the entry is replaced too.
@@ -110,6 +110,10 @@ impl LiveState {
         self.entries.borrow().has_room(room)
     }
 
+    pub(crate) fn loss_of(&self, room: &str) -> Option<Error> {
+        self.read(|entries| entries.lost.get(room).cloned())
+    }
+
     /// Waits until the local copy of the room's state includes `revision`. The wait has a timeout, because the commit
     /// has succeeded even if the connection fails before its event arrives.
     pub(crate) async fn reach(&self, revision: Revision) {
@@ -131,6 +135,7 @@ impl LiveState {
             while let Poll::Ready(next) = self.inbox.pop() {
                 match next {
                     Some((WatchEvent::State(update), _)) => drop(entries.apply(&update)),
+                    Some((WatchEvent::Lost(lost), _)) => entries.lose(&lost),
                     Some(_) => continue,
                     None => return true,
                 }

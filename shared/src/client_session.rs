@@ -20,6 +20,7 @@ mod link;
 mod links;
 mod liveness;
 mod login;
+mod partial;
 mod primary;
 mod probes;
 mod registrations;
@@ -63,11 +64,12 @@ use watches::Watches;
 
 pub use buffer::ChangeBuffer;
 pub use catch_up::Source;
-pub use config::{Config, Token};
+pub use config::{Config, Token, WatchOptions};
 pub use cursor::{Baseline, Cursor};
 pub use event::{
     CallId, ChangeKind, Code, Error, Event, LinkId, Output, State, WatchChange, WatchId,
 };
+pub use partial::RoomLost;
 pub use state::StateUpdate;
 pub use table::Table;
 pub use transient::DROPPED;
@@ -280,6 +282,17 @@ impl Session {
         request: Subscribe,
         since: Option<Cursor>,
     ) -> (CallId, WatchId) {
+        self.subscribe_with(now, request, since, WatchOptions::default())
+    }
+
+    /// Like [`Session::subscribe`], with options that the session applies by itself.
+    pub fn subscribe_with(
+        &mut self,
+        now: Instant,
+        request: Subscribe,
+        since: Option<Cursor>,
+        options: WatchOptions,
+    ) -> (CallId, WatchId) {
         let since = since.or_else(|| request.since.map(Cursor::from));
         self.advance(now);
         let usernames: &[_] = match &request.filter {
@@ -291,7 +304,7 @@ impl Session {
             return (call, WatchId(0));
         }
         let registration = request.inbox.as_ref().and_then(|it| self.registering(it, call));
-        let watch = self.watches.insert(request, since, call, registration);
+        let watch = self.watches.insert(request, since, options, call, registration);
         self.calls.insert(call, now, self.config.timeout, Stage::Subscribing(watch));
         self.reconcile();
         (call, watch)

@@ -174,7 +174,7 @@ impl Session {
         let refused_by = if pending.refusal.is_some() { &[][..] } else { &pending.refused_by };
         let is_usable = |id: &LinkId| {
             let ready = self.links.get(id).and_then(Link::ready);
-            ready.is_none_or(|ready| ready.supports(&pending.request))
+            ready.is_none_or(|ready| self.missing_feature(ready, pending).is_none())
                 && !pending.awaited_on.contains(id)
                 && !refused_by.contains(id)
         };
@@ -308,7 +308,12 @@ impl Session {
         }
         match (pending.owner, result) {
             (Owner::Call(call), result) => self.finish_call(call, result),
-            (Owner::Watch(watch), Err(error)) => self.refuse_watch(watch, error),
+            (Owner::Watch(watch), Err(error)) => {
+                let continues = self.continue_without_room(watch, &pending, &error);
+                if !continues {
+                    self.refuse_watch(watch, error);
+                }
+            }
             _ => {}
         }
     }

@@ -330,6 +330,7 @@ fn describe_event(event: &Event) -> String {
         Event::Change { change: WatchEvent::Deleted(it), .. } => format!("deleted @{}", it.deleted),
         Event::Change { change: WatchEvent::Edited(it), .. } => format!("edited @{}", it.edited),
         Event::Change { change: WatchEvent::State(it), .. } => state::describe_update(it),
+        Event::Change { change: WatchEvent::Lost(it), .. } => format!("lost {}", it.room),
         Event::UserChanged => "user changed".to_owned(),
         Event::Resync { watch } => format!("resync {}", watch.0),
         Event::WatchEnded { watch, error } => format!("ended {} {}", watch.0, error.code.as_str()),

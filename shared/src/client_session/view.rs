@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::event::ChangeKind;
 use super::table::Table;
-use crate::id::{Device, Revision, Username};
+use crate::id::{Device, Revision, RoomName, Username};
 use crate::wire::{Address, Change, Presence, Reason, User};
 
 /// The online users of a subscription, sorted by name, each with its devices sorted by name.
@@ -44,6 +44,15 @@ impl View {
             let addresses = self.0.get_or_insert(user.username, Vec::new);
             for address in user.addresses {
                 put(addresses, address);
+            }
+        }
+    }
+
+    pub(super) fn remove_room(&mut self, room: &RoomName) {
+        let mut all = std::mem::take(&mut self.0);
+        while let Some((username, addresses)) = all.pop_first() {
+            if !room.contains(&username) {
+                self.0.insert(username, addresses);
             }
         }
     }

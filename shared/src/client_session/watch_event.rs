@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ChangeKind, StateUpdate, WatchChange};
+use super::{ChangeKind, RoomLost, StateUpdate, WatchChange};
 use crate::id::Revision;
 use crate::wire::{MessageDeleted, MessageEdited};
 
@@ -19,6 +19,8 @@ pub enum WatchEvent {
     Edited(MessageEdited),
     /// The state of the subscription's rooms was loaded or changed.
     State(Arc<StateUpdate>),
+    /// A subscription with [`partial`](super::WatchOptions::partial) continues without one of its rooms.
+    Lost(Arc<RoomLost>),
 }
 
 impl WatchEvent {
@@ -30,6 +32,7 @@ impl WatchEvent {
             Self::Deleted(it) => it.revision,
             Self::Edited(it) => it.revision,
             Self::State(it) => it.revision(),
+            Self::Lost(it) => it.revision,
         }
     }
 
@@ -38,7 +41,7 @@ impl WatchEvent {
     pub fn into_change(self) -> Option<WatchChange> {
         match self {
             Self::Change(change) => Some(change),
-            Self::Deleted(_) | Self::Edited(_) | Self::State(_) => None,
+            Self::Deleted(_) | Self::Edited(_) | Self::State(_) | Self::Lost(_) => None,
         }
     }
 

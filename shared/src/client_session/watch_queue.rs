@@ -142,6 +142,7 @@ impl WatchQueue {
         // Presence events derived from comparing two snapshots are not in revision order, so they must not move the
         // cursor. Messages are always in order.
         let stays = next.is_history() || next.is_state_snapshot() || next.is_unordered();
+        let stays = stays || matches!(next, WatchEvent::Lost(_));
         if !stays && (self.target.is_none() || next.presence().is_none()) {
             self.cursor.revision = revision;
         }

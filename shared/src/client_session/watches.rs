@@ -5,10 +5,12 @@
 //! duplicates are dropped by revision. This module sends no requests itself.
 
 mod copies;
+mod partial;
 mod unordered;
 
 use std::sync::Arc;
 
+use super::config::WatchOptions;
 use super::cursor::{Baseline, Cursor};
 use super::event::{CallId, ChangeKind, Event, LinkId, Output, WatchChange, WatchId};
 use super::state::{PartialCommit, StateUpdate};
@@ -37,6 +39,7 @@ pub(super) struct Watches {
 struct Watch {
     /// The application's subscription request.
     request: Subscribe,
+    options: WatchOptions,
     /// The application's subscribe call, while it waits for the first snapshot.
     call: Option<CallId>,
     /// Set until the `ConnectUser` call for the subscription's `inbox` has a result.
@@ -271,6 +274,7 @@ impl Watches {
         &mut self,
         mut request: Subscribe,
         since: Option<Cursor>,
+        options: WatchOptions,
         call: CallId,
         registration: Option<CallId>,
     ) -> WatchId {
@@ -281,6 +285,7 @@ impl Watches {
         let id = WatchId(self.last);
         let mut watch = Watch {
             request,
+            options,
             call: Some(call),
             join: registration.map(Join::Waiting),
             is_pipelined: false,
@@ -351,6 +356,10 @@ impl Watches {
         for (_, watch) in self.watches.iter_mut() {
             watch.join = watch.join.and_then(&next);
         }
+    }
+
+    pub(super) fn has_implied_edits(&self, id: WatchId) -> bool {
+        self.watches.get(&id).is_some_and(|watch| watch.options.implied_edits)
     }
 
     pub(super) fn is_pipelined(&self, id: WatchId) -> bool {

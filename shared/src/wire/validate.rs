@@ -10,12 +10,13 @@ use crate::json::Fault;
 use crate::limits;
 
 impl Request {
-    /// The server feature required by the optional fields set in this request, if any. `deletions` and
-    /// `edits` require none, because a server that does not know them never deletes or edits messages.
+    /// The server feature required by the optional fields set in this request, if any. The client session
+    /// decides about `deletions` and `edits`, which room handles also send to servers that ignore them.
     pub(super) const fn option_feature(&self) -> Option<&'static str> {
         Some(match self {
             Self::Subscribe(Subscribe { state: Some(true), .. }) => feature::STATE,
             Self::EditMessage(EditMessage { lock: Some(_), .. }) => feature::EDIT_LOCK,
+            Self::GetRooms(GetRooms { usage: Some(true), .. }) => feature::RETENTION,
             Self::SendMessage(SendMessage { encoding: Some(_), .. })
             | Self::Publish(Publish { encoding: Some(_), .. }) => feature::BYTES,
             Self::Subscribe(Subscribe { filter: Filter::Rooms(_), .. })

@@ -240,7 +240,7 @@ impl Driver {
                 ready(std::fs::read_to_string(&file).map_err(|_| "token service is down"))
             });
         }
-        let client = builder.connect().await?;
+        let client = builder.lazy(command["lazy"] == true).connect().await?;
         forward(json!("client"), client.errors(), |_, error| error_json(&error), |_| None);
         forward(json!("client"), client.events(), |_, event| event_json(&event), |_| None);
         self.client.set(client).expect("`connect` is called only once");
@@ -273,6 +273,7 @@ impl Driver {
     async fn listen(&self, listen: Listen, command: &Value) -> Result<(), Error> {
         let history = count(&command["history"]).unwrap_or(0);
         let listen = listen.history(history).since(since(command)?).edits(true);
+        let listen = listen.partial(command["partial"] == true);
         let events =
             listen.presence(command["presence"] == true).state(command["state"] == true).await?;
         let state = events.state();
@@ -334,7 +335,8 @@ impl Driver {
                 texts(&command["usernames"]).map(|it| it.parse().expect("a valid name")).collect(),
             ),
         };
-        let wanted = Subscribe { messages: count(&command["messages"]), ..filter.into() };
+        let (messages, deletions) = (count(&command["messages"]), command["deletions"].as_bool());
+        let wanted = Subscribe { messages, deletions, ..filter.into() };
         let watch = self.client().subscribe_with(wanted, since(command)?).await?;
         let users: Vec<_> = watch.users().iter().map(|user| &user.username).collect();
         let start = json!({ "cursor": watch.cursor().text(), "recovered": watch.recovered(), "users": users });
@@ -373,12 +375,14 @@ fn change_json(change: RoomChange) -> Value {
         RoomEventKind::Edited => "edited",
         RoomEventKind::Evicted => "evicted",
         RoomEventKind::State => "state",
+        RoomEventKind::Lost => "lost",
         _ => "deleted",
     };
     let mut json = json!({
         "type": kind, "deleted": change.deleted, "revision": change.revision, "meta": change.presence.meta,
         "event": change.event, "published": change.published, "store": !change.transient, "ordered": change.ordered,
         "room": change.room, "user": change.user, "edited": change.edited, "edit_revision": change.edit_revision,
+        "error": change.error.as_ref().map(error_json),
     });
     let data = content_json(&change.data, change.bytes.as_ref());
     let details = match &change.state {

@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 use tokio::{
-    io::{AsyncReadExt, copy},
+    io::{AsyncBufReadExt as _, AsyncReadExt, AsyncWriteExt as _, BufReader, copy},
     net::{TcpListener, TcpStream},
 };
 
@@ -144,6 +144,29 @@ async fn an_unreachable_server_gives_status_3() {
         let output = run(&["state", action, "hall", "--timeout", "200ms", "--server", &url]).await;
         assert_eq!(output.code, Some(3), "{}", output.stderr);
     }
+}
+
+#[tokio::test]
+async fn watch_fails_on_a_server_without_room_state() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("ws://{}/ws", listener.local_addr().expect("the socket is bound"));
+    // Version 0.2 ignores `state` in an event stream, and has no route for state.
+    tokio::spawn(async move {
+        let mut open = Vec::new();
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut lines = BufReader::new(stream).lines();
+            let first = lines.next_line().await.ok().flatten().unwrap_or_default();
+            let response = match first.starts_with("GET /v1/events") {
+                true => "HTTP/1.1 200 OK\r\n\r\nevent: Subscribed\nid: a:1\ndata: {}\n\n",
+                false => "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n",
+            };
+            let _ = lines.get_mut().write_all(response.as_bytes()).await;
+            open.push(lines);
+        }
+    });
+    let output = run(&["state", "watch", "hall", "--timeout", "1s", "--server", &url]).await;
+    assert_eq!(output.code, Some(1), "{}", output.stderr);
+    assert!(output.stderr.contains("version 0.3 or later"), "{}", output.stderr);
 }
 
 #[tokio::test]

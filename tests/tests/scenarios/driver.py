@@ -83,8 +83,10 @@ class Driver:
         if read == "iterate":
             self.start(forward(handle, room))
         elif read == "on":
-            for kind in ("joined", "updated", "left", "message", "deleted", "edited", *["state"] * bool(room._states)):
+            for kind in ("joined", "updated", "left", "message", "deleted", "edited", "lost"):
                 room.on(kind, lambda event: emit_event(handle, event))
+            if room._states:
+                room.on("state", lambda event: emit_event(handle, event))
             room.on("error", lambda it: emit({"from": handle, "type": "end", "code": it.code, "field": it.field}))
 
     async def read(self, handle, read):

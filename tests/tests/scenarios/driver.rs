@@ -14,7 +14,7 @@
 //! | `publish` | `room`, `user`, `data`, `from`, `event`, `store` | the same |
 //! | `send_lossy` | `handle` | for each value of the language that JSON cannot carry, its error or null |
 //! | `publish_in_fork` | as for `publish` | none; a forked child publishes, closes the client and emits its `error` |
-//! | `listen` | `handle`, `room` (a name or a list), `user`, `history`, `since`, `state`, `presence`, `read` | |
+//! | `listen` | `handle`, `room` (a name or a list), `user`, `history`, `since`, `state`, `presence`, `partial`, `read` | |
 //! | `notifications` | `handle`, `user`, `history`, `since`, `read` | |
 //! | `position` | `handle` | `cursor`, `recovered`, `truncated` |
 //! | `history`, `get_messages` | `handle`, `room` or `user`, `before`, `after`, `limit` | `messages`, `more`, `truncated` |
@@ -33,7 +33,7 @@
 //! | `update` | `handle`, `meta` | |
 //! | `leave` | `handle` | |
 //! | `members` | `handle` | a list of `name`, `meta` |
-//! | `subscribe` | `handle`, `prefix`, `usernames`, `user`, `messages`, `since` | `cursor`, `recovered`, `users` |
+//! | `subscribe` | `handle`, `prefix`, `usernames`, `user`, `messages`, `deletions`, `since` | `cursor`, `recovered`, `users` |
 
 use rollcall_tests::{program::Program, server::Server, wire::Client};
 use serde_json::{Value, json};

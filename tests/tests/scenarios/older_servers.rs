@@ -11,6 +11,37 @@ use crate::{
 
 scenarios!(new_requests_fail_clearly_and_plain_rooms_work);
 scenarios!(on [javascript, rust]: state_edits_bytes_and_room_sets_fail_clearly);
+// The other clients have neither option.
+scenarios!(on [javascript]: edits_and_usage_fail_on_version_0_2);
+
+async fn edits_and_usage_fail_on_version_0_2(language: Language) {
+    let (_server, mut client) = relay::connect(language, |mut frame| {
+        if let Frame::ToClient(it) = &mut frame
+            && it["type"] == "Welcome"
+        {
+            it["payload"]["features"] = json!([
+                "publish",
+                "message_options",
+                "subscribe_options",
+                "history",
+                "rooms",
+                "delete"
+            ]);
+        }
+        vec![frame]
+    })
+    .await;
+    for (op, arguments) in [
+        ("subscribe", json!({ "handle": "watch", "room": "hall", "edits": true })),
+        ("get_rooms", json!({ "usage": true })),
+    ] {
+        let error = client.fails(op, arguments, "unknown_type").await;
+        assert!(error["message"].to_string().contains("0.3.0 or later"), "{error}");
+    }
+    client.call("subscribe", json!({ "handle": "watch", "room": "hall", "deletions": true })).await;
+    client.call("listen", json!({ "handle": "feed", "room": "hall" })).await;
+    client.call("get_rooms", json!({})).await;
+}
 
 async fn state_edits_bytes_and_room_sets_fail_clearly(language: Language) {
     let (_server, mut client) = connect(language).await;
@@ -53,6 +84,10 @@ async fn new_requests_fail_clearly_and_plain_rooms_work(language: Language) {
         ("notifications", json!({ "handle": "mine" })),
         ("history", json!({ "handle": "room" })),
         ("get_rooms", json!({})),
+        (
+            "subscribe",
+            json!({ "handle": "watch", "prefix": "a", "messages": 0, "deletions": true }),
+        ),
         ("delete", json!({ "room": "hall", "revision": 1 })),
     ] {
         let error = client.fails(op, arguments, "unknown_type").await;

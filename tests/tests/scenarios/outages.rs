@@ -1,4 +1,5 @@
-//! Tests of sending after the client's process was stopped, and after its sockets went silent.
+//! Tests of sending after the client's process was stopped, and after its sockets went silent, and of a proxy
+//! that breaks the WebSocket handshake.
 
 use rollcall_tests::{
     proxy::Network,
@@ -6,6 +7,10 @@ use rollcall_tests::{
 };
 use rustix::process::Signal;
 use serde_json::json;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy},
+    net::{TcpListener, TcpStream},
+};
 
 use crate::{
     driver::{Driver, assert_no_event, observer},
@@ -13,6 +18,39 @@ use crate::{
 };
 
 scenarios!(message_after_a_sleep_arrives_once, silent_socket_is_replaced_within_a_call);
+scenarios!(on [python, rust]: a_proxy_that_strips_upgrade_is_named);
+
+async fn a_proxy_that_strips_upgrade_is_named(language: Language) {
+    let server = Server::start();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("ws://{}/ws", listener.local_addr().expect("the socket is bound"));
+    let target = server.address();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let (mut server, mut lines) =
+                    (TcpStream::connect(target).await?, BufReader::new(client).lines());
+                while let Some(line) = lines.next_line().await?.filter(|it| !it.is_empty()) {
+                    if !line.to_lowercase().starts_with("upgrade:") {
+                        server.write_all(format!("{line}\r\n").as_bytes()).await?;
+                    }
+                }
+                server.write_all(b"\r\n").await?;
+                copy(&mut server, lines.get_mut()).await
+            });
+        }
+    });
+    let options = |lazy| json!({ "servers": [url], "timeout_ms": 2000, "lazy": lazy });
+    let (mut eager, mut lazy) =
+        (Driver::launch(language), Driver::connect_with(language, options(true)).await);
+    let errors = tokio::join!(
+        eager.fails("connect", options(false), "unreachable"),
+        lazy.fails("publish", json!({ "room": "hall", "data": 1 }), "unreachable"),
+    );
+    for error in <[_; 2]>::from(errors) {
+        assert!(error["message"].to_string().contains("removed the Upgrade header"), "{error}");
+    }
+}
 
 async fn message_after_a_sleep_arrives_once(language: Language) {
     let server = Server::with(&["--heartbeat-ms", "1000", "--session-grace-ms", "1000"]);

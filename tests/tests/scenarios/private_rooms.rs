@@ -25,6 +25,12 @@ scenarios!(
     public_rooms_need_no_token,
     another_users_token_ends_the_previous_login,
     a_forbidden_join_is_not_repeated_as_another_user,
+    a_member_who_may_only_watch_gets_forbidden,
+    a_withdrawn_room_ends_a_feed_of_several,
+);
+scenarios!(on [python, rust]:
+    a_partial_feed_keeps_its_other_rooms = lose_rooms("iterate"),
+    a_partial_feed_keeps_its_other_rooms_for_handlers = lose_rooms("on"),
 );
 scenarios!(on [javascript, python]: another_users_token_clears_the_state);
 
@@ -98,9 +104,7 @@ async fn revocation_ends_withdrawn_rooms_and_resumes_the_others(language: Langua
     let mut backend = app.backend().await;
     backend.call("Subscribe", json!({ "all": true })).await;
 
-    let (url, token) = (app.cluster.url(1), app.backend_token());
-    let revoked = run(&["revoke", "ann", "--server", &url, "--token", &token]).await;
-    assert_eq!(revoked.code, Some(0), "{}", revoked.stderr);
+    app.revoke().await;
     for room in ["hall", "secret"] {
         backend.call("Publish", json!({ "room": room, "data": "meanwhile" })).await;
     }
@@ -117,6 +121,76 @@ async fn revocation_ends_withdrawn_rooms_and_resumes_the_others(language: Langua
     app.grant(&["hall", "secret"]);
     client.join("again", json!({ "room": "secret" })).await;
     assert_eq!(backend.expect_push("UserConnected").await["username"], "secret/ann");
+}
+
+async fn a_member_who_may_only_watch_gets_forbidden(language: Language) {
+    let app = App::start(3).await;
+    let mut client = app.log_in(language, &["hall"]).await;
+    let watcher = || app.token("ann", &json!({ "watch": ["*"] }));
+    client.join("refreshed", json!({})).await;
+    app.provide(&watcher());
+    client.call("refresh_token", json!({})).await;
+    client.expect("refreshed", json!({ "type": "end", "code": "forbidden" })).await;
+    client.fails("join", ann("refused", json!({})), "forbidden").await;
+
+    app.grant(&["hall"]);
+    client.join("revoked", json!({})).await;
+    app.revoke().await;
+    app.provide(&watcher());
+    client.expect("revoked", json!({ "type": "end", "code": "forbidden" })).await;
+}
+
+async fn a_withdrawn_room_ends_a_feed_of_several(language: Language) {
+    let app = App::start(1).await;
+    let mut client = app.log_in(language, &["a", "b"]).await;
+    client.call("listen", json!({ "handle": "feed", "room": ["a", "b"] })).await;
+    app.grant(&["a"]);
+    client.call("refresh_token", json!({})).await;
+    client.expect("feed", json!({ "type": "end", "code": "forbidden", "field": "rooms[1]" })).await;
+}
+
+async fn lose_rooms(language: Language, read: &str) {
+    let app = App::start(1).await;
+    let mut backend = app.backend().await;
+    let mut publish = async |room: &str, data: u32| {
+        backend.call("Publish", json!({ "room": room, "data": data })).await;
+    };
+    let mut client = app.log_in(language, &["a", "b", "c"]).await;
+    let rooms = ["c", "never", "a", "b", "c"];
+    let options = json!({ "handle": "feed", "room": rooms, "partial": true, "read": read });
+    client.call("listen", options).await;
+    expect_loss(&mut client, "never").await;
+    publish("b", 1).await;
+    client.expect("feed", json!({ "room": "b", "data": 1 })).await;
+
+    // These are published while the client has no valid token.
+    app.revoke().await;
+    for (room, data) in [("b", 2), ("a", 3), ("c", 4), ("b", 5)] {
+        publish(room, data).await;
+    }
+    app.grant(&["b"]);
+    expect_loss(&mut client, "c").await;
+    expect_loss(&mut client, "a").await;
+    publish("b", 6).await;
+    for data in [2, 5, 6] {
+        client.expect("feed", json!({ "room": "b", "data": data, "lost": false })).await;
+    }
+
+    app.grant(&["a"]);
+    client.call("refresh_token", json!({})).await;
+    client.expect("feed", json!({ "type": "end", "code": "forbidden" })).await;
+    client
+        .fails(
+            "listen",
+            json!({ "handle": "none", "room": ["b", "c"], "partial": true }),
+            "forbidden",
+        )
+        .await;
+}
+
+async fn expect_loss(client: &mut Driver, room: &str) {
+    let event = client.expect("feed", json!({ "type": "lost", "room": room })).await;
+    assert_eq!(event["error"]["code"], "forbidden", "{event}");
 }
 
 async fn public_rooms_need_no_token(language: Language) {
@@ -226,6 +300,12 @@ impl App {
         let mut backend = Client::new(self.cluster.server(1)).await;
         backend.call("Hello", json!({ "token": self.backend_token() })).await;
         backend
+    }
+
+    async fn revoke(&self) {
+        let (url, token) = (self.cluster.url(1), self.backend_token());
+        let revoked = run(&["revoke", "ann", "--server", &url, "--token", &token]).await;
+        assert_eq!(revoked.code, Some(0), "{}", revoked.stderr);
     }
 
     fn backend_token(&self) -> String {

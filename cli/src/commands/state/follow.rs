@@ -61,13 +61,21 @@ impl Watch {
     async fn follow(&self, api: &mut Api) -> Result<(), Failure> {
         let rooms: String = self.rooms.iter().map(|it| parameter(("room", it.as_str()))).collect();
         let mut cursor = self.since.as_ref().map(|it| it.text().to_owned()).unwrap_or_default();
+        let probe = format!("/v1/state?limit=1{}", parameter(("room", self.rooms[0].as_str())));
         let mut has_started = false;
         loop {
             let path = format!(
                 "/v1/events?state=true&presence=false{rooms}{}",
                 parameter(("cursor", &cursor))
             );
-            match api.retry(async |api| Stream::open(api, &path).await).await {
+            let attempt = async |api: &Api| {
+                if !has_started {
+                    // A server without room state would accept the stream and send nothing. It lacks this route.
+                    api.send(Request::builder(), &probe, "").await?;
+                }
+                Stream::open(api, &path).await
+            };
+            match api.retry(attempt).await {
                 Ok((stream, first)) => {
                     has_started = true;
                     stream.print(first, &mut cursor, api.args.json).await?;

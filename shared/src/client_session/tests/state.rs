@@ -111,6 +111,28 @@ fn an_interrupted_snapshot_after_a_gap_keeps_the_old_position() {
 }
 
 #[test]
+fn a_commit_is_completed_without_a_room_that_was_lost() {
+    let mut rig = connected();
+    let payload = r#"{"rooms":["b","a","b"],"messages":0,"state":true}"#;
+    let options = WatchOptions::default().partial(true);
+    rig.session.subscribe_with(rig.now(), crate::json::Json::read(payload).unwrap(), None, options);
+    rig.drain();
+    rig.reply(1, 2, "Subscribed", SUBSCRIBED);
+    entries(&mut rig, 1, "a", "", false);
+    entries(&mut rig, 1, "b", "", false);
+    append(&mut rig, 1, "b", 11, true);
+    append(&mut rig, 1, "a", 12, false);
+    reconnect(&mut rig, 1, FEATURES);
+    rig.drain();
+    let refusal = r#"{"code":"forbidden","message":"","retry":false,"field":"rooms[0]"}"#;
+    rig.reply(2, 4, "Error", refusal);
+    assert_eq!(count(&mut rig, ["lost b", r#""rooms":["a"]"#, r#""since":10"#]), [1, 1, 1]);
+    rig.reply(2, 5, "Subscribed", RECOVERED);
+    append(&mut rig, 2, "a", 12, false);
+    assert_eq!(events(&mut rig), ["commit 12"]);
+}
+
+#[test]
 fn a_slow_snapshot_does_not_time_out() {
     let mut rig = subscribing(None);
     rig.reply(1, 2, "Subscribed", SUBSCRIBED);

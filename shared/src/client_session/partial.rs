@@ -1,0 +1,80 @@
+//! Continues a subscription to several rooms without one that the client may no longer read.
+//!
+//! The server refuses the whole `Subscribe` and names the room. The subscription is then requested again from its
+//! position, so the other rooms have no gap.
+
+use std::sync::Arc;
+
+use super::in_flight::Pending;
+use super::responses::FORBIDDEN;
+use super::{Error, Event, Session, WatchEvent, WatchId};
+use crate::id::{Revision, RoomName};
+use crate::wire::{Filter, Request};
+
+/// A room that a subscription no longer reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RoomLost {
+    /// The room. The subscription's members and state no longer include it.
+    pub room: RoomName,
+    /// The server's refusal.
+    pub error: Error,
+    /// The revision up to which the room's events were delivered.
+    pub revision: Revision,
+}
+
+impl RoomLost {
+    /// Removes the room that `error` forbids from the filter that was refused, unless it is the only one.
+    pub fn take(filter: &mut Filter, error: &Error) -> Option<Self> {
+        let room = forbidden_room(filter, error)?.clone();
+        remove_room(filter, &room).then(|| Self {
+            room,
+            error: error.clone(),
+            revision: Revision(0),
+        })
+    }
+}
+
+impl Session {
+    /// Handles a refused `Subscribe`. Returns whether the subscription continues with its other rooms.
+    pub(super) fn continue_without_room(
+        &mut self,
+        id: WatchId,
+        pending: &Pending,
+        error: &Error,
+    ) -> bool {
+        let (Request::Subscribe(request), Some(link)) = (&pending.request, pending.link) else {
+            return false;
+        };
+        let original = self.source(id).watch;
+        let room = forbidden_room(&request.filter, error);
+        let Some(room) = room.filter(|it| self.watches.outlives(original, it)) else {
+            return false;
+        };
+        self.watches.handle_answered(id, link);
+        // A slow reader's copy rejoins the original later, so both must have the same rooms.
+        for watch in self.watches.copies_of(original).into_iter().chain([original]) {
+            let Some((revision, number)) = self.watches.remove_room(watch, room) else { continue };
+            let lost = RoomLost { room: room.clone(), error: error.clone(), revision };
+            self.event(Event::Change { watch, change: WatchEvent::Lost(Arc::new(lost)) });
+            if let Some(number) = number {
+                self.end_subscription(number);
+            }
+        }
+        true
+    }
+}
+
+fn forbidden_room<'a>(filter: &'a Filter, error: &Error) -> Option<&'a RoomName> {
+    let field = error.field.as_ref().filter(|_| error.code == FORBIDDEN)?;
+    let index: usize = field.strip_prefix("rooms[")?.strip_suffix(']')?.parse().ok()?;
+    filter.rooms().get(index)
+}
+
+/// Returns whether the filter had this room and another one.
+pub(super) fn remove_room(filter: &mut Filter, room: &RoomName) -> bool {
+    let Filter::Rooms(set) = filter else { return false };
+    let is_removable = set.rooms.contains(room) && set.rooms.iter().any(|it| it != room);
+    set.rooms.retain(|it| !is_removable || it != room);
+    is_removable
+}
