@@ -1,7 +1,8 @@
-//! Storage compatibility checks. Loads the data that an earlier release (commit 6aee268) recorded in `tests/data`,
-//! and checks that the current server reports the same state for it as that release did.
+//! Storage compatibility checks. Loads the data that releases 6aee268 and f04dab1a recorded in `tests/data`, and
+//! checks that the current server reports the same state for it as those releases did.
 
 use std::{
+    collections::{BTreeMap, btree_map::Entry},
     fs,
     io::Read as _,
     path::{Path, PathBuf},
@@ -17,7 +18,7 @@ use crate::{
     server::{Server, new_directory},
     tokens::{self, Issuer},
     webhooks::{HEALTHY, Receiver, caught_up},
-    wire::{Client, revision},
+    wire::{Client, failed, revision},
 };
 
 /// The directory with the recorded data of a storage format, such as `3` or `2-extended`.
@@ -43,8 +44,8 @@ pub fn lay_out(from: &Path, to: &Path) {
     }
 }
 
-/// Test data: a server's state recorded in storage format 4, with the webhook endpoints and the Pusher app that
-/// were configured at the time.
+/// Test data: a server's state recorded in storage format 4 or later, with the webhook endpoints, the Pusher app and
+/// the room rules that were configured at the time.
 #[derive(Debug)]
 pub struct Recording {
     expected: Value,
@@ -54,9 +55,10 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Loads the expected state from `report`, a path below `tests/data/format-4`.
-    pub fn new(report: &str) -> Self {
-        let expected = serde_json::from_slice(&unpack(&data("4").join(report))).expect("JSON");
+    /// Loads the expected state from `report`, a path below the directory of `format`.
+    pub fn new(format: &str, report: &str) -> Self {
+        let expected = unpack(&data(format).join(report));
+        let expected: Value = serde_json::from_slice(&expected).expect("JSON");
         let (issuer, files) = (Issuer::new("released"), new_directory());
         let receivers = [(); 3].map(|()| Receiver::start(HEALTHY));
         let [app, small, channels] = &receivers;
@@ -68,6 +70,7 @@ impl Recording {
             app.table("app", &["message"]),
             small.table("small", &["message"]),
             pusher::app(1, &hook),
+            expected["rules"].as_str().unwrap_or_default().to_owned(),
         ];
         fs::write(files.path().join("rollcall.toml"), config.concat()).expect("writable");
         fs::write(keys, tokens::keys(&[&issuer])).expect("writable");
@@ -86,7 +89,11 @@ impl Recording {
         for (name, receiver) in [("app", app), ("small", small)] {
             let expected = list(&self.expected["webhooks"][name]);
             let last = revision(&expected[expected.len() - 1]);
-            assert_eq!(receiver.events_through(last).await, expected, "{name}");
+            let events = match expected[0].get("at_ms") {
+                Some(_) => receiver.timed_events_through(last).await,
+                None => receiver.events_through(last).await,
+            };
+            assert_eq!(events, expected, "{name}");
             for request in receiver.requests(HEALTHY, 1).await {
                 assert_eq!(request.json()["cluster"], self.expected["cluster"], "{name}");
             }
@@ -100,20 +107,10 @@ impl Recording {
     /// message or user, so it can be repeated.
     pub async fn assert_state(&self, server: &Server) {
         let expected = &self.expected;
-        for retry in list(&expected["retries"]) {
-            let mut client =
-                self.log_in(server, text(&retry["subject"]), text(&retry["client"])).await;
-            let id = retry["id"].as_u64().expect("a request id");
-            let response = client.call_as(id, text(&retry["type"]), retry["payload"].clone()).await;
-            assert_eq!(response, retry["response"], "{retry}");
-        }
-        for keyed in list(&expected["keys"]) {
-            let (token, key) = (self.token("backend"), text(&keyed["key"]));
-            let headers =
-                format!("{JSON}Authorization: Bearer {token}\r\nIdempotency-Key: {key}\r\n");
-            let send = |body| api::send(server, "POST /v1/messages", &headers, body);
-            assert_eq!(send(text(&keyed["body"])).await.expect(200), keyed["response"]);
-            send(r#"{"room":"chat","data":"another body"}"#).await.expect(409);
+        self.assert_retries(server).await;
+        for (path, recorded) in expected["reads"].as_object().into_iter().flatten() {
+            let found = self.get(server, path).await;
+            assert!(includes(&found, recorded), "{path}: {found} instead of {recorded}");
         }
         for subject in list(&expected["revoked"]) {
             let hello = json!({ "token": self.token(text(subject)) });
@@ -144,6 +141,70 @@ impl Recording {
         socket.expect_nothing().await;
     }
 
+    /// Checks that the recorded ephemeral entries and the members' limits still have their owners. This removes the
+    /// entries, so it must be the last check.
+    pub async fn assert_owners(&self, server: &Server) {
+        let has = async |room: &str, key: &str| {
+            let page = self.get(server, &format!("/v1/state?room={room}&prefix={key}")).await;
+            page["entries"] != json!([])
+        };
+        // The recordings of format 4 have no room state.
+        for phase in self.expected["phases"].as_array().into_iter().flatten().map(text) {
+            let (board, own) = (format!("board/{phase}"), format!("own/{phase}"));
+            let mut ann = self.log_in(server, "ann", &format!("ann-{phase}")).await;
+            let changes = [json!({ "room": own, "key": "ann/more", "set": "m".repeat(1000) })];
+            ann.refused("Commit", json!({ "by": "ann", "changes": changes }), "too_large").await;
+            for (name, room, key) in [("ann", &board, "lock"), ("bob", &own, "bob/cursor")] {
+                assert!(has(room, key).await, "{key} in {room} ended early");
+                let member = json!({ "username": format!("{room}/{name}"), "device": phase });
+                let mut owner = self.log_in(server, name, &format!("{name}-{phase}")).await;
+                owner.call("DisconnectUser", member).await;
+                assert!(!has(room, key).await, "{key} in {room} outlived its member");
+            }
+            assert!(has(&board, "desk").await && has(&own, "bob/away").await);
+            ann.call("EndSession", json!({ "username": format!("{phase}-0") })).await;
+            assert!(!has(&board, "desk").await, "an entry in {board} outlived its session");
+        }
+    }
+
+    /// Repeats the recorded writes, which must return their first results.
+    async fn assert_retries(&self, server: &Server) {
+        let mut clients = BTreeMap::new();
+        let mut repeat = async |retry: &Value| {
+            let session = text(&retry["client"]);
+            let client = match clients.entry(session.to_owned()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(self.log_in(server, text(&retry["subject"]), session).await)
+                }
+            };
+            let id = retry["id"].as_u64().expect("a request id");
+            client.request_as(id, text(&retry["type"]), retry["payload"].clone()).await
+        };
+        for retry in list(&self.expected["retries"]) {
+            assert_eq!(repeat(retry).await["payload"], retry["response"], "{retry}");
+        }
+        for retry in self.expected["refusals"].as_array().into_iter().flatten() {
+            let error = failed(text(&retry["code"]), &repeat(retry).await);
+            assert_eq!(error["field"], retry["field"], "{retry}");
+        }
+        for keyed in list(&self.expected["keys"]) {
+            let (token, key) = (self.token("backend"), text(&keyed["key"]));
+            let headers =
+                format!("{JSON}Authorization: Bearer {token}\r\nIdempotency-Key: {key}\r\n");
+            let request = format!("POST {}", keyed["path"].as_str().unwrap_or("/v1/messages"));
+            let response = api::send(server, &request, &headers, text(&keyed["body"])).await;
+            assert_eq!(response.expect(200), keyed["response"]);
+            let other = r#"{"room":"chat","data":"another body"}"#;
+            api::send(server, "POST /v1/messages", &headers, other).await.expect(409);
+        }
+    }
+
+    async fn get(&self, server: &Server, path: &str) -> Value {
+        let headers = format!("Authorization: Bearer {}\r\n", self.token("backend"));
+        api::send(server, &format!("GET {path}"), &headers, "").await.expect(200)
+    }
+
     async fn log_in(&self, server: &Server, subject: &str, id: &str) -> Client {
         let mut client = Client::with_id(server, id).await;
         let welcome = client.call("Hello", json!({ "token": self.token(subject) })).await;
@@ -155,10 +216,24 @@ impl Recording {
         let all = ["*"];
         let rights = json!({
             "register": all, "look_up": all, "watch": all, "publish": all, "publish_users": all, "numbers": true,
+            "admin": true,
         });
         let now = tokens::now();
         self.issuer
             .sign(&json!({ "sub": subject, "iat": now, "exp": now + 3600, "rollcall": rights }))
+    }
+}
+
+/// Whether `found` equals `recorded`, apart from the fields that later releases have added to its objects.
+fn includes(found: &Value, recorded: &Value) -> bool {
+    match (found, recorded) {
+        (Value::Object(found), Value::Object(recorded)) => {
+            recorded.iter().all(|(key, value)| found.get(key).is_some_and(|it| includes(it, value)))
+        }
+        (Value::Array(found), Value::Array(recorded)) => {
+            found.len() == recorded.len() && found.iter().zip(recorded).all(|(a, b)| includes(a, b))
+        }
+        _ => found == recorded,
     }
 }
 

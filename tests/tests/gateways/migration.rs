@@ -1,5 +1,7 @@
-//! Gateways open the log stores and data directories of releases 4d150c8 and 6aee268, which are recorded in
-//! `tests/data`.
+//! Gateways open the log stores and data directories of releases 4d150c8, 6aee268 and f04dab1a, which are recorded
+//! in `tests/data`.
+
+use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use rollcall_tests::{
     command::run_with,
@@ -11,7 +13,7 @@ use rollcall_tests::{
     wire::Client,
 };
 use serde_json::{Value, json};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::support::{
     FENCED, SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, call, spawn, start, stop,
@@ -28,7 +30,11 @@ fn data_directory(format: &str, kind: &str) -> (TempDir, StorageMode) {
 async fn released_postgres(format: &str) -> Postgres {
     let postgres = Postgres::start().await;
     let dump = unpack(&data(format).join("gateway/postgres/store.sql.gz"));
-    postgres.execute(str::from_utf8(&dump).unwrap());
+    // A dump can exceed the limit of a command-line argument, and psql may run as another user.
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, dump).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
+    postgres.execute(&format!("\\include {}", file.path().display()));
     // Clear the gateway's address from the dump, because its port may belong to another process on this machine.
     postgres.execute("UPDATE rollcall.gateway SET about = ''");
     postgres
@@ -105,37 +111,55 @@ async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
     migrates("postgres", &postgres.address("it")).await;
 }
 
-/// Starts a gateway on a log store recorded in storage format 4, and checks that it serves the recorded state.
-/// Repeats the check on a replacement gateway with an empty data directory.
-async fn opens_whole(kind: &str, store: &str, keeps: StorageMode) {
-    let recording = Recording::new(&format!("gateway/{kind}/state.json.gz"));
+/// Starts a gateway on a recorded log store and data directory, and checks that it serves the recorded state. Repeats
+/// the check on a replacement gateway with an empty data directory.
+async fn opens_whole(format: &str, kind: &str, store: &str) {
+    let recording = Recording::new(format, &format!("gateway/{kind}/state.json.gz"));
+    let (_directory, keeps) = data_directory(format, kind);
     let first = start(store, keeps, &[&recording.flag()]).await;
     recording.assert_webhooks(&first).await;
     recording.assert_state(&first).await;
     stop(first).await;
-    recording.assert_state(&start(store, StorageMode::OnDisk, &[&recording.flag()]).await).await;
+    let second = start(store, StorageMode::OnDisk, &[&recording.flag()]).await;
+    recording.assert_state(&second).await;
+    recording.assert_owners(&second).await;
 }
 
 #[tokio::test]
 async fn an_etcd_and_a_data_directory_of_format_4_open_whole() {
-    let (etcd, (_directory, data)) = (released_etcd("4").await, data_directory("4", "etcd"));
-    opens_whole("etcd", &etcd.address("it"), data).await;
+    opens_whole("4", "etcd", &released_etcd("4").await.address("it")).await;
+}
+
+#[tokio::test]
+async fn an_etcd_and_a_data_directory_of_format_5_open_whole() {
+    opens_whole("5", "etcd", &released_etcd("5").await.address("it")).await;
 }
 
 #[tokio::test]
 async fn a_postgresql_and_a_data_directory_of_format_4_open_whole() {
-    let (postgres, (_directory, data)) =
-        (released_postgres("4").await, data_directory("4", "postgres"));
-    opens_whole("postgres", &postgres.address("it"), data).await;
+    opens_whole("4", "postgres", &released_postgres("4").await.address("it")).await;
 }
 
-/// The revisions in this backup are far ahead of this machine's clock, from which new revisions are normally
-/// derived.
+#[tokio::test]
+async fn a_postgresql_and_a_data_directory_of_format_5_open_whole() {
+    opens_whole("5", "postgres", &released_postgres("5").await.address("it")).await;
+}
+
 #[tokio::test]
 async fn a_backup_of_format_4_is_restored_into_gateways() {
+    is_restored_into_gateways("4").await;
+}
+
+#[tokio::test]
+async fn a_backup_of_format_5_is_restored_into_gateways() {
+    is_restored_into_gateways("5").await;
+}
+
+/// The revisions in the backups are far ahead of this machine's clock, from which new revisions are normally derived.
+async fn is_restored_into_gateways(format: &str) {
     let (etcd, home, recording) =
-        (Etcd::start(1).await, new_directory(), Recording::new("backup.json.gz"));
-    std::fs::write(home.path().join("backup"), unpack(&data("4").join("backup.gz"))).unwrap();
+        (Etcd::start(1).await, new_directory(), Recording::new(format, "backup.json.gz"));
+    fs::write(home.path().join("backup"), unpack(&data(format).join("backup.gz"))).unwrap();
     let restored = run_with(&["restore", "backup", "--data-dir", "data"], &[], home.path()).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     let (store, flag) = (etcd.address("it"), recording.flag());
@@ -143,7 +167,9 @@ async fn a_backup_of_format_4_is_restored_into_gateways() {
     recording.assert_webhooks(&first).await;
     first.wait_for_log(SNAPSHOT_WRITTEN).await;
     stop(first).await;
-    recording.assert_state(&start(&store, StorageMode::OnDisk, &[&flag]).await).await;
+    let second = start(&store, StorageMode::OnDisk, &[&flag]).await;
+    recording.assert_state(&second).await;
+    recording.assert_owners(&second).await;
 }
 
 #[tokio::test]

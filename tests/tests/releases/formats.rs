@@ -10,6 +10,7 @@ use rollcall_tests::{
     http::get_as_operator,
     released::{Recording, data, lay_out, unpack},
     server::{Server, StorageMode, new_directory},
+    webhooks::{HEALTHY, Receiver, Request},
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
@@ -79,8 +80,17 @@ async fn backups_of_formats_2_and_3_are_restored() {
 
 #[tokio::test]
 async fn data_directories_of_format_4_open_whole() {
-    let (home, recording) = (new_directory(), Recording::new("servers.json.gz"));
-    let mut cluster = cluster_of("4", home.path(), &[&recording.flag()]).await;
+    directories_open_whole("4").await;
+}
+
+#[tokio::test]
+async fn data_directories_of_format_5_open_whole() {
+    directories_open_whole("5").await;
+}
+
+async fn directories_open_whole(format: &str) {
+    let (home, recording) = (new_directory(), Recording::new(format, "servers.json.gz"));
+    let mut cluster = cluster_of(format, home.path(), &[&recording.flag()]).await;
     recording.assert_webhooks(cluster.server(1)).await;
     for id in 1..=3 {
         recording.assert_state(cluster.server(id)).await;
@@ -88,11 +98,45 @@ async fn data_directories_of_format_4_open_whole() {
     // The data directories now also hold log entries written by this build.
     cluster.crash_and_restart_all().await;
     recording.assert_state(cluster.server(1)).await;
+    recording.assert_owners(cluster.server(1)).await;
+}
+
+/// The recording's clock was a year behind, so the lifetimes of one hour have ended. Its `first` entries are in a
+/// snapshot, and its `second` ones in the journal.
+#[tokio::test]
+async fn lifetimes_and_the_clusters_of_webhook_events_of_format_5_are_kept() {
+    let (home, receiver) = (new_directory(), Receiver::start(HEALTHY));
+    let (folder, config) = (home.path().join("data"), home.path().join("rollcall.toml"));
+    lay_out(&data("5").join("lifetimes"), &folder);
+    let rule = "[[rooms]]\nprefix = 'idle/'\nstate_age_s = 3600\n";
+    fs::write(&config, receiver.table("app", &["message"]) + rule).expect("the file is writable");
+    let flag = format!("--config={}", config.display());
+    let server = Server::with_storage(StorageMode::In(folder), &[&flag]);
+    let mut client = Client::new(&server).await;
+    eventually("only the expired entries are deleted", async || {
+        let mut keys = Vec::new();
+        for room in ["board", "idle/first", "idle/second"] {
+            let page = client.call("GetState", json!({ "room": room })).await;
+            keys.extend(
+                page["entries"].as_array().into_iter().flatten().map(|it| it["key"].clone()),
+            );
+        }
+        let lasting = ["first/century", "first/forever", "second/century", "second/forever"];
+        if keys == lasting { Ok(()) } else { Err(format!("{keys:?}")) }
+    })
+    .await;
+    let requests = receiver.requests(HEALTHY, 2).await;
+    let bodies = requests.iter().map(Request::json);
+    let found: Vec<_> = bodies.map(|it| json!([it["cluster"], it["events"][0]["data"]])).collect();
+    assert_eq!(
+        found,
+        [json!(["51f93c40ee47edd2", "first"]), json!(["7d6422dc569ff6fc", "second"])]
+    );
 }
 
 #[tokio::test]
 async fn room_rules_are_added_to_released_data_one_server_at_a_time() {
-    let (home, recording) = (new_directory(), Recording::new("servers.json.gz"));
+    let (home, recording) = (new_directory(), Recording::new("4", "servers.json.gz"));
     let mut cluster = cluster_of("4", home.path(), &[&recording.flag()]).await;
     let rules = home.path().join("rooms.toml");
     let rule = "[[rooms]]\nprefix = 'chat/'\nmessage_bytes = 8388608\nmembers_write = 'own'\n";
@@ -112,11 +156,14 @@ async fn room_rules_are_added_to_released_data_one_server_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_backup_of_format_4_is_restored_whole() {
-    let (home, recording) = (new_directory(), Recording::new("backup.json.gz"));
-    let server = restored("4", 11, home.path(), &[&recording.flag()]).await;
-    recording.assert_webhooks(&server).await;
-    recording.assert_state(&server).await;
+async fn backups_of_formats_4_and_5_are_restored_whole() {
+    for format in ["4", "5"] {
+        let (home, recording) = (new_directory(), Recording::new(format, "backup.json.gz"));
+        let server = restored(format, 11, home.path(), &[&recording.flag()]).await;
+        recording.assert_webhooks(&server).await;
+        recording.assert_state(&server).await;
+        recording.assert_owners(&server).await;
+    }
 }
 
 #[tokio::test]
@@ -151,7 +198,7 @@ async fn a_backup_of_format_1_is_restored() {
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    (1..=4).map(Format).for_each(check_frames);
+    (1..=5).map(Format).for_each(check_frames);
 }
 
 fn check_frames(format: Format) {
@@ -167,5 +214,5 @@ fn check_frames(format: Format) {
         kinds.insert(printed.split([' ', '(']).next().unwrap_or_default().to_owned());
         rest = more;
     }
-    assert_eq!(kinds.len(), if format == Format(2) { 19 } else { 18 }, "{kinds:?}");
+    assert_eq!(kinds.len(), if [2, 5].contains(&format.0) { 19 } else { 18 }, "{kinds:?}");
 }
