@@ -1,17 +1,26 @@
-//! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback of a cluster while clients write, read
-//! and subscribe.
+//! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback of a cluster while clients write, read,
+//! subscribe and change room state.
 //!
 //! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no response or
-//! event is wrong. The older version runs with a configuration of its release, and the newer one with `[[rooms]]` rules
-//! added to it.
+//! event is wrong. `ROLLCALL_BIN` names the older binary, of release f04dab1a or later, and the argument the newer one.
 
-use std::{fs, path::Path, process::ExitCode, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::ExitCode,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use rollcall_tests::{
     cluster::Cluster,
     print_line,
+    roaming::{Notes, Roaming},
     server::{binary, new_directory},
-    wire::{Client, eventually},
+    wire::{Client, eventually, succeeded},
     witness::Witness,
 };
 use serde_json::{Value, json};
@@ -19,26 +28,36 @@ use serde_json::{Value, json};
 /// The longest allowed gap between a client's acknowledged writes.
 const MAX_WRITE_GAP: Duration = Duration::from_secs(1);
 
-const RELEASED_SETTINGS: &str = "session_grace_ms = 60000\n";
-const RULES: &str = "[[rooms]]\nprefix = 'support/'\nmessage_bytes = 8388608\ndata_bytes = 65536\n\
-    members_send = 'transient'\n";
+/// The pause between two appends, which keeps the member within the default rate limits.
+const APPEND_INTERVAL: Duration = Duration::from_millis(50);
+
+const SETTINGS: &str = "session_grace_ms = 60000
+
+[[rooms]]
+prefix = 'support/'
+message_bytes = 8388608
+data_bytes = 65536
+members_send = 'transient'
+unordered_transient = true
+
+[[rooms]]
+prefix = 'answers/'
+members_write = 'all'
+";
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let (older, newer) =
         (binary(), std::env::args().nth(1).expect("`cargo xtask upgrade` names it"));
     let newer = Path::new(&newer);
-    // A server reads the file when it starts, so one file serves both versions.
     let folder = new_directory();
     let config = folder.path().join("rollcall.toml");
-    let configure = |version: &Path| {
-        let rules = if version == newer { RULES } else { "" };
-        fs::write(&config, [RELEASED_SETTINGS, rules].concat()).expect("the folder is writable");
-    };
-    configure(&older);
+    fs::write(&config, SETTINGS).expect("the folder is writable");
     let mut cluster = Cluster::on_disk(3, &[&format!("--config={}", config.display())]).await;
     let mut history = Vec::new();
-    let mut witness = Witness::start_without_messages(cluster.endpoints()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
+    let (member, is_done) = (Roaming::new(cluster.endpoints(), Notes::new()), Arc::default());
+    let answer = tokio::spawn(stream_answer(member, Arc::clone(&is_done)));
     let steps = [
         (1, newer, "server 1 is upgraded"),
         (3, newer, "server 3 is upgraded, which led"),
@@ -50,34 +69,23 @@ async fn main() -> ExitCode {
     ];
     let mut longest = Duration::ZERO;
     for (id, version, step) in steps {
-        history.extend(publish(&cluster, id, step).await);
         witness.reset_longest_gap();
-        configure(version);
         cluster.replace(id, version).await;
         cluster.wait_admitted(id).await;
         witness.wait_for_progress(&[1, 2, 3]).await;
         let gap = witness.counts().longest_gap;
         print_line(format_args!("{step}: no write for {} ms", gap.as_millis()));
         longest = longest.max(gap);
+        commit_and_edit(&cluster, id, history.len(), step).await;
+        history.push(step);
+        check_room(&cluster, &history).await;
+        check_unordered(&cluster).await;
     }
-    check_rules(&cluster, &history).await;
-    // The old version must either read the upgraded data or report it as newer, never as corrupt.
-    cluster.terminate(1);
-    cluster.exited(1).await;
-    configure(&older);
-    let server = cluster.server_mut(1);
-    server.set_binary(&older);
-    match server.starts_or_refuses().await {
-        Ok(()) => print_line("the old version still reads the folder of server 1"),
-        Err((_, error)) => {
-            assert!(error.contains("newer version"), "{error}");
-            print_line("the old version refuses the folder of server 1: a newer one wrote it");
-        }
-    }
-    configure(newer);
-    cluster.server_mut(1).set_binary(newer);
-    cluster.restart(1).await;
-    cluster.wait_admitted(1).await;
+    check_late_rollback(&mut cluster, &older, newer).await;
+    check_room(&cluster, &history).await;
+    is_done.store(true, Ordering::Relaxed);
+    let (_member, appends) = answer.await.expect("every append succeeds");
+    check_answer(&cluster, appends).await;
     let counts = witness.finish(&[1, 2, 3]).await;
     print_line(format_args!("{counts:?}"));
     if longest > MAX_WRITE_GAP {
@@ -91,40 +99,105 @@ async fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Publishes `text` to the room that gets a rule, while some server still runs the older version. Returns the text,
-/// unless the cluster is too old to publish.
-async fn publish(cluster: &Cluster, id: u64, text: &str) -> Option<Value> {
-    let mut client = Client::new(cluster.server(id)).await;
-    let features = client.call("Hello", json!({})).await["features"].take();
-    if !features.as_array()?.contains(&json!("publish")) {
-        return None;
+/// Appends to one entry under an ephemeral lock until `is_done`, as a member that fails over between the servers.
+/// The offset refuses an append after a lost or repeated one. Returns the client, whose session holds the lock, and the
+/// number of appends.
+async fn stream_answer(mut member: Roaming, is_done: Arc<AtomicBool>) -> (Roaming, usize) {
+    let mut call = async |kind, payload: Value| {
+        let reply = member.request_with_retries(kind, &payload).await.expect("the session lasts");
+        succeeded(kind, &reply)
+    };
+    call("ConnectUser", json!({ "username": "answers/writer" })).await;
+    let lock = json!({ "room": "answers", "key": "lock", "set": "writer", "ephemeral": true });
+    let locked = call("Commit", json!({ "by": "writer", "changes": [lock] })).await;
+    let held = [json!({ "room": "answers", "key": "lock", "revision": locked["revisions"][0] })];
+    let mut appends = 0;
+    while !is_done.load(Ordering::Relaxed) {
+        let changes =
+            [json!({ "room": "answers", "key": "text", "append": "x", "offset": appends })];
+        call("Commit", json!({ "by": "writer", "conditions": held, "changes": changes })).await;
+        appends += 1;
+        tokio::time::sleep(APPEND_INTERVAL).await;
     }
-    if !features.as_array()?.contains(&json!("retention")) {
-        let large = json!({ "room": "support", "data": "x".repeat(20_000) });
-        client.refused("Publish", large, "too_large").await;
-    }
-    client.call("Publish", json!({ "room": "support", "data": text })).await;
-    Some(text.into())
+    (member, appends)
 }
 
-/// Checks on every upgraded server that the room has kept its history, and that its rule and room state work.
-async fn check_rules(cluster: &Cluster, history: &[Value]) {
+/// Commits bytes with a lifetime and a message through server `id`, and edits the message to `text`.
+async fn commit_and_edit(cluster: &Cluster, id: u64, number: usize, text: &str) {
+    let mut client = Client::new(cluster.server(id)).await;
+    let key = number.to_string();
+    let change = json!({ "room": "support", "key": key, "set": "AP8=", "encoding": "base64", "ttl_s": 3600 });
+    let messages = [json!({ "room": "support", "data": "x".repeat(60_000) })];
+    let done = client.call("Commit", json!({ "changes": [change], "messages": messages })).await;
+    let edit = json!({ "room": "support", "revision": done["revisions"][1], "data": text });
+    client.call("EditMessage", edit).await;
+}
+
+/// Checks that every server has these edited messages with their entries, and applies the room's rule.
+async fn check_room(cluster: &Cluster, history: &[&str]) {
     for id in 1..=3 {
         let mut client = Client::new(cluster.server(id)).await;
-        let changes = [json!({ "room": "support", "key": "large", "set": "x".repeat(60_000) })];
-        eventually("the rule is replicated", async || {
-            let reply = client.request("Commit", json!({ "changes": changes })).await;
-            if reply["type"] == "Committed" { Ok(()) } else { Err(reply.to_string()) }
-        })
-        .await;
         let page = client.call("GetMessages", json!({ "room": "support" })).await;
         let texts = page["messages"].as_array().into_iter().flatten().map(|it| &it["data"]);
         assert!(texts.eq(history) && page["truncated"].is_null(), "server {id}: {page}");
+        let page = client.call("GetState", json!({ "room": "support" })).await;
+        let entries = page["entries"].as_array().into_iter().flatten();
+        let intact = entries.filter(|it| it["value"] == "AP8=" && it["encoding"] == "base64");
+        assert_eq!(intact.count(), history.len(), "server {id}: {page}");
         let username = format!("support/member-{id}");
         client.register(&username, 1).await;
-        client
-            .refused("SendMessage", json!({ "username": username, "data": 1 }), "forbidden")
-            .await;
+        let stored = json!({ "username": username, "data": 1 });
+        client.refused("SendMessage", stored, "forbidden").await;
+        client.unregister(&username).await;
     }
-    print_line(format_args!("the rule applies, and its room has kept {} messages", history.len()));
+}
+
+/// Checks that a member's unordered message reaches a listener on each other server.
+async fn check_unordered(cluster: &Cluster) {
+    for (from, to) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+        let mut sender = Client::new(cluster.server(from)).await;
+        let mut listener = Client::new(cluster.server(to)).await;
+        let filter = json!({ "room": "support", "messages": 0, "presence": false });
+        listener.call("Subscribe", filter).await;
+        sender.register("support/typist", 1).await;
+        // Messages are lost until the sender's server has learned of the listener.
+        eventually(&format!("server {to} receives from server {from}"), async || {
+            let typing = json!({ "username": "support/typist", "data": 1, "store": false });
+            assert_eq!(sender.call("SendMessage", typing).await["ordered"], false);
+            listener.call("Ping", json!({})).await;
+            listener.unread().next().map(drop).ok_or_else(|| "no message".to_owned())
+        })
+        .await;
+        assert_eq!(listener.expect_push("Message").await["ordered"], false);
+        sender.unregister("support/typist").await;
+    }
+}
+
+/// Checks that the old version either reads the upgraded data or reports it as newer, never as corrupt.
+async fn check_late_rollback(cluster: &mut Cluster, older: &Path, newer: &Path) {
+    cluster.terminate(1);
+    cluster.exited(1).await;
+    let server = cluster.server_mut(1);
+    server.set_binary(older);
+    match server.starts_or_refuses().await {
+        Ok(()) => print_line("the old version still reads the folder of server 1"),
+        Err((_, error)) => {
+            assert!(error.contains("newer version"), "{error}");
+            print_line("the old version refuses the folder of server 1: a newer one wrote it");
+        }
+    }
+    cluster.server_mut(1).set_binary(newer);
+    cluster.restart(1).await;
+    cluster.wait_admitted(1).await;
+}
+
+/// Checks that every server has the whole answer and its lock.
+async fn check_answer(cluster: &Cluster, appends: usize) {
+    for id in 1..=3 {
+        let mut client = Client::new(cluster.server(id)).await;
+        let page = client.call("GetState", json!({ "room": "answers" })).await;
+        let values = [0, 1].map(|index| page["entries"][index]["value"].as_str());
+        assert_eq!(values, [Some("writer"), Some(&"x".repeat(appends))], "server {id}");
+    }
+    print_line(format_args!("a member kept its lock for {appends} appends"));
 }
