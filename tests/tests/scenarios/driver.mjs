@@ -36,7 +36,7 @@ function follow(from, room, read = "iterate") {
   handles.set(from, room);
   if (read === "iterate") forward(from, room);
   if (read !== "on") return;
-  for (const type of ["joined", "updated", "left", "message", "deleted", "edited", "state"]) room.on(type, (event) => print({ ...event, from }));
+  for (const type of ["joined", "updated", "left", "message", "deleted", "edited", "state", "lost"]) room.on(type, (event) => print({ ...event, from }));
   room.on("error", ({ code, field }) => print({ from, type: "end", code, field }));
 }
 

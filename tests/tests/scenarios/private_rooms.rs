@@ -28,7 +28,7 @@ scenarios!(
     a_member_who_may_only_watch_gets_forbidden,
     a_withdrawn_room_ends_a_feed_of_several,
 );
-scenarios!(on [python, rust]:
+scenarios!(
     a_partial_feed_keeps_its_other_rooms = lose_rooms("iterate"),
     a_partial_feed_keeps_its_other_rooms_for_handlers = lose_rooms("on"),
 );
