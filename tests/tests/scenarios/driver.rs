@@ -53,9 +53,10 @@ impl Driver {
         Self { program: Program::start(&mut language.command()), unread: Vec::new(), last_id: 0 }
     }
 
-    /// Connects with twice the default timeout, to tolerate a busy machine.
+    /// Connects with at least twice the default timeout, to tolerate a busy machine.
     pub(crate) async fn connect(language: Language, url: &str) -> Self {
-        Self::connect_with(language, json!({ "servers": [url], "timeout_ms": 10_000 })).await
+        let timeout_ms = output_timeout().as_secs() * 1000 / 2;
+        Self::connect_with(language, json!({ "servers": [url], "timeout_ms": timeout_ms })).await
     }
 
     pub(crate) async fn connect_with(language: Language, options: Value) -> Self {
