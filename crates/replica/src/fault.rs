@@ -124,6 +124,10 @@ pub enum Fault {
     EvictionNotRecorded,
     /// Injected bug: an eviction in any room is reported as a gap in every room.
     GapOfOtherRoom,
+    /// Injected bug: the conditions of a commit do not count toward limits on bytes.
+    ConditionsUncharged,
+    /// Injected bug: ten changes of a commit are charged as one event.
+    ChangesUncharged,
     /// Injected bug: a room state transaction that is refused because of an append keeps its earlier changes.
     PartialCommit,
     /// Injected bug: a room state transaction's precondition holds even if the entry has changed since the required
@@ -145,7 +149,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 61] = [
+    pub const ALL: [Self; 63] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -200,6 +204,8 @@ impl Fault {
         Self::WindowNotRefilled,
         Self::EvictionNotRecorded,
         Self::GapOfOtherRoom,
+        Self::ConditionsUncharged,
+        Self::ChangesUncharged,
         Self::PartialCommit,
         Self::ConditionOnOlderRevision,
         Self::EphemeralOutlivesName,

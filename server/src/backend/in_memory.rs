@@ -1,13 +1,14 @@
 //! A backend for tests. It keeps the replicated state in memory, where the test changes it directly.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use rollcall_replica::command::{Call, CallId, Command, Opened, Principal, Submitted, Write};
+use rollcall_replica::command::{Call, CallId, Command, Generation, Principal, Submitted, Write};
 use rollcall_replica::directory::{Bounds, Effect, Outcome};
 use rollcall_replica::{Directory, Format, Rules};
-use rollcall_shared::id::{ClientId, RequestId};
+use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
 use rollcall_shared::wire::{MemberState, Presence};
 
 use super::*;
@@ -25,6 +26,8 @@ pub(crate) struct InMemory {
     pub(crate) relay: OnceLock<Arc<Relay>>,
     directory: Mutex<(Directory, Arc<State>)>,
     pub(crate) is_readable: AtomicBool,
+    clients: Mutex<HashMap<LinkId, (ClientId, Principal)>>,
+    log_bytes: AtomicUsize,
 }
 
 impl InMemory {
@@ -37,7 +40,15 @@ impl InMemory {
             relay: OnceLock::new(),
             directory,
             is_readable: is_readable.into(),
+            clients: Mutex::default(),
+            log_bytes: AtomicUsize::new(0),
         })
+    }
+
+    /// Replaces the change history by an empty one with the limits of `config`.
+    pub(crate) fn limit_history(&self, config: &Config) {
+        let (directory, state) = &mut *self.directory.lock().unwrap();
+        *state = Arc::new(State::new(directory.users().clone(), config));
     }
 
     /// Registers a user and returns the resulting update for a shard (client thread).
@@ -51,14 +62,65 @@ impl InMemory {
     pub(crate) fn write(&self, name: &str, write: Write) -> Delivery {
         let client =
             ClientId::new(&name.replace(|c: char| !c.is_ascii() || c == '/', "-")).unwrap();
-        let principal = Principal::Client(client.clone());
-        let opened = self.apply(Command::Open { client: client.clone(), principal }).0;
-        let Outcome::Opened(Opened::Live { generation, .. }) = opened else {
-            panic!("a session is opened: {opened:?}");
-        };
-        let request = RequestId(self.directory.lock().unwrap().0.applied().0);
-        let (_, effects) =
-            self.apply(Command::Write { client, generation, request, write, issued_at_s: None });
+        let generation = self.open(&client, &Principal::Client(client.clone()));
+        let request = RequestId(self.directory.lock().unwrap().0.applied().0 + 1);
+        let command = Command::Write { client, generation, request, write, issued_at_s: None };
+        self.publish(self.apply(command).1, Vec::new())
+    }
+
+    /// Applies a shard's inputs, as a single server would.
+    pub(crate) fn serve(&self, batch: Batch) -> Delivery {
+        let (mut effects, mut outputs) = (Vec::new(), Vec::new());
+        let mut clients = self.clients.lock().unwrap();
+        for input in batch {
+            match input {
+                ClientInput::Linked { link, client, principal } => {
+                    clients.insert(link, (client, principal));
+                }
+                ClientInput::Open { link, request } => {
+                    let (client, principal) = &clients[&link];
+                    let session = SessionNumber(self.open(client, principal).0);
+                    let next_id = self.directory.lock().unwrap().0.next_id(client).unwrap();
+                    outputs.push(ClientOutput::Opened { link, request, session, next_id });
+                }
+                ClientInput::Write { link, request, write, issued_at_s } => {
+                    let (client, principal) = clients[&link].clone();
+                    let generation = self.open(&client, &principal);
+                    let command =
+                        Command::Write { client, generation, request, write, issued_at_s };
+                    let (Outcome::Written(written), caused) = self.apply(command) else {
+                        unreachable!("a write has the outcome of a write");
+                    };
+                    effects.extend(caused);
+                    outputs.push(ClientOutput::Written { link, request, written });
+                }
+                ClientInput::Read { read } => outputs.push(ClientOutput::Readable { read }),
+                ClientInput::Suspect { .. } | ClientInput::Unlinked { .. } => {}
+            }
+        }
+        self.publish(effects, outputs)
+    }
+
+    /// Removes the state entries that expire by this time. Writes are made at time 0.
+    pub(crate) fn expire(&self, now_ms: u64) -> Delivery {
+        self.publish(self.apply(Command::ExpireRecords(now_ms)).1, Vec::new())
+    }
+
+    /// The encoded size of all commands so far.
+    pub(crate) fn log_bytes(&self) -> usize {
+        self.log_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the client's live session, after opening one if needed.
+    fn open(&self, client: &ClientId, principal: &Principal) -> Generation {
+        let live = || Some(self.directory.lock().unwrap().0.live_session(client)?.0);
+        live().unwrap_or_else(|| {
+            self.apply(Command::Open { client: client.clone(), principal: principal.clone() });
+            live().expect("the session is opened")
+        })
+    }
+
+    fn publish(&self, effects: Vec<Effect>, outputs: Vec<ClientOutput>) -> Delivery {
         let steps = effects.into_iter().filter_map(|effect| match effect {
             Effect::Changed(change) => Some(Step::Changed(Announcement::new(change))),
             _ => None,
@@ -66,12 +128,7 @@ impl InMemory {
         let steps: Arc<[Step]> = steps.collect();
         let (directory, state) = &mut *self.directory.lock().unwrap();
         Arc::make_mut(state).advance(&steps, directory.users().clone());
-        Delivery {
-            state: Arc::clone(state),
-            steps: vec![steps],
-            outputs: Vec::new(),
-            stopped: false,
-        }
+        Delivery { state: Arc::clone(state), steps: vec![steps], outputs, stopped: false }
     }
 
     pub(crate) fn set_rules(&self, rules: Rules) {
@@ -109,6 +166,8 @@ impl InMemory {
     }
 
     fn apply(&self, command: Command) -> (Outcome, Vec<Effect>) {
+        let entry = Format::NEWEST.write(&command, Vec::new()).unwrap();
+        self.log_bytes.fetch_add(entry.len(), Ordering::Relaxed);
         let (directory, _) = &mut *self.directory.lock().unwrap();
         let (next, mut effects) = (directory.applied().next(), Vec::new());
         (directory.apply(next, command, &mut effects), effects)

@@ -115,15 +115,15 @@ pub struct Tuning {
     /// (burst: 30 and 10 times this value). A user is a token subject, or one username of an address or back end
     #[arg(long, value_name = "COUNT", default_value_t = 120, value_parser = whole(RATE))]
     pub(crate) user_presence_s: u64,
-    /// Limit bytes of messages and `meta` per second per user across sessions, on each server (burst: 8 times this
-    /// value). A message counts as at least 1 KiB
+    /// Limit bytes of writes per second per user across sessions, on each server (burst: 8 times this value). A
+    /// message or state change counts as at least 1 KiB
     #[arg(long, value_name = "BYTES", default_value_t = 512 << 10, value_parser = whole(BYTE_RATE))]
     pub(crate) user_bytes_s: u64,
     /// Limit joins, and separately updates, per second per back end or, without a token, per IP address, on each
     /// server (burst: 100 and 10 times this value); loopback is exempt
     #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = whole(RATE))]
     pub(crate) shared_presence_s: u64,
-    /// Limit bytes of messages and `meta` per second per back end or, without a token, per IP address, on each
+    /// Limit bytes of writes per second per back end or, without a token, per IP address, on each
     /// server (burst: 8 times this value); loopback is exempt
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20, value_parser = whole(BYTE_RATE))]
     pub(crate) shared_bytes_s: u64,

@@ -4,18 +4,17 @@
 //! Loopback is exempt. An IPv6 address counts as its /64, the usual allocation for one customer.
 
 use std::collections::HashMap;
-use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rollcall_shared::id::{ClientId, Subject};
+use rollcall_shared::id::Subject;
 use rollcall_shared::time::Instant;
 
 use super::account::{Account, Rate, charged_address};
 use super::table::{CAPACITY, Entry as _, Table};
-use super::writes::{Cost, Exceeded, Payer, WriteLimits};
+use super::writes::{Charge, Counts, Exceeded, Payer, WriteLimits};
 use crate::config::Tuning;
 use crate::runtime::clock;
 
@@ -27,43 +26,13 @@ pub(crate) struct Quotas {
     refused_tokens: Rate,
     requests: Rate,
     registrations: Rate,
-    /// Message rate limits per session. The key includes the token subject, because one client could claim another
-    /// client's id.
-    messages: Accounts<(Option<Subject>, ClientId)>,
-    transient: Accounts<(Option<Subject>, ClientId)>,
     writes: Mutex<WriteLimits>,
-    published_by_subject: Accounts<Subject>,
-    published_by_address: Accounts<IpAddr>,
-    failed_publishes: Accounts<IpAddr>,
+    failed_publishes: Mutex<Table<IpAddr, Account>>,
     /// The memory limit for all connections' buffers together.
     buffer_bytes: usize,
     bytes: AtomicUsize,
     used: Mutex<HashMap<IpAddr, Used>>,
     bytes_of_subjects: Mutex<HashMap<Subject, usize>>,
-}
-
-/// One rate limit, applied to each key separately.
-#[derive(Debug)]
-struct Accounts<K> {
-    rate: Rate,
-    by_key: Mutex<Table<K, Account>>,
-}
-
-impl<K: Eq + Hash> Accounts<K> {
-    fn new(per_second: u64, burst: Duration) -> Self {
-        Self { rate: Rate::new(per_second, burst), by_key: Mutex::new(Table::new(CAPACITY)) }
-    }
-
-    fn take(&self, key: K, cost: u64) -> Result<(), Duration> {
-        let (now, mut all) = (clock::now(), self.lock());
-        let mut account = all.get(&key);
-        account.take(self.rate, cost, now)?;
-        all.set(key, account, now)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table<K, Account>> {
-        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -105,12 +74,8 @@ impl Quotas {
                 (tuning.max_registrations as u64 / SCARCE_FOR_S).max(1),
                 REGISTRATION_BURST,
             ),
-            messages: Accounts::new(tuning.session_messages_s, MESSAGE_BURST),
-            transient: Accounts::new(tuning.session_transient_s, MESSAGE_BURST),
             writes: Mutex::new(WriteLimits::new(tuning)),
-            published_by_subject: Accounts::new(tuning.publish_messages_s, MESSAGE_BURST),
-            published_by_address: Accounts::new(tuning.publish_messages_s, MESSAGE_BURST),
-            failed_publishes: Accounts::new(tuning.address_requests_s, REQUEST_BURST),
+            failed_publishes: Mutex::new(Table::new(CAPACITY)),
             buffer_bytes: tuning.buffer_bytes,
             bytes: AtomicUsize::new(0),
             used: Mutex::default(),
@@ -169,49 +134,35 @@ impl Quotas {
         Share { quotas: Arc::clone(self), from: charged_address(from), subject: None, bytes: 0 }
     }
 
-    /// Charges a session for `count` messages, or returns how long to wait.
-    pub(crate) fn charge_message(
+    /// Charges a write to all of its rate limits, or to none.
+    pub(crate) fn write(
         &self,
-        subject: Option<&Subject>,
-        client: ClientId,
-        is_transient: bool,
-        count: u64,
-    ) -> Result<(), Duration> {
-        let accounts = if is_transient { &self.transient } else { &self.messages };
-        accounts.take((subject.cloned(), client), count)
-    }
-
-    /// Charges a write to the rate limits that apply across sessions: per user, and per IP address or application
-    /// back end.
-    pub(crate) fn write(&self, payer: Payer, cost: Cost) -> Result<(), Exceeded> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner).charge(payer, cost, clock::now())
-    }
-
-    /// Charges published messages to the token subject's rate limit, or to the IP address's if there is no subject.
-    pub(crate) fn publish(
-        &self,
-        subject: Option<&Subject>,
-        from: IpAddr,
-        count: u64,
-    ) -> Result<(), Duration> {
-        match (subject, charged_address(from)) {
-            (Some(subject), _) => self.published_by_subject.take(subject.clone(), count),
-            (None, Some(from)) => self.published_by_address.take(from, count),
-            (None, None) => Ok(()),
+        payer: Payer,
+        charge: Charge,
+        counts: Counts,
+        now: Instant,
+    ) -> Result<(), Exceeded> {
+        if payer.is_exempt() && counts.iter().all(Option::is_none) {
+            return Ok(());
         }
+        self.writes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .charge(payer, charge, counts, now)
     }
 
     /// Refuses an address that has sent too many invalid HTTP publish requests.
     pub(crate) fn may_try_publish(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = charged_address(from) else { return Ok(()) };
-        let mut account = self.failed_publishes.lock().get(&from);
+        let mut account = self.failed_publishes().get(&from);
         account.take(self.requests, 1, clock::now())
     }
 
     pub(crate) fn publish_failed(&self, from: IpAddr) {
-        if let Some(from) = charged_address(from) {
-            let _ = self.failed_publishes.take(from, 1);
-        }
+        let Some(from) = charged_address(from) else { return };
+        let (now, mut all) = (clock::now(), self.failed_publishes());
+        let mut account = all.get(&from);
+        let _ = account.take(self.requests, 1, now).and_then(|()| all.set(from, account, now));
     }
 
     /// Charges an HTTP request to its address, or returns how long to wait.
@@ -257,6 +208,10 @@ impl Quotas {
                 now,
             );
         }
+    }
+
+    fn failed_publishes(&self) -> MutexGuard<'_, Table<IpAddr, Account>> {
+        self.failed_publishes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn bytes_of_subjects(&self) -> MutexGuard<'_, HashMap<Subject, usize>> {
@@ -358,8 +313,6 @@ fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut 
     all.entry(from).or_default()
 }
 
-/// The burst of the message rate limits: this many seconds' worth of messages may be sent at once.
-const MESSAGE_BURST: Duration = Duration::from_secs(4);
 /// The unit of connection memory accounting, in bytes. Usage is rounded up to a multiple of it, and usage below one
 /// unit is not counted.
 const STEP: usize = 4 * 1024;

@@ -8,7 +8,6 @@ pub(crate) mod parts;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use rollcall_shared::close::CloseCode;
@@ -22,6 +21,7 @@ use rollcall_shared::wire::{Empty, Error, RequestKind, WriteReply, tag};
 use super::Protocol;
 use crate::backend::Announcement;
 use crate::context::Context;
+use crate::runtime::clock;
 use crate::service::link::{Link, Parts, Sink, Ticket};
 use crate::service::output::{Notice, Response};
 use crate::service::shard::Shard;
@@ -65,7 +65,7 @@ impl Protocol for Native {
         if !shard.still_accepts(link) {
             return;
         }
-        let (service, started) = (&shard.service, Instant::now());
+        let (service, started) = (&shard.service, clock::timer_now());
         link.state().has_sent_message = true;
         let charge = || limits::charge(service, link, cost, started);
         let incoming = match Incoming::parse(text) {

@@ -14,6 +14,11 @@ pub(crate) fn unix_millis() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Reads the clock that timers use. Unit tests can pause and advance it.
+pub(crate) fn timer_now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
 /// Converts a reading of the clock that timers use to the time type of the state machines. The result is not comparable
 /// with [`now`], which reads another clock.
 pub(crate) fn from_timer(at: Instant) -> Micros {

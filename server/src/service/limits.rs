@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use rollcall_replica::command::{Commit, Editor, Write};
-use rollcall_replica::{Scope, User};
+use rollcall_replica::User;
+use rollcall_replica::command::{Action, Cost, Idempotency, Write};
 use rollcall_shared::id::{Device, Username};
 use rollcall_shared::wire::{
     Error, ErrorCode, Filter, GetMessages, GetRooms, GetState, Request, RequestKind, Subscribe,
@@ -13,138 +13,83 @@ use rollcall_shared::wire::{
 use super::link::{Link, Pending};
 use super::topic::further_rooms;
 use super::{Service, error_texts};
-use crate::limits::writes::{Cost, Exceeded, MIN_MESSAGE_BYTES, Payer};
+use crate::auth::Permissions;
+use crate::limits::writes::{Charge, Counter, Counts, Exceeded, Group, Payer};
+use crate::runtime::clock;
 
-/// Applies the limits of each type of write. Publications are charged together, so that a batch is
-/// admitted or refused as a whole.
+/// Charges the writes of one log entry to the rate limits, all or none. `key` is the entry's idempotency key.
 pub(super) fn charge_writes<'a>(
     service: &Service,
     link: &Link,
     writes: impl Iterator<Item = &'a Write>,
+    key: Option<&Idempotency>,
     now: Instant,
 ) -> Result<(), Error> {
-    let (mut published, mut published_bytes) = (0, 0);
-    // Check per-session rate limits first, so that a write that they refuse does not use up the per-user limit.
-    for write in writes {
-        match write {
-            Write::Connect { username, device, presence, .. } => {
-                check_registration_limits(service, link, username, device)?;
-                let bytes = presence.meta.as_ref().map_or(0, |meta| meta.as_str().len());
-                charge_payer(service, link, Some(username), || {
-                    let is_update = is_holder(service, link, username, device);
-                    Some(if is_update { Cost::Update(bytes) } else { Cost::Join(bytes) })
-                })?;
-            }
-            // Leaving a room normally does not count against the rate limit, because the join already did. It
-            // counts only if it is a repeat, or if the session does not hold the registration.
-            Write::Disconnect { username, device } => {
-                charge_payer(service, link, Some(username), || {
-                    let is_free = is_holder(service, link, username, device)
-                        && !is_leaving(link, username, device);
-                    (!is_free).then_some(Cost::Update(0))
-                })?;
-            }
-            Write::SendMessage { username, data, options, .. } => {
-                let bytes = data.as_str().len();
-                check_message_limits(service, link, 1, bytes, options.transient, now)?;
-                charge_payer(service, link, Some(username), || Some(Cost::Message(bytes)))?;
-            }
-            Write::Publish { publication, .. } => {
-                published += 1;
-                published_bytes += publication.data.as_str().len();
-            }
-            Write::Edit { edit, editor: Editor::Author(author), .. } => {
-                let bytes = edit.data.as_str().len();
-                check_message_limits(service, link, 1, bytes, false, now)?;
-                charge_payer(service, link, author.as_ref(), || Some(Cost::Message(bytes)))?;
-            }
-            Write::Edit { edit, editor: Editor::Publisher, .. } => {
-                published += 1;
-                published_bytes += edit.data.as_str().len();
-            }
-            // Deleting an existing message does not count against the user's rate limit, because sending it already
-            // did. Other deletion attempts count.
-            Write::DeleteOwn { author: None, .. } => {
-                charge_payer(service, link, None, || Some(Cost::Update(0)))?
-            }
-            Write::DeleteForUser { user, revision } => charge_payer(service, link, None, || {
-                let state = service.backend.state();
-                state
-                    .users
-                    .messages()
-                    .find(Scope::User(user), *revision)
-                    .is_none()
-                    .then_some(Cost::Update(0))
-            })?,
-            Write::Commit { commit, .. } => {
-                let (count, bytes) = charge_commit(service, link, commit, now)?;
-                (published, published_bytes) = (published + count, published_bytes + bytes);
-            }
-            // A Pusher app's signed requests have no request rate limit. So a request to terminate a user's
-            // connections counts as one published message.
-            Write::EndSession { .. } if link.state().app.is_some() => published += 1,
-            _ => {}
-        }
-    }
-    if published == 0 {
-        return Ok(());
-    }
-    charge_publish(service, link, published)?;
-    charge_payer(service, link, None, || Some(Cost::Published(published_bytes)))
-}
-
-/// Charges a commit's conditions to the rate limits, and also its changes if a room member makes them. Returns the
-/// number and bytes of the items not charged yet, which the caller counts as published messages.
-fn charge_commit(
-    service: &Service,
-    link: &Link,
-    commit: &Commit,
-    now: Instant,
-) -> Result<(u64, usize), Error> {
-    let member = commit.changes.first().and_then(|(id, _)| id.member(commit.by.as_ref()?));
-    let (changed_bytes, messages) = (commit.changed_bytes(), commit.messages.iter());
-    let message_bytes: usize = messages.map(|it| it.data.as_str().len()).sum();
-    let requests = commit.conditions.len() / ITEMS_PER_UNIT + usize::from(member.is_some());
-    if requests > 0 {
-        charge(service, link, requests as u64, now)?;
-    }
-    let Some(member) = member else {
-        return Ok((commit.revisions() as u64, changed_bytes + message_bytes));
+    let Some(cost) = writes.map(Write::cost).reduce(Cost::and) else { return Ok(()) };
+    let cost = {
+        let state = link.state();
+        cost.in_envelope(state.client.as_ref(), state.subject(), key)
     };
-    let sent = commit.changes.len().div_ceil(ITEMS_PER_UNIT);
-    check_message_limits(service, link, sent as u64, changed_bytes, false, now)?;
-    let cost = Cost::Message(changed_bytes.max(sent * MIN_MESSAGE_BYTES));
-    charge_payer(service, link, Some(&member), || Some(cost))?;
-    Ok((commit.messages.len() as u64, message_bytes))
-}
-
-/// Charges a write to the rate limits that several sessions share. `name` is the room member that makes the write,
-/// or `None` for a message published from outside the room.
-fn charge_payer(
-    service: &Service,
-    link: &Link,
-    name: Option<&Username>,
-    cost: impl FnOnce() -> Option<Cost>,
-) -> Result<(), Error> {
-    let Some(payer) = payer(link, name) else { return Ok(()) };
-    let Some(cost) = cost() else { return Ok(()) };
-    service.quotas.write(payer, cost).map_err(|Exceeded { limit, wait }| {
-        service.context.metrics.limited(limit);
-        error_texts::rate_limited(&format!("{limit}_s"), wait)
-    })
-}
-
-/// The rate limit accounts that a write is charged to. Operators are exempt: they can stop the server anyway, and
-/// need a way to run load tests.
-fn payer(link: &Link, name: Option<&Username>) -> Option<Payer> {
-    let state = link.state();
-    match (&state.grant, state.subject()) {
-        (Some(grant), _) if grant.rights.admin => None,
-        (Some(grant), Some(subject)) if name.is_some() && !grant.rights.registers_others() => {
-            Some(Payer::user(subject))
+    let (payer, bytes) = (payer(link, cost.member.as_ref()), cost.weight());
+    let holds = |name, device| !payer.is_exempt() && is_holder(service, link, name, device);
+    let amount = match (&cost.action, &cost.member) {
+        (Action::Register(device), Some(name)) => {
+            check_registration_limits(service, link, name, device)?;
+            if holds(name, device) { Charge::Update(bytes) } else { Charge::Join(bytes) }
         }
+        (Action::Unregister(device), Some(name)) => {
+            let is_leave = holds(name, device) && !is_leaving(link, name, device);
+            if is_leave { Charge::Leave(bytes) } else { Charge::Update(bytes) }
+        }
+        (Action::Close, _) => Charge::Leave(bytes),
+        _ => Charge::Bytes(bytes),
+    };
+    let requests = (cost.conditions / ITEMS_PER_UNIT) as u64;
+    if requests > 0 {
+        charge(service, link, 1, now)?;
+    }
+    let charged = service.quotas.write(payer, amount, counts(link, &cost), clock::from_timer(now));
+    charged.map_err(|Exceeded { label, setting, wait }| {
+        service.context.metrics.limited(label);
+        error_texts::rate_limited(setting, wait)
+    })?;
+    if requests > 1 {
+        link.charge_extra(requests - 1, now);
+    }
+    if matches!(cost.action, Action::Send { .. }) {
+        link.message_throttle(cost.bytes, service.context.config.tuning.session_messages_s, now);
+    }
+    Ok(())
+}
+
+/// The allowances that pay for a write of the member `name`, or for a write that names no member. Operators are exempt:
+/// they can stop the server anyway, and need a way to run load tests.
+fn payer(link: &Link, name: Option<&Username>) -> Payer {
+    let state = link.state();
+    let is_user = |rights: &Permissions| {
+        let publishes = !(rights.publish.is_empty() && rights.publish_users.is_empty());
+        !rights.registers_others() && (name.is_some() || !publishes)
+    };
+    match (&state.grant, state.subject()) {
+        (Some(grant), _) if grant.rights.admin => Payer::default(),
+        (Some(grant), Some(subject)) if is_user(&grant.rights) => Payer::user(subject),
         (_, subject) => Payer::group(subject, link.peer.ip(), name),
     }
+}
+
+/// Converts a write's events to numbers of sent and published messages.
+fn counts(link: &Link, cost: &Cost) -> Counts {
+    let state = link.state();
+    let sent = match (&cost.action, &state.client) {
+        (Action::Send { is_transient }, Some(client)) => {
+            let counter = if *is_transient { Counter::Transient } else { Counter::Sent };
+            let count = cost.events.div_ceil(ITEMS_PER_UNIT);
+            Some((counter(state.subject().cloned(), client.clone()), count))
+        }
+        _ => None,
+    };
+    let publisher = (cost.published > 0).then(|| Group::of(state.subject(), link.peer.ip()));
+    [sent, publisher.flatten().map(|it| (Counter::Published(it), cost.published))]
 }
 
 /// Whether the connection's session holds this registration.
@@ -163,14 +108,6 @@ fn is_leaving(link: &Link, username: &Username, device: &Device) -> bool {
             && registration.as_ref().is_some_and(|registration| {
                 (&registration.0, &registration.1) == (username, device)
             })
-    })
-}
-
-/// Charges published messages to the rate limit of the token's subject, or else of the client's IP address.
-fn charge_publish(service: &Service, link: &Link, count: u64) -> Result<(), Error> {
-    service.quotas.publish(link.state().subject(), link.peer.ip(), count).map_err(|wait| {
-        service.context.metrics.limited("publish");
-        error_texts::rate_limited("publish_messages_s", wait)
     })
 }
 
@@ -201,31 +138,6 @@ fn check_registration_limits(
     })
 }
 
-fn check_message_limits(
-    service: &Service,
-    link: &Link,
-    count: u64,
-    bytes: usize,
-    is_transient: bool,
-    now: Instant,
-) -> Result<(), Error> {
-    let client = link.state().client.clone();
-    if let Some(client) = client {
-        service
-            .quotas
-            .charge_message(link.state().subject(), client, is_transient, count)
-            .map_err(|wait| {
-                service.context.metrics.limited("messages");
-                let setting =
-                    if is_transient { "session_transient_s" } else { "session_messages_s" };
-                error_texts::rate_limited(setting, wait)
-            })?;
-    }
-    let messages_s = service.context.config.tuning.session_messages_s;
-    link.message_throttle(bytes, messages_s, now);
-    Ok(())
-}
-
 /// Charges a request's cost to its connection's rate limit.
 pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) -> Result<(), Error> {
     link.charge(cost, now).map_err(|wait| {
@@ -234,8 +146,8 @@ pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) ->
     })
 }
 
-/// The estimated cost of processing a request, for rate limiting. It is charged in addition to the cost of the
-/// request's size. One small request costs 1.
+/// The estimated cost of a request that writes nothing, in addition to the cost of its size. One small request costs 1.
+/// It delays later requests instead of refusing this one, because it can exceed the burst.
 pub(super) fn cost(request: &Request) -> u64 {
     match request {
         // Charge a high cost, because a `Hello` may require verifying a token's signature.
@@ -264,6 +176,6 @@ fn subscription_cost(subscribe: &Subscribe) -> u64 {
     }
 }
 
-/// For rate limiting, this many conditions of a commit count as one request, and this many state changes by a room
-/// member count as one sent message.
+/// For rate limiting, this many conditions of a commit count as one request, and this many events of a room
+/// member's write count as one sent message.
 const ITEMS_PER_UNIT: usize = 10;

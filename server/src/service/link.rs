@@ -195,7 +195,7 @@ impl Link {
     ) -> Self {
         let is_loopback = peer.ip().to_canonical().is_loopback();
         let rate = (!is_loopback).then(|| Rate::new(tuning.link_requests_s, REQUEST_BURST));
-        let (opened, queue_bytes) = (Instant::now(), tuning.link_queue_bytes);
+        let (opened, queue_bytes) = (clock::timer_now(), tuning.link_queue_bytes);
         let is_adapted = sink.is_adapter();
         let heartbeat = Heartbeat::new(tuning.heartbeat, clock::from_timer(opened));
         let state = RefCell::new(State { heartbeat, ..State::default() });

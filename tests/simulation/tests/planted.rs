@@ -82,7 +82,8 @@ const FAULTS: [(Fault, Kind, u64); 56] = [
 const BY_THE_CHECKER: [Fault; 3] = [LogByLastEntry, AdmitCountsItself, SupersededPromise];
 
 /// Planted bugs that let one user harm another without breaking a safety property. The server's unit tests find them.
-const BY_THE_SERVER: [Fault; 2] = [HistoryEvictsOldest, NoStateShares];
+const BY_THE_SERVER: [Fault; 4] =
+    [ConditionsUncharged, ChangesUncharged, HistoryEvictsOldest, NoStateShares];
 
 /// Returns the number of seeds needed to find a fault, and the check that found it.
 fn find(fault: Fault, kind: Kind, seeds: u64) -> Option<(u64, String)> {

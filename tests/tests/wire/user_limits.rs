@@ -6,7 +6,7 @@ use std::time::Instant;
 use futures::StreamExt as _;
 use rollcall_client::{Event, Registration};
 use rollcall_tests::{
-    api::publish,
+    api::{JSON, publish, send},
     http::Metrics,
     pusher::{Socket, app},
     raw::RawLink,
@@ -136,7 +136,7 @@ async fn new_sessions_do_not_multiply_message_bytes() {
         let (mut session, name) =
             (Session::open(&server, NAT, Some(subject)).await, format!("{n}/{subject}"));
         session.request("ConnectUser", json!({ "username": name })).await.unwrap();
-        let message = json!({ "username": name, "data": "x".repeat(2046), "store": n % 2 == 0 });
+        let message = json!({ "username": name, "data": "x".repeat(1800), "store": n % 2 == 0 });
         session.request("SendMessage", message).await
     };
     exhaust(&server, ("user_bytes", 8), async |n| send("eve", n).await).await;
@@ -176,12 +176,29 @@ async fn http_and_websocket_publishes_share_the_bytes_of_their_subject() {
     let server = start(&["--shared-bytes-s=2048"]);
     let mut app = Session::open(&server, NAT, Some("app")).await;
     let headers = format!("Authorization: Bearer app\r\nX-Forwarded-For: {ELSEWHERE}\r\n");
-    let message = json!({ "room": "a", "data": "x".repeat(2046) });
+    let message = json!({ "room": "a", "data": "x".repeat(1900) });
     exhaust(&server, ("shared_bytes", 8), async |n| {
         if n % 2 == 1 {
             return app.request("Publish", message.clone()).await;
         }
         let response = publish(&server, &headers, &message).await;
+        if response.status == 200 { Ok(()) } else { Err(response.expect(429)) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_http_commit_pays_for_its_conditions_and_its_idempotency_key() {
+    let server = start(&["--shared-bytes-s=1024"]);
+    // The log entry has just over 1 KiB. Without either part, at least nine would fit the burst.
+    let conditions = vec![json!({ "room": "a", "key": "c".repeat(157), "revision": 0 }); 5];
+    let changes = [json!({ "room": "a", "key": "k", "set": 1 })];
+    let commit = json!({ "conditions": conditions, "changes": changes }).to_string();
+    exhaust(&server, ("shared_bytes", 7), async |n| {
+        let headers = format!(
+            "{JSON}Authorization: Bearer app\r\nX-Forwarded-For: {NAT}\r\nIdempotency-Key: {n:0128}\r\n"
+        );
+        let response = send(&server, "POST /v1/commits", &headers, &commit).await;
         if response.status == 200 { Ok(()) } else { Err(response.expect(429)) }
     })
     .await;
@@ -206,7 +223,7 @@ async fn claiming_a_client_id_does_not_spend_its_messages() {
 
 #[tokio::test]
 async fn a_client_restores_more_registrations_than_its_burst() {
-    // Only eight of the nine registrations below fit in the rate limit's burst.
+    // Only seven of the nine registrations below fit in the rate limit's burst.
     let config = format!("[auth]\n{}", table(&[("t", "ann")]));
     let mut server = Server::with_auth(&config, &[], &["--user-bytes-s=1024"]);
     let builder = rollcall_client::Client::builder().servers([server.url()]).token("t");
@@ -229,21 +246,32 @@ async fn a_client_restores_more_registrations_than_its_burst() {
 
 #[tokio::test]
 async fn pusher_sockets_of_an_address_share_their_limits() {
-    let server = start(&["--user-presence-s=1", "--shared-bytes-s=1024"]);
-    let open = async || Socket::open_with(&server, 1, &format!("X-Forwarded-For: {NAT}\r\n")).await;
-    let (started, mut events) = (Instant::now(), 0);
+    let server = start(&["--shared-bytes-s=1024"]);
+    let forwarded = format!("X-Forwarded-For: {NAT}\r\n");
+    let (started, mut events, mut sockets) = (Instant::now(), 0, Vec::new());
+    // A join takes bytes too, so all sockets join before the allowance is spent.
+    for _ in 0..4 {
+        let mut socket = Socket::open_with(&server, 1, &forwarded).await;
+        socket.join(&format!("private-{}", sockets.len()), None).await;
+        sockets.push(socket);
+    }
     while refusals(&server, "shared_bytes").await == 0.0 {
         assert!(events <= 9 + started.elapsed().as_secs(), "{events} events were admitted");
-        let mut socket = open().await;
-        socket.join("private-a", None).await;
-        socket.whisper("private-a", json!(1)).await;
+        let at = events as usize % sockets.len();
+        let socket = &mut sockets[at];
+        socket.whisper(&format!("private-{at}"), json!(1)).await;
         socket.send("pusher:ping", json!({})).await;
         let reply = socket.frame().await;
         assert!(reply["event"] == "pusher:pong" || reply["data"]["code"] == 4301, "{reply}");
         events += 1;
     }
-    // Pusher SDKs retry a subscription only after reconnecting, so the server closes the socket when it refuses a
-    // join.
+}
+
+/// Pusher SDKs retry a subscription only after reconnecting.
+#[tokio::test]
+async fn a_pusher_socket_is_closed_when_its_join_is_refused() {
+    let server = start(&["--user-presence-s=1"]);
+    let open = async || Socket::open_with(&server, 1, &format!("X-Forwarded-For: {NAT}\r\n")).await;
     let (started, mut joins) = (Instant::now(), 0);
     let refused = loop {
         let mut socket = open().await;

@@ -179,12 +179,14 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
         Task::words(&format!("cargo {command} {PACKAGES}"))
             .env("ROLLCALL_BIN", binary.display().to_string())
     };
+    let planted = "test every_planted_fault --lib --features faults";
     let bench_units = format!("cargo test --locked {WITH_BENCH} --bin figures --bin compare");
     vec![
         task(Quick, "fmt", &[], Task::words("cargo fmt --all --check")),
         task(Quick, "build", &["make", "web"], cargo("build --lib --bins --examples --tests")),
         task(Quick, "units", &["build"], cargo("test --no-fail-fast --lib --bins --examples"))
             .in_background(LOW),
+        task(Search, "planted faults of the server", &["make"], cargo(planted)),
         task(Quick, "short simulation", &["build"], simulate.args(["--seeds", "100"]))
             .in_background(LOW),
         task(Clients, "doc tests", &["build"], cargo("test --doc")),

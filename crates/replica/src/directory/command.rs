@@ -2,6 +2,7 @@
 
 mod call;
 mod commit;
+mod cost;
 mod digest;
 mod edit;
 mod publication;
@@ -22,6 +23,7 @@ use crate::format::{OnlySince, read_extended};
 use crate::{Format, OptionalSince, Since};
 pub use call::{Call, CallId, Called, Idempotency, Submitted, Token};
 pub use commit::{Cause, Commit, EntryId, Operation, Uncommitted};
+pub use cost::{Action, Cost};
 pub(crate) use digest::Digest;
 pub use edit::{Edit, Editor};
 pub use publication::{MessageOptions, Publication};

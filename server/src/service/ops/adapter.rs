@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::admit::{Admitted, Input};
 use super::{session, wait};
+use crate::runtime::clock;
 use crate::service::error_texts;
 use crate::service::hub::Position;
 use crate::service::link::{Closing, Link, Sink, Ticket};
@@ -149,7 +150,12 @@ impl Adapter<'_> {
     }
 
     fn admit(&self, write: Write) -> Result<Admitted, Error> {
-        Ok(self.shard.admission.admit(self.link, [Input::Adapted(write)], Instant::now())?)
+        Ok(self.shard.admission.admit(
+            self.link,
+            [Input::Adapted(write)],
+            None,
+            clock::timer_now(),
+        )?)
     }
 
     /// Applies writes at most once, retrying through an election. Returns the result of the last one.

@@ -55,7 +55,8 @@ pub(super) struct Rejected(pub(super) Option<usize>, pub(super) Error);
 
 enum Operation {
     Write(Write),
-    Call(Call),
+    /// Revocations are not charged, so that an exhausted allowance cannot delay them.
+    Revoke(Call),
 }
 
 impl Admission {
@@ -63,11 +64,13 @@ impl Admission {
         Self { service, deferred_denials: Rc::default() }
     }
 
-    /// Admits all of the writes or none. Only valid, authorized writes count against a limit.
+    /// Admits all of the writes or none. Only valid, authorized writes count against a limit. `key` is the
+    /// idempotency key that they will be submitted with.
     pub(super) fn admit(
         &self,
         link: &Rc<Link>,
         inputs: impl IntoIterator<Item = Input>,
+        key: Option<&Idempotency>,
         now: Instant,
     ) -> Result<Admitted, Rejected> {
         let (mut operations, rules) = (Vec::new(), self.service.rules());
@@ -85,7 +88,8 @@ impl Admission {
         }
         let admitted = Admitted { operations };
         let writes = admitted.writes();
-        limits::charge_writes(&self.service, link, writes, now).map_err(|it| Rejected(None, it))?;
+        limits::charge_writes(&self.service, link, writes, key, now)
+            .map_err(|it| Rejected(None, it))?;
         Ok(admitted)
     }
 
@@ -97,7 +101,7 @@ impl Admission {
         now: Instant,
     ) -> Result<(), Error> {
         if let cost @ 1.. = limits::cost(request) {
-            limits::charge(&self.service, link, cost, now)?;
+            link.charge_extra(cost, now);
         }
         self.authorize_request(link, request)
     }
@@ -117,7 +121,7 @@ impl Admitted {
     pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
         self.operations.iter().filter_map(|operation| match operation {
             Operation::Write(write) => Some(write),
-            Operation::Call(_) => None,
+            Operation::Revoke(_) => None,
         })
     }
 
@@ -125,7 +129,7 @@ impl Admitted {
     pub(super) fn into_writes(self) -> impl Iterator<Item = Write> {
         self.operations.into_iter().map(|operation| match operation {
             Operation::Write(write) => write,
-            Operation::Call(_) => unreachable!("no session protocol decodes a revocation"),
+            Operation::Revoke(_) => unreachable!("no session protocol decodes a revocation"),
         })
     }
 
@@ -150,7 +154,7 @@ impl Admitted {
                     return Ok(Call::Edit(edit));
                 }
                 Operation::Write(_) => return Err(error_texts::unexpected()),
-                Operation::Call(call) => return Ok(call),
+                Operation::Revoke(call) => return Ok(call),
             }
         }
         Ok(Call::Publish { messages, key })
@@ -169,7 +173,7 @@ fn validate(service: &Service, link: &Link, input: Input) -> Result<Operation, E
         Input::Request(request, after) => {
             to_write(service, link, request, after).map(Operation::Write)
         }
-        Input::Revoke(revoke) => to_revocation(revoke).map(Operation::Call),
+        Input::Revoke(revoke) => to_revocation(revoke).map(Operation::Revoke),
         Input::Adapted(write) => Ok(Operation::Write(write)),
     }
 }

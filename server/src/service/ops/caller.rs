@@ -59,7 +59,7 @@ impl Caller {
         if !ticket.kind.is_write() {
             return self.read(shard, |link| _ = shard.handle(link, ticket, request.clone())).await;
         }
-        let call = self.admit(shard, [Input::Request(request, None)])?.into_call(None)?;
+        let call = self.admit(shard, [Input::Request(request, None)], None)?.into_call(None)?;
         results::called(self.commit(shard, call).await?)
     }
 
@@ -82,10 +82,11 @@ impl Caller {
         locate: fn(usize, Error) -> Error,
     ) -> Result<Option<Vec<Revision>>, Error> {
         let inputs = messages.into_iter().map(|it| Input::Request(Request::Publish(it), None));
-        let admitted = self.admit(shard, inputs).map_err(|rejected| match rejected {
-            Rejected(Some(index), error) => locate(index, error),
-            Rejected(None, error) => error,
-        })?;
+        let admitted =
+            self.admit(shard, inputs, key.as_ref()).map_err(|rejected| match rejected {
+                Rejected(Some(index), error) => locate(index, error),
+                Rejected(None, error) => error,
+            })?;
         let drafts: Option<Vec<_>> = admitted.writes().map(|it| shard.draft(it)).collect();
         let Some(drafts) = drafts.filter(|_| key.is_none()) else {
             return results::published(self.commit(shard, admitted.into_call(key)?).await?);
@@ -105,8 +106,8 @@ impl Caller {
         commit: Commit,
         key: Option<Idempotency>,
     ) -> Result<Option<Vec<Revision>>, Error> {
-        let call =
-            self.admit(shard, [Input::Request(Request::Commit(commit), None)])?.into_call(key)?;
+        let input = Input::Request(Request::Commit(commit), None);
+        let call = self.admit(shard, [input], key.as_ref())?.into_call(key)?;
         match (self.commit(shard, call.clone()).await?, call) {
             (Called::Uncommitted(why), Call::Commit { commit, .. }) => {
                 Err(results::uncommitted(&shard.service, &commit, why))
@@ -116,7 +117,7 @@ impl Caller {
     }
 
     pub(crate) async fn revoke(&self, shard: &Shard, revoke: Revoke) -> Result<Revoked, Error> {
-        let call = self.admit(shard, [Input::Revoke(revoke)])?.into_call(None)?;
+        let call = self.admit(shard, [Input::Revoke(revoke)], None)?.into_call(None)?;
         let Call::Revoke { subject, issued_before, until_ms } = call.clone() else {
             return Err(error_texts::unexpected());
         };
@@ -138,7 +139,8 @@ impl Caller {
         events: Vec<Publication>,
     ) -> Result<Users, Error> {
         let publish = |publication| Write::Publish { publication, sent_at_ms: 0, after: None };
-        let admitted = self.admit(shard, events.into_iter().map(publish).map(Input::Adapted))?;
+        let admitted =
+            self.admit(shard, events.into_iter().map(publish).map(Input::Adapted), None)?;
         let Call::Publish { mut messages, .. } = admitted.into_call(None)? else {
             return Err(error_texts::unexpected());
         };
@@ -176,8 +178,9 @@ impl Caller {
         &self,
         shard: &Shard,
         inputs: impl IntoIterator<Item = Input>,
+        key: Option<&Idempotency>,
     ) -> Result<Admitted, Rejected> {
-        self.check(shard, |link| shard.admission.admit(link, inputs, Instant::now()))
+        self.check(shard, |link| shard.admission.admit(link, inputs, key, clock::timer_now()))
     }
 
     /// Applies a write at most once, unless the caller's token is revoked. The backend retries it through an

@@ -53,7 +53,7 @@ impl Shard {
     ) -> Result<(), Error> {
         let after = ticket.after.filter(|it| link.state().recent.needs_log(*it));
         let input = Input::Request(request, after);
-        for write in self.admission.admit(link, [input], ticket.started)?.into_writes() {
+        for write in self.admission.admit(link, [input], None, ticket.started)?.into_writes() {
             if let Write::EndSession { username, .. } = &write {
                 let caller = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
                 let ip = link.peer.ip();

@@ -109,12 +109,6 @@ impl Commit {
         self.changes.len() + self.messages.len()
     }
 
-    /// The bytes of the keys and values in the transaction's state changes.
-    #[must_use]
-    pub fn changed_bytes(&self) -> usize {
-        self.changes.iter().map(|(id, it)| id.key.as_str().len() + it.bytes()).sum()
-    }
-
     /// The approximate size in memory; at least the encoded size.
     pub(crate) fn bytes(&self) -> usize {
         crate::format::encoded_bytes(self)
