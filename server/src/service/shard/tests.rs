@@ -345,7 +345,7 @@ async fn a_read_is_refused_if_the_prefix_is_reserved_at_its_read_point() {
 }
 
 #[tokio::test]
-async fn resumes_share_one_pass_over_the_presence_events_of_other_rooms() {
+async fn a_resume_does_not_scan_the_presence_events_of_other_rooms() {
     let (backend, shard, link) = shard(true);
     let since = backend.connect("first").state.users.revision().0;
     for n in 0..3000 {
@@ -358,7 +358,7 @@ async fn resumes_share_one_pass_over_the_presence_events_of_other_rooms() {
         shard.handle_text(&link, &request.to_string(), 1);
         (1..100).find(|_| sent(&shard, &link).contains(&is("UserConnected", false)))
     });
-    assert_eq!(turns, [3, 1, 1].map(Some));
+    assert_eq!(turns, [Some(1); 3]);
 }
 
 #[tokio::test]
