@@ -63,7 +63,7 @@ export class Backlog {
   close() {
     this.phase = "closed";
     this.#steps = [];
-    this.#rest?.detach();
+    this.#rest?.watch.detach();
     this.#rest = undefined;
   }
 }

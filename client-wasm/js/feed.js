@@ -16,7 +16,7 @@ import { subscribe, subscribeToRest } from "./subscription.js";
 /** @import { Holder, Membership } from "./membership.js" */
 /** @import { FeedEvent, Step } from "./reader.js" */
 /** @import { Requester } from "./requests.js" */
-/** @import { Start } from "./subscription.js" */
+/** @import { Subscription } from "./subscription.js" */
 /** @typedef {{ room: string } | { user: string } | undefined} Target The history that a feed reads; absent for several rooms. */
 /** @typedef {(event: FeedEvent | Failure) => void} Handler */
 
@@ -36,7 +36,7 @@ export async function listen(client, name, options) {
   const filter = { ...target, rooms, ...others, user: subject, presence, messages: history };
   const losable = (partial && rooms) || [];
   // A room is given up only after a new token has not helped.
-  const starting = retryForbidden(client, () => subscribe(client, filter, losable));
+  const starting = retryForbidden(client, () => subscribe(client, filter, partial));
   return new Feed(client, target, await starting.catch((error) => subscribeToRest(client, filter, losable, error)));
 }
 
@@ -58,7 +58,6 @@ export class Feed {
   #target;
   #membership;
   #holder;
-  #subscription;
   #reader;
   #iterator;
   #backlog = new Backlog();
@@ -89,21 +88,20 @@ export class Feed {
   /**
    * @param {Requester} client
    * @param {Target} target
-   * @param {Start} start
+   * @param {Subscription} subscription
    * @param {Membership} [membership] The registration of a joined room, which ends together with the feed.
    * @param {Holder} [holder]
    */
-  constructor(client, target, { subscription, watches, snapshot, state }, membership, holder) {
+  constructor(client, target, { watch, live, snapshot, state, refused }, membership, holder) {
     this.#client = client;
     this.#target = target;
     this.#membership = membership;
     this.#holder = holder;
-    this.#subscription = subscription;
     this.#prefix = target && ("room" in target ? `${target.room}/` : "");
     const roster = new Roster(this.#prefix, membership?.username, snapshot);
-    this.#reader = new Reader(subscription, watches[1], roster);
-    this.#iterator = new Reader(subscription, watches[0], roster.copy());
-    this.#gaps = this.#reader.gaps;
+    this.#reader = new Reader(live, roster, refused);
+    this.#iterator = new Reader(watch, roster.copy(), refused);
+    this.#gaps = live.gaps;
     this.#handledCursor = this.#iterator.cursor;
     this.#store = state && new StateStore(state, async (commit) => client.sendRequest("Commit", { ...commit, by: this.#author() }));
     this.#reloader = new Reloader(client, (event) => this.#emit(event));
@@ -123,11 +121,11 @@ export class Feed {
   }
 
   get recovered() {
-    return (this.#isIterated ? this.#iterator : this.#reader).recovered;
+    return (this.#isIterated ? this.#iterator : this.#reader).watch.recovered;
   }
 
   get truncated() {
-    return (this.#isIterated ? this.#iterator : this.#reader).truncated;
+    return (this.#isIterated ? this.#iterator : this.#reader).watch.truncated;
   }
 
   get state() {
@@ -189,7 +187,7 @@ export class Feed {
   }
 
   leave() {
-    this.#subscription.close();
+    this.#iterator.watch.return();
     this.#backlog.close();
     this.#stop();
     this.#leaving.abort();
@@ -226,7 +224,7 @@ export class Feed {
 
   // The client does not say which subscription had a gap.
   #checkForGap = () => {
-    const { gaps, revision } = this.#reader;
+    const { gaps, revision } = this.#reader.watch;
     if (gaps === this.#gaps) return;
     this.#gaps = gaps;
     const isNoticed = ["deleted", "edited", "evicted"].some((type) => this.#handlers.get(type)?.size);
@@ -285,7 +283,6 @@ export class Feed {
       this.#reloader.removeRoom(String(event.room));
       this.#losses.push(event);
       this.#flushLosses();
-      this.#checkForGap();
     } else if (event) this.#emit(event);
     else if (change?.type === "State") for (const changed of this.#store?.apply(change) ?? []) this.#emit(changed);
   }
@@ -295,7 +292,7 @@ export class Feed {
     if (this.#backlog.phase === "closed") return false;
     if (!isAmendment(event)) return event.type === "message";
     // A resume can replay a deletion or edit of a message from an earlier run before the application has added handlers.
-    return this.#backlog.isFull || (this.#reader.recovered !== undefined && !this.#handlers.get(event.type)?.size);
+    return this.#backlog.isFull || (this.#reader.watch.recovered !== undefined && !this.#handlers.get(event.type)?.size);
   }
 
   #flushBacklog() {
@@ -323,7 +320,6 @@ export class Feed {
     // The signed-in user has changed, and the state may be private to the previous one.
     if (error.field === "sub") this.#store?.clear();
     if (this.#left) return;
-    if (this.#subscription.close(error)) this.#error = error;
     this.leave().catch(() => {});
     this.#dispatch("error", error);
   }

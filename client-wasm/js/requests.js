@@ -15,7 +15,7 @@ import { Roster } from "./roster.js";
  * @property {{ features?: string[], subject?: string, cluster: string } | null} welcome
  * @property {() => Promise<void>} ping
  * @property {() => Promise<void>} refreshToken
- * @property {(filter: Options) => Promise<[Watch, Watch]>} subscribePair
+ * @property {(filter: Options, isPartial: boolean) => Promise<[Watch, Watch]>} subscribePair
  * @property {(type: string, payload: Options) => Promise<any>} sendRequest
  * @property {(event: "resync", listener: () => void) => void} on
  * @property {(event: "resync", listener: () => void) => void} off

@@ -7,7 +7,7 @@ import { retryForbidden, subjectOf } from "./requests.js";
 import { subscribe } from "./subscription.js";
 
 /** @import { Failure, Options } from "./arguments.js" */
-/** @import { Start } from "./subscription.js" */
+/** @import { Subscription } from "./subscription.js" */
 /** @import { Requester } from "./requests.js" */
 /** @import { Client, Holder } from "./membership.js" */
 
@@ -42,9 +42,9 @@ export async function join(client, room, options) {
   const membership = Membership.acquire(client, username, String(device), holder);
   try {
     const start = () => subscribe(client, { ...filter, messages: history, inbox: username, since, state });
-    const started = await retryForbidden(client, () => registerAndSubscribe(membership, registration, start));
-    if (!lost) return new Room(client, name, membership, holder, started);
-    started.subscription.close();
+    const subscription = await retryForbidden(client, () => registerAndSubscribe(membership, registration, start));
+    if (!lost) return new Room(client, name, membership, holder, subscription);
+    subscription.watch.return();
     throw lost;
   } catch (thrown) {
     membership.release(holder).catch(() => {});
@@ -56,7 +56,7 @@ export async function join(client, room, options) {
  * Starts the subscription together with the registration's request, so that they share a round trip.
  * @param {Membership} membership
  * @param {Options} registration
- * @param {() => Promise<Start>} start
+ * @param {() => Promise<Subscription>} start
  */
 async function registerAndSubscribe(membership, registration, start) {
   if (!membership.needsRequest(registration)) return membership.register(registration).then(start);
@@ -67,7 +67,7 @@ async function registerAndSubscribe(membership, registration, start) {
   try {
     await registering;
   } catch (error) {
-    subscribing.then(({ subscription }) => subscription.close(), () => {});
+    subscribing.then(({ watch }) => watch.return(), () => {});
     throw error;
   }
   return subscribing;
@@ -97,10 +97,10 @@ class Room extends Feed {
    * @param {string} name
    * @param {Membership} membership
    * @param {Holder} holder
-   * @param {Start} start
+   * @param {Subscription} subscription
    */
-  constructor(client, name, membership, holder, start) {
-    super(client, { room: name }, start, membership, holder);
+  constructor(client, name, membership, holder, subscription) {
+    super(client, { room: name }, subscription, membership, holder);
     this.#name = name;
     this.#membership = membership;
   }

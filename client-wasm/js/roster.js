@@ -3,7 +3,7 @@
 /** @typedef {{ device: string, revision: number }} Address */
 /** @typedef {{ username: string, addresses: Address[] }} User */
 /** @typedef {{ users: User[], revision: number }} Snapshot */
-/** @typedef {Address & { type: string, username: string, online?: boolean, origin?: string, to?: string, published?: true, deleted?: number, edited?: number, user?: string, store?: false, ordered?: false, data?: unknown, sent_at_ms?: number, edit_revision?: number }} Change */
+/** @typedef {Address & { type: string, username: string, online?: boolean, origin?: string, room?: string, to?: string, published?: true, deleted?: number, edited?: number, user?: string, store?: false, ordered?: false, data?: unknown, sent_at_ms?: number, edit_revision?: number }} Change */
 /** @typedef {{ name: string, room?: string, addresses: Address[] }} Member */
 /** @typedef {Address & { type: string, name: string, to?: string, own?: true, history?: true, lost?: true, store?: false, room?: string, data?: unknown, sent_at_ms?: number, edit_revision?: number }} RoomEvent */
 
@@ -52,36 +52,11 @@ export class Roster {
   }
 
   /**
-   * Continues from a newer snapshot of these rooms. Each returned function applies one difference, and returns its event.
-   * @param {Snapshot} snapshot
-   * @param {string[]} rooms
-   */
-  planResync({ users, revision }, rooms) {
-    const now = new Map(users.map(({ username, addresses }) => [username, addresses]));
-    const arrived = users.flatMap(({ username, addresses }) => {
-      const known = this.#members.get(username)?.addresses ?? [];
-      const changed = addresses.filter((address) => !known.some((it) => it.device === address.device && it.revision === address.revision));
-      return changed.map((address) => ({ ...address, type: "UserConnected", username }));
-    });
-    const gone = [...this.#members].filter(([username]) => rooms.includes(roomOf(username))).flatMap(([username, { addresses }]) => {
-      const missing = addresses.filter(({ device }) => !now.get(username)?.some((it) => it.device === device));
-      return missing.map(({ device }) => ({ type: "UserDisconnected", username, device, revision, reason: "expired" }));
-    });
-    this.#snapshotRevision = revision;
-    return [...arrived.sort((a, b) => a.revision - b.revision), ...gone].map((change) => () => this.#toEvent(change));
-  }
-
-  /**
    * @param {Change} change
    * @returns {RoomEvent | undefined} Nothing for a deletion, an edit, state, or a change that the snapshot already contains.
    */
-  apply(change) {
-    const isNew = change.type === "Message" || change.revision > this.#snapshotRevision;
-    return isNew && change.username !== undefined ? this.#toEvent(change) : undefined;
-  }
-
-  /** @param {Change} change */
-  #toEvent({ type, username, ...details }) {
+  apply({ type, username, ...details }) {
+    if (username === undefined) return undefined;
     delete details.online;
     delete details.origin;
     /** @type {RoomEvent} */
@@ -89,6 +64,7 @@ export class Roster {
     if (username === this.#username && !details.published) event.own = true;
     if (details.to) event.to = this.#nameOf(details.to);
     if (type === "Message") return event;
+    if (details.revision <= this.#snapshotRevision) return undefined;
     const before = this.#members.get(username);
     const addresses = before?.addresses.filter(({ device }) => device !== details.device) ?? [];
     if (type !== "UserDisconnected") addresses.push(details);

@@ -142,8 +142,8 @@ impl Rollcall {
     /// Subscribes, and resolves to two independent readers of that subscription. This is internal: it is used to
     /// implement rooms.
     #[wasm_bindgen(js_name = subscribePair, skip_typescript)]
-    pub fn subscribe_pair(&self, filter: &JsValue) -> Promise {
-        self.watch(filter, WatchOptions::of_room_handle(), Watch::granted_pair)
+    pub fn subscribe_pair(&self, filter: &JsValue, partial: bool) -> Promise {
+        self.watch(filter, WatchOptions::of_room_handle().partial(partial), Watch::granted_pair)
     }
 
     /// Ends the sessions that hold a device of this user, or only the one that holds `device`. Requires the

@@ -59,7 +59,10 @@ pub(crate) fn change(event: &WatchEvent) -> JsValue {
         WatchEvent::Deleted(it) => return typed(tag::MESSAGE_DELETED, &json::text(it)),
         WatchEvent::Edited(it) => return typed(tag::MESSAGE_EDITED, &json::text(it)),
         WatchEvent::State(update) => return state_update(update),
-        WatchEvent::Lost(_) => return JsValue::UNDEFINED,
+        WatchEvent::Lost(it) => {
+            let (room, error) = (it.room.as_str().into(), host::error(&it.error));
+            return host::object(&[("type", "lost".into()), ("room", room), ("error", error)]);
+        }
         _ => return JsValue::UNDEFINED,
     };
     let value = typed(change.kind.tag(), &json::text(&change.change));

@@ -1,4 +1,4 @@
-// The cases of handles.rs. Its server keeps 16 changes, and each token but "all" is named after the rooms that it may read.
+// The cases of handles.rs. Each token but "all" is named after the rooms that it may read.
 
 import assert from "node:assert/strict";
 import process from "node:process";
@@ -42,16 +42,6 @@ async function publishMany(client, room, count) {
     revisions.push(...(await client.commit({ messages })).revisions);
   }
   return revisions;
-}
-
-/** Runs `work` when the client next subscribes, and makes that subscription wait for it. */
-function beforeSubscribing(client, work) {
-  const { subscribePair } = client;
-  client.subscribePair = async (filter) => {
-    client.subscribePair = subscribePair;
-    await work();
-    return subscribePair(filter);
-  };
 }
 
 const isHandle = (value) => typeof value === "object" && value !== null && !(value instanceof Map);
@@ -138,19 +128,14 @@ test("a partial feed continues without a gap or a duplicate, and ends with its l
   const failed = new Promise((resolve) => feed.on("error", resolve));
   await backend.publish({ room: "b", data: 1 });
   await until("message b 1");
-  beforeSubscribing(reader, async () => {
-    for (const room of ["a", "b"]) await backend.publish({ room, data: 2 });
-    await backend.commit({ changes: [{ room: "b", key: "k", set: 2 }] });
-    await backend.connectUser("c/bob");
-  });
-  let subscriptions = 0;
-  reader.on("message", ({ text }) => (subscriptions += text.includes('"Subscribe"')));
   await reader.use("bc");
+  for (const room of ["a", "b"]) await backend.publish({ room, data: 2 });
+  await backend.commit({ changes: [{ room: "b", key: "k", set: 2 }] });
+  await backend.connectUser("c/bob");
   const expected = ["message b 1", "lost a", "message b 2", "joined c bob"];
   assert.deepEqual(await until("joined c bob"), expected);
   assert.deepEqual([feed.members.map(({ name }) => name), state.size, feed.stateOf("b").get("k"), feed.recovered], [["bob"], 0, 2, undefined]);
-  const before = subscriptions;
-  assert.deepEqual([await take(feed, 4), subscriptions], [expected, before]);
+  assert.deepEqual(await take(feed, 4), expected);
   await reader.use("x");
   assert.equal((await failed).code, "forbidden");
   const { value } = await feed.next();
@@ -184,27 +169,12 @@ test("a paused iterator and a full backlog miss nothing when a room is lost", as
   assert.deepEqual([await take(feed, 1), (await until("message b live")).length], [["message b live"], 1102]);
 });
 
-test("the members are right after a gap between the subscriptions", async () => {
-  const [backend, reader] = [await connect(), await connect("abc")];
-  await Promise.all(["b/stays", "b/goes"].map((name) => backend.connectUser(name)));
-  const feed = await reader.listen(["a", "b"], { partial: true, presence: true });
-  const { until } = record(feed, "joined", "updated", "left", "lost");
-  beforeSubscribing(reader, async () => {
-    await backend.disconnectUser("b/goes");
-    for (let i = 0; i < 40; i++) await backend.connectUser("b/comes", { meta: { i } });
-  });
-  await reader.use("bc");
-  assert.deepEqual(await until("left b goes"), ["lost a", "joined b comes", "left b goes"]);
-  assert.deepEqual(feed.members.map(({ name, meta }) => [name, meta?.i]), [["stays", undefined], ["comes", 39]]);
-});
-
-test("a partial feed retries a temporary failure, and discards unread events when the user changes", async () => {
+test("a partial feed discards unread events when the user changes", async () => {
   const [backend, reader] = [await connect(), await connect("abc")];
   const feed = await reader.listen(["a", "b"], { partial: true });
   const { until } = record(feed, "message", "lost");
   await backend.publish({ room: "b", data: "private" });
   await until("message b private");
-  beforeSubscribing(reader, () => Promise.reject(Object.assign(new Error("no quorum"), { code: "no_quorum" })));
   await reader.use("bc");
   await until("lost a");
   await Promise.all([new Promise((resolve) => feed.on("error", resolve)), reader.use("ab")]);
