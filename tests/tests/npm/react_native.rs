@@ -1,8 +1,8 @@
 //! The `react-native` export, bundled by Metro and run in Hermes. The `scenarios` test runs there too.
 
-use rollcall_tests::{program::Program, server::Server};
+use rollcall_tests::{TEST_TIMEOUT, program::Program, server::Server};
 use serde_json::{Value, json};
-use tokio::process::Command;
+use tokio::{process::Command, time::timeout};
 
 use crate::{command, evaluate};
 
@@ -59,7 +59,10 @@ async fn in_hermes(bundle: &str, body: &str) -> Value {
     );
     let mut node = Command::new(command("node").as_std().get_program());
     node.args([concat!(env!("CARGO_MANIFEST_DIR"), "/hermes/run.mjs"), bundle, &script]);
-    Program::start(&mut node).json().await
+    let mut program = Program::start(&mut node);
+    // Hermes needs seconds of CPU to translate the WebAssembly module.
+    let line = timeout(TEST_TIMEOUT * 3, program.next_line()).await.expect("Hermes prints in time");
+    serde_json::from_str(&line.expect("Hermes keeps running")).expect("the result is JSON")
 }
 
 const CLIENT: &str = "const { Rollcall } = load.client();";
