@@ -134,7 +134,8 @@ fn is_misplaced_secret(name: &str, value: &str) -> bool {
     // A wrong key file path should appear in the error message, so hide only a value that looks like a hex or Base64
     // key.
     let is_encoded = value.len() >= KEY_BYTES_MIN && !value.contains('.');
-    let names_key_file = (name == AUTH || name.ends_with("_KEY") || name.ends_with("_KEYS"))
+    let names_key_file = (name == AUTH
+        || ["_KEY", "_KEYS", "_CREDS"].iter().any(|it| name.ends_with(it)))
         && !name.starts_with("ROLLCALL_PUSHER_APPS");
     names_key_file && is_encoded && !path.exists() && !path.parent().is_some_and(Path::exists)
 }

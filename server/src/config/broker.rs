@@ -22,6 +22,9 @@ pub struct Broker {
     /// Read the broker password, or without a user its token, from this file for every connection
     #[arg(id = "broker_password_file", long = "broker-password-file", value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
+    /// Log in to the broker with the user JWT and NKey seed of this .creds file, which is read for every connection
+    #[arg(id = "broker_creds", long = "broker-creds", value_name = "FILE")]
+    pub(crate) creds: Option<PathBuf>,
     /// Require TLS and verify the broker with these CA certificates (PEM) [default: the system trust store]
     #[arg(id = "broker_ca", long = "broker-ca", value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,

@@ -1,10 +1,10 @@
-//! Reads the broker's password and TLS files into connection options.
+//! Reads the broker's password, credentials and TLS files into connection options.
 
 use std::io;
 use std::path::Path;
 
 use async_nats::ConnectOptions;
-use rollcall_config_files::{pem, read_text, secret_lines};
+use rollcall_config_files::{environment, pem, read_text, secret_lines};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::config::{Broker, InvalidConfig};
@@ -32,6 +32,9 @@ pub(super) fn options(broker: &Broker) -> Result<ConnectOptions, InvalidConfig> 
         (Some(token), None) | (None, Some(token)) => options.token(token),
         (None, None) => options,
     };
+    if let Some(file) = &broker.creds {
+        options = read("broker_creds", file, |it| credentials(options, &read_text(it)?))?;
+    }
     if requires_tls(broker) {
         options = options.require_tls(true).tls_client_config(tls(broker)?);
     }
@@ -98,14 +101,52 @@ fn password(file: &Path) -> io::Result<String> {
     }
 }
 
+/// Adds the content of a `.creds` file. The client's own parser depends on line breaks, which editors and secret
+/// stores change, so the JWT and the seed are recognized by their form.
+fn credentials(options: ConnectOptions, text: &str) -> io::Result<ConnectOptions> {
+    let text = text.replace("\\r", " ").replace("\\n", " ");
+    let only = |what: &str, is_it: fn(&str) -> bool| {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.=".contains(c));
+        match words.filter(|it| is_it(it)).collect::<Vec<_>>()[..] {
+            [word] => Ok(word),
+            ref words => Err(io::Error::other(format!(
+                "expected one {what} without line breaks in it, but found {}; {REGENERATE}",
+                words.len()
+            ))),
+        }
+    };
+    let (jwt, seed) = (only("user JWT", is_jwt)?, only("user NKey seed", is_seed)?);
+    options
+        .credentials(&format!("------\n{jwt}\n------\n------\n{seed}\n------\n"))
+        .map_err(|_| io::Error::other(format!("the NKey seed is damaged; {REGENERATE}")))
+}
+
+/// Whether a word is a whole JWT with an Ed25519 signature, which has 86 characters.
+fn is_jwt(word: &str) -> bool {
+    word.starts_with("eyJ") && word.splitn(3, '.').nth(2).is_some_and(|it| it.len() == 86)
+}
+
+fn is_seed(word: &str) -> bool {
+    word.len() == 58 && word.starts_with("SU")
+}
+
 fn read<T>(
     key: &'static str,
     file: &Path,
     read: impl FnOnce(&Path) -> io::Result<T>,
 ) -> Result<T, InvalidConfig> {
-    read(file).map_err(|error| invalid(key, format!("cannot be used: {}: {error}", file.display())))
+    read(file).map_err(|error| {
+        let path = file.to_string_lossy();
+        if environment::is_content(&path) || is_jwt(&path) || is_seed(&path) {
+            invalid(key, "must be the path of a file, not its content")
+        } else {
+            invalid(key, format!("cannot be used: {path}: {error}"))
+        }
+    })
 }
 
 fn invalid(key: &'static str, reason: impl Into<String>) -> InvalidConfig {
     InvalidConfig { key, reason: reason.into() }
 }
+
+const REGENERATE: &str = "use the unchanged output of `nsc generate creds`";
