@@ -75,13 +75,14 @@ async fn rate_limited_sends_keep_their_order(language: Language) {
         calls.push(client.start("send", json!({ "handle": "room", "data": i })).await);
     }
     calls.push(client.start("leave", json!({ "handle": "room" })).await);
-    for call in calls {
-        client.finish(call).await;
-    }
+    // The observer answers the server's pings only while it reads, so it reads first.
     for i in 0..300 {
         assert_fields(&observer.expect_push("Message").await, &json!({ "data": i }));
     }
     observer.expect_push("UserDisconnected").await;
+    for call in calls {
+        client.finish(call).await;
+    }
 }
 
 /// Three servers whose advertised URLs all go through one slow network link.
