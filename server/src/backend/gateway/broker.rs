@@ -6,6 +6,8 @@
 mod connection;
 mod frame;
 mod login;
+#[cfg(test)]
+mod released;
 mod roster;
 mod senders;
 mod servers;

@@ -129,6 +129,9 @@ const WINDOW_BYTES: usize = 64 << 10;
 const ACKNOWLEDGED_BYTES: usize = WINDOW_BYTES / 4;
 
 #[cfg(test)]
+mod released;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::telemetry::metrics::Metrics;

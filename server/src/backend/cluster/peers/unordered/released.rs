@@ -1,0 +1,31 @@
+//! The lane reads and writes the frames that release f04dab1a sent, which `tests/data/README.md` describes.
+
+use std::collections::HashSet;
+use std::io::Read as _;
+
+use flate2::read::GzDecoder;
+
+use super::*;
+use crate::telemetry::metrics::Metrics;
+
+#[test]
+fn released_frames_decode_and_encode_unchanged() {
+    let packed = include_bytes!("../../../../../../tests/data/format-5/unordered.gz");
+    let (mut all, relay) = (Vec::new(), Relay::new(&Metrics::new("", "")));
+    GzDecoder::new(&packed[..]).read_to_end(&mut all).unwrap();
+    let (lane, mailbox) = (Lane::new(&relay, Format(5)), relay.attach());
+    mailbox.listen(&Scope::Everything, true);
+    let (mut rest, mut kinds, mut messages) = (&all[..], HashSet::new(), 0);
+    while let Some((length, more)) = rest.split_first_chunk() {
+        let released;
+        (released, rest) = more.split_at(u32::from_le_bytes(*length) as usize);
+        assert!(lane.owns(released));
+        lane.receive(released).unwrap();
+        let (head, _) = Format(5).read::<Head>(&released[MARKER.len()..]).unwrap();
+        kinds.insert(std::mem::discriminant(&head));
+        let again = mailbox.pop().map(|it| lane.encode(Outgoing::Message(it)));
+        messages += usize::from(again.is_some());
+        assert_eq!(again.unwrap_or_else(|| frame(&head, &[])), released);
+    }
+    assert_eq!((kinds.len(), messages), (4, 6));
+}
