@@ -49,6 +49,10 @@ impl Native {
         link.send(encode(tag, Some(&self.context.origin), id, payload));
     }
 
+    fn send_page(&self, link: &Link, id: Option<RequestId>, tag: &str, payload: &impl Json) {
+        link.send_parts(Page(encode(tag, Some(&self.context.origin), id, payload)));
+    }
+
     fn encode_written(&self, id: RequestId, reply: &WriteReply) -> String {
         if let WriteReply::Sent(sent) = reply
             && self.compact.borrow().is_some()
@@ -116,14 +120,13 @@ impl Protocol for Native {
 impl Sink for Native {
     fn respond(&self, link: &Link, request: RequestId, result: Result<Response, Error>) {
         let id = Some(request);
-        let envelope = || ResponseTo { origin: self.context.origin.clone(), id: request };
         match result {
             Err(error) => self.send(link, id, tag::ERROR, &error),
             Ok(Response::Welcome(it)) => self.send(link, id, tag::WELCOME, &*it),
             Ok(Response::Written(it)) => link.send(self.encode_written(request, &it)),
-            Ok(Response::Messages(it)) => link.send_parts(Page(envelope(), tag::MESSAGES, it)),
-            Ok(Response::State(it)) => link.send_parts(Page(envelope(), tag::STATE, it)),
-            Ok(Response::Rooms(it)) => link.send_parts(Page(envelope(), tag::ROOMS, it)),
+            Ok(Response::Messages(it)) => self.send_page(link, id, tag::MESSAGES, &it),
+            Ok(Response::State(it)) => self.send_page(link, id, tag::STATE, &it),
+            Ok(Response::Rooms(it)) => self.send_page(link, id, tag::ROOMS, &it),
             Ok(Response::Members(_) | Response::Closed) => {
                 unreachable!("this protocol has no such request")
             }
@@ -132,7 +135,8 @@ impl Sink for Native {
             Ok(Response::Status(it)) => self.send(link, id, tag::STATUS, &*it),
             Ok(Response::Pong) => self.send(link, id, tag::PONG, &Empty {}),
             Ok(Response::Listing(listing)) => {
-                link.send_parts(ListingResponse::new(listing, envelope(), self.part_bytes.get()));
+                let envelope = ResponseTo { origin: self.context.origin.clone(), id: request };
+                link.send_parts(ListingResponse::new(listing, envelope, self.part_bytes.get()));
             }
         }
     }
@@ -170,14 +174,16 @@ impl Sink for Native {
     }
 }
 
-/// A page of results that is encoded only when the socket is ready to send it. If encoded in advance, a few pages
-/// would fill the send queue.
-struct Page<T>(ResponseTo, &'static str, T);
+/// An encoded page of results. It joins the send queue only when that is short, because a few pages would fill it.
+struct Page(String);
 
-impl<T: Json + Send> Parts for Page<T> {
+impl Parts for Page {
+    fn held_bytes(&self) -> usize {
+        self.0.len()
+    }
+
     fn next_parts(&mut self) -> (Vec<String>, bool) {
-        let Self(ResponseTo { origin, id }, tag, payload) = self;
-        (vec![encode(tag, Some(origin), Some(*id), payload)], false)
+        (vec![std::mem::take(&mut self.0)], false)
     }
 }
 

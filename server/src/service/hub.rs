@@ -6,6 +6,7 @@ mod backlog;
 mod delivery;
 mod index;
 mod live;
+mod snapshots;
 mod unordered;
 
 use std::cell::{Cell, RefCell};
@@ -19,7 +20,7 @@ use tokio::sync::Semaphore;
 
 use super::authorize::{may_register, may_subscribe, narrow};
 use super::link::{Feed, Link, Subscription, Ticket, Unwritten};
-use super::listing::{Earlier, Listing, StateListing};
+use super::listing::{Earlier, Listing};
 use super::login::check_revocation;
 use super::output::Response;
 use super::topic::{Topic, further_rooms, names_of, size_of_filter, sort_rooms};
@@ -29,6 +30,7 @@ use backlog::Backlog;
 use index::LiveSubscriptions;
 use live::Deferred;
 pub(crate) use live::Position;
+use snapshots::Snapshots;
 use unordered::Unordered;
 
 pub(crate) struct Hub {
@@ -53,6 +55,7 @@ pub(crate) struct Hub {
     deferred: RefCell<Vec<Deferred>>,
     /// Changes that have been received but not yet announced to subscribers.
     work: RefCell<Backlog>,
+    snapshots: RefCell<Snapshots>,
     /// The shard's end of the relay, if the backend has one.
     unordered: Option<Unordered>,
     pub(super) unwritten: Unwritten,
@@ -96,6 +99,7 @@ impl Hub {
             waiting: RefCell::default(),
             deferred: RefCell::default(),
             work: RefCell::default(),
+            snapshots: RefCell::default(),
             unwritten: Unwritten::default(),
         }
     }
@@ -162,6 +166,7 @@ impl Hub {
             since.filter(|since| *since <= users.revision() && topic.can_resume(*since, &applied));
         self.report_old_client(&link, &topic);
         let number = account(&link, &topic, bytes);
+        let mut follower = None;
         let feed = if let Some(since) = resume_from {
             let payload = Subscribed::new(number, since, Vec::new())
                 .recovered(true)
@@ -178,10 +183,10 @@ impl Hub {
             let mut listing =
                 Listing::subscribed(number, topic.members(), recovered, users, before);
             if state {
-                let entries = StateListing::new(users.state(), topic.filter.rooms());
-                link.charge_extra(entries.bytes() as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
-                listing.state = Some(Box::new(entries));
+                let bytes = listing.add_state(topic.filter.rooms());
+                link.charge_extra(bytes as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
             }
+            follower = listing.follower();
             self.service.respond(&link, ticket, Ok(Response::Listing(listing)));
             Feed::Snapshot
         };
@@ -189,6 +194,7 @@ impl Hub {
         drop(applied);
         self.count_subscriptions(1, 0);
         self.send_responses(&link);
+        self.follow_snapshot(&link, follower);
         link.state().wake();
     }
 
@@ -320,6 +326,7 @@ impl Hub {
     /// Removes all subscriptions of a closed connection.
     pub(crate) fn drop_subscriptions(&self, link: &Link) {
         let subscriptions = std::mem::take(&mut link.state().subscriptions);
+        self.snapshots.borrow_mut().remove(link);
         link.state().subscribed_bytes = 0;
         link.state().further_rooms = 0;
         let is_own = |waiting: &mut Waiting| waiting.request.link.id() == link.id();
@@ -348,15 +355,17 @@ impl Hub {
         }
     }
 
-    /// Stops receiving changes if no subscription is active or waiting.
+    /// Stops receiving changes if no subscription is active or waiting, and no snapshot is being sent.
     fn disable_changes_if_idle(&self) {
         let is_needed = self.subscribed.get() > 0
             || !self.waiting.borrow().is_empty()
-            || !self.deferred.borrow().is_empty();
+            || !self.deferred.borrow().is_empty()
+            || self.snapshots.borrow_mut().prune();
         if !is_needed && self.interest.is_on() {
             self.interest.disable();
             // Drop the shard's old state snapshot. Keeping it would retain data that newer states have replaced.
             self.work.borrow_mut().clear();
+            self.snapshots.take();
             *self.applied.borrow_mut() = State::empty(&self.service.context.config);
         }
     }

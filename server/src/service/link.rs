@@ -31,6 +31,7 @@ use crate::limits::account::{Account, Rate};
 use crate::limits::quotas::{REQUEST_BURST, counted_subscription_bytes};
 use crate::runtime::clock;
 use crate::service::heartbeat::Heartbeat;
+use crate::service::listing::Follower;
 use crate::service::recent::Recent;
 use crate::service::topic::Topic;
 use crate::service::url_choice::UrlChoice;
@@ -114,8 +115,10 @@ pub(crate) struct State {
     pub(crate) missed: VecDeque<Revision>,
     /// Responses that still have parts to encode.
     pub(crate) responses: VecDeque<Box<dyn Parts>>,
-    /// The response whose next part is being encoded on a helper thread.
-    pub(crate) part: Option<JoinHandle<Part>>,
+    /// The response whose next part is being encoded on a helper thread, and its [`Parts::held_bytes`].
+    pub(crate) part: Option<(JoinHandle<Part>, usize)>,
+    /// The unfinished snapshots among the responses.
+    pub(crate) snapshots: Vec<Follower>,
     /// The number of requests that wait until this shard has applied their read point (read index).
     pub(crate) waiting: usize,
     /// The total number of usernames in the waiting requests.
@@ -377,11 +380,19 @@ impl State {
         matches!(self.closing, Some(Closing::Now(_)))
     }
 
-    /// The memory of queued output and subscriptions that counts against `buffer_bytes`.
+    /// The memory of queued output, unfinished responses and subscriptions that counts against `buffer_bytes`.
     pub(crate) fn holds(&self) -> usize {
         self.out_bytes
+            + self.responses.iter().map(|response| response.held_bytes()).sum::<usize>()
+            + self.part.as_ref().map_or(0, |(_, bytes)| *bytes)
+            + self.snapshot_bytes()
             + counted_subscription_bytes(self.subscribed_bytes)
             + self.missed.capacity() * size_of::<Revision>()
+    }
+
+    /// The memory that unfinished snapshots keep after the state has replaced it.
+    pub(crate) fn snapshot_bytes(&self) -> usize {
+        self.snapshots.iter().map(Follower::bytes).sum()
     }
 
     /// Whether every request has been answered.
@@ -420,6 +431,7 @@ impl State {
         self.out_bytes = 0;
         self.responses.clear();
         self.part = None;
+        self.snapshots.clear();
         self.catching_up.clear();
         self.missed = VecDeque::new();
     }

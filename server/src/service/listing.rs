@@ -1,28 +1,32 @@
 //! A list of users and messages at one revision.
 //!
-//! It walks a snapshot of the state lazily, so a large list takes little memory.
+//! A subscription's snapshot is read lazily through a [`View`], so a large one takes little memory.
 
-mod state;
+mod view;
 
 use std::sync::Arc;
 
-use rollcall_replica::{StoredMessage, User, Users};
+use rollcall_replica::{Registration, StoredMessage, User, Users};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
 use rollcall_shared::wire::Filter;
 
-pub(crate) use state::StateListing;
+use view::Members;
+pub(crate) use view::{Changed, Follower, View};
 
 /// The users and messages of a response that have not been encoded yet.
 pub(crate) struct Listing {
     pub(crate) head: Head,
-    source: Source,
+    /// The users that were requested by name.
+    named: std::vec::IntoIter<(Username, User)>,
+    /// The members and state entries of a subscription's snapshot.
+    view: Option<View>,
     pub(crate) unknown: std::vec::IntoIter<Username>,
     pub(crate) messages: std::vec::IntoIter<Arc<StoredMessage>>,
     pub(crate) revision: Revision,
     /// The subscription whose initial snapshot this list is, if any.
     pub(crate) subscription: Option<SubscriptionId>,
-    /// The state entries that follow the list, if the subscription has `state`.
-    pub(crate) state: Option<Box<StateListing>>,
+    /// The size of the state entries that follow the list, if the subscription has `state`.
+    state_bytes: Option<usize>,
 }
 
 /// The type of response that carries a list of users.
@@ -46,23 +50,6 @@ pub(crate) struct Earlier {
     pub(crate) is_truncated: bool,
 }
 
-/// Where the users of a lookup result or subscription snapshot are read from.
-enum Source {
-    Names(std::vec::IntoIter<(Username, User)>),
-    /// The members of several rooms. Holds the rooms that are not completely listed yet, and the last listed member of
-    /// the first one.
-    Rooms {
-        users: Box<Users>,
-        rooms: std::vec::IntoIter<RoomName>,
-        after: Option<Username>,
-    },
-    Prefix {
-        users: Box<Users>,
-        prefix: String,
-        after: Option<Username>,
-    },
-}
-
 impl Listing {
     /// The response to a lookup of `names`.
     pub(crate) fn lookup(names: Vec<Username>, users: &Users) -> Self {
@@ -76,13 +63,13 @@ impl Listing {
         }
         Self {
             head: Head::UserAddress,
-            source: Source::Names(known.into_iter()),
-
+            named: known.into_iter(),
+            view: None,
             unknown: unknown.into_iter(),
             messages: Vec::new().into_iter(),
             revision: users.revision(),
             subscription: None,
-            state: None,
+            state_bytes: None,
         }
     }
 
@@ -98,49 +85,68 @@ impl Listing {
     ) -> Self {
         let is_truncated = before.as_ref().is_some_and(|it| it.is_truncated);
         let (messages, messages_lost) = before.map(|it| (it.messages, it.is_lost)).unzip();
-        let source = match filter {
+        let message_bytes = messages.iter().flatten().map(|stored| stored.bytes()).sum();
+        let (mut named, mut members) = (Vec::new(), Vec::new());
+        match filter {
             Filter::Usernames(names) => {
-                let known = names
-                    .iter()
-                    .filter_map(|name| Some((name.clone(), users.get(name)?.clone())))
-                    .collect::<Vec<_>>();
-                Source::Names(known.into_iter())
+                named.extend(
+                    names.iter().filter_map(|name| Some((name.clone(), users.get(name)?.clone()))),
+                );
             }
-            Filter::Prefix(prefix) => Source::prefix(users, prefix.as_str()),
+            Filter::Prefix(prefix) => members.push(Members::Prefix(prefix.as_str().to_owned())),
             Filter::Room(_) | Filter::Rooms(_) => {
-                let rooms = Vec::from(filter.rooms()).into_iter();
-                Source::Rooms { users: Box::new(users.clone()), rooms, after: None }
+                members.extend(filter.rooms().iter().cloned().map(Members::Room));
             }
-            Filter::User(_) => Source::Names(Vec::new().into_iter()),
-            Filter::All => Source::prefix(users, ""),
-            _ => Source::Names(Vec::new().into_iter()),
-        };
+            Filter::All => members.push(Members::Prefix(String::new())),
+            Filter::User(_) => {}
+            _ => {}
+        }
         Self {
             head: Head::Subscribed { recovered, messages_lost, is_truncated },
-            source,
-
+            named: named.into_iter(),
+            view: Some(View::new(users, members, message_bytes)),
             unknown: Vec::new().into_iter(),
             messages: messages.unwrap_or_default().into_iter(),
             revision: users.revision(),
             subscription: Some(subscription),
-            state: None,
+            state_bytes: None,
+        }
+    }
+
+    /// Makes the state entries of these distinct rooms follow a subscription's list. Returns their size, as for the
+    /// limit `room_state_bytes`.
+    pub(crate) fn add_state(&mut self, rooms: &[RoomName]) -> usize {
+        self.state_bytes = self.view.as_ref().map(|view| view.add_state(rooms));
+        self.state_bytes.unwrap_or(0)
+    }
+
+    /// The source of the state entries that follow the list, if any do.
+    pub(crate) fn state(&self) -> Option<&View> {
+        self.view.as_ref().filter(|_| self.state_bytes.is_some())
+    }
+
+    /// The handle that keeps an unfinished snapshot from holding on to the state of its revision.
+    pub(crate) fn follower(&self) -> Option<Follower> {
+        self.view.as_ref().map(View::follower)
+    }
+
+    /// The memory of the unsent items, apart from what [`Follower::bytes`] counts.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let named: usize = self.named.as_slice().iter().map(|(_, user)| user_bytes(user)).sum();
+        named + size_of_val(self.unknown.as_slice()) + size_of_val(self.messages.as_slice())
+    }
+
+    /// Records that messages of this total size were sent.
+    pub(crate) fn release_messages(&self, bytes: usize) {
+        if let Some(view) = &self.view {
+            view.release_messages(bytes);
         }
     }
 
     /// Whether enough items are left that encoding should run on a helper thread.
     pub(crate) fn is_large(&self) -> bool {
-        let users = match &self.source {
-            Source::Names(names) => names.len(),
-            Source::Rooms { users, rooms, after } => {
-                let mut after = after.as_ref();
-                let rooms = rooms.as_slice().iter();
-                rooms.flat_map(|room| users.members(room, after.take())).take(LARGE).count()
-            }
-            Source::Prefix { users, prefix, after } => {
-                users.visible(prefix, after.as_ref()).take(LARGE).count()
-            }
-        };
-        let state = self.state.as_ref().map_or(0, |state| state.bytes() / STATE_ITEM_BYTES);
+        let users = self.named.len() + self.view.as_ref().map_or(0, |view| view.count_users(LARGE));
+        let state = self.state_bytes.unwrap_or(0) / STATE_ITEM_BYTES;
         users + self.unknown.len() + self.messages.len() + state >= LARGE
     }
 
@@ -155,49 +161,19 @@ impl Listing {
     /// Passes the remaining users to the callback `take` until it refuses one. The next call starts with the
     /// refused user. Returns whether no users remain.
     pub(crate) fn take_users(&mut self, mut take: impl FnMut(&Username, &User) -> bool) -> bool {
-        match &mut self.source {
-            Source::Names(names) => {
-                while names.as_slice().first().is_some_and(|(name, user)| take(name, user)) {
-                    names.next();
-                }
-                names.len() == 0
-            }
-            Source::Rooms { users, rooms, after } => {
-                while let Some(room) = rooms.as_slice().first() {
-                    if !advance(users.members(room, after.as_ref()), after, &mut take) {
-                        return false;
-                    }
-                    rooms.next();
-                    *after = None;
-                }
-                true
-            }
-            Source::Prefix { users, prefix, after } => {
-                advance(users.visible(prefix, after.as_ref()), after, take)
-            }
+        while self.named.as_slice().first().is_some_and(|(name, user)| take(name, user)) {
+            self.named.next();
         }
+        self.named.len() == 0 && self.view.as_ref().is_none_or(|view| view.take_users(take))
     }
 }
 
-/// Passes users to the callback `take` until it refuses one, and stores the last accepted name in `after`.
-fn advance<'a>(
-    mut users: impl Iterator<Item = (&'a Username, &'a User)>,
-    after: &mut Option<Username>,
-    mut take: impl FnMut(&Username, &User) -> bool,
-) -> bool {
-    users.all(|(name, user)| {
-        let is_taken = take(name, user);
-        if is_taken {
-            *after = Some(name.clone());
-        }
-        is_taken
-    })
-}
-
-impl Source {
-    fn prefix(users: &Users, prefix: &str) -> Self {
-        Self::Prefix { users: Box::new(users.clone()), prefix: prefix.to_owned(), after: None }
-    }
+/// The approximate memory of a user and its registrations.
+fn user_bytes(user: &User) -> usize {
+    let metas = user.devices().iter().filter_map(|(_, it)| it.presence.meta.as_ref());
+    size_of::<(Username, User)>()
+        + user.devices().len() * size_of::<Registration>()
+        + metas.map(|meta| meta.as_str().len()).sum::<usize>()
 }
 
 /// A listing with this many users or messages counts as large.

@@ -6,6 +6,7 @@ mod backup;
 mod body;
 mod client_address;
 mod cors;
+mod counted;
 mod drain;
 mod error;
 mod events;

@@ -281,6 +281,8 @@ impl Driver {
 
     /// Writes queued output. Ready once the socket has accepted all of it.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ()>> {
+        // An encoded part counts against `buffer_bytes` only in the queue, so take it even if the socket is blocked.
+        self.shard.hub.poll_part(&self.link, cx);
         // The WebSocket library writes control frames itself. Flush any partly written one before writing data
         // frames.
         std::task::ready!(self.socket.poll_flush_unpin(cx)).map_err(drop)?;

@@ -2,6 +2,7 @@
 
 mod following;
 mod members;
+mod slow_readers;
 
 use rollcall_tests::{
     api::{JSON, send},

@@ -211,7 +211,9 @@ impl Messages {
         self.index.after(revision)
     }
 
-    pub(crate) fn get(&self, revision: Revision) -> Option<&Arc<StoredMessage>> {
+    /// The retained message with this revision.
+    #[must_use]
+    pub fn get(&self, revision: Revision) -> Option<&Arc<StoredMessage>> {
         self.index.get(revision)
     }
 

@@ -9,6 +9,7 @@ mod shares;
 mod transition;
 mod usage;
 mod value;
+mod version;
 
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub(super) use shares::Holding;
 use shares::Shares;
 pub(super) use transition::Transition;
 use value::Value;
+pub use version::StateVersion;
 
 /// The key-value state of all rooms. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -146,10 +148,7 @@ impl RoomStates {
         prefix: Option<&'a StateKey>,
         after: Option<&StateKey>,
     ) -> impl Iterator<Item = wire::StateEntry> + use<'a> {
-        self.select(room, prefix, after).map(|(id, entry)| {
-            wire::StateEntry::new(id.key.clone(), entry.value.to_data(), entry.revision)
-                .encoding(entry.value.is_bytes().then_some(Encoding::Base64))
-        })
+        self.select(room, prefix, after).map(|(id, entry)| entry.to_wire(&id.key))
     }
 
     /// The keys of the first `limit` of [`RoomStates::entries`].

@@ -50,6 +50,10 @@ impl<E: Envelope> Parts for ListingResponse<E> {
         self.listing.is_large()
     }
 
+    fn held_bytes(&self) -> usize {
+        self.listing.held_bytes()
+    }
+
     fn subscription(&self) -> Option<(SubscriptionId, Revision)> {
         Some((self.listing.subscription?, self.listing.revision))
     }
@@ -93,7 +97,7 @@ impl<E: Envelope> ListingResponse<E> {
 
     /// The text of the response's next part, and whether more parts follow.
     fn next_part(&mut self, space: &mut Space) -> (String, bool) {
-        if let Some(entries) = self.listing.state.as_mut().filter(|_| self.is_listed) {
+        if let Some(entries) = self.listing.state().filter(|_| self.is_listed) {
             let number = self.listing.subscription.unwrap_or_default();
             return state::next_event(entries, number, &self.envelope, space);
         }
@@ -121,14 +125,17 @@ impl<E: Envelope> ListingResponse<E> {
         if matches!(head, Some(Head::UserAddress)) || self.listing.unknown.len() > 0 {
             text.push_str(r#","unknown":"#);
             is_complete =
-                list(&mut text, space, is_complete, &mut self.listing.unknown, Json::write);
+                list(&mut text, space, is_complete, &mut self.listing.unknown, Json::write, drop);
         }
         if matches!(head, Some(Head::Subscribed { messages_lost: Some(_), .. }))
             || self.listing.messages.len() > 0
         {
             text.push_str(r#","messages":"#);
             let write = |stored: &Arc<StoredMessage>, text: &mut String| stored.message.write(text);
-            is_complete = list(&mut text, space, is_complete, &mut self.listing.messages, write);
+            let (messages, mut bytes) = (&mut self.listing.messages, 0);
+            is_complete =
+                list(&mut text, space, is_complete, messages, write, |it| bytes += it.bytes());
+            self.listing.release_messages(bytes);
         }
         match head {
             Some(Head::UserAddress) => {
@@ -146,7 +153,7 @@ impl<E: Envelope> ListingResponse<E> {
             (true, Some(_)) => text.push('}'),
         }
         self.is_listed = is_complete;
-        let is_last = is_complete && self.listing.state.is_none();
+        let is_last = is_complete && self.listing.state().is_none();
         self.envelope.close(is_last, &mut text);
         (text, !is_last)
     }
@@ -210,6 +217,7 @@ fn list<T>(
     mut is_complete: bool,
     items: &mut std::vec::IntoIter<T>,
     write: impl Fn(&T, &mut String),
+    mut on_listed: impl FnMut(T),
 ) -> bool {
     text.push('[');
     let mut separator = "";
@@ -222,7 +230,7 @@ fn list<T>(
             is_complete = false;
         } else {
             separator = ",";
-            items.next();
+            items.next().into_iter().for_each(&mut on_listed);
         }
     }
     text.push(']');

@@ -56,6 +56,7 @@ impl Hub {
                 Some(step) if step.revision() <= announced => {}
                 Some(Step::Changed(announcement)) => {
                     self.note_release(announcement.change());
+                    self.snapshots.borrow_mut().record(&announcement);
                     announced_bytes += self.announce(&announcement) + CHANGE_BYTES;
                     self.applied.borrow_mut().history.push(announcement);
                 }
@@ -65,13 +66,18 @@ impl Hub {
                     if state.users.revision() < announced {
                         continue;
                     }
-                    *self.applied.borrow_mut() = State::clone(&state);
+                    let before = self.applied.replace(State::clone(&state));
+                    self.advance_snapshots(&before.users, &state.users);
                     self.end_lost_inboxes();
                     self.wake_parked();
                     self.retry_waiting();
                     self.run_deferred();
                     // One full portion of unordered messages is enough for a turn. It must not hold up the changes.
                     is_flooded = is_flooded || self.deliver_unordered();
+                    // A snapshot can outlast its subscription.
+                    if self.snapshots.borrow().is_empty() {
+                        self.disable_changes_if_idle();
+                    }
                 }
             }
         }
@@ -82,7 +88,11 @@ impl Hub {
     /// snapshot (R37).
     fn reset(&self, revision: Revision, links: &Links) {
         self.applied.borrow_mut().history.reset(revision);
-        links.close_where(CloseCode::CutOff, |link| !link.state().subscriptions.is_empty());
+        self.snapshots.borrow_mut().prune();
+        links.close_where(CloseCode::CutOff, |link| {
+            let state = link.state();
+            !state.subscriptions.is_empty() || !state.snapshots.is_empty()
+        });
     }
 
     /// Sends a change to the matching live subscriptions, and switches those whose connection is behind to the
@@ -144,7 +154,7 @@ impl Hub {
     /// Queues the part of a large response that a helper thread has encoded, if it is ready.
     pub(crate) fn poll_part(&self, link: &Link, cx: &mut Context<'_>) {
         let mut state = link.state();
-        if let Some(part) = &mut state.part
+        if let Some((part, _)) = &mut state.part
             && let Poll::Ready(encoded) = Pin::new(part).poll(cx)
         {
             state.part = None;
@@ -180,14 +190,16 @@ impl Hub {
             if response.is_large() {
                 // Encode on a helper thread, so that this shard's other connections do not wait.
                 let permits = Rc::clone(&self.large_responses);
-                state.part = Some(spawn_local(async move {
+                let held = response.held_bytes();
+                let part = spawn_local(async move {
                     let _permit = permits.acquire().await;
                     let encoded = spawn_blocking(move || {
                         let (texts, more) = response.next_parts();
                         (response, texts, more)
                     });
                     encoded.await.expect("encoding a response does not panic")
-                }));
+                });
+                state.part = Some((part, held));
                 state.wake();
                 return;
             }

@@ -69,6 +69,10 @@ pub(crate) trait Parts: Send {
         false
     }
 
+    /// The memory that the response keeps until it is sent, which counts against `buffer_bytes`. A response must not
+    /// own a copy of the state; see [`crate::service::listing::View`].
+    fn held_bytes(&self) -> usize;
+
     /// The subscription that starts after this response's last part, and the revision of its snapshot.
     fn subscription(&self) -> Option<(SubscriptionId, Revision)> {
         None

@@ -9,6 +9,7 @@ use axum::response::IntoResponse as _;
 use hyper::HeaderMap;
 use rollcall_shared::wire::{Error, ErrorCode, RequestKind};
 
+use super::counted;
 use super::error::ApiError;
 use super::exchange::{Api, Exchange, Operator};
 use super::operators::{self, Privilege};
@@ -40,8 +41,14 @@ pub(super) async fn api(
     };
     let reply = match caller {
         Ok(caller) => {
-            request.extensions_mut().insert(Api { exchange: exchange.clone(), caller });
-            next.run(request).await
+            let api = Api { exchange: exchange.clone(), caller };
+            let reader = request.method().is_safe().then(|| api.clone());
+            request.extensions_mut().insert(api);
+            let reply = next.run(request).await;
+            match reader {
+                Some(api) => counted::reply(&api, reply).await,
+                None => reply,
+            }
         }
         Err(error) => ApiError::from(error).into_response(),
     };

@@ -126,7 +126,9 @@ impl<'a> AppRequest<'a> {
             Route::Channels => {
                 let list =
                     ChannelList::new(Arc::clone(app), self.query.get("filter_by_prefix"), info)?;
-                return Ok(in_parts(JSON, list.answer(self.read().await?)));
+                self.read().await?;
+                let backend = Arc::clone(&service.backend);
+                return Ok(in_parts(JSON, list.answer(move || backend.state().users.clone())));
             }
         };
         Ok(([(CONTENT_TYPE, JSON)], text(StatusCode::OK, answer.to_string())).into_response())

@@ -5,11 +5,11 @@ use rollcall_shared::json::{Field as _, Json as _, Members};
 use rollcall_shared::wire::tag;
 
 use super::{Envelope, Space};
-use crate::service::listing::StateListing;
+use crate::service::listing::View;
 
 /// Encodes the next entries of one room. Returns the event, and whether more events follow.
 pub(super) fn next_event(
-    listing: &mut StateListing,
+    listing: &View,
     subscription: SubscriptionId,
     envelope: &impl Envelope,
     space: &mut Space,
@@ -18,7 +18,7 @@ pub(super) fn next_event(
     envelope.open_event(tag::STATE_ENTRIES, &mut text);
     let mut payload = Members::new(&mut text);
     subscription.put(&mut payload, "subscription");
-    listing.room().cloned().put(&mut payload, "room");
+    listing.room().put(&mut payload, "room");
     let (list, mut separator) = (payload.begin("entries"), "");
     list.push('[');
     let is_complete = listing.take_entries(|entry| {

@@ -1,5 +1,4 @@
-//! Channel queries of Pusher's HTTP API. Each is validated first and then answered from a single version of the
-//! replicated state.
+//! Channel queries of Pusher's HTTP API. Each is validated first and then answered from the replicated state.
 
 use std::iter::{from_fn, once};
 use std::sync::Arc;
@@ -56,11 +55,16 @@ impl ChannelList {
         Ok(Self { prefix: [PREFIX, &app.id, "/", prefix].concat(), app, info })
     }
 
-    /// Produces the channel list in chunks. It can be large, because Pusher's API has no pagination.
-    pub(crate) fn answer(self, users: Users) -> impl Iterator<Item = String> + Send {
+    /// Produces the channel list in chunks. It can be large, because Pusher's API has no pagination. Each chunk
+    /// comes from the `current` state, so that a slow reader keeps no old one alive.
+    pub(crate) fn answer(
+        self,
+        current: impl Fn() -> Users + Send,
+    ) -> impl Iterator<Item = String> + Send {
         let Self { app, prefix, info } = self;
         let (mut after, mut separator) = (None::<RoomName>, "");
         let parts = from_fn(move || {
+            let users = current();
             let (mut part, mut last) = (String::new(), None);
             for (room, _) in users.rooms(&prefix, after.as_ref()).take(ROOMS_PER_PART) {
                 last = Some(room);

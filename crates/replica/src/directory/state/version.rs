@@ -1,0 +1,65 @@
+//! One version of a state entry, for a reader that must keep it after the state has moved on.
+
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+
+use rollcall_shared::id::{Revision, RoomName, StateKey};
+use rollcall_shared::wire::{self, Encoding};
+
+use super::{Entry, RoomStates, entry_bytes};
+use crate::command::EntryId;
+
+/// An immutable version of a state entry. It shares its value with the state, and keeps nothing else alive.
+#[derive(Clone, Debug)]
+pub struct StateVersion(Arc<Entry>);
+
+impl StateVersion {
+    /// The revision of the change that created this version.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.0.revision
+    }
+
+    /// The size that this version counts against the state limits, if it has the id `id`.
+    #[must_use]
+    pub fn bytes(&self, id: &EntryId) -> usize {
+        entry_bytes(id, Some(&self.0))
+    }
+
+    /// The entry as clients receive it.
+    #[must_use]
+    pub fn to_wire(&self, key: &StateKey) -> wire::StateEntry {
+        self.0.to_wire(key)
+    }
+}
+
+impl Entry {
+    pub(super) fn to_wire(&self, key: &StateKey) -> wire::StateEntry {
+        wire::StateEntry::new(key.clone(), self.value.to_data(), self.revision)
+            .encoding(self.value.is_bytes().then_some(Encoding::Base64))
+    }
+}
+
+impl RoomStates {
+    /// The current version of an entry.
+    #[must_use]
+    pub fn version(&self, id: &EntryId) -> Option<StateVersion> {
+        self.entries.get(id).cloned().map(StateVersion)
+    }
+
+    /// The current versions of a room's entries whose keys sort after `after`, in order.
+    pub fn versions<'a>(
+        &'a self,
+        room: &RoomName,
+        after: Option<&StateKey>,
+    ) -> impl Iterator<Item = (&'a StateKey, StateVersion)> + use<'a> {
+        let room = room.clone();
+        let start = after.map_or_else(
+            || Included(EntryId::first_of(&room)),
+            |key| Excluded(EntryId { room: room.clone(), key: key.clone() }),
+        );
+        let entries =
+            self.entries.range((start, Unbounded)).take_while(move |(id, _)| id.room == room);
+        entries.map(|(id, entry)| (&id.key, StateVersion(Arc::clone(entry))))
+    }
+}

@@ -1,0 +1,334 @@
+//! The unsent part of a subscription's snapshot.
+//!
+//! Keeping the state of the snapshot's revision would keep everything that any room has replaced since. A view instead
+//! moves on to newer states, and saves the old version of each unsent member and entry that changes. Those versions
+//! are all that a slow reader keeps alive, and they count against `buffer_bytes`.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use rollcall_replica::command::EntryId;
+use rollcall_replica::directory::StateVersion;
+use rollcall_replica::{Change, Event, User, Users};
+use rollcall_shared::id::{Revision, RoomName, StateKey, Username};
+use rollcall_shared::wire::StateEntry;
+
+use super::user_bytes;
+
+/// The reading end of a view, which the response owns. It may be on a helper thread.
+pub(crate) struct View(Arc<Shared>);
+
+/// The end of a view through which its shard moves it to newer states.
+pub(crate) struct Follower {
+    view: Weak<Shared>,
+    /// Changes that arrived while a helper thread was reading the view.
+    missed: Vec<Rc<Changed>>,
+}
+
+/// What has changed between two states, each item with the revision of its last change.
+#[derive(Default)]
+pub(crate) struct Changed {
+    users: BTreeMap<Username, Revision>,
+    entries: BTreeMap<RoomName, BTreeMap<StateKey, Revision>>,
+    /// The size of the edited messages, before and after the edits.
+    edited_bytes: usize,
+}
+
+/// The users that one section of a snapshot lists.
+#[derive(Clone)]
+pub(super) enum Members {
+    Room(RoomName),
+    Prefix(String),
+}
+
+struct Shared {
+    unsent: Mutex<Unsent>,
+    /// The last result of [`Unsent::bytes`].
+    bytes: AtomicUsize,
+}
+
+struct Unsent {
+    /// The revision of the snapshot.
+    revision: Revision,
+    /// A state at that revision or later.
+    users: Arc<Users>,
+    members: VecDeque<(Members, Section<Username, User>)>,
+    entries: VecDeque<(RoomName, Section<StateKey, StateVersion>)>,
+    /// The size of the unsent messages, which the response holds.
+    message_bytes: usize,
+    /// An upper bound for the size of the messages that the state has dropped or replaced since the snapshot.
+    dropped_bytes: usize,
+}
+
+/// The progress through one sorted list of a snapshot.
+struct Section<K, V> {
+    /// The key of the last item sent.
+    after: Option<K>,
+    /// The unsent items that have changed since the snapshot, as they were then, with their sizes.
+    saved: BTreeMap<K, (V, usize)>,
+    bytes: usize,
+}
+
+impl View {
+    pub(super) fn new(users: &Users, members: Vec<Members>, message_bytes: usize) -> Self {
+        let unsent = Mutex::new(Unsent {
+            revision: users.revision(),
+            users: Arc::new(users.clone()),
+            members: members.into_iter().map(|members| (members, Section::new())).collect(),
+            entries: VecDeque::new(),
+            message_bytes,
+            dropped_bytes: 0,
+        });
+        Self(Arc::new(Shared { unsent, bytes: AtomicUsize::new(0) }))
+    }
+
+    /// Adds the state entries of these distinct rooms. Returns their size, as for the limit `room_state_bytes`.
+    pub(super) fn add_state(&self, rooms: &[RoomName]) -> usize {
+        let mut unsent = self.lock();
+        unsent.entries = rooms.iter().map(|room| (room.clone(), Section::new())).collect();
+        rooms.iter().map(|room| unsent.users.state().room_bytes(room)).sum()
+    }
+
+    pub(super) fn follower(&self) -> Follower {
+        Follower { view: Arc::downgrade(&self.0), missed: Vec::new() }
+    }
+
+    /// About how many users are unsent, up to `max`.
+    pub(super) fn count_users(&self, max: usize) -> usize {
+        let unsent = self.lock();
+        let count = |(members, section): &(Members, Section<Username, User>)| {
+            let after = section.after.as_ref();
+            section.saved.len()
+                + match members {
+                    Members::Room(room) => unsent.users.members(room, after).take(max).count(),
+                    Members::Prefix(prefix) => {
+                        unsent.users.visible(prefix, after).take(max).count()
+                    }
+                }
+        };
+        let below_max = |sum: usize, it| Some(sum + count(it)).filter(|sum| *sum < max);
+        unsent.members.iter().try_fold(0, below_max).unwrap_or(max)
+    }
+
+    /// See [`Listing::take_users`](super::Listing::take_users).
+    pub(super) fn take_users(&self, mut take: impl FnMut(&Username, &User) -> bool) -> bool {
+        self.update(|Unsent { revision, users, members, .. }| {
+            let is_old = |it: &(&Username, &User)| {
+                users.revision() == *revision || is_older(it.1, *revision)
+            };
+            while let Some((scope, section)) = members.front_mut() {
+                let after = section.after.as_ref();
+                let is_complete = match scope {
+                    Members::Room(room) => {
+                        section.take(users.members(room, after).filter(is_old), &mut take)
+                    }
+                    Members::Prefix(prefix) => {
+                        section.take(users.visible(prefix, after).filter(is_old), &mut take)
+                    }
+                };
+                if !is_complete {
+                    return false;
+                }
+                members.pop_front();
+            }
+            true
+        })
+    }
+
+    /// The room whose state entries are sent next, or `None` if there are no more.
+    pub(crate) fn room(&self) -> Option<RoomName> {
+        self.lock().entries.front().map(|(room, _)| room.clone())
+    }
+
+    /// Passes the current room's remaining state entries to the callback `take` until it refuses one. The next call
+    /// starts with the refused entry. Returns whether the room has no entries left.
+    pub(crate) fn take_entries(&self, mut take: impl FnMut(&StateEntry) -> bool) -> bool {
+        self.update(|Unsent { revision, users, entries, .. }| {
+            let Some((room, section)) = entries.front_mut() else { return true };
+            let current = users.state().versions(room, section.after.as_ref());
+            let current = current.filter(|(_, version)| version.revision() <= *revision);
+            section.take(current, |key, version| take(&version.to_wire(key)))
+                && entries.pop_front().is_some()
+        })
+    }
+
+    pub(super) fn release_messages(&self, bytes: usize) {
+        self.update(|unsent| unsent.message_bytes -= bytes);
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Unsent) -> T) -> T {
+        let mut unsent = self.lock();
+        let result = change(&mut unsent);
+        self.0.bytes.store(unsent.bytes(), Ordering::Relaxed);
+        result
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Unsent> {
+        self.0.unsent.lock().expect("no holder of the lock panics")
+    }
+}
+
+impl Follower {
+    /// Whether the snapshot was sent or abandoned.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.view.strong_count() == 0
+    }
+
+    /// The memory that only unfinished snapshots keep alive. Readers that share a version each count it.
+    pub(crate) fn bytes(&self) -> usize {
+        self.view.upgrade().map_or(0, |view| view.bytes.load(Ordering::Relaxed))
+    }
+
+    /// Moves the view to `users`. `changed` must cover all changes since the previous call, or since the snapshot.
+    /// This never waits for a helper thread: the view then moves with the next call.
+    pub(crate) fn advance(&mut self, changed: &Rc<Changed>, users: &Arc<Users>) {
+        let Some(view) = self.view.upgrade() else { return };
+        self.missed.push(Rc::clone(changed));
+        let Ok(mut unsent) = view.unsent.try_lock() else { return };
+        for changed in self.missed.drain(..) {
+            unsent.save_users(&changed);
+            unsent.save_entries(&changed);
+            unsent.dropped_bytes += changed.edited_bytes;
+        }
+        let dropped = dropped_bytes(users).saturating_sub(dropped_bytes(&unsent.users));
+        unsent.dropped_bytes += usize::try_from(dropped).unwrap_or_default();
+        unsent.users = Arc::clone(users);
+        view.bytes.store(unsent.bytes(), Ordering::Relaxed);
+    }
+}
+
+impl Changed {
+    /// Adds a change that follows the state `before`.
+    pub(crate) fn add(&mut self, change: &Change, before: &Users) {
+        match &change.event {
+            Event::Connected(_) | Event::Updated(_) | Event::Disconnected { .. } => {
+                self.users.insert(change.username.clone(), change.revision);
+            }
+            Event::State(event) => {
+                let keys = self.entries.entry(event.id.room.clone()).or_default();
+                keys.insert(event.id.key.clone(), change.revision);
+            }
+            Event::Edited(edit) => {
+                let old = before.messages().get(edit.edited).map_or(0, |old| old.bytes());
+                self.edited_bytes += old + change.memory_bytes();
+            }
+            Event::Message(_) | Event::Deleted(_) => {}
+        }
+    }
+}
+
+impl Unsent {
+    fn bytes(&self) -> usize {
+        let members = self.members.iter().map(|(_, section)| section.bytes);
+        let entries = self.entries.iter().map(|(_, section)| section.bytes);
+        members.chain(entries).sum::<usize>() + self.message_bytes.min(self.dropped_bytes)
+    }
+
+    fn save_users(&mut self, changed: &Changed) {
+        let Self { revision, users, members, .. } = self;
+        for (scope, section) in members.iter_mut().filter(|_| !changed.users.is_empty()) {
+            let prefix = match scope {
+                Members::Room(room) => [room.as_str(), "/"].concat(),
+                Members::Prefix(prefix) => prefix.clone(),
+            };
+            let is_listed = |name: &Username| match &*scope {
+                Members::Room(room) => room.contains(name),
+                Members::Prefix(_) => users
+                    .reserved_prefix(name.as_str())
+                    .is_none_or(|reserved| prefix.starts_with(reserved.as_str())),
+            };
+            let start = section
+                .after
+                .as_ref()
+                .map_or(Included(prefix.as_str()), |it| Excluded(it.as_str()));
+            let names = changed.users.range::<str, _>((start, Unbounded));
+            for (name, at) in names.take_while(|(name, _)| name.as_str().starts_with(&prefix)) {
+                if *at > users.revision()
+                    && is_listed(name)
+                    && let Some(user) = users.get(name).filter(|user| is_older(user, *revision))
+                {
+                    section.save(name, user.clone(), user_bytes(user));
+                }
+            }
+        }
+    }
+
+    fn save_entries(&mut self, changed: &Changed) {
+        let Self { revision, users, entries, .. } = self;
+        for (room, section) in entries {
+            let Some(keys) = changed.entries.get(&*room) else { continue };
+            let start = section.after.clone().map_or(Unbounded, Excluded);
+            for (key, _) in keys.range((start, Unbounded)).filter(|(_, at)| **at > users.revision())
+            {
+                let id = EntryId { room: room.clone(), key: key.clone() };
+                if let Some(old) =
+                    users.state().version(&id).filter(|it| it.revision() <= *revision)
+                {
+                    let bytes = old.bytes(&id);
+                    section.save(key, old, bytes);
+                }
+            }
+        }
+    }
+}
+
+impl<K: Ord + Clone, V> Section<K, V> {
+    const fn new() -> Self {
+        Self { after: None, saved: BTreeMap::new(), bytes: 0 }
+    }
+
+    /// Saves an item's version, unless an older one is saved.
+    fn save(&mut self, key: &K, item: V, bytes: usize) {
+        if !self.saved.contains_key(key) {
+            self.saved.insert(key.clone(), (item, bytes));
+            self.bytes += bytes;
+        }
+    }
+
+    /// Merges the saved items with the `current` ones, and passes them to `take` until it refuses one. Returns
+    /// whether none remain.
+    fn take<'a>(
+        &mut self,
+        current: impl Iterator<Item = (&'a K, impl Borrow<V>)>,
+        mut take: impl FnMut(&K, &V) -> bool,
+    ) -> bool
+    where
+        K: 'a,
+    {
+        let mut current = current.peekable();
+        loop {
+            let saved = self.saved.keys().next();
+            if let Some((key, item)) = current.next_if(|(key, _)| saved.is_none_or(|it| *key < it))
+            {
+                if !take(key, item.borrow()) {
+                    return false;
+                }
+                self.after = Some(key.clone());
+            } else if let Some(first) = self.saved.first_entry() {
+                if !take(first.key(), &first.get().0) {
+                    return false;
+                }
+                let (key, (_, bytes)) = first.remove_entry();
+                current.next_if(|(it, _)| **it == key);
+                (self.after, self.bytes) = (Some(key), self.bytes - bytes);
+            } else {
+                return true;
+            }
+        }
+    }
+}
+
+/// Whether all of a user's devices date from `revision` or earlier.
+fn is_older(user: &User, revision: Revision) -> bool {
+    user.devices().iter().all(|(_, registration)| registration.revision <= revision)
+}
+
+/// The size of all messages that were ever sent and are not retained. An eviction is no change, so only this total
+/// reveals one.
+fn dropped_bytes(users: &Users) -> u64 {
+    users.messages().total_bytes().saturating_sub(users.messages().bytes() as u64)
+}
