@@ -47,8 +47,9 @@ impl Restore {
         let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let mut start = Vec::new();
         let restored = if file.as_os_str() == "-" {
-            start = read_stdin()?;
-            data::restore_bytes("standard input", &start, &dir, next_number)
+            start = start_of_stdin()?;
+            let stream = start.as_slice().chain(io::stdin().lock());
+            data::restore_from("standard input", stream, &dir, next_number)
         } else {
             // Read the first bytes, which identify a compressed backup, only from a regular file: a pipe can be read
             // only once. Errors are ignored here because `restore` reports an unreadable file.
@@ -77,13 +78,14 @@ impl Restore {
     }
 }
 
-fn read_stdin() -> Result<Vec<u8>, Failure> {
-    let (mut stdin, mut bytes) = (io::stdin().lock(), Vec::new());
+/// Reads the first bytes of standard input, which identify a compressed backup.
+fn start_of_stdin() -> Result<Vec<u8>, Failure> {
+    let (stdin, mut bytes) = (io::stdin().lock(), Vec::new());
     if stdin.is_terminal() {
         let advice = "standard input is a terminal; redirect a backup to it, and omit -t in docker or kubectl";
         return Err(Failure::Usage(advice.to_owned()));
     }
-    match stdin.read_to_end(&mut bytes) {
+    match stdin.take(4).read_to_end(&mut bytes) {
         Ok(0) => {
             Err("is empty; redirect a backup to it, and pass -i to docker or kubectl".to_owned())
         }

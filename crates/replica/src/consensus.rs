@@ -15,6 +15,7 @@ mod commit;
 pub mod config;
 mod digest;
 mod election;
+pub mod entries;
 pub mod entry;
 mod follower;
 mod hand_over;
@@ -52,7 +53,7 @@ use admissions::Admissions;
 use candidate::Candidate;
 use config::{Config, Members};
 use election::{Contact, Election, Proposer};
-use entry::{Entry, Op};
+use entry::Op;
 use follower::Follower;
 use ids::{Epoch, Index, Lsn, PeerLink, ProcessId};
 pub use io::{Input, Output, Rejected, StopReason};
@@ -181,8 +182,7 @@ impl Consensus {
         let admissions = stored.log.snapshot().map(|snapshot| snapshot.admissions.clone());
         let mut admissions = admissions.unwrap_or_default();
         let commit = stored.log.snapshot_index();
-        for (offset, entry) in stored.log.entries(stored.log.first(), usize::MAX).enumerate() {
-            let index = Index(stored.log.first().0 + offset as u64);
+        for (index, entry) in stored.log.structural() {
             if index > commit {
                 admissions.apply(index, entry);
             }

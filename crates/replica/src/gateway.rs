@@ -14,6 +14,8 @@ mod erasure;
 mod log_contact;
 mod queue;
 mod reads;
+#[cfg(test)]
+mod rounds_tests;
 pub mod state;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use std::time::Duration;
 use rollcall_shared::id::{RequestId, Revision};
 use rollcall_shared::time::Instant;
 
+use crate::budget::Budget;
 use crate::caller::Caller;
 use crate::command::Opened;
 use crate::consensus::ids::{Index, Position};
@@ -110,8 +113,8 @@ pub struct Gateway {
     /// Entries read from the log but not yet applied.
     entries: VecDeque<(Position, Entry)>,
     applying: Option<Applying>,
-    /// How many more logged operations may be applied before other input is handled.
-    apply_budget: u64,
+    /// What the current round may still apply.
+    budget: Budget,
     links: Links,
     queue: Queue,
     caller: Caller,
@@ -167,7 +170,7 @@ impl Gateway {
             me: None,
             entries: VecDeque::new(),
             applying: None,
-            apply_budget: config.apply_at_once,
+            budget: Budget::new(config.apply_at_once),
             links: Links::default(),
             queue: Queue::default(),
             caller: Caller::default(),
@@ -309,12 +312,12 @@ impl Gateway {
             if self.has_stopped {
                 return None;
             }
-            if self.is_behind() && self.apply_budget > 0 {
+            if self.is_behind() && !self.budget.is_spent() {
                 self.apply_some();
             } else if let Some(ticket) = self.reads.poll(self.now) {
                 self.outputs.push_back(Output::RequestReadPoint(ticket));
             } else if !self.append() {
-                self.apply_budget = self.config.apply_at_once;
+                self.budget = Budget::new(self.config.apply_at_once);
                 return None;
             }
         }
@@ -385,15 +388,21 @@ impl Gateway {
         }
     }
 
-    fn is_behind(&self) -> bool {
+    /// Whether received entries wait to be applied.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
         !self.has_diverged && (self.applying.is_some() || !self.entries.is_empty())
     }
 
-    /// Applies received log entries, up to the number of operations allowed before other input is handled.
+    /// Applies received log entries, until this round's budget is used up.
     fn apply_some(&mut self) {
-        while self.apply_budget > 0 && !self.has_stopped && !self.has_diverged {
+        let continues_entry = self.applying.is_some();
+        while !self.budget.is_spent() && !self.has_stopped && !self.has_diverged {
             let Some(applying) = &mut self.applying else {
                 let Some((at, entry)) = self.entries.pop_front() else { break };
+                if let Entry::Batch(bytes) = &entry {
+                    self.budget.spend(0, bytes.len() as u64);
+                }
                 if !self.state.has(at, &entry) {
                     self.begin(at, entry);
                 }
@@ -402,7 +411,7 @@ impl Gateway {
             let (gateway, at) = (applying.gateway, applying.at);
             if let Some(step) = applying.steps.next() {
                 let waiter = applying.waiters.next().unwrap_or_default();
-                self.apply_budget -= 1;
+                self.budget.spend(1, 0);
                 if let Step::Command(command) = &step {
                     self.observe(at, command);
                 }
@@ -411,6 +420,10 @@ impl Gateway {
             } else {
                 self.applying = None;
                 self.state.finish(at);
+                // A snapshot can be taken only between entries, so under a backlog some rounds must end there.
+                if continues_entry {
+                    self.budget = Budget::new(0);
+                }
             }
         }
         self.answer_reads();
@@ -521,6 +534,7 @@ impl Gateway {
 
     fn emit_effects(&mut self) {
         for effect in self.effects.drain(..) {
+            self.budget.spend_effect(&effect);
             self.outputs.extend(self.links.notifications(&effect).into_iter().map(Output::Client));
             if let Effect::Changed(change) = effect {
                 self.outputs.push_back(Output::Changed(change));

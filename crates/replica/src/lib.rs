@@ -10,6 +10,7 @@
 
 #![warn(missing_docs)]
 
+mod budget;
 mod caller;
 pub mod consensus;
 pub mod directory;

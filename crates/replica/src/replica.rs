@@ -17,6 +17,7 @@ use std::time::Duration;
 use rollcall_shared::id::{NodeId, RequestId, Revision};
 use rollcall_shared::time::Instant;
 
+use crate::budget::Budget;
 use crate::caller::Caller;
 use crate::consensus::config::Members;
 use crate::consensus::ids::{Epoch, Index, Lsn, PeerLink, ReadId};
@@ -45,8 +46,8 @@ pub struct Config {
     pub snapshot_every: u64,
     /// The conditions that trigger a snapshot besides the entry count `snapshot_every`.
     pub compaction: Compaction,
-    /// How many committed entries are applied before other input is handled. If 1/16 of the waiting entries is more
-    /// than this, that many are applied instead.
+    /// The most committed entries that one round applies, or 1/16 of the waiting entries if that is more. A round
+    /// also ends after a fixed number of changes or bytes.
     pub apply_at_once: u64,
     /// The message retention limits, which apply to the cluster while this server leads.
     pub messages: MessageBounds,
@@ -148,7 +149,8 @@ pub enum Output {
 /// for [`Replica::poll_timeout`]. Inputs handled before the outputs are drained are replicated as one batch.
 ///
 /// A large backlog of committed entries is applied over several such rounds, each due immediately, so that
-/// heartbeats and other input are handled in between.
+/// heartbeats and other input are handled in between, and the driver never holds more than one round's changes.
+/// While [`Replica::is_falling_behind`], the driver should run further rounds before it takes more input.
 #[derive(Clone, Debug)]
 pub struct Replica {
     consensus: Consensus,
@@ -166,8 +168,12 @@ pub struct Replica {
     applied: Index,
     /// The last entry known to be committed.
     committed: Index,
-    /// How many more log entries may be applied before other input is handled.
-    apply_budget: u64,
+    /// What the current round may still apply.
+    budget: Budget,
+    /// The bytes of unapplied entries after the last round that kept up with the log.
+    unapplied_bytes: u64,
+    /// Why the server stops, until the committed entries are applied and [`Output::Stop`] follows.
+    stopping: Option<StopReason>,
     links: Links,
     writes: Writes,
     caller: Caller,
@@ -250,7 +256,9 @@ impl Replica {
             directory,
             applied,
             committed: applied,
-            apply_budget: config.apply_at_once.max(1),
+            budget: Budget::new(config.apply_at_once.max(1)),
+            unapplied_bytes: u64::MAX,
+            stopping: None,
             links: Links::default(),
             writes: Writes::default(),
             caller: Caller::default(),
@@ -406,7 +414,7 @@ impl Replica {
         let session = leading.and_then(|leading| leading.timers().next());
         let session = session.map(|at| at.max(self.expires_from));
         let waiting = self.deadlines.front().map(|(at, _)| *at);
-        let more = (self.is_behind() && !self.consensus.has_stopped()).then_some(self.now);
+        let more = self.is_behind().then_some(self.now);
         let aged = leading.and_then(|_| self.next_expiry()).map(|at| at.max(self.next_maintenance));
         let calls = self.caller.poll_timeout();
         [self.consensus.poll_timeout(), calls, session, waiting, more, aged, self.next_erasure()]
@@ -421,25 +429,55 @@ impl Replica {
             if let Some(output) = self.outputs.pop_front() {
                 return Some(output);
             }
-            if let Some(output) = self.consensus.poll_output() {
+            if let Some(why) = self.stopping {
+                // Apply all committed entries before stopping, so that their clients get a response.
+                if !self.is_behind() {
+                    self.stopping = None;
+                    return Some(Output::Stop(why));
+                }
+                if self.budget.is_spent() {
+                    self.budget = Budget::new(u64::MAX);
+                    return None;
+                }
+                self.apply_some();
+            } else if let Some(output) = self.consensus.poll_output() {
                 self.handle_output(output);
-            } else if self.is_behind() && self.apply_budget > 0 {
+            } else if self.is_behind() && !self.budget.is_spent() {
                 // Apply only after all consensus outputs are handled, because a snapshot may have replaced the
                 // entries.
                 self.apply_some();
             } else if !self.settle() && !self.answer_pending_attaches() && !self.erase() {
-                // Apply at least a fixed fraction of the committed but unapplied entries, so that their number
-                // stays bounded however many arrive per round.
-                let behind = self.committed.0.saturating_sub(self.applied.0);
-                self.apply_budget = self.apply_at_once.max(behind / BACKLOG_DIVISOR);
+                self.end_round();
                 return None;
             }
         }
     }
 
+    fn end_round(&mut self) {
+        // Allow a fixed fraction of the committed but unapplied entries, so that small ones need few rounds.
+        let behind = self.committed.0.saturating_sub(self.applied.0);
+        self.budget = Budget::new(self.apply_at_once.max(behind / BACKLOG_DIVISOR));
+        if !self.is_falling_behind() {
+            self.unapplied_bytes = self.unapplied_bytes();
+        }
+    }
+
     /// Whether some committed entries are not yet applied.
-    fn is_behind(&self) -> bool {
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
         self.applied < self.committed
+    }
+
+    /// Whether the last input added more to the log than the rounds since have applied, or the server is stopping.
+    /// A round is bounded, so only further rounds without input keep the backlog from growing.
+    #[must_use]
+    pub fn is_falling_behind(&self) -> bool {
+        self.is_behind()
+            && (self.stopping.is_some() || self.unapplied_bytes() > self.unapplied_bytes)
+    }
+
+    fn unapplied_bytes(&self) -> u64 {
+        self.consensus.stored().log.bytes_between(self.applied, self.consensus.last())
     }
 
     fn handle_output(&mut self, output: consensus::Output) {
@@ -477,10 +515,8 @@ impl Replica {
                 self.handle_session(peer, link, message)
             }
             ConsensusOutput::Stop(why) => {
-                // Apply all committed entries before stopping, so that their clients get a response.
-                self.apply_budget = u64::MAX;
-                self.apply_some();
-                self.outputs.push_back(Output::Stop(why));
+                self.stopping = Some(why);
+                self.budget.unlimit_operations();
             }
         }
     }

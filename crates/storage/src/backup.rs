@@ -10,11 +10,12 @@ use rollcall_replica::directory::{Directory, Outcome};
 use rollcall_shared::id::Revision;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Failed, OpenError, Refused};
+use crate::decoder::Decoder;
+use crate::error::{Failed, OpenError};
 use crate::folder::{File, Folder};
-use crate::frame::{self, FileKind, Preamble};
+use crate::frame::{FileKind, Preamble};
 use crate::names;
-use crate::snapshot::{Encoder, Pieces, read_file, read_pieces};
+use crate::snapshot::{Encoder, Pieces};
 
 /// The header of a backup, which describes the state it contains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,11 +60,36 @@ fn encoder(salt: u64, head: &Backup, directory: &Directory) -> Encoder {
 /// # Errors
 /// The data is corrupt, is not a backup, or was written by a newer version.
 pub fn read(name: &str, bytes: &[u8]) -> Result<(Backup, Directory), OpenError> {
-    if !bytes.starts_with(frame::MAGIC) {
-        let expected = FileKind::Backup.name();
-        return Err(Refused::OtherKind { file: name.into(), expected }.into());
+    let mut reader = Reader::new(name);
+    reader.push(bytes)?;
+    reader.finish()
+}
+
+/// Decodes a backup while its bytes arrive.
+pub struct Reader(Decoder<Backup>);
+
+impl Reader {
+    /// Starts a backup that errors call `name`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self(Decoder::new(name, FileKind::Backup))
     }
-    read_pieces(name, FileKind::Backup, bytes)
+
+    /// Decodes the next bytes.
+    ///
+    /// # Errors
+    /// As for [`read`].
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), OpenError> {
+        self.0.push(bytes)
+    }
+
+    /// Returns the backup's header and state.
+    ///
+    /// # Errors
+    /// The backup is incomplete.
+    pub fn finish(self) -> Result<(Backup, Directory), OpenError> {
+        self.0.finish()
+    }
 }
 
 /// The state after applying the whole log, including uncommitted entries. Returns `None` if the log has neither its
@@ -73,7 +99,7 @@ pub fn last_state(log: &Log) -> Option<Directory> {
     let mut directory = log.snapshot().map(|snapshot| snapshot.directory.clone());
     let (mut effects, mut is_complete) = (Vec::new(), true);
     let first = log.snapshot_index().next();
-    for (index, entry) in (first.0..).zip(log.entries(first, usize::MAX)) {
+    for (index, entry) in (first.0..).zip(log.scan(first)) {
         match &entry.op {
             Op::Init(init) => {
                 directory = Some(init.directory());
@@ -144,7 +170,9 @@ pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     if !names.iter().any(|name| name == names::RESTORED) {
         return Ok(None);
     }
-    let (head, directory) = read(names::RESTORED, &read_file(folder, names::RESTORED)?)?;
+    let mut reader = Reader::new(names::RESTORED);
+    reader.0.push_file(folder)?;
+    let (head, directory) = reader.finish()?;
     Ok(Some(directory.taken_from(head.cluster)))
 }
 
@@ -178,6 +206,7 @@ mod tests {
     use rollcall_replica::consensus::journal::Record;
 
     use super::*;
+    use crate::frame;
     use crate::memory::Memory;
     use crate::testing::{NODE, Server};
     use crate::{Journal, Settings, recover};

@@ -122,6 +122,20 @@ pub(crate) fn read_preamble(
 /// # Panics
 /// If the content is 4 GiB or larger, which no caller produces.
 pub(crate) fn push(out: &mut Vec<u8>, salt: u64, number: u64, kind: FrameKind, content: &[u8]) {
+    let begin = out.len();
+    push_header(out, salt, number, kind, content);
+    out.extend_from_slice(content);
+    out.resize(begin + size(content.len()), 0);
+}
+
+/// Like [`push`], without the content and its padding.
+pub(crate) fn push_header(
+    out: &mut Vec<u8>,
+    salt: u64,
+    number: u64,
+    kind: FrameKind,
+    content: &[u8],
+) {
     let length = u32::try_from(content.len()).expect("a frame has less than 4 GiB");
     let begin = out.len();
     out.extend_from_slice(&(kind as u32).to_le_bytes());
@@ -130,8 +144,6 @@ pub(crate) fn push(out: &mut Vec<u8>, salt: u64, number: u64, kind: FrameKind, c
     out.extend_from_slice(&checksum(salt, content).to_le_bytes());
     let crc = checksum(salt, &out[begin..]);
     out.extend_from_slice(&crc.to_le_bytes());
-    out.extend_from_slice(content);
-    out.resize(begin + size(content.len()), 0);
 }
 
 /// The size in bytes of a frame with `content` bytes of content, including header and padding.
@@ -167,6 +179,13 @@ pub(crate) fn read(file: &[u8], salt: u64, offset: usize) -> At<'_> {
         Err(_) if is_zero(&file[offset.min(file.len())..]) => At::Nothing,
         Err(what) => At::Broken(what),
     }
+}
+
+/// Whether `bytes` end inside the frame at their start, so that more bytes could make it valid.
+pub(crate) fn is_partial(bytes: &[u8], salt: u64) -> bool {
+    bytes.len() < FRAME
+        || checksum(salt, &bytes[..20]) == u32_at(bytes, 20)
+            && bytes.len() < size(u32_at(bytes, 4) as usize)
 }
 
 /// Compares page by page for speed, because the unused part of a segment has many megabytes.

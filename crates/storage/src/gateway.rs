@@ -12,11 +12,12 @@ use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::backup;
+use crate::decoder::Decoder;
 use crate::error::{Failed, OpenError, Refused};
 use crate::folder::Folder;
 use crate::frame::{FileKind, Preamble};
 use crate::names;
-use crate::snapshot::{Encoder, Pieces, read_file, read_pieces};
+use crate::snapshot::{Encoder, Pieces};
 
 /// The header of an encoded gateway state.
 #[derive(Serialize, Deserialize)]
@@ -50,9 +51,37 @@ pub fn encode(
 /// # Errors
 /// The data is corrupt, is not a gateway state, or was written by a newer version.
 pub fn read(name: &str, directory: ClusterId, bytes: &[u8]) -> Result<Option<State>, OpenError> {
-    let (head, state) = read_pieces::<Head>(name, FileKind::Gateway, bytes)?;
-    let Head { directory: of, position, gateways } = head;
-    Ok((of == directory).then_some(State { position, gateways, directory: state }))
+    let mut reader = Reader::new(name);
+    reader.push(bytes)?;
+    reader.finish(directory)
+}
+
+/// Decodes a gateway state while its bytes arrive.
+pub struct Reader(Decoder<Head>);
+
+impl Reader {
+    /// Starts a state that errors call `name`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self(Decoder::new(name, FileKind::Gateway))
+    }
+
+    /// Decodes the next bytes.
+    ///
+    /// # Errors
+    /// As for [`read`].
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), OpenError> {
+        self.0.push(bytes)
+    }
+
+    /// Returns the state, or `None` if it belongs to a cluster other than `directory`.
+    ///
+    /// # Errors
+    /// The state is incomplete.
+    pub fn finish(self, directory: ClusterId) -> Result<Option<State>, OpenError> {
+        let (Head { directory: of, position, gateways }, state) = self.0.finish()?;
+        Ok((of == directory).then_some(State { position, gateways, directory: state }))
+    }
 }
 
 /// Atomically replaces the gateway state in the data directory. It is durable on return.
@@ -102,7 +131,9 @@ pub fn load<F: Folder>(folder: &F, directory: ClusterId) -> Result<Option<State>
     if !names.iter().any(|name| name == names::GATEWAY) {
         return Ok(None);
     }
-    read(names::GATEWAY, directory, &read_file(folder, names::GATEWAY)?)
+    let mut reader = Reader::new(names::GATEWAY);
+    reader.0.push_file(folder)?;
+    reader.finish(directory)
 }
 
 #[cfg(test)]

@@ -190,6 +190,7 @@ impl<F: Folder> Journal<F> {
             }
             self.segment.push(FrameKind::Group, &self.group)?;
             self.group.clear();
+            self.group.shrink_to(segment::MAX_RETAINED_BUFFER);
             self.unsynced = true;
         }
         self.written = self.appended;

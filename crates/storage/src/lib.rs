@@ -28,6 +28,7 @@
 #![warn(missing_docs)]
 
 pub mod backup;
+mod decoder;
 mod error;
 pub mod folder;
 mod frame;

@@ -2,10 +2,9 @@
 //! add new ones last.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use rollcall_replica::Format;
-use rollcall_replica::consensus::entry::Entry;
+use rollcall_replica::consensus::entries::Entries;
 use rollcall_replica::consensus::ids::{Boot, Epoch, Index};
 use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_shared::id::NodeId;
@@ -32,11 +31,11 @@ pub(crate) enum Line {
     /// The stored form of [`Record::Promise`].
     Promise(Epoch),
     /// The stored form of [`Record::Append`].
-    Append { first: Index, entries: Vec<Arc<Entry>> },
+    Append { first: Index, entries: Entries },
     /// A [`Record::Adopt`] that keeps the existing log up to index `keep`.
-    Adopt { epoch: Epoch, keep: Index, entries: Vec<Arc<Entry>> },
+    Adopt { epoch: Epoch, keep: Index, entries: Entries },
     /// A [`Record::Adopt`] of a snapshot, whose file is already durable.
-    AdoptSnapshot { epoch: Epoch, snapshot: SnapshotRef, entries: Vec<Arc<Entry>> },
+    AdoptSnapshot { epoch: Epoch, snapshot: SnapshotRef, entries: Entries },
     /// The stored form of [`Record::Voter`].
     Voter,
     /// A snapshot of this log has been written, and replaces the entries that it includes.
@@ -50,7 +49,7 @@ impl Line {
         Some(match record {
             Record::Boot(boot) => Self::Boot(boot),
             Record::Promise(epoch) => Self::Promise(epoch),
-            Record::Append { first, entries } => Self::Append { first, entries },
+            Record::Append { first, entries } => Self::Append { first, entries: entries.into() },
             Record::Adopt(Adopt { epoch, base, entries }) => match (base, staged) {
                 (Base::Keep(keep), _) => Self::Adopt { epoch, keep, entries },
                 (Base::Snapshot(_), Some(snapshot)) => {
@@ -128,8 +127,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use rollcall_replica::command::Command;
-    use rollcall_replica::consensus::entry::Op;
+    use rollcall_replica::consensus::entry::{Entry, Op};
 
     use super::*;
 
@@ -140,9 +141,9 @@ mod tests {
         vec![
             Line::Boot(Boot(1000)),
             Line::Promise(Epoch(3)),
-            Line::Append { first: Index(5), entries: vec![entry(1), entry(2)] },
-            Line::Adopt { epoch: Epoch(3), keep: Index(4), entries: vec![entry(2)] },
-            Line::AdoptSnapshot { epoch: Epoch(3), snapshot, entries: vec![] },
+            Line::Append { first: Index(5), entries: vec![entry(1), entry(2)].into() },
+            Line::Adopt { epoch: Epoch(3), keep: Index(4), entries: vec![entry(2)].into() },
+            Line::AdoptSnapshot { epoch: Epoch(3), snapshot, entries: Entries::default() },
             Line::Voter,
             Line::Base(snapshot),
         ]

@@ -4,12 +4,15 @@
 //! are replayed from there. Entries that the snapshot includes are skipped.
 //!
 //! The result is the state after a prefix of the records that includes all durable ones. It may be less compacted
-//! than before the restart, with an older snapshot and more entries.
+//! than before the restart, with an older snapshot and more entries. Those entries stay encoded until they are
+//! applied, so they take about as much memory as disk space.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use rollcall_replica::Format;
-use rollcall_replica::consensus::ids::{Boot, Index};
+use rollcall_replica::consensus::entries::Entries;
+use rollcall_replica::consensus::ids::{Boot, Epoch, Index};
 use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_shared::id::NodeId;
 
@@ -19,6 +22,7 @@ use crate::folder::Folder;
 use crate::frame::{self, At, FileKind, FrameKind, Preamble};
 use crate::names;
 use crate::record::{self, End, Line, SegmentHead, SnapshotRef};
+use crate::segment;
 use crate::snapshot::{self, read_file};
 
 /// The result of recovering a data directory.
@@ -36,13 +40,15 @@ pub struct Recovered {
     pub(crate) next_snapshot: u64,
 }
 
-/// A segment that recovery has read and decoded.
+/// A segment that recovery has read and verified.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) format: Format,
     pub(crate) head: SegmentHead,
-    /// The segment's records, each with the offset of its frame.
-    pub(crate) lines: Vec<(u64, Line)>,
+    /// The segment's used part. The replay drops it, except in the newest segments within [`KEPT_BYTES`].
+    bytes: Vec<u8>,
+    /// The offset of each frame of records, and the place of its content in `bytes`.
+    groups: Vec<(u64, Range<usize>)>,
     pub(crate) end: End,
     pub(crate) frames: u64,
     sealed: bool,
@@ -134,19 +140,19 @@ pub fn recover_with<F: Folder>(
     let (newest, cut) = read_newest(folder, node, newest)?;
     // The newest journal segment always names the snapshot to recover from, because a snapshot named by an older
     // segment was durable before the newest segment was created.
-    let base = newest.snapshot();
-    let owner = (node, newest.boot());
+    let (base, boot) = newest.base_and_boot()?;
+    let (owner, index) = ((node, boot), base.map_or(Index(0), |base| base.index));
     let (of_segments, of_snapshot) = (folder.clone(), folder.clone());
     let (segments, snapshot) = executor.run(
-        move || read_segments(&of_segments, node, newest),
+        move || read_segments(&of_segments, node, newest, index),
         move || base.map(|base| snapshot::read(&of_snapshot, base, owner)).transpose(),
     );
-    let (segments, snapshot) = (segments?, snapshot?);
+    let (mut segments, snapshot) = (segments?, snapshot?);
     let mut stored = Stored::empty(node);
     if let Some(snapshot) = snapshot {
         stored.log.install(snapshot);
     }
-    let mut stored = replay(stored, &segments)?;
+    let mut stored = replay(stored, &mut segments)?;
     if stored.log.cluster().is_none() {
         stored.restored = backup::restored(folder)?;
         stored.readmitted = is_readmitted(&names);
@@ -160,22 +166,36 @@ fn is_readmitted(names: &[String]) -> bool {
 }
 
 impl Found {
-    /// The boot id (random id of the data directory), from the segment's header or its `Boot` record.
-    fn boot(&self) -> Option<Boot> {
-        let of_line = |line: &(u64, Line)| match line.1 {
-            Line::Boot(boot) => Some(boot),
-            _ => None,
-        };
-        self.head.state.boot.or_else(|| self.lines.iter().find_map(of_line))
+    /// The newest snapshot that this segment names as the starting point for recovery, and the boot id (random id of
+    /// the data directory) from its header or its `Boot` record.
+    fn base_and_boot(&self) -> Result<(Option<SnapshotRef>, Option<Boot>), Damage> {
+        let (mut base, mut boot) = (self.head.snapshot, self.head.state.boot);
+        for group in self.decode() {
+            for line in group?.1 {
+                match line {
+                    Line::Base(snapshot) | Line::AdoptSnapshot { snapshot, .. } => {
+                        base = Some(snapshot);
+                    }
+                    Line::Boot(found) => boot = boot.or(Some(found)),
+                    _ => {}
+                }
+            }
+        }
+        Ok((base, boot))
     }
 
-    /// The newest snapshot that this journal segment names as the starting point for recovery.
-    fn snapshot(&self) -> Option<SnapshotRef> {
-        let newest = self.lines.iter().rev().find_map(|(_, line)| match line {
-            Line::Base(snapshot) | Line::AdoptSnapshot { snapshot, .. } => Some(*snapshot),
-            _ => None,
-        });
-        newest.or(self.head.snapshot)
+    /// Decodes one frame of records at a time, each with its offset.
+    fn decode(&self) -> impl Iterator<Item = Result<(u64, Vec<Line>), Damage>> {
+        self.groups.iter().cloned().map(|(offset, content)| {
+            let damage = |what: &str| Damage { file: self.name(), offset, what: what.into() };
+            Ok((offset, record::lines(self.format, &self.bytes[content]).map_err(damage)?))
+        })
+    }
+
+    /// The records of a recovered segment within [`KEPT_BYTES`] of the journal's end.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = Line> {
+        assert!(!self.bytes.is_empty(), "the replay kept this segment");
+        self.decode().flat_map(|group| group.expect("the replay decoded these records").1)
     }
 
     pub(crate) const fn to_retained(&self) -> RetainedSegment {
@@ -205,13 +225,13 @@ fn read_newest<F: Folder>(
     Ok((newest, cut))
 }
 
-/// Reads the segments that are still needed, and returns them oldest first.
+/// Reads the segments that are needed after a snapshot at `index`, and returns them oldest first.
 fn read_segments<F: Folder>(
     folder: &F,
     node: NodeId,
     newest: Found,
+    index: Index,
 ) -> Result<VecDeque<Found>, OpenError> {
-    let index = newest.snapshot().map_or(Index(0), |snapshot| snapshot.index);
     let mut segments = VecDeque::from([newest]);
     while let Some(first) = segments.front()
         && first.head.state.last > index
@@ -263,7 +283,7 @@ fn read_segment<F: Folder>(
         }
         bytes.truncate(until);
     }
-    let (mut lines, mut frames, mut sealed, mut cut) = (Vec::new(), 1, false, None);
+    let (mut groups, mut frames, mut sealed, mut cut) = (Vec::new(), 1, false, None);
     while offset < bytes.len() && !sealed {
         let frame = match frame::read(&bytes, salt, offset) {
             At::Frame(frame) if frame.number == frames => frame,
@@ -285,9 +305,8 @@ fn read_segment<F: Folder>(
         };
         match frame.kind {
             FrameKind::Group => {
-                let group =
-                    record::lines(format, frame.content).map_err(|what| damage(offset, what))?;
-                lines.extend(group.into_iter().map(|line| (offset as u64, line)));
+                let start = offset + frame::size(0);
+                groups.push((offset as u64, start..start + frame.content.len()));
             }
             FrameKind::Seal if end.is_none() => sealed = true,
             _ => return Err(damage(offset, "unexpected frame")),
@@ -299,22 +318,30 @@ fn read_segment<F: Folder>(
         return Err(damage(bytes.len(), &what));
     }
     let end = end.unwrap_or(End { number, salt, offset: offset as u64 });
-    Ok((Found { format, head, lines, end, frames, sealed }, cut))
+    bytes.truncate(offset);
+    bytes.shrink_to_fit();
+    Ok((Found { format, head, bytes, groups, end, frames, sealed }, cut))
 }
 
 /// Replays the segments' records onto a state whose log holds only the snapshot.
-fn replay(stored: Stored, segments: &VecDeque<Found>) -> Result<Stored, OpenError> {
+fn replay(stored: Stored, segments: &mut VecDeque<Found>) -> Result<Stored, OpenError> {
     let Some(first) = segments.front() else { return Ok(stored) };
     let mut replay = Replay::new(stored, &first.head);
-    for segment in segments {
-        for (offset, line) in &segment.lines {
+    let mut left: u64 = segments.iter().map(|segment| segment.end.offset).sum();
+    for segment in segments.iter_mut() {
+        for group in segment.decode() {
+            let (offset, lines) = group?;
             let fault = |what: &str| Damage {
                 file: segment.name(),
-                offset: *offset,
+                offset,
                 what: format!("inconsistent records: {what}"),
             };
-            replay.take(line).map_err(fault)?;
+            lines.iter().try_for_each(|line| replay.take(line)).map_err(fault)?;
         }
+        if left > KEPT_BYTES {
+            (segment.bytes, segment.groups) = Default::default();
+        }
+        left -= segment.end.offset;
     }
     replay.finish().map_err(|what| {
         let file = segments.back().map_or_else(String::new, Found::name);
@@ -354,12 +381,8 @@ impl Replay {
                     return Err("entries are missing");
                 }
                 self.last = Index(self.last.0 + entries.len() as u64);
-                let skip = self.skipped(*first, entries.len());
-                if skip == entries.len() {
-                    return Ok(());
-                }
-                let first = Index(first.0 + skip as u64);
-                Record::Append { first, entries: entries[skip..].to_vec() }
+                self.append(*first, entries);
+                return Ok(());
             }
             Line::Adopt { epoch, keep, entries } => {
                 if *keep > self.last {
@@ -377,34 +400,30 @@ impl Replay {
         Ok(())
     }
 
-    fn adopt(
-        &mut self,
-        epoch: rollcall_replica::consensus::ids::Epoch,
-        keep: Index,
-        entries: &[std::sync::Arc<rollcall_replica::consensus::entry::Entry>],
-    ) -> Result<(), &'static str> {
+    fn adopt(&mut self, epoch: Epoch, keep: Index, entries: &Entries) -> Result<(), &'static str> {
         if !self.stored.may_adopt(epoch) {
             return Err("the log belongs to an epoch that was not promised");
         }
         self.last = Index(keep.0 + entries.len() as u64);
-        let entries = entries[self.skipped(keep.next(), entries.len())..].to_vec();
         // Entries covered by the snapshot are no longer in the log, so the log cannot be truncated to a point
         // before the snapshot.
         let last = keep.max(self.base);
         let voter = self.stored.voter;
-        let (base, none) = (Base::Keep(last), Vec::new());
+        let (base, none) = (Base::Keep(last), Entries::default());
         self.stored.apply(&Record::Adopt(Adopt { epoch, base, entries: none }));
         // Recovery loads the snapshot before it replays the journal. The snapshot must not make this server a voter
         // until `finish` ends the replay.
         self.stored.voter = voter;
-        self.stored.apply(&Record::Append { first: last.next(), entries });
+        self.append(keep.next(), entries);
         Ok(())
     }
 
-    /// How many of `count` entries starting at `first` the snapshot already includes.
-    fn skipped(&self, first: Index, count: usize) -> usize {
-        let before = self.base.next().0.saturating_sub(first.0);
-        usize::try_from(before).unwrap_or(usize::MAX).min(count)
+    /// Adds the entries that start at index `first`, except those that the snapshot includes.
+    fn append(&mut self, first: Index, entries: &Entries) {
+        let skipped = usize::try_from(self.base.next().0.saturating_sub(first.0));
+        for entry in entries.iter_from(skipped.unwrap_or(usize::MAX)) {
+            self.stored.append_packed(entry);
+        }
     }
 
     fn finish(mut self) -> Result<Stored, &'static str> {
@@ -420,3 +439,6 @@ impl Replay {
         Ok(self.stored)
     }
 }
+
+/// How many bytes of the newest segments stay in memory after the replay, so that opening the journal can merge them.
+pub(crate) const KEPT_BYTES: u64 = segment::BYTES / 4;

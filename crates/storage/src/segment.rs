@@ -164,20 +164,28 @@ impl<F: File> Segment<F> {
     /// Appends a frame, without syncing it.
     pub(crate) fn push(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), Failed> {
         self.write(kind, content)?;
-        self.offset += self.buffer.len() as u64;
+        self.offset += frame::size(content.len()) as u64;
         self.frames += 1;
         self.marked = false;
-        if self.buffer.capacity() > MAX_RETAINED_BUFFER {
-            self.buffer = Vec::new();
-        }
         Ok(())
     }
 
     fn write(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), Failed> {
         self.buffer.clear();
-        frame::push(&mut self.buffer, self.preamble.salt, self.frames, kind, content);
-        let at = self.offset;
-        self.file.write_at(at, &self.buffer).map_err(Failed::new("write", &self.name))
+        frame::push_header(&mut self.buffer, self.preamble.salt, self.frames, kind, content);
+        let (mut at, end) = (self.offset, self.offset + frame::size(content.len()) as u64);
+        // One record can hold a whole backup, which must not be copied in one piece.
+        let mut parts = content.chunks(MAX_RETAINED_BUFFER).peekable();
+        while at < end {
+            self.buffer.extend_from_slice(parts.next().unwrap_or_default());
+            if parts.peek().is_none() {
+                self.buffer.resize((end - at) as usize, 0);
+            }
+            self.file.write_at(at, &self.buffer).map_err(Failed::new("write", &self.name))?;
+            at += self.buffer.len() as u64;
+            self.buffer.clear();
+        }
+        Ok(())
     }
 
     /// Makes all frames durable.
@@ -207,4 +215,4 @@ const PAGE: &[u8] = &[0; 4096];
 /// How many bytes of zeros are written between two syncs when a segment file is preallocated.
 const ZEROS: u64 = 1 << 20;
 /// The largest write buffer that is reused for the next frame, in bytes.
-const MAX_RETAINED_BUFFER: usize = 8 << 20;
+pub(crate) const MAX_RETAINED_BUFFER: usize = 8 << 20;

@@ -1,4 +1,4 @@
-//! Snapshot files, which are written in chunks alongside the journal and read whole.
+//! Snapshot files, which are written in chunks alongside the journal and read in chunks.
 //!
 //! A file has a header frame, the chunks of the replicated state in order, and an end frame. It is durable under
 //! its final name before any journal record refers to it.
@@ -9,13 +9,14 @@ use rollcall_replica::consensus::admissions::Admissions;
 use rollcall_replica::consensus::ids::{Boot, ClusterId, Epoch, Index};
 use rollcall_replica::consensus::log::Snapshot;
 use rollcall_replica::directory::Directory;
-use rollcall_replica::directory::snapshot::{Builder, Cursor, Piece};
+use rollcall_replica::directory::snapshot::Cursor;
 use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::decoder::Decoder;
 use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::{File, Folder};
-use crate::frame::{self, At, FileKind, FrameKind, Preamble};
+use crate::frame::{self, FileKind, FrameKind, Preamble};
 use crate::names;
 use crate::record::SnapshotRef;
 
@@ -187,11 +188,12 @@ pub(crate) fn read<F: Folder>(
     owner: (NodeId, Option<Boot>),
 ) -> Result<Arc<Snapshot>, OpenError> {
     let name = names::snapshot(reference.number);
-    let bytes = read_file(folder, &name)?;
-    let (head, directory) = read_pieces::<Head>(&name, FileKind::Snapshot, &bytes)?;
-    if bytes.len() as u64 != reference.bytes {
-        let what = format!("the file has {} bytes instead of {}", bytes.len(), reference.bytes);
-        let offset = reference.bytes.min(bytes.len() as u64);
+    let mut decoder = Decoder::<Head>::new(&name, FileKind::Snapshot);
+    let bytes = decoder.push_file(folder)?;
+    let (head, directory) = decoder.finish()?;
+    if bytes != reference.bytes {
+        let what = format!("the file has {bytes} bytes instead of {}", reference.bytes);
+        let offset = reference.bytes.min(bytes);
         return Err(Damage { file: name, offset, what }.into());
     }
     let Head { node, boot, cluster, index, epoch, admissions } = head;
@@ -201,8 +203,8 @@ pub(crate) fn read<F: Folder>(
     Ok(Arc::new(Snapshot { index, epoch, cluster, admissions, directory }))
 }
 
-/// Reads a whole file. A missing file is reported as corruption.
-pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, OpenError> {
+/// Opens a file and returns it with its length. A missing file is reported as corruption.
+pub(crate) fn open_file<F: Folder>(folder: &F, name: &str) -> Result<(F::File, u64), OpenError> {
     let file = folder.open(name).map_err(|why| {
         if why.kind() == std::io::ErrorKind::NotFound {
             let what = "the file is missing".into();
@@ -211,6 +213,12 @@ pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, Op
         Failed::new("open", name)(why).into()
     })?;
     let length = file.len().map_err(Failed::new("read", name))?;
+    Ok((file, length))
+}
+
+/// Reads a whole file.
+pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, OpenError> {
+    let (file, length) = open_file(folder, name)?;
     let length = usize::try_from(length).map_err(|_| Damage {
         file: name.into(),
         offset: 0,
@@ -219,46 +227,4 @@ pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, Op
     let mut bytes = vec![0; length];
     file.read_at(0, &mut bytes).map_err(Failed::new("read", name))?;
     Ok(bytes)
-}
-
-/// Decodes a file that consists of exactly a header and the replicated state.
-pub(crate) fn read_pieces<H: for<'a> Deserialize<'a>>(
-    name: &str,
-    kind: FileKind,
-    bytes: &[u8],
-) -> Result<(H, Directory), OpenError> {
-    let Preamble { format, salt } = frame::read_preamble(name, kind, bytes)?;
-    let damage = |offset: usize, what: String| {
-        OpenError::from(Damage { file: name.into(), offset: offset as u64, what })
-    };
-    let (mut offset, mut number) = (frame::PREAMBLE, 0);
-    let mut head = None;
-    let mut builder = Builder::default();
-    loop {
-        let frame = match frame::read(bytes, salt, offset) {
-            At::Frame(frame) if frame.number == number => frame,
-            At::Frame(_) => return Err(damage(offset, "a preceding frame is missing".into())),
-            At::Nothing => return Err(damage(offset, "the file is truncated".into())),
-            At::Broken(what) => return Err(damage(offset, what.into())),
-        };
-        let unknown = |_| damage(offset, "cannot decode a frame".into());
-        match (frame.kind, &head) {
-            (FrameKind::Head, None) => {
-                head = Some(format.read::<H>(frame.content).map_err(unknown)?.0);
-            }
-            (FrameKind::Piece, Some(_)) => {
-                for piece in format.read_all::<Piece>(frame.content).map_err(unknown)? {
-                    builder.push(piece).map_err(|bad| damage(offset, bad.to_string()))?;
-                }
-            }
-            (FrameKind::End, Some(_)) if frame.next == bytes.len() => break,
-            _ => return Err(damage(offset, "unexpected frame".into())),
-        }
-        (offset, number) = (frame.next, number + 1);
-    }
-    let directory = builder.finish().map_err(|bad| damage(offset, bad.to_string()))?;
-    match head {
-        Some(head) => Ok((head, directory)),
-        None => Err(damage(offset, "the header is missing".into())),
-    }
 }

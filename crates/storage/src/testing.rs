@@ -144,7 +144,11 @@ impl Server {
             2 => {
                 let mut entries = vec![init];
                 entries.extend(self.entries(Index(2), risen));
-                Record::Adopt(Adopt { epoch: risen, base: Base::Keep(Index(0)), entries })
+                Record::Adopt(Adopt {
+                    epoch: risen,
+                    base: Base::Keep(Index(0)),
+                    entries: entries.into(),
+                })
             }
             3 => {
                 let snapshot = self.snapshot_of(Index(0), vec![init]);
@@ -153,7 +157,7 @@ impl Server {
             // Copy the log of a leader whose log is also empty.
             _ => {
                 let (base, entries) = (Base::Keep(Index(0)), Vec::new());
-                Record::Adopt(Adopt { epoch: risen, base, entries })
+                Record::Adopt(Adopt { epoch: risen, base, entries: entries.into() })
             }
         }
     }
@@ -195,7 +199,7 @@ impl Server {
             let between = Epoch(least.0 + self.random.below(epoch.0 - least.0 + 1));
             self.entries(keep.next(), between)
         };
-        Record::Adopt(Adopt { epoch, base: Base::Keep(keep), entries })
+        Record::Adopt(Adopt { epoch, base: Base::Keep(keep), entries: entries.into() })
     }
 
     /// Generates a record that replaces the log with a leader's, starting with a snapshot. The snapshot may include
@@ -223,7 +227,7 @@ impl Server {
         self.admissions = snapshot.admissions.clone();
         let first = snapshot.index.next();
         let entries = if self.random.one_in(2) { self.entries(first, epoch) } else { Vec::new() };
-        Record::Adopt(Adopt { epoch, base: Base::Snapshot(snapshot), entries })
+        Record::Adopt(Adopt { epoch, base: Base::Snapshot(snapshot), entries: entries.into() })
     }
 
     /// A snapshot of the committed state with `entries` applied on top.

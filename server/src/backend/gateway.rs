@@ -348,7 +348,7 @@ const REQUESTS: usize = 64;
 /// A starting gateway that is more than this many log entries behind prefers a snapshot to replaying them. That is
 /// a few seconds of writes under heavy load.
 const MAX_REPLAYED_ENTRIES: u64 = 1_000;
-/// Capacity of the event channel from the log store to the node.
-const EVENTS: usize = 64;
+/// Capacity of the event channel from the log store to the node. An event holds up to 1 MiB.
+const EVENTS: usize = 16;
 /// Capacity of the channel for snapshot requests to the node.
 const SNAPSHOT_REQUESTS: usize = 4;

@@ -13,6 +13,7 @@ use rollcall_shared::time::Instant;
 
 use super::admissions::Admissions;
 use super::digest::ahead;
+use super::entries::Entries;
 use super::ids::{Boot, Epoch, Index};
 use super::journal::{Adopt, Base, Record};
 use super::message::{Message, Position, Promise};
@@ -21,7 +22,7 @@ use super::retry::Delay;
 use super::timers::Timer;
 use super::timings::Timings;
 use super::transfer::Staging;
-use super::{Consensus, Entry, Output, Role};
+use super::{Consensus, Output, Role};
 use crate::fault::{Fault, planted};
 
 /// The longest wait for voters to persist their votes (R8a). A vote can queue behind one other disk write, and a
@@ -295,7 +296,7 @@ impl Consensus {
         };
         if best == self.config.me {
             let last = self.stored.log.last();
-            self.adopt(epoch, Base::Keep(last), Vec::new());
+            self.adopt(epoch, Base::Keep(last), Entries::default());
             self.enter(Phase::Adopting { elected });
         } else if self.peers.get(&best).is_some_and(|peer| peer.hello.is_some()) {
             let staging = Box::new(Staging::new(epoch, best, Index(0)));
@@ -332,7 +333,7 @@ impl Consensus {
 
     /// Persists the log that the candidate fetched from a voter as the log of its new epoch, in one atomic journal
     /// record (R10).
-    pub(super) fn adopt_fetched(&mut self, base: Base, entries: Vec<Arc<Entry>>) {
+    pub(super) fn adopt_fetched(&mut self, base: Base, entries: Entries) {
         let Role::Candidate(candidate) = &self.role else { return };
         let Phase::Fetching { elected, .. } = &candidate.phase else { return };
         let (epoch, elected) = (candidate.epoch, elected.clone());
@@ -349,7 +350,7 @@ impl Consensus {
     }
 
     /// Adopts `base` plus `entries` as the log of `epoch`, in one atomic write to disk.
-    pub(super) fn adopt(&mut self, epoch: Epoch, base: Base, entries: Vec<Arc<Entry>>) {
+    pub(super) fn adopt(&mut self, epoch: Epoch, base: Base, entries: Entries) {
         let first = match &base {
             Base::Keep(last) => {
                 assert!(*last >= self.commit, "committed entries are never truncated");
@@ -364,7 +365,7 @@ impl Consensus {
                 snapshot.index.next()
             }
         };
-        for (offset, entry) in entries.iter().enumerate() {
+        for (offset, entry) in entries.structural() {
             self.admissions.apply(Index(first.0 + offset as u64), entry);
         }
         let installed = match &base {

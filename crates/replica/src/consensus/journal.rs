@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rollcall_shared::id::NodeId;
 
 use super::config::Members;
+use super::entries::Entries;
 use super::entry::{Entry, Op};
 use super::ids::{Boot, Epoch, Index, Lsn};
 use super::log::{Log, Snapshot};
@@ -56,7 +57,7 @@ pub struct Adopt {
     /// The prefix of the old log, or the snapshot, that the log adopted from another server starts from.
     pub base: Base,
     /// The entries of the adopted log that follow the retained prefix of the old log, or the snapshot.
-    pub entries: Vec<Arc<Entry>>,
+    pub entries: Entries,
 }
 
 /// What a log adopted from another server starts from: existing entries or a snapshot.
@@ -120,7 +121,7 @@ impl Stored {
         let snapshot = log.snapshot();
         let count = |members: &&Members| members.first_epoch() <= self.established;
         let in_snapshot = snapshot.and_then(|snapshot| snapshot.directory.members());
-        let in_log = log.entries(log.first(), usize::MAX).filter_map(|entry| match &entry.op {
+        let in_log = log.structural().filter_map(|(_, entry)| match &entry.op {
             Op::Command(Command::Members(members)) => Some(members),
             _ => None,
         });
@@ -156,7 +157,10 @@ impl Stored {
             }
             Record::Append { first, entries } => {
                 assert_eq!(*first, self.log.last().next(), "entries are added at the end");
-                self.append(entries);
+                for entry in entries {
+                    self.voter |= self.is_named_by(entry);
+                    self.log.push(Arc::clone(entry));
+                }
             }
             Record::Adopt(adopt) => {
                 assert!(self.may_adopt(adopt.epoch), "established epochs rise, and were promised");
@@ -165,7 +169,8 @@ impl Stored {
                     Base::Keep(last) => self.log.truncate(*last),
                     Base::Snapshot(snapshot) => self.log.install(Arc::clone(snapshot)),
                 }
-                self.append(&adopt.entries);
+                self.voter |= adopt.entries.structural().any(|(_, entry)| self.is_named_by(entry));
+                self.log.append(&adopt.entries);
                 self.established = adopt.epoch;
                 self.pending.retain(|pending| *pending > adopt.epoch);
                 self.take_snapshot_admission();
@@ -184,16 +189,17 @@ impl Stored {
         epoch >= self.established && (promised || epoch.members() > self.promised.members())
     }
 
-    fn append(&mut self, entries: &[Arc<Entry>]) {
-        for entry in entries {
-            // A server becomes a voter by persisting a bootstrap entry (INIT) that lists its disk's boot id (R26).
-            if let Op::Init(init) = &entry.op {
-                let named =
-                    |&(node, boot): &(NodeId, Boot)| node == self.node && Some(boot) == self.boot;
-                self.voter |= init.boots.iter().any(named);
-            }
-            self.log.push(Arc::clone(entry));
-        }
+    /// Like applying a [`Record::Append`] of one entry, but keeps the entry encoded until it is needed.
+    pub fn append_packed(&mut self, entry: Arc<Entry>) {
+        self.voter |= self.is_named_by(&entry);
+        self.log.push_packed(entry);
+    }
+
+    /// Whether `entry` is a bootstrap entry (INIT) that lists this disk's boot id. Persisting it makes this server a
+    /// voter (R26).
+    fn is_named_by(&self, entry: &Entry) -> bool {
+        let named = |&(node, boot): &(NodeId, Boot)| node == self.node && Some(boot) == self.boot;
+        matches!(&entry.op, Op::Init(init) if init.boots.iter().any(named))
     }
 
     /// A snapshot whose bootstrap entry (INIT) lists the boot id of this server's disk also makes it a voter (R26).

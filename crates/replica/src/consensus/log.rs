@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::admissions::Admissions;
+use super::entries::Entries;
 use super::entry::{Entry, Init, Op};
 use super::ids::{ClusterId, Epoch, Index};
 use crate::Format;
@@ -95,7 +96,7 @@ pub struct Log {
     snapshot: Option<Arc<Snapshot>>,
     /// The index and epoch of the entry before the first retained one.
     base: (Index, Epoch),
-    entries: VecDeque<Arc<Entry>>,
+    entries: Entries,
     /// For each retained entry, the cumulative size of the entries up to and including it, in bytes.
     ends: VecDeque<u64>,
     runs: Vec<(Epoch, Index)>,
@@ -135,11 +136,30 @@ impl Log {
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Up to `count` entries, starting at index `first`.
+    /// Up to `count` entries, starting at index `first`. Packed ones stay decoded afterwards, so a pass over a long
+    /// log must use [`Log::scan`].
     pub fn entries(&self, first: Index, count: usize) -> impl Iterator<Item = &Arc<Entry>> {
-        let offset = first.0.saturating_sub(self.first().0);
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        self.entries.iter().skip(offset).take(count)
+        (self.offset(first)..self.entries.len()).take(count).filter_map(|at| self.entries.get(at))
+    }
+
+    /// The entries from index `first` on, without keeping packed ones decoded.
+    pub fn scan(&self, first: Index) -> impl Iterator<Item = Arc<Entry>> {
+        self.entries.iter_from(self.offset(first))
+    }
+
+    /// The entries that bootstrap the cluster or change its members, with their indexes.
+    pub(super) fn structural(&self) -> impl Iterator<Item = (Index, &Arc<Entry>)> {
+        self.entries.structural().map(|(at, entry)| (Index(self.first().0 + at as u64), entry))
+    }
+
+    /// How many entries are held in decoded form.
+    #[must_use]
+    pub fn decoded(&self) -> usize {
+        self.entries.decoded()
+    }
+
+    fn offset(&self, index: Index) -> usize {
+        usize::try_from(index.0.saturating_sub(self.first().0)).unwrap_or(usize::MAX)
     }
 
     /// The entries from `first` that fit into one peer message: at most `count`, within the message's entry and
@@ -147,12 +167,12 @@ impl Log {
     #[must_use]
     pub fn part(&self, first: Index, count: usize) -> Vec<Arc<Entry>> {
         let mut bytes = 0;
-        let fits = |entry: &&Arc<Entry>| {
+        let fits = |entry: &Arc<Entry>| {
             let is_first = bytes == 0;
             bytes += entry.bytes();
             is_first || bytes <= PART_BYTES
         };
-        self.entries(first, count.min(PART_ENTRIES)).take_while(fits).cloned().collect()
+        self.scan(first).take(count.min(PART_ENTRIES)).take_while(fits).collect()
     }
 
     /// The approximate size in bytes of the entries after `after`, up to and including `last`.
@@ -180,7 +200,8 @@ impl Log {
         if index == self.base.0 {
             return Some(self.base.1);
         }
-        self.entry(index).map(|entry| entry.epoch)
+        let run = self.runs.iter().rfind(|run| run.1 <= index);
+        run.filter(|_| index <= self.last()).map(|run| run.0)
     }
 
     /// Summarizes the log by the first index of each epoch.
@@ -209,14 +230,31 @@ impl Log {
 
     /// Adds an entry at the end.
     pub fn push(&mut self, entry: Arc<Entry>) {
+        self.describe(&entry);
+        self.entries.push(entry);
+    }
+
+    /// Adds an entry at the end, and keeps it encoded until it is needed.
+    pub fn push_packed(&mut self, entry: Arc<Entry>) {
+        self.describe(&entry);
+        self.entries.push_packed(entry);
+    }
+
+    /// Adds entries at the end. Those that are packed stay so.
+    pub(super) fn append(&mut self, entries: &Entries) {
+        entries.iter_from(0).for_each(|entry| self.describe(&entry));
+        self.entries.append(entries);
+    }
+
+    /// Records the format, epoch and size of the next entry.
+    fn describe(&mut self, entry: &Entry) {
         if let Op::Init(Init { format, .. }) | Op::Command(Command::Format(format)) = entry.op {
             self.format = self.format.max(format);
         }
         if self.runs.last().is_none_or(|run| run.0 != entry.epoch) {
-            self.runs.push((entry.epoch, self.last().next()));
+            self.runs.push((entry.epoch, Index(self.first().0 + self.ends.len() as u64)));
         }
         self.ends.push_back(self.ends.back().copied().unwrap_or_default() + entry.bytes());
-        self.entries.push_back(entry);
     }
 
     /// Removes all entries after `last`.
@@ -236,7 +274,7 @@ impl Log {
         self.base = (snapshot.index, snapshot.epoch);
         self.format = self.format.max(snapshot.directory.format());
         self.snapshot = Some(snapshot);
-        self.entries.clear();
+        self.entries = Entries::default();
         self.ends.clear();
         self.runs.clear();
     }
@@ -251,15 +289,16 @@ impl Log {
         let epoch = self.epoch_at(base).expect("the new base is held");
         self.snapshot = Some(snapshot);
         let drop = usize::try_from(base.0 - self.base.0.0).unwrap_or(usize::MAX);
-        self.entries.drain(..drop);
+        self.entries.remove_first(drop);
         self.ends.drain(..drop);
         self.base = (base, epoch);
         let next = base.next();
         let still = self.runs.partition_point(|run| run.1 <= next);
         self.runs.drain(..still.saturating_sub(1));
-        match self.entries.front() {
-            None => self.runs.clear(),
-            Some(_) => self.runs[0].1 = next,
+        if self.entries.is_empty() {
+            self.runs.clear();
+        } else {
+            self.runs[0].1 = next;
         }
     }
 }

@@ -9,6 +9,7 @@ use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 
 use super::config::{InvalidMembers, MAX_MEMBERS, Members};
+use super::entries::Entries;
 use super::entry::Op;
 use super::ids::{Boot, Index};
 use super::journal::Base;
@@ -276,7 +277,7 @@ impl Consensus {
         self.flush();
         let first = members.first_epoch();
         self.take_members(members);
-        self.adopt(first, Base::Keep(index), Vec::new());
+        self.adopt(first, Base::Keep(index), Entries::default());
     }
 
     /// Stops a removed server. It is called only once the remaining members have elected a leader, because until

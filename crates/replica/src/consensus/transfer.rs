@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rollcall_shared::id::NodeId;
 
 use super::admissions::Admissions;
+use super::entries::Entries;
 use super::entry::{Entry, Op};
 use super::ids::{ClusterId, Epoch, Index};
 use super::journal::Base;
@@ -53,7 +54,7 @@ pub(super) struct Staging {
     /// The log prefix or snapshot that the received entries follow, once it is known.
     base: Option<Base>,
     /// The entries received in a log transfer, which follow the retained prefix of the old log, or the snapshot.
-    entries: Vec<Arc<Entry>>,
+    entries: Entries,
     /// The snapshot that is being received, or that is complete and precedes the received entries.
     incoming: Option<Incoming>,
     /// The index of the next expected entry, once the transfer's starting point is known.
@@ -140,7 +141,7 @@ enum Progress {
     /// More parts of the log must be fetched, starting at this position.
     Fetch(Position),
     /// The whole log has been received.
-    Complete(Base, Vec<Arc<Entry>>),
+    Complete(Base, Entries),
 }
 
 impl Staging {
@@ -196,7 +197,7 @@ impl Staging {
                 incoming.builder.push(piece).map_err(|_| Violation::Log)?;
             }
             incoming => {
-                (self.base, self.entries) = (None, Vec::new());
+                (self.base, self.entries) = (None, Entries::default());
                 let builder = match interrupted.resume(&id) {
                     // The transfer resumes an interrupted one, which already delivered this first chunk of the
                     // snapshot.
@@ -252,7 +253,7 @@ impl Staging {
         }
         let none = entries.is_empty();
         self.next = Index(self.next.0.saturating_add(entries.len() as u64));
-        self.entries.extend(entries);
+        entries.into_iter().for_each(|entry| self.entries.push_packed(entry));
         if self.next > last.max(self.init) {
             let Some(base) = self.base.take() else { return Err(Violation::Log) };
             return Ok(Progress::Complete(base, std::mem::take(&mut self.entries)));

@@ -133,6 +133,7 @@ impl State {
                 }
                 Step::Checksum(..) | Step::Suspect(_) => {}
             }
+            effects.clear();
         }
         self.finish(at);
         Ok(())

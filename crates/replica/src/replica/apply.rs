@@ -9,6 +9,7 @@ use crate::consensus::entry::Op;
 use crate::consensus::ids::Index;
 use crate::consensus::log::Snapshot;
 use crate::directory::{Effect, Outcome};
+use crate::format::encoded_bytes;
 use crate::sessions::links::LinkSession;
 use crate::sessions::writes::PendingWrite;
 
@@ -18,13 +19,15 @@ impl Replica {
     /// Applies committed entries in order until this round's budget is used up.
     pub(super) fn apply_some(&mut self) {
         let mut state = None;
-        while self.is_behind() && self.apply_budget > 0 {
+        while self.is_behind() && !self.budget.is_spent() {
             let next = self.applied.next();
             let entry = self.consensus.entry(next).expect("unapplied entries are retained");
             let op = entry.op.clone();
-            let is_point = self.compactor.count(next, entry);
+            // `Entry::bytes` estimates the size in memory but omits long names, so the encoded size can be larger.
+            let bytes = entry.bytes().max(encoded_bytes(entry) as u64);
+            let is_point = self.compactor.count(next, bytes);
             let cost = if matches!(op, Op::Command(Command::Load(_))) { LOAD_COST } else { 1 };
-            self.apply_budget = self.apply_budget.saturating_sub(cost);
+            self.budget.spend(cost, bytes);
             self.applied = next;
             match op {
                 Op::Init(init) => {
@@ -141,6 +144,7 @@ impl Replica {
     fn change(&mut self, index: Index, command: Command) -> Outcome {
         let outcome = self.directory.apply(index, command, &mut self.effects);
         for effect in self.effects.drain(..) {
+            self.budget.spend_effect(&effect);
             self.outputs.extend(self.links.notifications(&effect).into_iter().map(Output::Client));
             if let Effect::Changed(change) = effect {
                 self.outputs.push_back(Output::Changed(change));

@@ -5,10 +5,8 @@ use std::time::Duration;
 use rollcall_shared::time::Instant;
 
 use super::Replica;
-use crate::consensus::entry::Entry;
 use crate::consensus::ids::Index;
 use crate::erasure::{self, Deadline};
-use crate::format::encoded_bytes;
 
 /// The triggers of a snapshot besides the number of entries.
 #[derive(Clone, Copy, Debug)]
@@ -42,14 +40,13 @@ impl Compactor {
         Self { every_entries, every_bytes: compaction.bytes, bytes: 0, erasure }
     }
 
-    /// Counts the next applied entry, and returns whether a snapshot is due at its index.
+    /// Counts the `bytes` of the next applied entry, and returns whether a snapshot is due at its index.
     ///
     /// Snapshot indexes depend only on the log, so all servers choose the same ones (R11). The exception is a
     /// server that starts from an extra snapshot, taken to erase messages. It matches the others again from the
     /// next multiple of `every_entries`.
-    pub(super) fn count(&mut self, index: Index, entry: &Entry) -> bool {
-        // `Entry::bytes` estimates the size in memory but omits long names, so the encoded size can be larger.
-        self.bytes += entry.bytes().max(encoded_bytes(entry) as u64);
+    pub(super) const fn count(&mut self, index: Index, bytes: u64) -> bool {
+        self.bytes += bytes;
         let is_point = self.bytes >= self.every_bytes || index.0.is_multiple_of(self.every_entries);
         if is_point {
             self.bytes = 0;

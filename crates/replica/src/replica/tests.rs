@@ -14,6 +14,7 @@ mod published;
 mod restored;
 mod retries;
 mod revoked;
+mod rounds;
 mod standby;
 mod steps;
 

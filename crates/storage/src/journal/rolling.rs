@@ -1,5 +1,6 @@
 //! Starts a new journal segment when the current one is full or old entries must be erased.
 
+use rollcall_replica::consensus::entries::Entries;
 use rollcall_replica::consensus::ids::Index;
 
 use super::Journal;
@@ -51,7 +52,7 @@ impl<F: Folder> Journal<F> {
         let log = &self.stored.log;
         let index = log.snapshot_index();
         if index > Index(0) {
-            let entries: Vec<_> = log.entries(index.next(), usize::MAX).cloned().collect();
+            let entries: Entries = log.scan(index.next()).collect();
             let mut group = Vec::new();
             if !entries.is_empty() {
                 let line = Line::Adopt { epoch: self.stored.established, keep: index, entries };

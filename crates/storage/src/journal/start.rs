@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use rollcall_replica::Format;
+use rollcall_replica::consensus::entries::Entries;
 use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::{Index, Lsn};
 use rollcall_replica::consensus::journal::Stored;
@@ -14,7 +15,7 @@ use crate::folder::Folder;
 use crate::frame::Preamble;
 use crate::names;
 use crate::record::{Line, SegmentHead, SnapshotRef, State};
-use crate::recovery::{Cut, Found, Recovered, RetainedSegment, recover};
+use crate::recovery::{Cut, Found, KEPT_BYTES, Recovered, RetainedSegment, recover};
 use crate::salts::Salts;
 use crate::segment::{self, Size};
 
@@ -57,7 +58,7 @@ impl<F: Folder> Journal<F> {
         let small = Size { bytes: settings.segment_bytes.min(SMALL_BYTES), reserve: 0 };
         let smallest = Size { bytes: small.bytes.min(settings.segment_bytes / 16), reserve: 0 };
         let regular = Size::with_reserve(settings.segment_bytes, settings.segment_bytes);
-        let mut left = if is_oversized { 0 } else { settings.rewrite_bytes };
+        let mut left = if is_oversized { 0 } else { settings.rewrite_bytes.min(KEPT_BYTES) };
         let mut rewritten = VecDeque::new();
         while let Some(last) = found.pop_back_if(|last| last.end.offset <= left) {
             left -= last.end.offset;
@@ -158,17 +159,14 @@ fn initial_contents(
     let (mut state, mut group) = (State::of(stored), Vec::new());
     if !kept {
         let first = stored.log.first();
-        let entries: Vec<_> = stored.log.entries(first, usize::MAX).cloned().collect();
+        let entries: Entries = stored.log.scan(first).collect();
         state.last = first.previous();
         if !entries.is_empty() {
             Line::Append { first, entries }.push(format, &mut group);
         }
     } else if let Some(first) = rewritten.front() {
         state = first.head.state.clone();
-        rewritten
-            .iter()
-            .flat_map(|found| &found.lines)
-            .for_each(|(_, line)| line.push(format, &mut group));
+        rewritten.iter().flat_map(Found::lines).for_each(|line| line.push(format, &mut group));
     }
     (state, group)
 }

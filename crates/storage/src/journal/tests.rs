@@ -5,6 +5,7 @@ mod damage;
 mod faults;
 mod folders;
 mod growth;
+mod memory;
 mod restarts;
 mod space;
 

@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -263,7 +263,20 @@ pub fn restore_bytes(
     folder: &Path,
     next_number: Option<u64>,
 ) -> Result<Restored, DataError> {
-    let (head, directory) = backup::read(name, bytes).map_err(DataError::Backup)?;
+    restore_from(name, bytes, folder, next_number)
+}
+
+/// Like [`restore`], for a backup that is read from a stream. Errors call it `name`.
+///
+/// # Errors
+/// [`DataError`] says why nothing was restored.
+pub fn restore_from(
+    name: &str,
+    stream: impl Read,
+    folder: &Path,
+    next_number: Option<u64>,
+) -> Result<Restored, DataError> {
+    let (head, directory, _) = read_from(Path::new(name), stream)?;
     install(head, directory, folder, next_number)
 }
 
@@ -313,11 +326,27 @@ const MIN_SEQUENCE_GAP: u64 = 1_000_000_000;
 pub const NUMBERS_END: u64 = (1 << 53) - 1;
 
 fn read(file: &Path) -> Result<(Backup, Directory, u64), DataError> {
-    let bytes = fs::read(file).map_err(|why| DataError::Io(file.to_owned(), why))?;
-    let (head, directory) =
-        backup::read(&file.to_string_lossy(), &bytes).map_err(DataError::Backup)?;
-    Ok((head, directory, bytes.len() as u64))
+    read_from(file, fs::File::open(file).map_err(|why| DataError::Io(file.to_owned(), why))?)
 }
+
+/// Decodes a backup, and also returns its size.
+fn read_from(name: &Path, stream: impl Read) -> Result<(Backup, Directory, u64), DataError> {
+    let mut stream = BufReader::with_capacity(READ_BYTES, stream);
+    let (mut reader, mut bytes) = (backup::Reader::new(&name.to_string_lossy()), 0);
+    loop {
+        let part = stream.fill_buf().map_err(|why| DataError::Io(name.to_owned(), why))?;
+        let count = part.len();
+        if count == 0 {
+            let (head, directory) = reader.finish().map_err(DataError::Backup)?;
+            return Ok((head, directory, bytes));
+        }
+        reader.push(part).map_err(DataError::Backup)?;
+        stream.consume(count);
+        bytes += count as u64;
+    }
+}
+
+const READ_BYTES: usize = 256 * 1024;
 
 #[cfg(test)]
 mod tests {

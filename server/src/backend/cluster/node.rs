@@ -189,6 +189,11 @@ impl Node {
             }
             let inputs = self.feed_clients(&mut inbox.shards);
             self.finish_rounds(inputs);
+            while self.replica.is_falling_behind() {
+                // Let the shard on this thread take the last round's changes.
+                tokio::task::yield_now().await;
+                self.finish_rounds(0);
+            }
             if !self.handovers.is_empty() && self.has_handed_over() {
                 // Ignore send errors: a task that requested the leadership transfer may have stopped waiting.
                 for to in self.handovers.drain(..) {
@@ -345,7 +350,8 @@ impl Node {
                     output => round.take(output),
                 }
             }
-            if self.storage_failed {
+            // Polling a replica that is behind would add another portion of changes to this round.
+            if self.storage_failed || self.replica.is_behind() {
                 break;
             }
             match self.storage.poll_stored(&mut Task::from_waker(Waker::noop())) {

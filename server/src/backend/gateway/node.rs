@@ -278,11 +278,10 @@ impl Node {
         if !self.shards.is_behind() {
             self.calls.feed(|id, call, token| self.gateway.call(clock::now(), id, call, token));
         }
-        while let Ok(event) = self.events.try_recv() {
+        while self.gateway.backlog() < BACKLOG
+            && let Ok(event) = self.events.try_recv()
+        {
             self.handle_event(event);
-            if self.gateway.backlog() >= BACKLOG {
-                break;
-            }
         }
         if self.gateway.poll_timeout().is_some_and(|deadline| deadline <= clock::now()) {
             self.gateway.handle_timeout(clock::now());
@@ -548,10 +547,14 @@ impl Node {
     async fn catch_up(&mut self) {
         let started = clock::now();
         while self.gateway.current_as_of() <= started || !self.gateway.is_settled() {
-            match timeout(TICK, self.events.recv()).await {
-                Ok(Some(event)) => self.handle_event(event),
-                Ok(None) => return,
-                Err(_) => self.gateway.handle_timeout(clock::now()),
+            if self.gateway.is_behind() {
+                tokio::task::yield_now().await;
+            } else {
+                match timeout(TICK, self.events.recv()).await {
+                    Ok(Some(event)) => self.handle_event(event),
+                    Ok(None) => return,
+                    Err(_) => self.gateway.handle_timeout(clock::now()),
+                }
             }
             self.finish_round(0);
         }

@@ -42,15 +42,14 @@ impl Manifest {
         records: &mut Records,
         base: &Base,
     ) -> io::Result<ReplicatedState> {
-        let mut bytes = Vec::new();
+        let mut reader = stored::Reader::new(&self.name);
         for name in (0..self.chunks).map(|number| self.chunk(number)) {
             let chunk = records.get(&name).await?;
-            bytes.extend_from_slice(
-                &chunk.ok_or_else(|| io::Error::other(format!("record {name} is missing")))?,
-            );
+            let chunk =
+                chunk.ok_or_else(|| io::Error::other(format!("record {name} is missing")))?;
+            reader.push(&chunk).map_err(io::Error::other)?;
         }
-        let state = stored::read(&self.name, base.directory(), &bytes);
-        let state = state.map_err(|error| io::Error::other(error.to_string()))?;
+        let state = reader.finish(base.directory()).map_err(io::Error::other)?;
         state.ok_or_else(|| io::Error::other("the snapshot belongs to another directory"))
     }
 

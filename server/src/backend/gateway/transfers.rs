@@ -194,10 +194,9 @@ async fn from_peer(
     base: &Base,
     context: &Context,
 ) -> io::Result<ReplicatedState> {
-    let (checkpoint, bytes) =
+    let (checkpoint, reader) =
         request_peer(Method::GET, url, base, context.cluster_secret.as_ref()).await?;
-    let state = stored::read(url, base.directory(), &bytes);
-    let state = state.map_err(|error| io::Error::other(error.to_string()))?;
+    let state = reader.finish(base.directory()).map_err(io::Error::other)?;
     let state = state.ok_or_else(|| io::Error::other("it serves another directory"))?;
     // A gateway of version 0.1 sends no checkpoint (rollback detection data) with its snapshot.
     let checkpoint = checkpoint.unwrap_or_else(|| Checkpoint::of_state(log, base, &state));
@@ -220,7 +219,7 @@ async fn request_peer(
     url: &str,
     base: &Base,
     secret: Option<&ClusterSecret>,
-) -> io::Result<(Option<Checkpoint>, Vec<u8>)> {
+) -> io::Result<(Option<Checkpoint>, stored::Reader)> {
     let uri: Uri = url.parse().map_err(io::Error::other)?;
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let port =
@@ -244,19 +243,20 @@ async fn request_peer(
         if response.status() != StatusCode::OK {
             return Err(io::Error::other(format!("HTTP status {}", response.status())));
         }
-        let (mut bytes, mut logged_at) = (Vec::new(), clock::now());
+        let (mut reader, mut bytes, mut logged_at) = (stored::Reader::new(url), 0, clock::now());
         while let Some(frame) = timeout(TIMEOUT, response.frame()).await? {
             if let Some(data) = frame.map_err(io::Error::other)?.data_ref() {
-                bytes.extend_from_slice(data);
+                reader.push(data).map_err(io::Error::other)?;
+                bytes += data.len();
             }
             if clock::now().since(logged_at) >= PROGRESS_INTERVAL {
                 logged_at = clock::now();
-                tracing::info!(%url, bytes = bytes.len(), "snapshot download in progress");
+                tracing::info!(%url, bytes, "snapshot download in progress");
             }
         }
         let header =
             response.headers().get(CHECKPOINT).and_then(|value| STANDARD.decode(value).ok());
-        Ok((header.and_then(|json| serde_json::from_slice(&json).ok()), bytes))
+        Ok((header.and_then(|json| serde_json::from_slice(&json).ok()), reader))
     };
     // The connection closes once the request is done. A connection error also fails the response.
     tokio::join!(exchange, connection).0

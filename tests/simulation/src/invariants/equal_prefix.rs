@@ -72,7 +72,7 @@ impl Invariant for EqualPrefix {
                         snapshot.index.next()
                     }
                 };
-                self.add(*node, first, &adopt.entries)
+                self.add(*node, first, &adopt.entries.to_vec())
             }
             Event::Started { node, stored, .. } => {
                 let log = &stored.log;

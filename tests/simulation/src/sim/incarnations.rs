@@ -147,7 +147,7 @@ fn init_of(record: &Record) -> Option<&Init> {
 fn serves(record: &Record) -> bool {
     let (entries, base) = match record {
         Record::Append { entries, .. } => (entries, None),
-        Record::Adopt(adopt) => (&adopt.entries, Some(&adopt.base)),
+        Record::Adopt(adopt) => (&adopt.entries.to_vec(), Some(&adopt.base)),
         _ => return false,
     };
     let applied = |base: &Base| match base {

@@ -126,7 +126,7 @@ impl Server {
                         snapshot.index.next()
                     }
                 };
-                (first, &adopt.entries)
+                (first, &adopt.entries.to_vec())
             }
             _ => return,
         };

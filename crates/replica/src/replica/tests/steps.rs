@@ -16,7 +16,7 @@ use crate::{ClientInput, ClientOutput, Config, consensus};
 const AT_ONCE: u64 = 20;
 
 /// Restarts a single server from its disk in `world`, and returns it with its start time.
-fn restarted(world: &World) -> (Replica, Instant) {
+pub(super) fn restarted(world: &World, apply_at_once: u64) -> (Replica, Instant) {
     let consensus = ConsensusConfig {
         me: NodeId(1),
         members: Members::new([NodeId(1)]).unwrap(),
@@ -31,8 +31,7 @@ fn restarted(world: &World) -> (Replica, Instant) {
     let (timeout, snapshot_every) = (Config::TIMEOUT, 64);
     let messages = crate::directory::MessageBounds::default();
     let compaction = Default::default();
-    let config =
-        Config { consensus, timeout, snapshot_every, compaction, apply_at_once: AT_ONCE, messages };
+    let config = Config { consensus, timeout, snapshot_every, compaction, apply_at_once, messages };
     let disk = world.servers[&1].disk.clone();
     let now = world.now + Duration::from_secs(1);
     (Replica::new(now, config, disk), now)
@@ -52,7 +51,7 @@ fn with_writes(count: u64) -> World {
 }
 
 /// Polls the replica until it has no more outputs, confirming each disk write at once.
-fn round(replica: &mut Replica, now: Instant, stored: &mut u64) -> Vec<Output> {
+pub(super) fn round(replica: &mut Replica, now: Instant, stored: &mut u64) -> Vec<Output> {
     let mut outputs = Vec::new();
     while let Some(output) = replica.poll_output() {
         if matches!(output, Output::Store(_)) {
@@ -68,7 +67,7 @@ fn round(replica: &mut Replica, now: Instant, stored: &mut u64) -> Vec<Output> {
 #[test]
 fn committed_backlog_is_applied_in_rounds() {
     let world = with_writes(200);
-    let (mut replica, now) = restarted(&world);
+    let (mut replica, now) = restarted(&world, AT_ONCE);
     let mut stored = 0;
     replica.handle_timeout(now);
     let identity_of =
@@ -116,7 +115,7 @@ fn committed_backlog_is_applied_in_rounds() {
 #[test]
 fn each_round_applies_a_sixteenth_of_a_large_backlog() {
     let world = with_writes(2000);
-    let (mut replica, now) = restarted(&world);
+    let (mut replica, now) = restarted(&world, AT_ONCE);
     let mut stored = 0;
     replica.handle_timeout(now);
     round(&mut replica, now, &mut stored);
@@ -136,7 +135,7 @@ fn each_round_applies_a_sixteenth_of_a_large_backlog() {
 #[test]
 fn a_leader_is_settled_once_all_is_applied() {
     let world = with_writes(100);
-    let (mut replica, mut now) = restarted(&world);
+    let (mut replica, mut now) = restarted(&world, AT_ONCE);
     let mut stored = 0;
     replica.handle_timeout(now);
     round(&mut replica, now, &mut stored);
@@ -160,7 +159,7 @@ fn a_leader_is_settled_once_all_is_applied() {
 #[test]
 fn shutdown_applies_all_committed_entries_first() {
     let world = with_writes(100);
-    let (mut replica, now) = restarted(&world);
+    let (mut replica, now) = restarted(&world, AT_ONCE);
     let mut stored = 0;
     replica.handle_timeout(now);
     round(&mut replica, now, &mut stored);

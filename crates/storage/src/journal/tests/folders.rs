@@ -3,6 +3,8 @@
 
 use rollcall_replica::consensus::ids::{Boot, Epoch};
 
+use rollcall_replica::consensus::entries::Entries;
+
 use super::*;
 use crate::error::Refused;
 use crate::frame::FileKind;
@@ -235,10 +237,10 @@ fn a_file_of_a_newer_version_or_another_kind_is_refused() {
 /// The journal writer never produces inconsistent records, but recovery must still reject them without panicking.
 #[test]
 fn inconsistent_records_are_reported_as_corruption() {
-    let (epoch, keep, entries) = (Epoch(7), Index(3), Vec::new());
+    let (epoch, keep, entries) = (Epoch(7), Index(3), Entries::default());
     let snapshot = SnapshotRef { number: 1, index: Index(4), epoch, bytes: 9 };
     let cases = [
-        (vec![Line::Append { first: Index(5), entries: vec![] }], "entries are missing"),
+        (vec![Line::Append { first: Index(5), entries: entries.clone() }], "entries are missing"),
         (vec![Line::Promise(epoch), Line::Promise(epoch)], "the promised epoch does not increase"),
         (
             vec![Line::Adopt { epoch, keep, entries: entries.clone() }],
@@ -308,7 +310,9 @@ fn file_encodings_match_the_golden_bytes() {
     let admissions = Default::default();
     let snapshot = Arc::new(Snapshot { index, epoch, cluster, admissions, directory });
     let base = Base::Snapshot(snapshot);
-    journal.append(Record::Adopt(Adopt { epoch: Epoch(9), base, entries: vec![] })).unwrap();
+    journal
+        .append(Record::Adopt(Adopt { epoch: Epoch(9), base, entries: Entries::default() }))
+        .unwrap();
     assert_eq!(hex_rows(&folder.content("snapshot-0000000001")), GOLDEN_SNAPSHOT);
 }
 

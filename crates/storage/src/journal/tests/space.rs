@@ -39,8 +39,8 @@ fn an_erasure_leaves_only_the_newest_snapshot_and_the_entries_after_it() {
         run.check(&recovered.stored);
         assert_eq!(recovered.stored.log.snapshot_index(), index, "seed {seed}");
         assert_eq!(run.folder.names().unwrap().len(), recovered.segments.len() + 1, "seed {seed}");
-        for (_, line) in recovered.segments.iter().flat_map(|segment| &segment.lines) {
-            let is_tail = matches!(line, Line::Adopt { keep, .. } if *keep == index);
+        for line in recovered.segments.iter().flat_map(crate::recovery::Found::lines) {
+            let is_tail = matches!(line, Line::Adopt { keep, .. } if keep == index);
             assert!(is_tail || matches!(line, Line::Base(_)), "seed {seed}: {line:?}");
         }
     }

@@ -239,7 +239,7 @@ mod tests {
             Arc::new(Snapshot { index, epoch, cluster: ClusterId(1), admissions, directory })
         };
         let entry = Arc::new(Entry { epoch, op: Op::Admit { node: NodeId(2), boot: Boot(1) } });
-        let entries = vec![entry; 1000];
+        let entries = vec![entry; 1000].into();
         let records = [
             Record::Promise(epoch),
             Record::Adopt(Adopt { epoch, base: Base::Snapshot(snapshot(Index(1))), entries }),

@@ -1,0 +1,163 @@
+//! Decodes a snapshot, a backup or a gateway state while its bytes arrive, so that the encoded form is never held
+//! next to the state.
+
+use rollcall_replica::directory::Directory;
+use rollcall_replica::directory::snapshot::{Builder, Piece};
+use serde::de::DeserializeOwned;
+
+use crate::error::{Damage, Failed, OpenError, Refused};
+use crate::folder::{File as _, Folder};
+use crate::frame::{self, At, FileKind, FrameKind, Preamble};
+use crate::snapshot::open_file;
+
+/// Decodes a file that consists of exactly a header `H` and the replicated state. It must be discarded after an
+/// error.
+pub(crate) struct Decoder<H> {
+    name: String,
+    kind: FileKind,
+    /// The bytes received of an incomplete frame, and their offset in the file.
+    buffer: Vec<u8>,
+    offset: u64,
+    preamble: Option<Preamble>,
+    frames: u64,
+    head: Option<H>,
+    builder: Builder,
+    is_ended: bool,
+}
+
+impl<H: DeserializeOwned> Decoder<H> {
+    /// `name` identifies the file in errors.
+    pub(crate) fn new(name: &str, kind: FileKind) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            buffer: Vec::new(),
+            offset: 0,
+            preamble: None,
+            frames: 0,
+            head: None,
+            builder: Builder::default(),
+            is_ended: false,
+        }
+    }
+
+    /// Decodes the next bytes of the file.
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), OpenError> {
+        bytes.chunks(READ_BYTES).try_for_each(|part| {
+            self.buffer.extend_from_slice(part);
+            self.advance(false)
+        })
+    }
+
+    /// Decodes the file of this name in `folder`, and returns its length.
+    pub(crate) fn push_file<F: Folder>(&mut self, folder: &F) -> Result<u64, OpenError> {
+        let (file, length) = open_file(folder, &self.name)?;
+        let mut part = Vec::new();
+        for offset in (0..length).step_by(READ_BYTES) {
+            part.resize((length - offset).min(READ_BYTES as u64) as usize, 0);
+            file.read_at(offset, &mut part).map_err(Failed::new("read", &self.name))?;
+            self.push(&part)?;
+        }
+        Ok(length)
+    }
+
+    pub(crate) fn finish(mut self) -> Result<(H, Directory), OpenError> {
+        self.advance(true)?;
+        let built = std::mem::take(&mut self.builder).finish();
+        let directory = built.map_err(|bad| self.damage(&bad.to_string()))?;
+        Ok((self.head.take().ok_or_else(|| self.damage("the header is missing"))?, directory))
+    }
+
+    /// Decodes the complete frames in the buffer. If no more bytes follow, an incomplete file is an error.
+    fn advance(&mut self, is_last: bool) -> Result<(), OpenError> {
+        if self.preamble.is_none() && (is_last || self.buffer.len() >= frame::PREAMBLE) {
+            // An operator names a backup, and may name any other file by mistake.
+            if self.kind == FileKind::Backup && !self.buffer.starts_with(frame::MAGIC) {
+                let (file, expected) = (self.name.clone(), self.kind.name());
+                return Err(Refused::OtherKind { file, expected }.into());
+            }
+            self.preamble = Some(frame::read_preamble(&self.name, self.kind, &self.buffer)?);
+            self.consume(frame::PREAMBLE);
+        }
+        let Some(preamble) = self.preamble else { return Ok(()) };
+        while !self.is_ended && (is_last || !frame::is_partial(&self.buffer, preamble.salt)) {
+            self.take_frame(preamble)?;
+        }
+        // The end frame stays in the buffer, and nothing may follow it.
+        if self.is_ended && self.buffer.len() > frame::size(0) {
+            return Err(self.damage("unexpected frame"));
+        }
+        Ok(())
+    }
+
+    fn take_frame(&mut self, Preamble { format, salt }: Preamble) -> Result<(), OpenError> {
+        let frame = match frame::read(&self.buffer, salt, 0) {
+            At::Frame(frame) if frame.number == self.frames => frame,
+            At::Frame(_) => return Err(self.damage("a preceding frame is missing")),
+            At::Nothing => return Err(self.damage("the file is truncated")),
+            At::Broken(what) => return Err(self.damage(what)),
+        };
+        let unknown = |_| self.damage("cannot decode a frame");
+        match (frame.kind, &self.head) {
+            (FrameKind::Head, None) => {
+                self.head = Some(format.read::<H>(frame.content).map_err(unknown)?.0);
+            }
+            (FrameKind::Piece, Some(_)) => {
+                for piece in format.read_all::<Piece>(frame.content).map_err(unknown)? {
+                    self.builder.push(piece).map_err(|bad| self.damage(&bad.to_string()))?;
+                }
+            }
+            (FrameKind::End, Some(_)) => {
+                self.is_ended = true;
+                return Ok(());
+            }
+            _ => return Err(self.damage("unexpected frame")),
+        }
+        self.frames += 1;
+        self.consume(frame.next);
+        Ok(())
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.buffer.drain(..bytes);
+        self.offset += bytes as u64;
+    }
+
+    fn damage(&self, what: &str) -> OpenError {
+        Damage { file: self.name.clone(), offset: self.offset, what: what.into() }.into()
+    }
+}
+
+/// How many bytes are read and buffered at once. Tests use a size that splits their small frames.
+const READ_BYTES: usize = if cfg!(test) { 700 } else { 256 * 1024 };
+
+#[cfg(test)]
+mod tests {
+    use rollcall_replica::Format;
+
+    use super::*;
+    use crate::snapshot::Encoder;
+    use crate::testing::Server;
+
+    #[test]
+    fn a_file_is_decoded_with_at_most_one_frame_in_memory() {
+        let mut server = Server::new(7);
+        while server.snapshots.last().is_none_or(|it| it.directory.users().registrations() < 9) {
+            server.record();
+        }
+        let directory = &server.snapshots.last().unwrap().directory;
+        let preamble = Preamble { format: Format::NEWEST, salt: 3 };
+        let mut encoder = Encoder::new(FileKind::Snapshot, preamble, &5_u8);
+        let parts: Vec<_> = std::iter::from_fn(|| encoder.poll(directory)).collect();
+        assert!(parts.len() > 1);
+        let largest = parts.iter().map(Vec::len).max().unwrap();
+        for size in [1, 7, 32, usize::MAX] {
+            let mut decoder = Decoder::<u8>::new("file", FileKind::Snapshot);
+            for bytes in parts.concat().chunks(size) {
+                decoder.push(bytes).unwrap();
+                assert!(decoder.buffer.len() < largest);
+            }
+            assert_eq!(decoder.finish().unwrap(), (5, directory.clone()));
+        }
+    }
+}
