@@ -84,7 +84,7 @@ const REQUESTS = {
   publish: ["Publish", PUBLISH_OPTIONS],
   getRooms: ["GetRooms", ["prefix", "after", "limit", "usage"]],
   deleteMessage: ["DeleteMessage", ["room", "user", "revision"]],
-  editMessage: ["EditMessage", ["room", "revision", "data"]],
+  editMessage: ["EditMessage", ["room", "revision", "data", "lock"]],
 };
 
 for (const [name, [type, fields]] of Object.entries(REQUESTS)) {

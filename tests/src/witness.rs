@@ -69,7 +69,6 @@ struct Shared {
     progress: Mutex<Progress>,
     notes: Notes,
     /// Whether writers also send messages and commits.
-    sends_messages: bool,
 }
 
 #[derive(Debug, Default)]
@@ -104,20 +103,10 @@ enum Stage {
 impl Witness {
     /// Starts the workload and waits until it makes progress on every server.
     pub async fn start(endpoints: Vec<ServerEndpoint>) -> Self {
-        Self::begin(endpoints, true).await
-    }
-
-    /// Like [`Self::start`], for a cluster with servers too old to support messages or room state.
-    pub async fn start_without_messages(endpoints: Vec<ServerEndpoint>) -> Self {
-        Self::begin(endpoints, false).await
-    }
-
-    async fn begin(endpoints: Vec<ServerEndpoint>, sends_messages: bool) -> Self {
         let shared = Arc::new(Shared {
             ledger: Mutex::default(),
             progress: Mutex::default(),
             notes: Notes::new(),
-            sends_messages,
         });
         let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
         let mut followers = JoinSet::new();

@@ -75,9 +75,16 @@ def page(room: object, user: object, before: object, after: object, limit: objec
     return without_none({**target(room, user), "before": before, "after": after, "limit": limit})
 
 
-def edit(room: object, number: object, data: object) -> dict[str, Any]:
+def edit(room: object, number: object, data: object, lock: object = None) -> dict[str, Any]:
     """Returns the payload of an `EditMessage`."""
-    return {"room": name("room", room), "revision": revision("revision", number), **value_fields("data", data)}
+    return {"room": name("room", room), "revision": revision("revision", number), **patch(data, lock)}
+
+
+def patch(data: object, lock: object) -> dict[str, Any]:
+    """Returns the fields of an edit that change the message."""
+    if not (lock is None or isinstance(lock, bool)):
+        raise invalid("lock", "True, False or None", lock)
+    return {**value_fields("data", data), **without_none({"lock": lock})}
 
 
 def message_options(event: object, store: object) -> dict[str, object]:

@@ -149,9 +149,12 @@ class Rollcall(BaseClient):
         page = await self._call("GetRooms", {**without_none(names), "limit": limit})
         return RoomList(tuple(RoomInfo(it["room"], it["members"]) for it in page["rooms"]), page["more"])
 
-    async def edit_message(self, room: Name, revision: int, data: Any) -> int:
-        """Replaces the data of a message, which requires the `publish` permission. Returns the edit's revision."""
-        return int((await self._call("EditMessage", arguments.edit(room, revision, data)))["revision"])
+    async def edit_message(self, room: Name, revision: int, data: Any, *, lock: bool | None = None) -> int:
+        """Replaces the data of a message, which requires the `publish` permission. Returns the edit's revision.
+
+        `lock=True` prevents the author from editing the message afterwards, and `lock=False` allows that again.
+        """
+        return int((await self._call("EditMessage", arguments.edit(room, revision, data, lock)))["revision"])
 
     async def delete_message(
         self, room: Name | None = None, revision: int | None = None, *, user: Name | None = None

@@ -18,7 +18,7 @@ from ._http import Address
 from ._scope import read_history
 from ._transport import Transport
 from ._types import History, Member, MemberList, Publication, RollcallError, RoomInfo, RoomList, StatePage, User
-from ._values import JsonEncoder, default_of, encode_checked, value_field, value_fields
+from ._values import JsonEncoder, default_of, encode_checked, value_field
 from ._wire import unsupported, without_none
 
 LONGEST_TIMEOUT_S = 500
@@ -170,10 +170,13 @@ class SyncRollcall:
             raise
         return next(iter(users(read_users(found["users"]))), None)
 
-    def edit_message(self, room: Name, revision: int, data: Any) -> int:
-        """Replaces the data of a message. Returns the revision of the edit, which a retry may have repeated."""
+    def edit_message(self, room: Name, revision: int, data: Any, *, lock: bool | None = None) -> int:
+        """Replaces the data of a message. Returns the revision of the edit, which a retry may have repeated.
+
+        `lock=True` prevents the author from editing the message afterwards, and `lock=False` allows that again.
+        """
         path = with_query(message_path(revision), room=arguments.name_part("room", room))
-        call = Call("PATCH", path, self._body(value_fields("data", data)), feature="edit")
+        call = Call("PATCH", path, self._body(arguments.patch(data, lock)), feature="edit")
         return int(self._transport.run(call)["revision"])
 
     def delete_message(

@@ -185,7 +185,7 @@ export interface Rollcall {
   /** Reads 1 to 256 rooms as one stream. `user` adds a subject's notifications; `true` stands for the token's. */
   listen<Data = AppMessage, Value = AppValue>(rooms: readonly string[], options?: ListenOptions & { user?: string | true | undefined }): Promise<RoomsFeed<Data, Value>>;
   /** Replaces a message's data, and resolves to the revision of the edit. */
-  editMessage<Given = JsonLike>(message: { room: string; revision: number; data: Writable<AppMessage, Given> }): Promise<{ revision: number }>;
+  editMessage<Given = JsonLike>(message: { room: string; revision: number; data: Writable<AppMessage, Given>; lock?: boolean | undefined }): Promise<{ revision: number }>;
   /** Changes state and publishes in any rooms, atomically. Requires `publish`, or `by`: a name that this client has in each changed room. */
   commit<Sets extends readonly unknown[] = JsonLike[], Sends extends readonly unknown[] = JsonLike[]>(commit: CheckedCommit<AppValue, { room: string }, Sets, Sends> & { by?: string | undefined }): Promise<Committed>;
   /** Reads a page of a room's state without subscribing. `after` is the last key of the previous page. */

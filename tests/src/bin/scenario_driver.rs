@@ -192,7 +192,8 @@ impl Driver {
                 None => return Ok(json!(self.client().delete_message(room(), message()).await?)),
             },
             "edit_message" => {
-                let edit = self.client().edit_message(room(), message(), content(&command["data"]));
+                let (data, lock) = (content(&command["data"]), command["lock"].as_bool());
+                let edit = self.client().edit_message_with_lock(room(), message(), data, lock);
                 return Ok(json!({ "revision": edit.await? }));
             }
             "refresh_token" => self.client().refresh_token().await?,

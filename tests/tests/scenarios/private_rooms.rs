@@ -27,6 +27,7 @@ scenarios!(
     a_forbidden_join_is_not_repeated_as_another_user,
     a_member_who_may_only_watch_gets_forbidden,
     a_withdrawn_room_ends_a_feed_of_several,
+    a_moderator_locks_a_redacted_message,
 );
 scenarios!(
     a_partial_feed_keeps_its_other_rooms = lose_rooms("iterate"),
@@ -55,6 +56,25 @@ async fn a_grant_costs_one_token(language: Language) {
     client.call("notifications", json!({ "handle": "mine" })).await;
     app.backend().await.call("Publish", json!({ "user": "ann", "data": "invited" })).await;
     client.expect("mine", json!({ "data": "invited" })).await;
+}
+
+async fn a_moderator_locks_a_redacted_message(language: Language) {
+    let app = App::start(1).await;
+    let mut client = app.log_in(language, &[]).await;
+    app.provide(&app.token("ann", &json!({ "publish": ["moderated"] })));
+    client.call("refresh_token", json!({})).await;
+    let mut bob = Client::new(app.cluster.server(1)).await;
+    bob.call("Hello", json!({ "token": app.token("bob", &json!({ "rooms": ["moderated"] })) }))
+        .await;
+    bob.register("moderated/bob", 1).await;
+    let sent =
+        bob.call("SendMessage", json!({ "username": "moderated/bob", "data": "rude" })).await;
+    let mut edit = json!({ "room": "moderated", "revision": sent["revision"], "data": "rude" });
+    let undo = edit.clone();
+    (edit["data"], edit["lock"]) = (json!("removed"), json!(true));
+    client.call("edit_message", edit).await;
+    let error = bob.refused("EditMessage", undo, "forbidden").await;
+    assert!(error["message"].as_str().expect("a message").contains("locked"), "{error}");
 }
 
 async fn a_failed_refresh_names_its_cause_and_keeps_the_connection(language: Language) {
@@ -335,6 +355,10 @@ impl App {
 }
 
 const CONFIG: &str = r#"
+[[rooms]]
+prefix = "moderated/"
+members_edit = true
+
 [auth]
 default_rights = "none"
 public_rooms = ["scores/*"]

@@ -199,7 +199,7 @@ async fn a_revocation_applies_before_the_shard_is_notified() {
         shard.hub.deliver_unordered();
         received(&shard, link)
     };
-    let [ann, eve] = ["ann", "eve"].map(|subject| {
+    let [ann, eve, mal] = ["ann", "eve", "mal"].map(|subject| {
         let (now, rights) =
             (clock::unix_millis() / 1000, json!({ "rooms": ["a"], "publish": ["a"] }));
         let claims = json!({ "sub": subject, "iat": now, "exp": now + 600, "rollcall": rights });
@@ -216,11 +216,21 @@ async fn a_revocation_applies_before_the_shard_is_notified() {
         );
         link
     });
-    let subject = "eve".parse().unwrap();
-    backend.call(
-        Format::NEWEST,
-        Call::Revoke { subject, issued_before: u64::MAX, until_ms: u64::MAX },
+    // This message is still queued when its sender is revoked, so ann must not receive it.
+    let payload = json!({ "room": "a", "data": "queued", "store": false });
+    backend.call(Format::NEWEST, Call::SetWebhooks(Vec::new()));
+    shard.handle_text(
+        &mal,
+        &json!({ "type": "Publish", "id": 1, "payload": payload }).to_string(),
+        1,
     );
+    assert_eq!(received(&shard, &mal), ["Published"]);
+    for subject in ["eve", "mal"].map(|it| it.parse().unwrap()) {
+        backend.call(
+            Format::NEWEST,
+            Call::Revoke { subject, issued_before: u64::MAX, until_ms: u64::MAX },
+        );
+    }
     let message = json!({ "room": "a", "data": "secret", "store": false });
     assert_eq!(request(&ann, "Publish", message.clone()), ["Published", "secret"]);
     let refused = async {
