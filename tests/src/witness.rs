@@ -68,7 +68,6 @@ struct Shared {
     ledger: Mutex<Ledger>,
     progress: Mutex<Progress>,
     notes: Notes,
-    /// Whether writers also send messages and commits.
 }
 
 #[derive(Debug, Default)]

@@ -284,10 +284,11 @@ impl Session {
         };
         self.watches.handle_answered(watch, link);
         let current_link = self.watches.link_of(watch).filter(|current_link| *current_link != link);
-        let granted = if current_link.is_some() && current_link == self.primary {
-            None // A late response: the subscription already runs on the primary connection.
-        } else if self.watches.has_other_rooms(watch, subscribe) {
-            None // The subscription has lost a room since this request, and makes a new one.
+        // A response is late if the subscription already runs on the primary connection, or has lost a room since this
+        // request and makes a new one.
+        let is_running = current_link.is_some() && current_link == self.primary;
+        let granted = if is_running || self.watches.has_other_rooms(watch, subscribe) {
+            None
         } else if self.watches.is_snapshot_only(watch, subscribe) {
             self.watches.handle_snapshot(watch, response);
             None

@@ -60,8 +60,7 @@ pub(super) async fn write(
         expect("SequenceNumber", &reply)?;
         shared.ledger().check_numbers(after, &reply["payload"])?;
 
-        if phase > last_message_phase || round.is_multiple_of(ROUNDS_A_MESSAGE)
-        {
+        if phase > last_message_phase || round.is_multiple_of(ROUNDS_A_MESSAGE) {
             last_message_phase = phase;
             let message = shared.ledger().send_message(&name);
             let id = send_message(&shared, &mut client, None, &message).await?;
@@ -163,12 +162,12 @@ async fn read_all(
     let Some(mut link) = Link::open(endpoint, None).await else {
         return Ok(Err(FailoverReason::Unreachable));
     };
-        let read = shared.ledger().read_counter();
-        let reply = link.request(2, "GetState", &read.payload()).await;
-        match reply.and_then(|reply| refusal(&reply).map_or(Ok(reply), Err)) {
-            Ok(reply) => _ = shared.ledger().check_counter(read, &reply["payload"])?,
-            Err(reason) => return Ok(Err(reason)),
-        }
+    let read = shared.ledger().read_counter();
+    let reply = link.request(2, "GetState", &read.payload()).await;
+    match reply.and_then(|reply| refusal(&reply).map_or(Ok(reply), Err)) {
+        Ok(reply) => _ = shared.ledger().check_counter(read, &reply["payload"])?,
+        Err(reason) => return Ok(Err(reason)),
+    }
     let result = subscribe(shared, &mut link, &mut Feed::default()).await;
     result.map_err(|fault| format!("server {}: {fault}", endpoint.id))
 }
