@@ -18,6 +18,7 @@ import { roomOf } from "./store.js";
 
 /** The most rooms that one request returns. */
 export const PAGE = 1000;
+const NO_USAGE = "This server does not report the usage of rooms.";
 
 export class RoomIndex {
   /** @type {Map<string, Set<string>>} The member names of each occupied room. */
@@ -62,11 +63,12 @@ export class RoomIndex {
   async list(prefix, limit = PAGE) {
     try {
       const { rooms, more } = await this.#page(prefix, limit);
-      // A server of an earlier release ignores `usage`.
-      if (rooms.some(({ usage }) => !usage)) return { usage: null, more, note: "This server does not report the usage of rooms." };
+      // Over HTTP, a server of an earlier release ignores `usage`.
+      if (rooms.some(({ usage }) => !usage)) return { usage: null, more, note: NO_USAGE };
       return { usage: new Map(rooms.map(({ room, usage }) => [room, /** @type {Usage} */ (usage)])), more, note: "" };
     } catch (thrown) {
       const error = /** @type {Error & { code: string }} */ (thrown);
+      if (error.code === "unknown_type") return { usage: null, more: false, note: NO_USAGE };
       const note = error.code === "forbidden"
         ? "Only operators see activity, retained bytes, rules and rooms without members."
         : `Cannot read the usage of rooms. ${reason(error) ?? error.message}`;

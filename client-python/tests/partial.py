@@ -47,5 +47,17 @@ class Partial(unittest.IsolatedAsyncioTestCase):
         self.assertEqual((dict(state), dict(feed.state_of("b")), list(feed.lost)), ({}, {"k": 1}, ["a"]))
         self.assertRaisesRegex(RollcallError, "forbidden", feed.state_of, "a")
 
+    async def test_a_late_handler_learns_of_each_lost_room_once(self):
+        backend = await self.connect(lambda: sign("bob", publish=["*"]))
+        client = await self.connect(lambda: sign("ann", rooms=["z"]))
+        for is_late in (False, True):
+            feed, handled = await client.listen(["x", "z", "y"], partial=True), asyncio.Queue()
+            if is_late:
+                await client.get_messages("z")
+            for type in ("lost", "message"):
+                feed.on(type, handled.put_nowait)
+            await backend.publish(1, room="z")
+            self.assertEqual([(await handled.get()).room for _ in range(3)], ["x", "y", "z"])
+
 
 suite.run()

@@ -27,17 +27,17 @@ import { subscribe, subscribeToRest } from "./subscription.js";
  */
 export async function listen(client, name, options) {
   const target = Array.isArray(name) ? undefined : { room: toName("room", name) };
-  const rooms = target ? undefined : [...new Set(toNames(name, "rooms"))];
+  const rooms = target ? undefined : toNames(name, "rooms");
   const { history = 0, presence = false, user, partial = false, ...others } = readOptions("listen", options, ["history", "presence", "since", "state", "user", "partial"]);
   checkHistory(history);
   if (target && user !== undefined) throw invalid("user", "needs an array of rooms, such as listen([room], { user })");
   if (typeof partial !== "boolean") throw invalid("partial", `must be true or false, got ${describe(partial)}`);
   const subject = user === true ? await subjectOf(client, "user") : user;
-  const filter = { ...target, rooms, ...others, user: subject, presence, messages: history };
-  const losable = (partial && rooms) || [];
+  const losable = partial && rooms ? [...new Set(rooms)] : undefined;
+  const filter = { ...target, rooms: losable ?? rooms, ...others, user: subject, presence, messages: history };
   // A room is given up only after a new token has not helped.
   const starting = retryForbidden(client, () => subscribe(client, filter, partial));
-  return new Feed(client, target, await starting.catch((error) => subscribeToRest(client, filter, losable, error)));
+  return new Feed(client, target, await starting.catch((error) => subscribeToRest(client, filter, losable ?? [], error)));
 }
 
 /**
@@ -78,6 +78,8 @@ export class Feed {
   #handlers = new Map(EVENT_TYPES.map((type) => [type, new Set()]));
   /** @type {FeedEvent[]} The lost rooms that wait for their first handler. */
   #losses = [];
+  /** @type {Map<unknown, unknown>} Why each lost room was lost. */
+  #lost;
   #prefix;
   /** @type {Promise<void> | undefined} */
   #left;
@@ -101,6 +103,7 @@ export class Feed {
     const roster = new Roster(this.#prefix, membership?.username, snapshot);
     this.#reader = new Reader(live, roster, refused);
     this.#iterator = new Reader(watch, roster.copy(), refused);
+    this.#lost = new Map(refused.map(({ room, error }) => [room, error]));
     this.#gaps = live.gaps;
     this.#handledCursor = this.#iterator.cursor;
     this.#store = state && new StateStore(state, async (commit) => client.sendRequest("Commit", { ...commit, by: this.#author() }));
@@ -135,7 +138,9 @@ export class Feed {
   /** @param {unknown} room */
   stateOf(room) {
     if (!this.#store) throw invalid("state", "is not loaded; pass { state: true } to join() or listen()");
-    const state = this.#store.of(toName("room", room));
+    const name = toName("room", room);
+    if (this.#lost.has(name)) throw this.#lost.get(name);
+    const state = this.#store.of(name);
     if (!state) throw invalid("room", "must be one of this handle's rooms; call stateOf(room)");
     return state;
   }
@@ -279,6 +284,7 @@ export class Feed {
     }
     if (this.#backlog.isEmpty) this.#handledCursor = step.cursor;
     if (event?.type === "lost") {
+      this.#lost.set(event.room, event.error);
       this.#store?.remove(String(event.room));
       this.#reloader.removeRoom(String(event.room));
       this.#losses.push(event);

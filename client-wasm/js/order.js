@@ -28,6 +28,7 @@ export class Order {
     this.#now = now;
     // As `bindHandle` does. This file is served alone, so it cannot import that function.
     for (const key of ["push", "note", "join", "leave", "end", "poll", "next", "return", Symbol.asyncIterator]) {
+      if (!this[key]) continue; // Hermes has no `Symbol.asyncIterator` until the client's entry point defines it.
       Object.defineProperty(this, key, { value: this[key].bind(this), writable: true, configurable: true });
     }
     Object.defineProperty(this, "missing", { get: () => Reflect.get(Object.getPrototypeOf(this), "missing", this), configurable: true });

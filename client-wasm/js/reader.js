@@ -3,7 +3,7 @@
 
 /** @import { Change, Roster } from "./roster.js" */
 /** @import { Loss, Watch } from "./subscription.js" */
-/** @typedef {{ type: string, revision?: number, store?: false, history?: true, deleted?: unknown, edited?: unknown, data?: unknown, room?: unknown }} FeedEvent */
+/** @typedef {{ type: string, revision?: number, store?: false, history?: true, deleted?: unknown, edited?: unknown, data?: unknown, room?: unknown, error?: unknown }} FeedEvent */
 /**
  * A change, the event that it amounts to, and the cursor after it. A room that was refused at the start has no change,
  * and a change that the snapshot contains has no event.

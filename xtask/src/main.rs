@@ -72,7 +72,7 @@ enum Command {
     Fuzz(fuzz::Fuzz),
     /// Build the browser client to target/web/client
     Web,
-    /// Write the npm package to target/npm/rollcall-client
+    /// Write the JavaScript client's tarball to target/npm
     Npm,
     Dist(dist::Dist),
     /// Write the documentation as a site to target/site, and check its links

@@ -229,6 +229,8 @@ class Listener:
                 self._replay_unread(feed)
             elif type in ("deleted", "edited") and type not in self._handlers and feed.since is not None:
                 self._replay_amendments(feed, type)
+            elif type == "lost" and type not in self._handlers:
+                self._replay_losses(feed)
             self._notify()
         handlers, key = self._handlers.setdefault(type, {}), object()
         handlers[key] = handler
@@ -386,6 +388,13 @@ class Listener:
         arrived = {id(it.event) for it in self._arrived}
         missed = [it for it in feed.waiting if isinstance(it, (Deleted, Edited)) and id(it) not in arrived]
         self._arrived.extendleft(Arrival(it, None) for it in reversed(missed) if it.type == type)
+
+    def _replay_losses(self, feed: Feed) -> None:
+        """Gives the first `lost` handler the rooms that were lost before it was added."""
+        lost = {**self._lost, **{it.room: it.error for it in feed.waiting if isinstance(it, Lost)}}
+        arrived = {it.event.room for it in self._arrived if isinstance(it.event, Lost)}
+        missed = [Arrival(Lost(room, error), None) for room, error in lost.items() if room not in arrived]
+        self._arrived.extendleft(reversed(missed))
 
     def _stop_live_view(self, feed: Feed) -> None:
         fork, self._fork = self._fork, None

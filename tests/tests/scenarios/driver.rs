@@ -55,11 +55,14 @@ impl Driver {
 
     /// Connects with at least twice the default timeout, to tolerate a busy machine.
     pub(crate) async fn connect(language: Language, url: &str) -> Self {
-        let timeout_ms = output_timeout().as_secs() * 1000 / 2;
-        Self::connect_with(language, json!({ "servers": [url], "timeout_ms": timeout_ms })).await
+        Self::connect_with(language, json!({ "servers": [url] })).await
     }
 
-    pub(crate) async fn connect_with(language: Language, options: Value) -> Self {
+    /// Like [`Self::connect`], with these options. A scenario about the timeout sets its own.
+    pub(crate) async fn connect_with(language: Language, mut options: Value) -> Self {
+        if options["timeout_ms"].is_null() {
+            options["timeout_ms"] = json!(output_timeout().as_secs() * 1000 / 2);
+        }
         let mut driver = Self::launch(language);
         driver.call("connect", options).await;
         driver

@@ -312,7 +312,7 @@ impl App {
     async fn log_in(&self, language: Language, rooms: &[&str]) -> Driver {
         self.grant(rooms);
         let (url, file) = (self.cluster.url(1), self.directory.path().join("token"));
-        let options = json!({ "servers": [url], "token_file": file, "timeout_ms": 10_000 });
+        let options = json!({ "servers": [url], "token_file": file });
         Driver::connect_with(language, options).await
     }
 

@@ -28,7 +28,8 @@ async fn downloads_history(language: Language, bytes_per_s: u32) {
     for text in &texts {
         send_as_bob(&mut bob, text.as_str()).await;
     }
-    let mut client = Driver::connect_with(language, json!({ "servers": [setup.url] })).await;
+    let options = json!({ "servers": [setup.url], "timeout_ms": 5000 });
+    let mut client = Driver::connect_with(language, options).await;
     client.join("room", json!({ "history": 50 })).await;
     for text in texts {
         client.expect("room", json!({ "data": text, "history": true })).await;
@@ -41,7 +42,7 @@ async fn downloads_history(language: Language, bytes_per_s: u32) {
 
 async fn frequent_updates_end_with_the_last_value(language: Language) {
     let setup = Setup::start(80, 1_000_000).await;
-    let mut client = Driver::connect_with(language, json!({ "servers": [setup.url] })).await;
+    let mut client = Driver::connect(language, &setup.url).await;
     client.join("room", json!({ "read": "none" })).await;
     let mut observer = observer(setup.cluster.server(1)).await;
     // At one update per round trip, these 300 updates would take 24 s and most would time out.

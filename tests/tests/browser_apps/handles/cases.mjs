@@ -135,6 +135,7 @@ test("a partial feed continues without a gap or a duplicate, and ends with its l
   const expected = ["message b 1", "lost a", "message b 2", "joined c bob"];
   assert.deepEqual(await until("joined c bob"), expected);
   assert.deepEqual([feed.members.map(({ name }) => name), state.size, feed.stateOf("b").get("k"), feed.recovered], [["bob"], 0, 2, undefined]);
+  assert.throws(() => feed.stateOf("a"), { code: "forbidden" });
   assert.deepEqual(await take(feed, 4), expected);
   await reader.use("x");
   assert.equal((await failed).code, "forbidden");
