@@ -98,8 +98,9 @@ async fn change(
     loop {
         let has_left = was_listed && !is_listed(&view);
         was_listed |= is_listed(&view);
-        // The leader's member list needs no credential, which the command may have had only for the removed server.
-        if has_left && view.leader == Some(view.node) {
+        // A member list changes only once the removal is committed. Reading it needs no credential, which the command
+        // may have had only for the removed server.
+        if has_left && view.leader.is_some() {
             return output::line(done);
         }
         let (status, text) = request_change(&args, &view, query).await?;

@@ -494,6 +494,8 @@ impl Replica {
                 // their erasure.
                 if matches!(record, Record::Adopt(_)) {
                     self.compactor.erasure.arm(self.now);
+                    // A transferred log is replayed like that of a start, between other input.
+                    self.unapplied_bytes = u64::MAX;
                 }
                 self.outputs.push_back(Output::Store(record));
             }

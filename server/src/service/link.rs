@@ -458,7 +458,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Reading pauses when a connection has this many requests in flight.
 const PENDING: usize = 256;
 /// Reading pauses when a connection's waiting requests contain this many usernames.
-const WAITING_NAMES: usize = 65_536;
+pub(super) const WAITING_NAMES: usize = 65_536;
 /// Reading pauses when a connection has this many unfinished responses.
 const MAX_RESPONSES: usize = 4;
 /// Reading pauses when a connection's send queue holds this many bytes.

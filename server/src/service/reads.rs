@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::authorize::watches;
 use super::hub::{Hub, SubscribeRequest};
-use super::link::{Link, Ticket};
+use super::link::{Link, Ticket, WAITING_NAMES};
 use super::links::Links;
 use super::listing::Listing;
 use super::login::check_revocation;
@@ -75,7 +75,7 @@ impl Reads {
             return self.answer(read, &state.users, hub);
         }
         read.link.state().waiting += 1;
-        read.link.state().waiting_names += read.query.size();
+        read.link.state().waiting_names += read.query.weight();
         self.wait(Reader::Client(read), outbox);
     }
 
@@ -199,7 +199,7 @@ impl Read {
     fn stop_waiting(&self) {
         let mut state = self.link.state();
         state.waiting -= 1;
-        state.waiting_names -= self.query.size();
+        state.waiting_names -= self.query.weight();
         // Wake the connection's socket task, which may have paused reading while this request waited.
         state.wake();
     }
@@ -215,6 +215,17 @@ impl Query {
             Self::Rooms(page) => isolation.list_rooms(page.prefix.as_ref()),
             // A subscription's access to reserved names is checked later, when it starts.
             Self::Subscribe(_) => Ok(()),
+        }
+    }
+
+    /// What the query counts toward its connection's limit on waiting names. Pages are encoded together when their read
+    /// point arrives, so few may wait.
+    fn weight(&self) -> usize {
+        match self {
+            Self::Users(_) | Self::Subscribe(_) => self.size(),
+            Self::Messages(_) | Self::Rooms(_) | Self::State(_) | Self::Members(_) => {
+                self.size().max(WAITING_NAMES / WAITING_PAGES)
+            }
         }
     }
 
@@ -258,3 +269,5 @@ fn visible_rooms(
 const PAGE_ITEM_WEIGHT: usize = 16;
 /// Maximum number of usernames that a shard looks up before it yields to socket I/O.
 const ITEMS_PER_TURN: usize = 4096;
+/// The page reads of one connection that may wait for a read point. Their responses take up to 4 MiB.
+const WAITING_PAGES: usize = 16;

@@ -198,6 +198,17 @@ async fn a_closed_connection_gets_no_response_to_a_pending_read() {
 }
 
 #[tokio::test]
+async fn few_pages_of_one_connection_wait_for_a_read_point() {
+    let (_backend, shard, link) = shard(false);
+    for id in 1..=16 {
+        assert!(link.state().may_read());
+        let page = format!(r#"{{"type":"GetState","id":{id},"payload":{{"room":"a","limit":1}}}}"#);
+        shard.handle_text(&link, &page, 1);
+    }
+    assert!(!link.state().may_read());
+}
+
+#[tokio::test]
 async fn a_dropped_subscribe_request_does_not_delay_the_close() {
     let (backend, shard, link) = shard(true);
     let other = shard.links.open(link.peer, link.url_choice, Rc::new(Native::new(shard.context())));

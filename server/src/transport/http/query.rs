@@ -23,13 +23,19 @@ impl Query<'_> {
 
     /// Refuses any parameter that is not one of `names` with a value.
     pub(super) fn allow_only(&self, names: &[&str]) -> Result<(), Error> {
-        let is_known = |pair: &&str| pair.split_once('=').is_some_and(|it| names.contains(&it.0));
+        let is_known = |pair: &&str| {
+            pair.split_once('=').is_some_and(|it| names.contains(&it.0) && !it.1.is_empty())
+        };
         let mut pairs = self.0.query().unwrap_or_default().split('&').filter(|it| !it.is_empty());
         let Some(pair) = pairs.find(|pair| !is_known(pair)) else { return Ok(()) };
         let name = pair.split('=').next().unwrap_or_default();
         let name = &name[..name.floor_char_boundary(QUOTED_BYTES)];
-        let known = names.join("= and ");
-        Err(Error::in_field(name, format!("unexpected {name} in the query; use only {known}=")))
+        let problem = if names.contains(&name) {
+            "is empty; give it a value or omit it".to_owned()
+        } else {
+            format!("is not a parameter of this route; use only {}", names.join(" and "))
+        };
+        Err(Error::in_field(name, format!("{name} {problem}")))
     }
 
     /// Like [`Self::name`], for a parameter that may be repeated.

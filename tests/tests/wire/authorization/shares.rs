@@ -91,9 +91,12 @@ async fn clearing_takes_several_commits_and_waits_for_the_rate_limit() {
     let subscribe = json!({ "room": "d/1", "state": true, "since": page["revision"] });
     assert_eq!(reader.call("Subscribe", subscribe).await["recovered"], true);
 
-    for (query, field) in
-        [("room=d/1&prefx=b/", "prefx"), ("room=d/1&prefix", "prefix"), ("prefix=b/", "room")]
-    {
+    for (query, field) in [
+        ("room=d/1&prefx=b/", "prefx"),
+        ("room=d/1&prefix", "prefix"),
+        ("room=d/1&prefix=", "prefix"),
+        ("prefix=b/", "room"),
+    ] {
         let (status, error) = http(&server, &backend(), &format!("DELETE /v1/state?{query}")).await;
         assert_eq!((status, &error["field"]), (400, &json!(field)));
     }

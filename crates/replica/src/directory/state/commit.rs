@@ -195,11 +195,11 @@ impl RoomStates {
             growth.check(self.room_bytes(room), rule.room_state_bytes, Cause::RoomBytes)?;
             let rules = self.rules_of(room, rules);
             let (owner, limit) = rules.state_budget(rules.of_room(room));
-            budgets
+            let (.., total, has_larger_room) = budgets
                 .entry(&owner.prefix)
-                .or_insert_with(|| (owner, limit, Growth::default()))
-                .2
-                .add(growth);
+                .or_insert_with(|| (owner, limit, Growth::default(), false));
+            total.add(growth);
+            *has_larger_room |= growth.added > growth.removed;
         }
         for (member, growth) in members {
             let rule = rules.of_room(&member.room);
@@ -208,14 +208,17 @@ impl RoomStates {
                 growth.check(held, rule.room_state_bytes / MEMBER_SHARES, Cause::MemberBytes)?;
             }
         }
-        budgets.into_values().try_for_each(|(owner, limit, growth)| {
+        budgets.into_values().try_for_each(|(owner, limit, growth, has_larger_room)| {
             growth.check(self.budget_bytes(owner), limit, Cause::BudgetBytes)?;
-            let subject = commit.subject.as_ref().filter(|_| !planted(Fault::NoStateShares));
+            // Deleting in one room does not excuse growth in another, or a subject could keep moving others' space to
+            // its own rooms.
+            let is_checked = has_larger_room && !planted(Fault::NoStateShares);
+            let subject = commit.subject.as_ref().filter(|_| is_checked);
             subject.map_or(Ok(()), |subject| self.check_share(subject, owner, limit, growth))
         })
     }
 
-    /// Refuses growth that would leave a subject with more of the budget of `rule` than is still free. So one subject
+    /// Refuses a commit that would leave a subject with more of the budget of `rule` than is still free. So one subject
     /// gets at most half of what the others leave, and no commit is refused while the budget is at most half full.
     fn check_share(
         &self,
@@ -226,7 +229,8 @@ impl RoomStates {
     ) -> Result<(), Uncommitted> {
         let held =
             (self.shares.held(subject, rule) + growth.added).saturating_sub(growth.removed_own);
-        growth.check(self.budget_bytes(rule) + held, limit, Cause::ShareBytes)
+        let used = self.budget_bytes(rule) + growth.added - growth.removed;
+        if used + held <= limit { Ok(()) } else { Err(refusal(Cause::ShareBytes, growth.index)) }
     }
 
     fn check_ephemeral(

@@ -48,7 +48,7 @@ fn one_subject_gets_half_of_what_the_others_leave() {
 }
 
 #[test]
-fn a_commit_that_adds_nothing_to_the_budget_is_never_over_a_share() {
+fn a_commit_that_makes_no_room_larger_is_never_over_a_share() {
     let mut app = App::with_budget(10_000);
     app.member("ann", [sized("a:1", 4000)]);
     app.member("bob", [sized("a:2", 2000)]);
@@ -57,6 +57,15 @@ fn a_commit_that_adds_nothing_to_the_budget_is_never_over_a_share() {
     assert_eq!(app.shares(), ["bob 6000"]);
     assert_eq!(app.member("bob", [sized("a:merged", 5000)]), None);
     assert_eq!(app.member("bob", [sized("a:merged", 5001)]), Some(Cause::ShareBytes));
+}
+
+#[test]
+fn deleting_the_entries_of_others_makes_no_space_in_another_room() {
+    let mut app = App::with_budget(10_000);
+    app.member("eve", [sized("b:1", 4000)]);
+    app.change([sized("a:1", 2000)]);
+    assert_eq!(app.member("eve", [delete("a:1"), sized("b:2", 2000)]), Some(Cause::ShareBytes));
+    assert_eq!(app.member("eve", [delete("b:1"), sized("a:2", 4000)]), None);
 }
 
 #[test]
