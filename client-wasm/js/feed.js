@@ -84,6 +84,8 @@ export class Feed {
   /** @type {Promise<void> | undefined} */
   #left;
   #leaving = new AbortController();
+  /** @type {Failure | undefined} The withdrawn permission that ended the handle. */
+  #withdrawal;
   /** @type {Failure | undefined} The iterator throws it once. */
   #error;
 
@@ -181,9 +183,10 @@ export class Feed {
   /**
    * @param {unknown} revision
    * @param {unknown} data
+   * @param {unknown} [options]
    */
-  async edit(revision, data) {
-    return this.#client.sendRequest("EditMessage", encodeData({ ...this.#target, revision, data }));
+  async edit(revision, data, options) {
+    return this.#client.sendRequest("EditMessage", encodeData({ ...this.#target, revision, data, ...readOptions("edit", options, ["lock"]) }));
   }
 
   /** @param {unknown} revision */
@@ -223,7 +226,7 @@ export class Feed {
   /** The member that this handle's commits are made by, if it has joined. */
   #author() {
     const username = this.#membership?.username;
-    if (username !== undefined && this.#left) throw failure("not_owner", `this handle has left as ${username}; call join() for a new one`);
+    if (username !== undefined && this.#left) throw this.#withdrawal ?? failure("not_owner", `this handle has left as ${username}; call join() for a new one`);
     return username?.slice(this.#prefix?.length);
   }
 
@@ -326,6 +329,7 @@ export class Feed {
     // The signed-in user has changed, and the state may be private to the previous one.
     if (error.field === "sub") this.#store?.clear();
     if (this.#left) return;
+    if (error.code === "forbidden") this.#withdrawal = error;
     this.leave().catch(() => {});
     this.#dispatch("error", error);
   }

@@ -53,7 +53,7 @@ export function useRoom(room, options) {
       send: async (data, options) => (await mounted(find)).send(data, options),
       update: async (registration) => (await mounted(find)).update(registration),
       history: async (page) => (await handle()).history(page),
-      editMessage: async (revision, data) => (await handle()).edit(revision, data),
+      editMessage: async (revision, data, options) => (await handle()).edit(revision, data, options),
       deleteMessage: async (revision) => (await handle()).delete(revision),
       async setState(key, value, options) {
         const { state } = await handle();

@@ -91,6 +91,8 @@ class Room extends Feed {
   #name;
   #membership;
   #hasLeft = false;
+  /** @type {Failure | undefined} The withdrawn permission that ended the handle. */
+  #withdrawal;
 
   /**
    * @param {Requester} client
@@ -103,6 +105,9 @@ class Room extends Feed {
     super(client, { room: name }, subscription, membership, holder);
     this.#name = name;
     this.#membership = membership;
+    this.on("error", (error) => {
+      if ("code" in error && error.code === "forbidden") this.#withdrawal = error;
+    });
   }
 
   get name() {
@@ -133,7 +138,7 @@ class Room extends Feed {
   }
 
   #checkJoined() {
-    if (this.#hasLeft) throw failure("not_owner", `this handle has left the room "${this.#name}"; call join() for a new one`);
+    if (this.#hasLeft) throw this.#withdrawal ?? failure("not_owner", `this handle has left the room "${this.#name}"; call join() for a new one`);
   }
 }
 

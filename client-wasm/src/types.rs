@@ -430,7 +430,7 @@ export interface Room<Data = AppMessage, Value = AppValue> extends Position {
   /** Reads a page of this room's history, without nested rooms and direct messages. */
   history(options?: HistoryOptions): Promise<HistoryPage<Data>>;
   /** Replaces a message's data. Requires the `publish` permission, or `members_edit` for the author. */
-  edit<Given = JsonLike>(revision: number, data: Writable<Data, Given>): Promise<{ revision: number }>;
+  edit<Given = JsonLike>(revision: number, data: Writable<Data, Given>, options?: { lock?: boolean | undefined }): Promise<{ revision: number }>;
   /** Deletes a message. Requires the same as `edit`. */
   delete(revision: number): Promise<{ revision: number }>;
   /** The next event, or `done` after leaving. Rejects once if another session takes over the name. */

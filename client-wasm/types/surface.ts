@@ -20,7 +20,7 @@ export type OfRollcall = Holds<Equal<keyof Rollcall,
   | "connectUser" | "disconnectUser" | "getUserAddress" | "getSequenceNumber" | "subscribe" | "getStatus" | "ping"
   | "sendMessage" | "join" | "endSession"
   | "listen" | "notifications" | "publish" | "getMessages" | "getRooms" | "deleteMessage" | "refreshToken"
-  | "editMessage" | "commit" | "getState"
+  | "editMessage" | "commit" | "getState" | "wake"
   | "welcome" | "state" | "on" | "off" | "close" | "free" | typeof Symbol.dispose>>;
 export type OfWatch = Holds<Equal<keyof Watch,
   | "cursor" | "recovered" | "gaps" | "truncated"

@@ -86,7 +86,10 @@ impl Memberships {
     ) -> Result<(), Error> {
         let shared = self.0.get_mut(&handle.key());
         let shared = shared.filter(|it| it.handles.iter().any(|it| Arc::ptr_eq(it, handle)));
-        let shared = shared.ok_or_else(|| handle.left_error())?;
+        // Joining again is no remedy for a withdrawn permission, so that cause is reported instead.
+        let withdrawn = handle.ended().filter(|it| it.code == Code::Refused(ErrorCode::Forbidden));
+        let shared =
+            shared.ok_or_else(|| withdrawn.cloned().unwrap_or_else(|| handle.left_error()))?;
         if let Request::ConnectUser(update) = request {
             shared.latest.clone_from(update);
         }

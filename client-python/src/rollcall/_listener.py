@@ -172,12 +172,12 @@ class Listener:
                 self._client._recheck(feed)
         return self._scope.history(page) if self._scope.rooms == (query.get("room"),) else read_history(query, page)
 
-    async def edit(self, revision: int, data: Any, *, room: Name | None = None) -> int:
+    async def edit(self, revision: int, data: Any, *, room: Name | None = None, lock: bool | None = None) -> int:
         """Replaces the data of a message. Returns the revision of the edit.
 
         Requires the `publish` permission, or for a member's own messages the rule `members_edit`.
         """
-        payload = arguments.edit(self._room_or_default(room), revision, data)
+        payload = arguments.edit(self._room_or_default(room), revision, data, lock)
         return int((await self._client._call("EditMessage", payload, self._author()))["revision"])
 
     async def delete(self, revision: int, *, room: Name | None = None, user: Name | None = None) -> int:

@@ -133,6 +133,8 @@ class Room(Listener):
     def _check_joined(self) -> None:
         self._client._check_usable()
         if self not in self._membership.handles:
+            if self._ended and self._ended.code == "forbidden":
+                raise RollcallError(*self._ended.args)
             why = self._ended.message if self._ended else f"this handle has left room {self._room!r}"
             raise RollcallError("not_owner", f"{why}; call join() again")
 

@@ -8,7 +8,6 @@ use serde::de::DeserializeOwned;
 use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::{File as _, Folder};
 use crate::frame::{self, At, FileKind, FrameKind, Preamble};
-use crate::snapshot::open_file;
 
 /// Decodes a file that consists of exactly a header `H` and the replicated state. It must be discarded after an
 /// error.
@@ -130,6 +129,19 @@ impl<H: DeserializeOwned> Decoder<H> {
 
 /// How many bytes are read and buffered at once. Tests use a size that splits their small frames.
 const READ_BYTES: usize = if cfg!(test) { 700 } else { 256 * 1024 };
+
+/// Opens a file and returns it with its length. A missing file is reported as corruption.
+pub(crate) fn open_file<F: Folder>(folder: &F, name: &str) -> Result<(F::File, u64), OpenError> {
+    let file = folder.open(name).map_err(|why| {
+        if why.kind() == std::io::ErrorKind::NotFound {
+            let what = "the file is missing".into();
+            return OpenError::from(Damage { file: name.into(), offset: 0, what });
+        }
+        Failed::new("open", name)(why).into()
+    })?;
+    let length = file.len().map_err(Failed::new("read", name))?;
+    Ok((file, length))
+}
 
 #[cfg(test)]
 mod tests {

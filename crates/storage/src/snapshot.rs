@@ -13,7 +13,7 @@ use rollcall_replica::directory::snapshot::Cursor;
 use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::decoder::Decoder;
+use crate::decoder::{Decoder, open_file};
 use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::{File, Folder};
 use crate::frame::{self, FileKind, FrameKind, Preamble};
@@ -201,19 +201,6 @@ pub(crate) fn read<F: Folder>(
         return Err(Refused::Mixed { file: name }.into());
     }
     Ok(Arc::new(Snapshot { index, epoch, cluster, admissions, directory }))
-}
-
-/// Opens a file and returns it with its length. A missing file is reported as corruption.
-pub(crate) fn open_file<F: Folder>(folder: &F, name: &str) -> Result<(F::File, u64), OpenError> {
-    let file = folder.open(name).map_err(|why| {
-        if why.kind() == std::io::ErrorKind::NotFound {
-            let what = "the file is missing".into();
-            return OpenError::from(Damage { file: name.into(), offset: 0, what });
-        }
-        Failed::new("open", name)(why).into()
-    })?;
-    let length = file.len().map_err(Failed::new("read", name))?;
-    Ok((file, length))
 }
 
 /// Reads a whole file.

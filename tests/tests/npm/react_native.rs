@@ -39,14 +39,19 @@ async fn missing_prerequisites_are_named() {
 }
 
 #[tokio::test]
-async fn wake_checks_the_connection_at_once() {
+async fn wake_checks_a_silent_connection_at_once() {
     let server = Server::with_long_timeouts();
+    // A connection with data in the last second needs no check, so the script repeats the call.
     let script = format!(
         "{CLIENT} const client = await Rollcall.connect({{ servers: ['{}'], timeout: 30000 }}); \
          const sent = []; \
          client.on('message', (it) => it.direction === 'out' && sent.push(JSON.parse(it.text).type)); \
-         client.wake(); \
-         return sent.slice();",
+         for (;;) {{ \
+             sent.length = 0; \
+             client.wake(); \
+             if (sent.length > 0) return sent.slice(); \
+             await new Promise((resolve) => setTimeout(resolve, 100)); \
+         }}",
         server.url()
     );
     assert_eq!(in_hermes("app", &script).await, json!(["Ping"]));

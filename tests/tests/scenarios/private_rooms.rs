@@ -136,7 +136,7 @@ async fn revocation_ends_withdrawn_rooms_and_resumes_the_others(language: Langua
         client.expect(handle, json!({ "type": "end", "code": "forbidden" })).await;
     }
     assert_eq!(backend.expect_push("UserDisconnected").await["username"], "secret/ann");
-    client.fails("send", json!({ "handle": "handled", "data": 1 }), "not_owner").await;
+    client.fails("send", json!({ "handle": "handled", "data": 1 }), "forbidden").await;
     client.call("leave", json!({ "handle": "handled" })).await;
     app.grant(&["hall", "secret"]);
     client.join("again", json!({ "room": "secret" })).await;
@@ -151,6 +151,7 @@ async fn a_member_who_may_only_watch_gets_forbidden(language: Language) {
     app.provide(&watcher());
     client.call("refresh_token", json!({})).await;
     client.expect("refreshed", json!({ "type": "end", "code": "forbidden" })).await;
+    client.fails("send", json!({ "handle": "refreshed", "data": 1 }), "forbidden").await;
     client.fails("join", ann("refused", json!({})), "forbidden").await;
 
     app.grant(&["hall"]);

@@ -109,6 +109,11 @@ test("messages that wait for a handler are amended, also beyond the backlog", as
   assert.deepEqual(await until("message live"), ["message edited", ...rest, "message live"]);
 });
 
+test("a handle's edit passes on its lock", async () => {
+  const room = await (await connect()).listen("locked");
+  await assert.rejects(room.edit(1, "removed", { lock: "yes" }), { field: "lock" });
+});
+
 test("a feed ends with any of its rooms, unless it is partial", async () => {
   const reader = await connect("abc");
   const feed = await reader.listen(["a", "b"]);
