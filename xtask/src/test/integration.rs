@@ -51,7 +51,7 @@ pub(super) fn skip_args(names: impl IntoIterator<Item = &'static str>) -> Vec<&'
 
 /// The `wire` and `clients` tests that are skipped on gateways, each with its reason. `docs/internals/gateways.md`
 /// describes how gateways differ.
-pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 22] = [
+pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 23] = [
     ("arguments::", INDEPENDENT_OF_BACKEND),
     ("attacks::", INDEPENDENT_OF_BACKEND),
     ("authorization::revocation::without_a_quorum", "a single gateway is available"),
@@ -73,6 +73,7 @@ pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 22] = [
     ("first_release::storage_metrics_are_exported", "gateways have no journal"),
     ("http::http_lookup_without_a_leader_returns_503", "gateways have no member list"),
     ("metrics::metrics_report_limits_and_process_resources", "test gateways have a data directory"),
+    ("older_clients::", "gateways without a broker have no unordered messages"),
     (
         "operators::listen_inside_serves_peers_and_metrics_on_a_separate_address",
         "gateways use the client address",

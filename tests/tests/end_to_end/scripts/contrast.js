@@ -58,6 +58,9 @@ function* texts() {
   }
 }
 
+// A line can start to fade in after the test has waited for animations.
+for (const animation of document.getAnimations()) if (animation.playState === "running") animation.finish();
+
 let count = 0;
 const bad = [];
 for (const { element, words, style } of texts()) {
