@@ -40,7 +40,7 @@ use pusher::DevApp;
 ///
 /// Each server stores its state in a subdirectory of --data-dir. Without --data-dir or --in-memory, a temporary
 /// directory is used and removed on exit. Tuning flags apply to every server. The room of the cursors example,
-/// unordered-cursors, has unordered messages, unless unordered_transient is set or a [[rooms]] rule matches the room.
+/// unordered-cursors, has unordered messages, unless unordered_transient is set or a room rule matches the room.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Dev {

@@ -188,7 +188,7 @@ pub(crate) const ROWS: &[Row] = &[
         systems: &[Rollcall, SocketIo],
         metrics: &[Metric::FirstVisit, Metric::NextVisit, Metric::FirstDownload],
         aims: &[
-            Aim(Rollcall, Metric::FirstVisit, 1.5, Some(SocketIo)),
+            Aim(Rollcall, Metric::FirstVisit, 1.35, Some(SocketIo)),
             Aim(Rollcall, Metric::NextVisit, 1.2, Some(SocketIo)),
         ],
         ..CHAT
