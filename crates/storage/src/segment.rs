@@ -9,7 +9,6 @@ use crate::folder::{File, Folder};
 use crate::frame::{self, FileKind, FrameKind, Preamble};
 use crate::names;
 use crate::record::{End, SegmentHead};
-use crate::recovery::Found;
 
 /// The default length of a journal segment file. It is longer if one group of records needs more.
 pub(crate) const BYTES: u64 = 16 << 20;
@@ -131,8 +130,13 @@ pub(crate) fn make<F: Folder>(
 }
 
 /// Seals a segment left by an earlier process, recording that the journal continues in the next one.
-pub(crate) fn seal<F: Folder>(folder: &F, found: &Found) -> Result<(), Failed> {
-    let Found { format, end: End { number, salt, offset }, frames, .. } = *found;
+pub(crate) fn seal<F: Folder>(
+    folder: &F,
+    format: Format,
+    end: End,
+    frames: u64,
+) -> Result<(), Failed> {
+    let End { number, salt, offset } = end;
     let name = names::journal(number);
     let file = folder.open(&name).map_err(Failed::new("open", &name))?;
     let (marked, buffer) = Default::default();

@@ -1,6 +1,6 @@
 //! Tests of `unordered_transient`: messages with `store: false` that bypass the log.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rollcall_tests::{
     api::{Events, JSON, publish, send},
@@ -14,7 +14,7 @@ use rollcall_tests::{
     wire::{Client, eventually, failed, log_in, revision},
 };
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const FLAG: &str = "--unordered-transient";
 
@@ -275,6 +275,10 @@ async fn a_peer_drops_a_message_that_arrives_after_its_senders_revocation() {
     eventually("a message is dropped as revoked", async || {
         attempt += 1;
         let subject = format!("ann{attempt}");
+        // A revocation takes effect at the next full second. Start shortly before it, because a longer cut closes the
+        // connection.
+        let millis = UNIX_EPOCH.elapsed().unwrap().subsec_millis();
+        sleep(Duration::from_millis(u64::from((1850 - millis) % 1000))).await;
         cluster.cut(&followers[..1], &followers[1..]);
         publish(from, &bearer(&subject), &json!({ "room": "a", "data": 1, "store": false })).await;
         let body = json!({ "sub": subject }).to_string();

@@ -87,7 +87,7 @@ impl<F: Folder> Journal<F> {
         }
         let (segment, kept) = made?;
         if let Some(found) = found.back() {
-            segment::seal(&folder, found)?;
+            segment::seal(&folder, found.format, found.end, found.frames)?;
         }
         let segments: VecDeque<_> = found.iter().map(Found::to_retained).chain([kept]).collect();
         remove_leftovers(&folder, &stored, segments.iter().map(|it| it.number), base)?;
