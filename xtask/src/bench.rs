@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, tools};
+use crate::{dev, npm, tools};
 
 /// Prepares the servers and runs the comparison benchmark with `args`.
 pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
@@ -17,7 +17,7 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string());
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
         dev::build_release(workspace)?;
-        for server in ["redis-server", "nats-server"] {
+        for server in ["redis-server", "nats-server", "etcd"] {
             // A failed installation is not fatal: the benchmark reports missing products and measures the rest.
             tools::server(workspace, "the comparison", server)
                 .unwrap_or_else(|error| eprintln!("note: {error}"));
@@ -33,15 +33,20 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
     program.args(args).status(&workspace.root)
 }
 
-/// Installs Socket.IO and its Redis adapter, and returns the `node_modules` directory.
+/// Installs the competitors from npm and our own package, and returns the `node_modules` directory.
 fn packages(workspace: &Workspace) -> Result<PathBuf> {
     tools::node(workspace)?;
-    let dir = workspace.root.join("target/tools/socket-io");
+    let dir = workspace.root.join("target/tools/bench");
     std::fs::create_dir_all(&dir)?;
     Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund --prefix .")
-        .args(PACKAGES)
+        .args(PACKAGES.split_whitespace())
         .run(&dir)?;
+    npm::run(workspace)?;
+    npm::install(workspace, &dir)?;
     Ok(dir.join("node_modules"))
 }
 
-const PACKAGES: [&str; 3] = ["socket.io@4.8.4", "@socket.io/redis-adapter@8.3.0", "redis@4.7.1"];
+/// Later versions of `@y/websocket-server` need a prerelease of Yjs 14, and no longer include LevelDB.
+const PACKAGES: &str = "socket.io@4.8.4 @socket.io/redis-adapter@8.3.0 redis@4.7.1 \
+    yjs@13.6.33 ws@8.23.3 y-websocket@3.1.0 @y/websocket-server@0.1.1 \
+    @hocuspocus/server@4.7.0 @hocuspocus/provider@4.7.0 @hocuspocus/extension-database@4.7.0";

@@ -12,12 +12,16 @@ use crate::{
 
 pub(crate) fn new(plan: &Plan, urls: Vec<String>) -> Box<dyn Client> {
     match plan.system {
-        System::Rollcall | System::RollcallDisk | System::RollcallUnordered | System::Baseline => {
-            Box::new(rollcall::Rollcall::new(urls))
-        }
+        System::Rollcall
+        | System::RollcallDisk
+        | System::RollcallUnordered
+        | System::RollcallThreads
+        | System::Baseline => Box::new(rollcall::Rollcall::new(urls)),
         System::RollcallPusher | System::Sockudo => Box::<pusher::Pusher>::default(),
         System::SocketIo => Box::<socket_io::SocketIo>::default(),
         System::Nats | System::Jetstream => Box::<nats::Nats>::default(),
-        System::Redis => unreachable!("Redis appears only in request workloads"),
+        System::Redis | System::Etcd | System::NatsKv | System::YWebsocket | System::Hocuspocus => {
+            unreachable!("its workloads have no simulated users")
+        }
     }
 }

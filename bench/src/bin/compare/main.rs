@@ -5,6 +5,7 @@
 mod chart;
 mod client;
 mod clients;
+mod conditional;
 mod generator;
 mod http;
 mod interference;
@@ -28,6 +29,7 @@ mod usage;
 mod websocket;
 mod worker;
 mod workloads;
+mod yjs;
 
 use std::{
     fs::File,
@@ -45,7 +47,7 @@ use rows::{ROWS, Row};
 use table::{Cell, Measured};
 use turns::Schedule;
 
-/// Compare Rollcall with Socket.IO, NATS, Sockudo and Redis on this machine
+/// Compare Rollcall with Socket.IO, NATS, Sockudo, Redis, etcd and two Yjs servers on this machine
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench", after_help = NOTES)]
 struct Options {
@@ -105,8 +107,9 @@ RESULTS
   docs/internals/benchmarking.md describes the method.
 
 REQUIREMENTS
-  Redis, NATS and Chromium are installed from Debian's packages and Socket.IO from npm, where possible. REDIS_BIN,
-  NATS_BIN, NODE_BIN, CHROMIUM_BIN and SOCKUDO_BIN override the executables on PATH. Missing systems are skipped.
+  Redis, NATS, etcd and Chromium are installed from Debian's packages, and Socket.IO and the Yjs servers from npm,
+  where possible. Hocuspocus needs Node.js 22. REDIS_BIN, NATS_BIN, ETCD_BIN, NODE_BIN, CHROMIUM_BIN and SOCKUDO_BIN
+  override the executables on PATH. Missing systems are skipped.
   ROLLCALL_BASELINE_BIN adds an earlier release to the chat, broadcast and HTTP rows.
   The chat and broadcast rows need a hard limit of 16,000 open files.";
 
@@ -238,6 +241,9 @@ impl Options {
         };
         if row.workload == Workload::PageLoad {
             programs::chromium()?;
+        }
+        if matches!(row.workload, Workload::Yjs(_)) {
+            programs::node()?;
         }
         if system == System::SocketIo && row.servers > 1 {
             programs::find(System::Redis)?;

@@ -108,6 +108,8 @@ pub(crate) enum Workload {
         operation: Operation,
         in_flight: usize,
     },
+    ConditionalWrites,
+    Yjs(Editing),
 }
 
 impl Workload {
@@ -115,6 +117,14 @@ impl Workload {
     pub(crate) const fn is_concurrent(self) -> bool {
         matches!(self, Self::Idle { .. } | Self::Memory)
     }
+}
+
+/// What the editors of a Yjs workload do. `yjs-editors.mjs` receives the variant's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Editing {
+    Typing,
+    HeldKey,
+    Open,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,12 +140,17 @@ pub(crate) enum System {
     RollcallDisk,
     RollcallUnordered,
     RollcallPusher,
+    RollcallThreads,
     Baseline,
     SocketIo,
     Nats,
     Jetstream,
     Sockudo,
     Redis,
+    Etcd,
+    NatsKv,
+    YWebsocket,
+    Hocuspocus,
 }
 
 impl System {
@@ -145,6 +160,7 @@ impl System {
             Self::RollcallDisk => "Rollcall on disk",
             Self::RollcallUnordered => "Rollcall, unordered",
             Self::RollcallPusher => "Rollcall, Pusher protocol",
+            Self::RollcallThreads => "Rollcall, 32 threads",
             Self::Baseline => "Baseline Rollcall",
             Self::SocketIo if servers == 1 => "Socket.IO",
             Self::SocketIo => "Socket.IO with Redis",
@@ -152,6 +168,10 @@ impl System {
             Self::Jetstream => "NATS JetStream",
             Self::Sockudo => "Sockudo",
             Self::Redis => "Redis",
+            Self::Etcd => "etcd",
+            Self::NatsKv => "NATS KV",
+            Self::YWebsocket => "y-websocket",
+            Self::Hocuspocus => "Hocuspocus",
         }
     }
 

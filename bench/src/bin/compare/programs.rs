@@ -9,8 +9,8 @@ use std::{
 
 use crate::plan::System;
 
-/// The variable that names the `node_modules` directory with Socket.IO, as an absolute path.
-pub(crate) const PACKAGES: &str = "BENCH_PACKAGES";
+/// The variable that names the `node_modules` directory with Socket.IO and the Yjs packages, as an absolute path.
+const PACKAGES: &str = "BENCH_PACKAGES";
 
 /// The benchmarked system's executable: the one that its environment variable names, or else the one on `PATH`.
 pub(crate) fn find(system: System) -> Result<PathBuf, String> {
@@ -19,18 +19,26 @@ pub(crate) fn find(system: System) -> Result<PathBuf, String> {
         | System::RollcallDisk
         | System::RollcallUnordered
         | System::RollcallPusher
+        | System::RollcallThreads
         | System::Baseline => ("ROLLCALL_BIN", "rollcall"),
-        System::SocketIo if env::var_os(PACKAGES).is_none() => {
-            return Err(format!(
-                "{PACKAGES} is not set; run `cargo xtask bench` to install Socket.IO"
-            ));
-        }
-        System::SocketIo => ("NODE_BIN", "node"),
-        System::Nats | System::Jetstream => ("NATS_BIN", "nats-server"),
+        System::SocketIo | System::YWebsocket | System::Hocuspocus => return node(),
+        System::Etcd => ("ETCD_BIN", "etcd"),
+        System::Nats | System::Jetstream | System::NatsKv => ("NATS_BIN", "nats-server"),
         System::Sockudo => ("SOCKUDO_BIN", "sockudo"),
         System::Redis => ("REDIS_BIN", "redis-server"),
     };
     locate(variable, name)
+}
+
+/// Node.js, if the packages for it are installed.
+pub(crate) fn node() -> Result<PathBuf, String> {
+    packages().and_then(|_| locate("NODE_BIN", "node"))
+}
+
+pub(crate) fn packages() -> Result<String, String> {
+    env::var(PACKAGES).map_err(|_| {
+        format!("{PACKAGES} is not set; run `cargo xtask bench` to install the npm packages")
+    })
 }
 
 pub(crate) fn chromium() -> Result<PathBuf, String> {
@@ -58,13 +66,17 @@ pub(crate) fn describe(baseline: Option<&Path>) -> String {
     let cpu = read("/proc/cpuinfo");
     let model = cpu.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let version = |program: Option<&Path>| output(Command::new(program?).arg("--version"));
-    let packages = ["socket.io", "@socket.io/redis-adapter"].map(|name| {
-        let manifest = read(&format!("{}/{name}/package.json", env::var(PACKAGES).ok()?));
-        let manifest: serde_json::Value = serde_json::from_str(&manifest).ok()?;
-        Some(format!("{name} {}", manifest["version"].as_str()?))
-    });
+    let packages =
+        ["socket.io", "@socket.io/redis-adapter", "@y/websocket-server", "@hocuspocus/server"].map(
+            |name| {
+                let manifest = read(&format!("{}/{name}/package.json", env::var(PACKAGES).ok()?));
+                let manifest: serde_json::Value = serde_json::from_str(&manifest).ok()?;
+                Some(format!("{name} {}", manifest["version"].as_str()?))
+            },
+        );
     let programs = [
-        ("Node.js", find(System::SocketIo).ok()),
+        ("Node.js", node().ok()),
+        ("etcd", find(System::Etcd).ok()),
         ("Redis", find(System::Redis).ok()),
         ("NATS", find(System::Nats).ok()),
         ("Sockudo", find(System::Sockudo).ok()),

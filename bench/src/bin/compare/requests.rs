@@ -2,7 +2,7 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use rollcall_loadgen::{Link, request_all, request_for};
+use rollcall_loadgen::{Link, Outcome, request_all, request_for};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
@@ -21,13 +21,7 @@ pub(crate) fn measure(
     turn: usize,
 ) -> Result<Sample> {
     if plan.system == System::Redis {
-        // Use as many threads as `rollcall bench` does.
-        let threads = std::thread::available_parallelism()?.get().div_ceil(2);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(threads)
-            .enable_all()
-            .build()?;
-        return runtime.block_on(redis(plan, servers, operation, in_flight));
+        return runtime()?.block_on(redis(plan, servers, operation, in_flight));
     }
     let workload = match operation {
         Operation::Write => "connect",
@@ -65,6 +59,12 @@ pub(crate) fn measure(
     Ok(sample)
 }
 
+/// A runtime with as many threads as `rollcall bench` uses.
+pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let threads = std::thread::available_parallelism()?.get().div_ceil(2);
+    tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()
+}
+
 async fn redis(
     plan: &Plan,
     servers: &Servers,
@@ -86,7 +86,10 @@ async fn redis(
             Redis::new(operation, replicas, fastrand::u64(..KEYS)..u64::MAX),
         ));
     }
-    let outcome = request_for(links, in_flight, plan.duration, &servers.pids()).await?;
+    sample(&request_for(links, in_flight, plan.duration, &servers.pids()).await?)
+}
+
+pub(crate) fn sample(outcome: &Outcome) -> Result<Sample> {
     if !outcome.errors.is_empty() || outcome.done() == 0 {
         return Err(format!("requests failed: {:?}", outcome.errors).into());
     }

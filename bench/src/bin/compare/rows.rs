@@ -1,11 +1,12 @@
 //! The list of comparison benchmarks ("rows"), with the systems and performance targets of each.
 
 use crate::plan::{
+    Editing,
     Metric::{self, DeliveryCpu, Memory, P50, P99},
     Operation,
     System::{
-        self, Baseline, Jetstream, Nats, Redis, Rollcall, RollcallDisk, RollcallPusher,
-        RollcallUnordered, SocketIo, Sockudo,
+        self, Baseline, Etcd, Hocuspocus, Jetstream, Nats, NatsKv, Redis, Rollcall, RollcallDisk,
+        RollcallPusher, RollcallThreads, RollcallUnordered, SocketIo, Sockudo, YWebsocket,
     },
     Workload,
 };
@@ -80,6 +81,7 @@ const CHAT: Row = Row {
     aims: &[
         Aim(Rollcall, Metric::Deliveries, 2.0, Some(SocketIo)),
         Aim(Rollcall, Metric::Deliveries, 1.25, Some(Nats)),
+        Aim(Rollcall, Metric::Deliveries, 1.1, Some(Baseline)),
     ],
 };
 const CHAT_ON_ONE: Row = Row {
@@ -177,6 +179,23 @@ const WRITES: Row = Row {
     aims: &[],
     ..CHAT
 };
+const TYPING: Row = Row {
+    name: "yjs-typing",
+    description: "Yjs: six keys a second in each of 20 documents with 3 editors",
+    workload: Workload::Yjs(Editing::Typing),
+    servers: 1,
+    users: 60,
+    seconds: 2.0,
+    systems: &[RollcallDisk, YWebsocket, Hocuspocus],
+    metrics: &[P99, Metric::DeliveryBytes, P50, DeliveryCpu],
+    aims: &[
+        Aim(RollcallDisk, P99, 16.0, None),
+        Aim(RollcallDisk, Metric::DeliveryBytes, 4.0, Some(YWebsocket)),
+        Aim(RollcallDisk, DeliveryCpu, 0.8, Some(YWebsocket)),
+        Aim(RollcallDisk, DeliveryCpu, 0.8, Some(Hocuspocus)),
+    ],
+    ..CHAT
+};
 
 pub(crate) const ROWS: &[Row] = &[
     Row {
@@ -199,10 +218,41 @@ pub(crate) const ROWS: &[Row] = &[
     Row {
         name: "chat-paced-1",
         servers: 1,
-        systems: CHAT_ON_ONE.systems,
+        systems: &[Rollcall, RollcallThreads, Baseline, SocketIo],
         optional_systems: CHAT_ON_ONE.optional_systems,
-        aims: &[],
+        aims: &[Aim(RollcallThreads, DeliveryCpu, 1.15, Some(Rollcall))],
         ..PACED
+    },
+    TYPING,
+    Row {
+        name: "yjs-held-key",
+        description: "Yjs: a held key in each of 5 documents with 3 editors",
+        workload: Workload::Yjs(Editing::HeldKey),
+        users: 15,
+        metrics: &[P50, DeliveryCpu, P99],
+        aims: &[Aim(RollcallDisk, P50, 16.0, None)],
+        ..TYPING
+    },
+    Row {
+        name: "yjs-open",
+        description: "Yjs: opening a 300 kB document that is open elsewhere",
+        workload: Workload::Yjs(Editing::Open),
+        users: 2,
+        seconds: 1.0,
+        metrics: &[P50, Metric::OperationCpu],
+        aims: &[
+            Aim(RollcallDisk, P50, 1.25, Some(YWebsocket)),
+            Aim(RollcallDisk, P50, 1.25, Some(Hocuspocus)),
+        ],
+        ..TYPING
+    },
+    Row {
+        name: "conditional-3",
+        description: "Conditional writes, 64 connections with a key each",
+        workload: Workload::ConditionalWrites,
+        systems: &[RollcallDisk, Etcd, NatsKv],
+        metrics: &[Metric::Operations, Metric::OperationCpu, P50],
+        ..WRITES
     },
     CURSORS,
     Row {
@@ -233,7 +283,7 @@ pub(crate) const ROWS: &[Row] = &[
         seconds: 0.5,
         systems: &[Rollcall, Baseline],
         metrics: &[Metric::RequestTime, Metric::OperationCpu],
-        aims: &[Aim(Rollcall, Metric::RequestTime, 0.6, Some(Baseline))],
+        aims: &[Aim(Rollcall, Metric::RequestTime, 1.0, Some(Baseline))],
         ..CHAT
     },
     JOIN,

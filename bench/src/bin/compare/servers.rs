@@ -45,9 +45,12 @@ impl Servers {
             | System::RollcallDisk
             | System::RollcallUnordered
             | System::RollcallPusher
+            | System::RollcallThreads
             | System::Baseline => servers.rollcall(plan)?,
             System::SocketIo => servers.socket_io(plan)?,
-            System::Nats | System::Jetstream => servers.nats(plan)?,
+            System::Nats | System::Jetstream | System::NatsKv => servers.nats(plan)?,
+            System::Etcd => servers.etcd(plan)?,
+            System::YWebsocket | System::Hocuspocus => servers.yjs(plan)?,
             System::Sockudo => servers.sockudo(plan)?,
             System::Redis => servers.redis(&servers.ports.clone())?,
         }
@@ -96,8 +99,17 @@ impl Servers {
             );
             // Set these limits through environment variables instead of flags, because an older server binary
             // ignores variables that it does not know.
-            command.env("ROLLCALL_SESSION_MESSAGES_S", UNLIMITED);
-            command.env("ROLLCALL_SESSION_TRANSIENT_S", UNLIMITED);
+            let lifted: &[_] = match plan.workload {
+                Workload::Yjs(_) => &[],
+                Workload::ConditionalWrites => {
+                    &["SESSION_MESSAGES_S", "PUBLISH_MESSAGES_S", "LINK_REQUESTS_S"]
+                }
+                _ => &["SESSION_MESSAGES_S", "SESSION_TRANSIENT_S"],
+            };
+            command.envs(lifted.iter().map(|limit| (format!("ROLLCALL_{limit}"), UNLIMITED)));
+            command.envs(
+                (plan.system == System::RollcallThreads).then_some(("ROLLCALL_THREADS", "32")),
+            );
             command.envs(slow_heartbeat(plan, "ROLLCALL_HEARTBEAT_MS"));
             self.spawn(port, &mut command)?;
         }
@@ -119,7 +131,7 @@ impl Servers {
         self.redis(&redis)?;
         for port in self.ports.clone() {
             let mut command = command(&plan.program, &format!("socket-io.cjs {port}"));
-            command.env("NODE_PATH", env::var(programs::PACKAGES)?).env("NODE_ENV", "production");
+            command.env("NODE_PATH", programs::packages()?).env("NODE_ENV", "production");
             command
                 .envs(redis.iter().map(|port| ("REDIS_URL", format!("redis://127.0.0.1:{port}"))));
             command.envs(slow_heartbeat(plan, "PING_INTERVAL_MS"));
@@ -128,6 +140,40 @@ impl Servers {
                 command.env("TLS_CERT", "cert.pem").env("TLS_KEY", "key.pem");
             }
             self.spawn(port, &mut command)?;
+        }
+        Ok(())
+    }
+
+    /// Starts a Yjs server with its persistence. The data directory must have `node_modules`.
+    fn yjs(&mut self, plan: &Plan) -> Result {
+        fs::write(self.directory.join("hocuspocus.mjs"), include_str!("hocuspocus.mjs"))?;
+        let port = self.ports[0].to_string();
+        let script = match plan.system {
+            System::Hocuspocus => "hocuspocus.mjs",
+            _ => "node_modules/@y/websocket-server/src/server.js",
+        };
+        let mut command = command(&plan.program, &format!("{script} {port}"));
+        command.envs([("HOST", "127.0.0.1"), ("PORT", &port), ("YPERSISTENCE", "leveldb")]);
+        self.spawn(self.ports[0], command.env("NODE_ENV", "production"))
+    }
+
+    fn etcd(&mut self, plan: &Plan) -> Result {
+        let url = |port: u16| format!("http://127.0.0.1:{port}");
+        let members: Vec<_> =
+            self.ports.clone().into_iter().zip(self.free_ports(plan.servers)?).collect();
+        let cluster: Vec<_> =
+            members.iter().map(|(port, peer)| format!("n{port}={}", url(*peer))).collect();
+        for (port, peer) in members {
+            let (client, peer, cluster) = (url(port), url(peer), cluster.join(","));
+            let arguments = format!(
+                "--name n{port} --listen-client-urls {client} --advertise-client-urls {client} \
+                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster {cluster}"
+            );
+            self.spawn(port, &mut command(&plan.program, &arguments))?;
+        }
+        for port in self.ports.clone() {
+            let health = || query(port, "GET /health HTTP/1.0\r\n\r\n", "HTTP/1.0 200");
+            self.until("an etcd quorum", health)?;
         }
         Ok(())
     }
@@ -165,7 +211,7 @@ impl Servers {
                     routes[index]
                 );
             }
-            if plan.system == System::Jetstream {
+            if plan.system != System::Nats {
                 config += &format!("jetstream {{ store_dir: n{index} }}\n");
             }
             fs::write(self.directory.join(format!("{port}.conf")), config)?;
@@ -175,21 +221,31 @@ impl Servers {
         for &port in &tcp {
             self.until("the NATS routes", || query(port, "", "INFO").filter(lists_all))?;
         }
-        if plan.system == System::Jetstream {
+        if plan.system != System::Nats {
             self.create_stream(plan, tcp[0])?;
+        }
+        if plan.system == System::NatsKv {
+            self.ports = tcp;
         }
         Ok(())
     }
 
-    /// Creates one JetStream stream for all rooms, as large as Rollcall's default history.
+    /// Creates one JetStream stream for all rooms, as large as Rollcall's default history, or the stream of a
+    /// key-value bucket.
     fn create_stream(&mut self, plan: &Plan, port: u16) -> Result {
-        let stream = json!({
-            "name": "chat", "subjects": ["chat.*"], "storage": "memory",
-            "num_replicas": plan.servers, "max_bytes": 64 << 20, "max_consumers": 1_000_000,
-        });
-        let body = stream.to_string();
+        let stream = match plan.system {
+            System::NatsKv => json!({
+                "name": "KV_bench", "subjects": ["$KV.bench.>"], "storage": "file", "discard": "new",
+                "num_replicas": plan.servers, "max_msgs_per_subject": 1,
+            }),
+            _ => json!({
+                "name": "chat", "subjects": ["chat.*"], "storage": "memory",
+                "num_replicas": plan.servers, "max_bytes": 64 << 20, "max_consumers": 1_000_000,
+            }),
+        };
+        let (name, body) = (stream["name"].as_str().unwrap_or_default(), stream.to_string());
         let request = format!(
-            "CONNECT {{}}\r\nSUB reply 1\r\nPUB $JS.API.STREAM.CREATE.chat reply {}\r\n{body}\r\n",
+            "CONNECT {{}}\r\nSUB reply 1\r\nPUB $JS.API.STREAM.CREATE.{name} reply {}\r\n{body}\r\n",
             body.len()
         );
         let leader = self.until("the JetStream stream", || {

@@ -50,6 +50,15 @@ impl Reading {
     }
 }
 
+/// The CPU time in microseconds that the thread with this name has used.
+#[allow(dead_code, reason = "only `figures` uses it")]
+pub(crate) fn thread_micros(pid: u32, name: &str) -> Option<f64> {
+    let read = |thread: &fs::DirEntry, file| fs::read_to_string(thread.path().join(file)).ok();
+    let mut threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
+    let thread = threads.find(|it| read(it, "comm").is_some_and(|it| it.trim_end() == name))?;
+    Some(first_number(&read(&thread, "schedstat")?)? as f64 / 1e3)
+}
+
 /// Resident anonymous memory, which excludes executables and the kernel's socket buffers.
 pub(crate) fn memory_kib(pids: &[u32]) -> Result<f64, Box<dyn Error>> {
     let of = |pid| -> Result<f64, Box<dyn Error>> {

@@ -5,6 +5,7 @@ use std::{path::Path, time::Duration};
 
 use crate::{
     client::Input,
+    conditional,
     generator::Generator,
     http,
     ledger::quantile,
@@ -13,6 +14,7 @@ use crate::{
     requests,
     servers::Servers,
     usage::{CpuMeter, memory_kib},
+    yjs::Editors,
 };
 
 /// Starts a contestant's servers and users, and warms them up.
@@ -44,6 +46,14 @@ pub(crate) fn start<'a>(plan: &'a Plan, directory: &'a Path) -> Result<Box<dyn C
                 requests::measure(plan, &servers, operation, in_flight, turn)
             }))
         }
+        Workload::ConditionalWrites => {
+            let (servers, mut turn) = (Servers::start(plan, directory)?, 0);
+            Box::new(Turns(move || {
+                turn += 1;
+                requests::runtime()?.block_on(conditional::measure(plan, &servers, turn))
+            }))
+        }
+        Workload::Yjs(editing) => Box::new(Editors::start(plan, editing, directory)?),
         Workload::Idle { .. } => {
             let (mut run, control) = (Run::new(plan, directory)?, directory.join("control"));
             std::fs::create_dir(&control)?;

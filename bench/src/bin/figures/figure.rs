@@ -7,7 +7,7 @@ use futures::{FutureExt as _, future::LocalBoxFuture};
 use rustix::process::Signal;
 
 use crate::{
-    attacks, burst, capacity, disk, herd, history, messages,
+    attacks, burst, capacity, disk, herd, history, messages, node,
     outage::{self, Outage, Role},
     revocations, scale, sessions, state, store, webhooks, writes,
 };
@@ -174,6 +174,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     capacity::CURSORS,
     capacity::GATEWAYS,
     capacity::COSTS,
+    node::COSTS,
     sessions::SESSIONS,
     history::EVICTION,
     history::MEMORY,

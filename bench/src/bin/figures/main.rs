@@ -14,6 +14,7 @@ mod herd;
 mod history;
 mod link;
 mod messages;
+mod node;
 mod outage;
 mod probe;
 mod report;

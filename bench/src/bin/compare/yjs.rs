@@ -1,0 +1,87 @@
+//! The Yjs workloads. Each system's own provider runs in `yjs-editors.mjs`; this side measures the server.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    path::Path,
+    process::{Child, ChildStdout, Stdio},
+    time::Duration,
+};
+
+use serde::Deserialize;
+
+use crate::{
+    ledger::quantile,
+    plan::{Contestant, Editing, Metric, Plan, Result, Sample, System},
+    programs,
+    servers::{Servers, command},
+    usage::CpuMeter,
+};
+
+pub(crate) struct Editors {
+    /// The script, which exits when its input closes.
+    child: Child,
+    output: BufReader<ChildStdout>,
+    servers: Servers,
+    editing: Editing,
+    duration: Duration,
+}
+
+#[derive(Deserialize)]
+struct Turn {
+    /// The milliseconds that each delivery or opening took.
+    times: Vec<f64>,
+    bytes: Option<f64>,
+}
+
+impl Editors {
+    pub(crate) fn start(plan: &Plan, editing: Editing, directory: &Path) -> Result<Self> {
+        // ES modules ignore `NODE_PATH`.
+        std::os::unix::fs::symlink(programs::packages()?, directory.join("node_modules"))?;
+        fs::write(directory.join("yjs-editors.mjs"), include_str!("yjs-editors.mjs"))?;
+        let servers = Servers::start(plan, directory)?;
+        let (provider, url) = match plan.system {
+            System::YWebsocket => ("y-websocket", format!("ws://127.0.0.1:{}", servers.ports[0])),
+            System::Hocuspocus => ("hocuspocus", format!("ws://127.0.0.1:{}", servers.ports[0])),
+            _ => ("rollcall", servers.urls().remove(0)),
+        };
+        let arguments =
+            format!("--no-warnings yjs-editors.mjs {provider} {url} {editing:?} {}", plan.users);
+        let mut node = command(&programs::node()?, &arguments);
+        let mut child =
+            node.current_dir(directory).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let output = BufReader::new(child.stdout.take().expect("it is piped"));
+        let mut editors = Self { child, output, servers, editing, duration: plan.duration };
+        editors.read_line()?;
+        Ok(editors)
+    }
+
+    fn read_line(&mut self) -> Result<String> {
+        let mut line = String::new();
+        match self.output.read_line(&mut line)? {
+            0 => Err("the editors exited".into()),
+            _ => Ok(line),
+        }
+    }
+}
+
+impl Contestant for Editors {
+    fn turn(&mut self) -> Result<Sample> {
+        let cpu = CpuMeter::start(&self.servers.pids());
+        writeln!(self.child.stdin.as_ref().expect("it is piped"), "{}", self.duration.as_millis())?;
+        let Turn { times, bytes } = serde_json::from_str(&self.read_line()?)?;
+        if times.is_empty() {
+            return Err("the turn was too short for a keystroke".into());
+        }
+        let cpu = cpu.micros() / times.len() as f64;
+        let mut times: Vec<_> = times.iter().map(|ms| Duration::from_secs_f64(ms / 1e3)).collect();
+        let mut millis = |share| quantile(&mut times, share).as_secs_f64() * 1e3;
+        let mut sample = Sample::from([(Metric::P50, millis(0.5)), (Metric::P99, millis(0.99))]);
+        sample.insert(
+            if self.editing == Editing::Open { Metric::OperationCpu } else { Metric::DeliveryCpu },
+            cpu,
+        );
+        sample.extend(bytes.map(|bytes| (Metric::DeliveryBytes, bytes)));
+        Ok(sample)
+    }
+}

@@ -1,0 +1,91 @@
+//! The CPU time of the one thread that orders and applies every write, which limits a server however many cores it has.
+
+use std::ops::Range;
+
+use futures::FutureExt as _;
+use rollcall_tests::{
+    cluster::Cluster,
+    server::{Server, StorageMode, binary},
+};
+
+use crate::{
+    figure::{Figure, row},
+    history::baseline,
+    link::Link,
+    turns::{self, compare, data, scaled, take_turns},
+    usage::thread_micros,
+};
+
+pub(crate) const COSTS: Figure = Figure {
+    name: "capacity-node",
+    description: "One connection writes to 500 rooms without listeners, after the history is full. Another thread \
+           serves it. This build takes turns with ROLLCALL_BASELINE_BIN, in memory, and then on disk alone with \
+           the leader of three. All rows are the node thread's CPU time per write.",
+    rows: &[
+        row("stored message: baseline", "µs"),
+        row("stored message: this build", "µs"),
+        row("stored message: this build / baseline", "").at_most(0.6),
+        row("set: baseline", "µs"),
+        row("set: this build", "µs"),
+        row("set: this build / baseline", "").at_most(1.1),
+        row("stored message on disk: one server", "µs"),
+        row("stored message on disk: leader of three", "µs"),
+        row("leader / one server", ""),
+    ],
+    measure: |_| costs().boxed_local(),
+};
+
+async fn costs() -> Vec<f64> {
+    let mut values = vec![f64::NAN; 6];
+    if let Some(baseline) = baseline() {
+        let servers = [baseline, binary()].map(|it| turns::start(&it, &[THREADS]));
+        values = [publish, set].map(|write| measure(servers.each_ref(), write)).concat();
+    }
+    let mut clusters = Vec::new();
+    for size in [1, 3] {
+        let mut cluster = Cluster::direct(size, StorageMode::OnDisk).await;
+        for id in 1..=size {
+            cluster.server_mut(id).wrap(turns::environment(&[THREADS]));
+            cluster.restart(id).await;
+            cluster.wait_admitted(id).await;
+        }
+        clusters.push((cluster.leader().await, cluster));
+    }
+    values.extend(measure([0, 1].map(|at| clusters[at].1.server(clusters[at].0)), publish));
+    values
+}
+
+fn measure(servers: [&Server; 2], write: fn(&mut Link, Range<u64>)) -> Vec<f64> {
+    let cost = |server: &Server, link: &mut Link, count| {
+        let read = || thread_micros(server.pid(), "node").expect("the server runs");
+        let before = read();
+        write(link, 0..scaled(count));
+        (read() - before) / scaled(count) as f64
+    };
+    let mut links = servers.map(|server| {
+        // The node's thread can serve one of two connections, and then works more for that one.
+        let mut links = [Link::open(server), Link::open(server)];
+        let costs = links.each_mut().map(|link| cost(server, link, HISTORY / 2));
+        let [first, second] = links;
+        if costs[0] < costs[1] { [first, second] } else { [second, first] }
+    });
+    compare(take_turns(|at| cost(servers[at], &mut links[at][0], 10_000)))
+}
+
+fn publish(link: &mut Link, numbers: Range<u64>) {
+    turns::publish(link, numbers, ROOMS);
+}
+
+fn set(link: &mut Link, numbers: Range<u64>) {
+    let data = data();
+    let commit = |number| {
+        let (room, key) = (number % ROOMS, number / ROOMS % 20);
+        format!(r#"{{"changes":[{{"room":"room-{room:06}","key":"{key}","set":{data}}}]}}"#)
+    };
+    link.call_all("Commit", numbers.map(commit), "Committed");
+}
+
+const THREADS: &str = "THREADS=4";
+const ROOMS: u64 = 500;
+/// More messages than the default budget retains.
+const HISTORY: u64 = 240_000;
