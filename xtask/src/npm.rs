@@ -25,6 +25,7 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
     let mut files = web::modules(workspace)?;
     files.remove("served.js");
     add(workspace, &mut files, "README.md", "client-wasm/README.md")?;
+    add(workspace, &mut files, "protocol.d.ts", "docs/reference/schema/rollcall.d.ts")?;
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
     files.insert("package.json".to_owned(), manifest().into_bytes());
@@ -66,6 +67,7 @@ fn add(workspace: &Workspace, files: &mut Files, name: &str, source: &str) -> Re
 ///
 /// The entry points initialize the WebAssembly module, so they are listed as side effects that bundlers must keep. The
 /// peer dependencies have no version range, because npm would refuse the whole package next to another version.
+/// Bundlers for edge runtimes also set `browser`, so their conditions precede it in `./server`.
 fn manifest() -> String {
     let version = env!("CARGO_PKG_VERSION");
     let entries = ENTRIES.map(|(entry, file)| {
@@ -89,13 +91,27 @@ fn manifest() -> String {
       "default": "./rollcall.js"
     }},
     "./react-native": {{ "types": "./rollcall.d.ts", "default": "./react_native.js" }},
+    "./server": {{
+      "types": "./server.d.ts",
+      "node": "./server.js",
+      "deno": "./server.js",
+      "workerd": "./server.js",
+      "edge-light": "./server.js",
+      "worker": "./server.js",
+      "browser": "./server_browser.js",
+      "react-native": "./server_browser.js",
+      "default": "./server.js"
+    }},
+    "./protocol": {{ "types": "./protocol.d.ts" }},
     {entries}
     "./rollcall_bg.wasm": "./rollcall_bg.wasm",
     "./package.json": "./package.json"
   }},
   "types": "./rollcall.d.ts",
   "react-native": {{ "./download.js": false }},
-  "sideEffects": ["./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js"],
+  "sideEffects": [
+    "./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js", "./server.js", "./server_browser.js"
+  ],
   "peerDependencies": {{ "polywasm": "*", "react": "*", "yjs": "*" }},
   "peerDependenciesMeta": {{
     "polywasm": {{ "optional": true }},

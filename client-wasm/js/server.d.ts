@@ -1,0 +1,200 @@
+// The types of `rollcall-client/server`. Requests, results and events derive from protocol.d.ts, which is generated from
+// the same definitions as the OpenAPI document. Messages and state values follow the application's `AppTypes`.
+
+import type * as Wire from "rollcall-client/protocol";
+import type { AppMessage, AppMeta, AppValue, Bytes, StateKey, StatePage, Target, TextKey, ValueAt, Writable } from "rollcall-client";
+
+type Sent<Type> = NonNullable<Extract<Wire.ClientMessage, { type: Type }>["payload"]>;
+type Received<Type> = Extract<Wire.ServerMessage, { type: Type }>["payload"];
+/** Lets optional properties be `undefined`, also under `exactOptionalPropertyTypes`. */
+type Input<T> = { [Key in keyof T]: {} extends Pick<T, Key> ? T[Key] | undefined : T[Key] };
+/** Replaces the fields that the client decodes or the application types. */
+type With<T, Fields> = Omit<T, keyof Fields | "encoding" | "subscription"> & Fields;
+type Targeted<T> = Input<Omit<T, "room" | "user">> & Target;
+
+export type ErrorCode = Wire.ErrorCode | "timeout" | "unreachable";
+
+/** The error that failed calls reject with. After `timeout` or `outcome_unknown`, a write may have been applied. */
+export interface RollcallError extends Error, Pick<Received<"Error">, "field" | "retry_after_ms"> {
+  code: ErrorCode;
+}
+
+/** The permissions of a token. In a pattern, `*` matches any characters and `{sub}` is the token's subject. */
+export type Rights = {
+  readonly [Name in Exclude<keyof Wire.Rights, "send" | "write">]?: NonNullable<Wire.Rights[Name]> extends boolean ? boolean : readonly string[];
+} & {
+  /** Patterns of the rooms in which the member may send any message. */
+  readonly send?: readonly string[] | undefined;
+  /** Maps room patterns to the patterns of the keys that the member may write. */
+  readonly write?: { readonly [roomPattern: string]: readonly string[] } | undefined;
+};
+
+export interface SignerOptions {
+  /** The content of the servers' `secret_file`: at least 32 bytes. */
+  secret?: string | Bytes | undefined;
+  /** Instead of `secret`: a P-256, P-384, Ed25519 or RSA key in PKCS #8 PEM, such as `signing-key.pem`. */
+  privateKey?: string | Bytes | undefined;
+  /** The `kid` header. */
+  keyId?: string | undefined;
+  issuer?: string | undefined;
+  audience?: string | undefined;
+}
+
+export interface TokenOptions {
+  /** The user's id. */
+  subject: string | number | bigint;
+  /** `{}` gives the servers' default permissions. */
+  rights: Rights;
+  /** The lifetime in seconds, at most 30 days. Default 3600. */
+  ttl_s?: number | undefined;
+  /** Further top-level claims. */
+  claims?: { readonly [name: string]: unknown } | undefined;
+}
+
+/** Signs a user's token, with `iat` and `exp`. */
+export function signToken(options: SignerOptions & TokenOptions): Promise<string>;
+
+export interface ServerOptions extends SignerOptions {
+  /** The HTTP or WebSocket URLs of every server or of a load balancer, as a list or separated by commas. */
+  servers: string | readonly string[];
+  /** The back end's token. Without `token` and `getToken`, the client signs its own with `secret` or `privateKey`. */
+  token?: string | undefined;
+  /** Its result is reused until it is about to expire or is refused. */
+  getToken?: ((request: { refresh: boolean }) => string | Promise<string>) | undefined;
+  /** The subject of the token that the client signs for itself. Default "rollcall/server". */
+  subject?: string | undefined;
+  /** The permissions of that token. By default it may publish, read, look up and revoke everywhere. */
+  rights?: Rights | undefined;
+  /** The limit for each call with its retries, in milliseconds: at most 500,000. Default 10,000. */
+  timeout?: number | undefined;
+  /** Replaces the global `fetch`, for example to trust a private CA. */
+  fetch?: ((url: string, init: any) => Promise<{ status: number; text(): Promise<string> }>) | undefined;
+}
+
+export interface CommitOptions {
+  /** Pass your own key if the application may repeat the call within 10 minutes: 1 to 128 printable ASCII characters. */
+  idempotencyKey?: string | undefined;
+}
+
+export interface PublishOptions extends CommitOptions {
+  /** Send no key, and never repeat a request that may have arrived. A message with `store: false` can then bypass the log. */
+  atMostOnce?: boolean | undefined;
+}
+
+export interface UpdateOptions {
+  /** How often to read and try before failing with `conflict`. Default 20. */
+  attempts?: number | undefined;
+  /** Delete the entry after this many seconds. Without it, the entry becomes permanent. */
+  ttl_s?: number | undefined;
+}
+
+export type Publication = Targeted<With<Wire.Publish, { data: Writable<AppMessage> }>>;
+
+type Only<Fields> = Pick<Wire.StateChange, "room"> & Fields & { [Name in Exclude<"set" | "append" | "increment" | "delete", keyof Fields>]?: undefined };
+type NumberKey<Value, Key = StateKey<Value>> = string extends Key ? Key : Key extends unknown ? (number extends ValueAt<Value, Key> ? Key : never) : never;
+type SetChange<Value, Key = StateKey<Value>> = Key extends unknown ? Only<{ key: Key; set: Writable<ValueAt<Value, Key>> } & Input<Pick<Wire.StateChange, "ttl_s">>> : never;
+
+export type StateChange<Value = AppValue> =
+  | SetChange<Value>
+  | Only<{ key: TextKey<Value>; append: string } & Input<Pick<Wire.StateChange, "offset">>>
+  | Only<{ key: NumberKey<Value>; increment: number }>
+  | Only<{ key: StateKey<Value>; delete: true }>;
+
+/** Conditions, changes and messages that apply all or not at all. */
+export interface Commit<Value = AppValue> {
+  conditions?: readonly With<Wire.Condition, { key: StateKey<Value> }>[] | undefined;
+  changes?: readonly StateChange<Value>[] | undefined;
+  messages?: readonly Publication[] | undefined;
+}
+
+export type Committed = Received<"Committed">;
+export type Published = Received<"Published">;
+/** `name` is the sender's name without the room. */
+export type Message<Data = AppMessage> = With<Wire.Message, { name: string; data: Data }>;
+export type HistoryPage<Data = AppMessage> = With<Received<"Messages">, { messages: Message<Data>[] }>;
+export type User = With<Wire.User, { addresses: With<Wire.Address, { meta?: AppMeta }>[] }>;
+export type MemberPage = { members: (User & { name: string })[]; more: boolean; revision: Wire.Revision };
+export type { StatePage };
+
+/** A client of the HTTP API. It holds no connection, so create one at import and share it. */
+export class RollcallServer {
+  constructor(options: ServerOptions);
+  /** Publishes to a room or to a token subject, once. */
+  publish(message: Publication, options?: PublishOptions): Promise<Published>;
+  /** Publishes up to 100 messages in order, all or none. */
+  publishBatch(messages: readonly Publication[], options?: PublishOptions): Promise<Pick<Committed, "revisions"> & Pick<Published, "ordered">>;
+  /** Checks the conditions, changes state and publishes, in any rooms, once. A failed condition is a `conflict`. */
+  commit<Value = AppValue>(commit: Commit<Unchanged<Value>>, options?: CommitOptions): Promise<Committed>;
+  /**
+   * Replaces an entry with the result of `change`, which runs again if another write came between. `old` is `undefined` if
+   * the entry is absent. A result of `undefined` writes nothing.
+   */
+  update<Value = AppValue, Key extends StateKey<Value> = StateKey<Value>>(
+    room: string,
+    key: Key,
+    change: (old: ValueAt<Value, Key> | undefined) => Awaitable<Writable<Unchanged<ValueAt<Value, Key>>> | undefined>,
+    options?: UpdateOptions,
+  ): Promise<{ value: ValueAt<Value, Key> | undefined; revision: Wire.Revision }>;
+  /** Reads a page of a room's state. */
+  getState<Value = AppValue>(options: Input<Sent<"GetState">>): Promise<StatePage<Value>>;
+  /** Deletes the entries whose keys have the prefix, or all of the room's. It is not atomic. */
+  clearState(options: { room: string; prefix?: string }): Promise<{ deleted: number }>;
+  /** Reads a page of a room's history, or of a subject's notifications. */
+  getMessages<Data = AppMessage>(options: Targeted<Sent<"GetMessages">>): Promise<HistoryPage<Data>>;
+  /** Lists the rooms that have members. */
+  getRooms(options?: Input<Sent<"GetRooms">>): Promise<Received<"Rooms">>;
+  /** Lists the members of exactly this room. `after` is the last name of the previous page. */
+  getMembers(options: Input<{ room: string; after?: string; limit?: number }>): Promise<MemberPage>;
+  /** Looks up a full username, such as `general/ann`. The result is `undefined` if the user is offline. */
+  getUser(username: string): Promise<User | undefined>;
+  /** Replaces a message's data. After a lost response, the edit is repeated. */
+  editMessage(message: Input<With<Sent<"EditMessage">, { data: Writable<AppMessage> }>>): Promise<Received<"Edited">>;
+  /** Deletes a message. `revision` is absent if a response was lost and the retry found the message gone. */
+  deleteMessage(message: Targeted<Sent<"DeleteMessage">>): Promise<Partial<Received<"Deleted">>>;
+  /** Invalidates the subject's tokens for `ttl_s`. Tokens issued from the Unix second `issued_before` are valid. */
+  revoke(subject: string | number | bigint, options?: { ttl_s?: number | undefined }): Promise<{ issued_before: number }>;
+  /** Signs a user's token with this client's `secret` or `privateKey`. */
+  signToken(options: TokenOptions): Promise<string>;
+}
+
+type Awaitable<T> = T | PromiseLike<T>;
+/** Keeps TypeScript from inferring a type parameter here, as `NoInfer` does in newer versions. */
+type Unchanged<T> = [T][T extends unknown ? 0 : never];
+
+/** `at_ms` is when the event happened, in Unix milliseconds. */
+type Hook<Type, Payload = {}, Fields = {}> = With<Payload, Fields> & { type: Type; revision: Wire.Revision; at_ms?: number };
+
+export type WebhookEvent<Data = AppMessage, Value = AppValue> =
+  | Hook<"user.connected", Received<"UserConnected">, { meta?: AppMeta }>
+  | Hook<"user.updated", Received<"UserUpdated">, { meta?: AppMeta }>
+  | Hook<"user.disconnected", Received<"UserDisconnected">>
+  | Hook<"message", Received<"Message">, { data: Data }>
+  | Hook<"message.direct", Received<"Message">, { data: Data; to: Wire.Username }>
+  | Hook<"message.edited", Received<"MessageEdited">, { data: Data }>
+  | Hook<"message.deleted", Received<"MessageDeleted">>
+  | Hook<"state.changed", Received<"StateChanged">, { set?: Value }>
+  | Hook<"room.occupied", { room: Wire.RoomName }>
+  | Hook<"room.vacated", { room: Wire.RoomName }>
+  | Hook<"gap", { from: Wire.Revision; to: Wire.Revision }>;
+
+export interface WebhookBatch<Data = AppMessage, Value = AppValue> {
+  cluster: string;
+  /** Events arrive at least once. Deduplicate by `cluster`, `revision` and `type`. */
+  events: WebhookEvent<Data, Value>[];
+}
+
+/** A Fetch API `Request` whose body is unread, or the headers and the raw body: text, bytes or a stream. */
+export interface WebhookRequest {
+  readonly headers: { get(name: string): string | null } | { readonly [name: string]: string | readonly string[] | undefined };
+  readonly body: string | Bytes | AsyncIterable<Uint8Array | string> | { getReader(): unknown } | null;
+}
+
+export interface WebhookOptions {
+  /** The endpoint's `whsec_` secret, or several during a rotation. */
+  secret: string | readonly string[] | undefined;
+  /** How far the request's timestamp may be from this machine's clock. Default 300. */
+  tolerance_s?: number | undefined;
+}
+
+/** Returns the events of a webhook request. Rejects with `unauthenticated` if its signature or timestamp is wrong. */
+export function verifyWebhook<Data = AppMessage, Value = AppValue>(request: WebhookRequest, options: WebhookOptions): Promise<WebhookBatch<Data, Value>>;

@@ -1,0 +1,155 @@
+// The retry decisions for one HTTP call: which server is next, when, and how the call ends. It performs no I/O.
+
+import { failure } from "./arguments.js";
+
+/** @import { Failure } from "./arguments.js" */
+
+/**
+ * An HTTP request. Every attempt sends the same bytes.
+ * @typedef {object} Call
+ * @property {string} method
+ * @property {string} path
+ * @property {string} [body]
+ * @property {string} [key] The `Idempotency-Key`.
+ * @property {number} [holdMs] How long a healthy server may wait before it responds.
+ * @property {string} [doneCode] The error that a repetition of this write gets. After a lost response, it yields an empty result.
+ * @property {boolean} [isAtMostOnce] No attempt may follow one that a server may have applied.
+ */
+
+/** The state of one call. The driver waits until `readyAt`, tries `server`, and reports the result. */
+export class Attempts {
+  #call;
+  #servers;
+  #timeoutMs;
+  #patienceMs;
+  #failures = 0;
+  #mayBeApplied = false;
+  /** @type {Set<number>} */
+  #misdirected = new Set();
+  #error = failure("unreachable", "no server could be reached");
+
+  /**
+   * @param {Call} call
+   * @param {{ servers: number, first: number, timeoutMs: number }} settings
+   * @param {number} now
+   */
+  constructor(call, { servers, first, timeoutMs }, now) {
+    this.server = first;
+    this.readyAt = now;
+    this.deadline = now + timeoutMs + (call.holdMs ?? 0);
+    this.#call = call;
+    this.#servers = servers;
+    this.#timeoutMs = timeoutMs;
+    this.#patienceMs = Math.min(FIRST_ATTEMPT_MS, timeoutMs / 4);
+  }
+
+  /**
+   * How long the next attempt may take. A request that cannot be repeated gains nothing by giving up early.
+   * @param {number} now
+   */
+  timeLimit(now) {
+    const limit = this.#call.isAtMostOnce ? Infinity : this.#patienceMs + (this.#call.holdMs ?? 0);
+    return Math.max(Math.min(limit, this.deadline - now), 1);
+  }
+
+  /**
+   * Takes an attempt that got no response from Rollcall.
+   * @param {number} now
+   * @param {string} why
+   * @param {"unsent" | "lost" | "timeout"} kind
+   */
+  handleFailure(now, why, kind) {
+    this.#mayBeApplied ||= kind !== "unsent" && this.#call.method !== "GET";
+    if (kind === "timeout") this.#patienceMs *= 2;
+    if (kind === "lost" && this.#call.isAtMostOnce) this.#error = failure("outcome_unknown", why);
+    else if (kind !== "unsent") this.#error = failure("timeout", `no response within ${this.#timeoutMs} ms: ${why}`);
+    else if (this.#error.code === "unreachable") this.#error = failure("unreachable", `no server could be reached: ${why}`);
+    this.#nextServer(now);
+  }
+
+  /**
+   * Returns the result, or nothing to try again. Throws an error that no retry can fix.
+   * @param {number} now
+   * @param {string} server
+   * @param {number} status
+   * @param {string} body
+   * @returns {Record<string, any> | undefined}
+   */
+  handleResponse(now, server, status, body) {
+    const payload = readObject(body);
+    if (status === 200 && RESULT_FIELDS.some((name) => name in payload)) return payload;
+    const { code, message, field, retry, retry_after_ms } = payload;
+    if (typeof code !== "string" || typeof message !== "string" || typeof retry !== "boolean") return void this.#handleForeign(now, server, status);
+    if (status === 405 || (status === 404 && message.includes("no such route"))) {
+      throw failure("unknown_type", `${server} has no route ${this.#call.method} ${this.#call.path.split("?")[0]}; check the URL, and upgrade all servers`);
+    }
+    this.#error = Object.assign(failure(code, message), field && { field }, retry_after_ms && { retry_after_ms });
+    this.#mayBeApplied ||= UNCERTAIN_CODES.includes(code) && this.#call.method !== "GET";
+    if (this.#mayBeApplied && code === this.#call.doneCode) return {};
+    // Moving to another server would evade the limit.
+    if (code === "rate_limited") this.readyAt = now + Math.max(retry_after_ms ?? 0, SHORTEST_DELAY_MS);
+    else if (retry || status === 408 || status >= 500) this.#nextServer(now);
+    else throw this.#error;
+    return undefined;
+  }
+
+  /** @param {number} now */
+  isOver(now) {
+    return Math.max(now, this.readyAt) >= this.deadline || (this.#mayBeApplied && Boolean(this.#call.isAtMostOnce));
+  }
+
+  /**
+   * The error of the call. It never claims that a write was refused if an earlier attempt may have applied it.
+   * @param {Failure} [refusal]
+   */
+  finalError(refusal) {
+    if (!this.#mayBeApplied) return refusal ?? this.#error;
+    if (!refusal) return failure(this.#error.code === "timeout" ? "timeout" : "outcome_unknown", `${this.#error.message}; the request may have been applied`);
+    return CONTENT_CODES.includes(refusal.code) ? refusal : failure("outcome_unknown", `${refusal.message}; an earlier attempt may have been applied`);
+  }
+
+  /**
+   * Takes a response of a proxy or another program.
+   * @param {number} now
+   * @param {string} server
+   * @param {number} status
+   */
+  #handleForeign(now, server, status) {
+    const why = `${server} returned HTTP ${status} without a Rollcall response`;
+    if (status < 500 && status !== 408 && status !== 429) this.#misdirected.add(this.server);
+    this.handleFailure(now, why, status >= 500 || (status >= 200 && status < 300) ? "lost" : "unsent");
+    if (this.#misdirected.size === this.#servers) throw failure("unreachable", `${why}; check the URL, and that the server is 0.3.0 or later`);
+  }
+
+  /** @param {number} now */
+  #nextServer(now) {
+    this.#failures += 1;
+    this.server = (this.server + 1) % this.#servers;
+    this.readyAt = now;
+    if (this.#failures % this.#servers > 0) return;
+    const longest = Math.min(SHORTEST_DELAY_MS * 2 ** (this.#failures / this.#servers - 1), LONGEST_DELAY_MS);
+    this.readyAt += Math.min(SHORTEST_DELAY_MS + Math.random() * (longest - SHORTEST_DELAY_MS), this.#timeoutMs / 8);
+  }
+}
+
+/**
+ * @param {string} text
+ * @returns {Record<string, any>}
+ */
+function readObject(text) {
+  try {
+    return Object(JSON.parse(text));
+  } catch {
+    return {};
+  }
+}
+
+/** The first attempt gets this long, or a quarter of the timeout. Each attempt that times out doubles it. */
+const FIRST_ATTEMPT_MS = 2000;
+const SHORTEST_DELAY_MS = 100;
+const LONGEST_DELAY_MS = 5000;
+/** Every result has one of these. Another program's `200 {}` must not count as a success. */
+const RESULT_FIELDS = ["revision", "revisions", "more", "deleted", "issued_before"];
+const UNCERTAIN_CODES = ["outcome_unknown", "internal"];
+/** The refusals that a repetition of an applied request does not get. */
+const CONTENT_CODES = ["conflict", "invalid_argument", "too_large"];
