@@ -207,6 +207,11 @@ export class Feed {
     return this.#leaving.signal;
   }
 
+  /** Also for the Yjs provider, which follows the connection and its own device. */
+  get [Symbol.for("rollcall.session")]() {
+    return { client: this.#client, device: this.#membership?.device };
+  }
+
   next() {
     this.#isIterated = true;
     const read = () => this.#read();

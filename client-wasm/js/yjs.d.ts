@@ -1,3 +1,5 @@
+// @ts-ignore: y-protocols is optional.
+import type { Awareness as ProtocolsAwareness } from "y-protocols/awareness";
 import type { Doc } from "yjs";
 import type { CommitError, Feed, Room } from "./rollcall.js";
 
@@ -26,6 +28,26 @@ export interface Awareness {
   off(type: "change" | "update", handler: (change: AwarenessChange, origin: unknown) => void): void;
 }
 
+/**
+ * The provider's own awareness. Where y-protocols is installed, it has the type of that package's `Awareness`, which editor
+ * bindings ask for. States are `any`, because Lexical declares its own.
+ */
+export type ProviderAwareness = { getLocalState(): any; getStates(): Map<number, any> } & Awareness &
+  ([unknown] extends [ProtocolsAwareness] ? unknown : ProtocolsAwareness);
+
+export type YjsStatus = "connected" | "connecting" | "disconnected";
+
+export interface YjsOptions<A extends Awareness = ProviderAwareness> {
+  /** An `Awareness` of y-protocols, for example one that another provider shares. */
+  awareness?: A | undefined;
+  /** With `false`, nothing is loaded or sent until `connect()`. Lexical needs this. */
+  connect?: boolean | undefined;
+  /** For a viewer: shares awareness, but never changes the stored document. */
+  readOnly?: boolean | undefined;
+  /** Records in the room that all editors must keep deleted content, for `Y.snapshot`. The default is `!doc.gc`. */
+  keepVersions?: boolean | undefined;
+}
+
 export interface YjsEvents {
   /** `saved` has changed. */
   saved: (saved: boolean) => void;
@@ -33,22 +55,44 @@ export interface YjsEvents {
   error: (error: CommitError) => void;
 }
 
-/** Synchronizes a Yjs document with a room's state. Remote updates have the provider as their origin. */
-export class YjsProvider<A extends Awareness = Awareness> {
+/** Adds the events of y-websocket's provider. */
+export interface YjsProviderEvents extends YjsEvents {
+  /** `synced` has changed. */
+  sync: (synced: boolean) => void;
+  /** The same as `sync`. */
+  synced: (synced: boolean) => void;
+  status: (event: { status: YjsStatus }) => void;
+  /** Never emitted. Lexical's `Provider` type requires it. */
+  update: (update: unknown) => void;
+  /** Never emitted. Lexical's `Provider` type requires it. */
+  reload: (doc: Doc) => void;
+}
+
+/** Synchronizes a Yjs document and its subdocuments with a room's state. Remote updates have the provider as their origin. */
+export class YjsProvider<A extends Awareness = ProviderAwareness> {
   /**
    * Applies the stored document to `doc` before it returns, and then saves whatever the room lacks.
    * @param room The result of `join` with `state: true`, or of `listen` for a read-only document.
    */
-  constructor(room: Room<any, any> | Feed<any, any>, doc: Doc, options?: { awareness?: A | undefined });
+  constructor(room: Room<any, any> | Feed<any, any>, doc: Doc, options?: YjsOptions<A>);
   readonly doc: Doc;
   readonly awareness: A;
   /** Whether the cluster has stored every local edit. */
   readonly saved: boolean;
+  /** Whether the provider is connected and has applied the stored document. */
+  readonly synced: boolean;
+  readonly status: YjsStatus;
+  /** While it is true, local changes stay unsaved. It is always true on a `listen` handle. */
+  readOnly: boolean;
+  /** Applies the stored document and resumes synchronizing, after `disconnect()` or with `connect: false`. */
+  connect(): void;
+  /** Sends the remaining edits, and pauses synchronizing and awareness. The member stays in the room. */
+  disconnect(): void;
   /** Resolves once the edits made so far are stored. It waits during an outage, and rejects if a write is refused or the room was left. */
   flush(): Promise<void>;
-  on<Type extends keyof YjsEvents>(type: Type, handler: YjsEvents[Type]): void;
-  once<Type extends keyof YjsEvents>(type: Type, handler: YjsEvents[Type]): void;
-  off<Type extends keyof YjsEvents>(type: Type, handler: YjsEvents[Type]): void;
-  /** Stops synchronizing, without waiting for unsaved edits. The room and the document stay usable. */
+  on<Type extends keyof YjsProviderEvents>(type: Type, handler: YjsProviderEvents[Type]): void;
+  once<Type extends keyof YjsProviderEvents>(type: Type, handler: YjsProviderEvents[Type]): void;
+  off<Type extends keyof YjsProviderEvents>(type: Type, handler: YjsProviderEvents[Type]): void;
+  /** Sends the remaining edits without waiting for the result, and stops synchronizing. The room and the document stay usable. */
   destroy(): void;
 }

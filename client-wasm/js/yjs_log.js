@@ -1,211 +1,237 @@
-// The layout of a Yjs document in room state: reading its entries, choosing merges, and writing them.
+// The layout of a Yjs document in room state: its keys, the stored updates, and the commits that change them.
 //
-// An update is stored in the immutable keys `yjs/ID/INDEX/COUNT`. A write that needs several commits holds `yjs/lock`,
-// so an update that is incomplete while the lock is free can never be completed.
+// An update is stored in the immutable keys `yjs/ID/INDEX/COUNT`, or `yjs/sub/GUID/ID/INDEX/COUNT` for a subdocument. A
+// write that needs several commits holds `yjs/lock`, so an update that is incomplete while the lock is free can never be
+// completed. Only the keys that `parseKey` accepts hold content.
 
-import * as Y from "yjs";
+import { failure } from "./arguments.js";
+import { contentsOfUpdate, subtract } from "./yjs_updates.js";
 
 /** @import { SharedState, StateChange } from "rollcall-client" */
-/** @typedef {{ count: number, parts: Map<string, Uint8Array>, status: "incomplete" | "read" | "invalid" }} Stored */
-/** @typedef {{ update?: Uint8Array, replaces: string[] }} Write An update, and the keys that it makes unnecessary. */
+/** @import { Contents } from "./yjs_updates.js" */
+/** @typedef {{ count: number, parts: Map<string, Uint8Array>, status: "incomplete" | "complete" | "invalid", contents?: Contents }} Stored */
+/**
+ * @typedef {object} Write
+ * @property {string} prefix That of the document's keys.
+ * @property {Uint8Array} [update]
+ * @property {string[]} [replaces] The keys that the update makes unnecessary.
+ * @property {boolean} [dropsVersions] Whether it replaces them without their deleted content.
+ * @property {boolean} [keepsVersions] Whether it records that deleted content must be kept.
+ */
 
 export class UpdateLog {
   #state;
-  #gc;
-  /** @type {Map<string, Stored>} */
-  #stored = new Map();
-  /** The document that the stored updates amount to. Unlike the editor's, it has no unsaved edits and no undo history. */
-  #copy;
+  /** @type {Map<string, Map<string, Stored>>} By prefix and id, oldest first. */
+  #documents = new Map();
+  /** @type {Map<string, Stored[]>} The updates that were deleted since `takeLosses`, by prefix. */
+  #removed = new Map();
+  /** @type {number[]} Revisions of this log's commits. No other writer has them, so they make short, unique ids. */
+  #unusedIds = [];
   /** Halved after a timeout, so that a slow connection makes progress. */
   #partsPerCommit = MAX_PARTS_PER_COMMIT;
 
-  /**
-   * @param {SharedState<any>} state
-   * @param {boolean} gc Whether merges may discard deleted content.
-   */
-  constructor(state, gc) {
+  /** @param {SharedState<any>} state */
+  constructor(state) {
     this.#state = state;
-    this.#gc = gc;
-    this.#copy = new Y.Doc({ gc });
+    // In the order of writing, Yjs rarely has to hold an update back until another arrives.
+    const entries = state.entries(PREFIX).map(([key, value]) => ({ key, value, revision: state.revision(key) }));
+    for (const { key, value } of entries.sort((a, b) => a.revision - b.revision)) this.record(key, value);
   }
 
   get isLocked() {
     return this.#state.has(LOCK);
   }
 
+  get keepsVersions() {
+    return this.#state.has(VERSIONS);
+  }
+
+  /** The length of the longest update that one commit holds. */
+  get commitBytes() {
+    return this.#partsPerCommit * PART_BYTES;
+  }
+
   /**
-   * Records an entry, and returns the update that it completes. Throws if that is not a Yjs update.
+   * Records a change of a part, and returns its document's prefix and the update that it completes.
    * @param {string} key
-   * @param {unknown} value
+   * @param {unknown} value `undefined` for a deletion.
    */
-  add(key, value) {
-    const [, id, count] = PART_KEY.exec(key) ?? [];
-    if (!id || !(value instanceof Uint8Array)) return undefined;
+  record(key, value) {
+    const part = parseKey(key);
+    if (!part) return undefined;
+    const { prefix, id, count } = part;
+    const updates = this.#documents.get(prefix) ?? new Map();
     /** @type {Stored} */
-    const stored = this.#stored.get(id) ?? { count: Number(count), parts: new Map(), status: "incomplete" };
-    this.#stored.set(id, stored);
-    stored.parts.set(key, value);
-    if (stored.status !== "incomplete" || stored.parts.size < stored.count) return undefined;
-    stored.status = "invalid";
-    const update = concatenate(stored);
-    Y.applyUpdate(this.#copy, update);
-    stored.status = "read";
-    return update;
-  }
-
-  /**
-   * Records a deletion, and returns whether the entry was part of the document.
-   * @param {string} key
-   */
-  remove(key) {
-    const id = PART_KEY.exec(key)?.[1] ?? "";
-    const stored = this.#stored.get(id);
-    if (!stored?.parts.delete(key)) return false;
-    const wasRead = stored.status === "read";
-    stored.status = "incomplete";
-    if (stored.parts.size === 0) this.#stored.delete(id);
-    return wasRead;
-  }
-
-  /** Rebuilds the stored document, after entries were deleted by something other than a merge. */
-  rebuild() {
-    this.#copy = new Y.Doc({ gc: this.#gc });
-    for (const stored of this.#with("read")) Y.applyUpdate(this.#copy, concatenate(stored));
-  }
-
-  /**
-   * Plans the write of everything that `doc` has and the room lacks.
-   * @param {Y.Doc} doc A document to which every stored update was applied.
-   * @param {boolean} isFull Whether the room refuses growth, so that the write should also free space.
-   * @returns {Write | undefined}
-   */
-  planDifference(doc, isFull) {
-    if (Y.equalSnapshots(Y.snapshot(doc), Y.snapshot(this.#copy))) return undefined;
-    const known = Y.encodeStateVector(this.#copy);
-    const update = Y.encodeStateAsUpdate(doc, known);
-    if (update.length <= PART_BYTES && !isFull) return { update, replaces: [] };
-    // An undo manager retains deleted content, which another document discards.
-    const collected = new Y.Doc({ gc: this.#gc });
-    Y.applyUpdate(collected, Y.encodeStateAsUpdate(doc));
-    const whole = { update: Y.encodeStateAsUpdate(collected), replaces: keysOf(this.#with("read")) };
-    if (isFull && whole.update.length <= this.#partsPerCommit * PART_BYTES) return whole;
-    return { update: Y.encodeStateAsUpdate(collected, known), replaces: [] };
-  }
-
-  /**
-   * Plans the next step of compaction, if one is due. Call it only while the lock is free.
-   * @param {boolean} mayRewrite Whether the whole document may be rewritten.
-   * @returns {Write | undefined}
-   */
-  planCompaction(mayRewrite) {
-    const abandoned = keysOf(this.#with("incomplete"));
-    if (abandoned.length > 0) return { replaces: abandoned.slice(0, MAX_DELETES_PER_COMMIT) };
-    const all = this.#with("read");
-    const bytes = all.reduce((sum, stored) => sum + storedBytes(stored), 0);
-    if (mayRewrite && bytes > SLACK_BYTES) {
-      const update = Y.encodeStateAsUpdate(this.#copy);
-      if (bytes > MAX_GROWTH * update.length + SLACK_BYTES) return { update, replaces: keysOf(all) };
+    let stored = updates.get(id) ?? { count, parts: new Map(), status: "incomplete" };
+    if (stored.parts.has(key) && stored.status !== "incomplete") {
+      if (stored.status === "complete") this.#removed.set(prefix, [...(this.#removed.get(prefix) ?? []), stored]);
+      stored = { count, parts: new Map(stored.parts), status: "incomplete" };
     }
-    const small = all.filter((stored) => storedBytes(stored) < PART_BYTES / 2).slice(0, MAX_DELETES_PER_COMMIT);
-    if (small.length < MIN_MERGED_UPDATES) return undefined;
-    return { update: Y.mergeUpdates(small.map(concatenate)), replaces: keysOf(small) };
-  }
-
-  /** @param {Write} write */
-  needsLock({ update, replaces }) {
-    return (update?.length ?? 0) > this.#partsPerCommit * PART_BYTES || replaces.length > MAX_DELETES_PER_COMMIT;
+    if (value instanceof Uint8Array) stored.parts.set(key, value);
+    else stored.parts.delete(key);
+    if (stored.parts.size > 0) updates.set(id, stored);
+    else updates.delete(id);
+    if (updates.size > 0) this.#documents.set(prefix, updates);
+    else this.#documents.delete(prefix);
+    if (stored.status !== "incomplete" || stored.parts.size < stored.count) return { prefix };
+    stored.status = "complete";
+    return { prefix, stored };
   }
 
   /**
-   * Performs a write, and returns whether the local state shows it. Rejects with `conflict` if another client was faster.
-   * @param {Write} write
-   * @param {AbortSignal} signal
+   * Returns the prefixes of the documents that lost content since the last call. A merge deletes keys too, and anyone
+   * can be its author, so only the contents tell the two apart.
+   * @param {(prefix: string) => boolean} isOpen Other documents are not checked.
    */
-  async write({ update, replaces }, signal) {
-    const id = [...crypto.getRandomValues(new Uint32Array(3))].map((it) => it.toString(36).padStart(7, "0")).join("");
-    const parts = update ? split(id, update) : [];
-    const batches = toBatches(parts, replaces, this.#partsPerCommit);
+  takeLosses(isOpen) {
+    const removed = [...this.#removed].filter(([prefix]) => isOpen(prefix));
+    this.#removed.clear();
+    const losses = removed.filter(([prefix, updates]) => updates.some((stored) => this.missing(prefix, new Map(contentsOf(stored))).size > 0));
+    // A restored cluster issues its revisions again.
+    if (losses.length > 0) this.#unusedIds = [];
+    return losses.map(([prefix]) => prefix);
+  }
+
+  /**
+   * A document's updates, oldest first.
+   * @param {string} prefix
+   * @param {Stored["status"]} status
+   */
+  updates(prefix, status = "complete") {
+    return [...(this.#documents.get(prefix)?.values() ?? [])].filter((stored) => stored.status === status);
+  }
+
+  /**
+   * Reduces `contents` to what the stored updates lack.
+   * @param {string} prefix
+   * @param {Contents} contents
+   */
+  missing(prefix, contents) {
+    // A merge is among the newest, so the large, old updates are rarely parsed.
+    for (const stored of this.updates(prefix).reverse()) if (contents.size > 0) subtract(contents, contentsOf(stored));
+    return contents;
+  }
+
+  /** @param {Write[]} writes */
+  needsLock(writes) {
+    return this.#toBatches(writes, writes.map(() => "")).length > 1;
+  }
+
+  /**
+   * Performs writes, and returns whether the local state shows them. Rejects with `conflict` if another client was faster.
+   * @param {Write[]} writes
+   * @param {() => boolean} isStopped Checked before each further commit.
+   */
+  async write(writes, isStopped) {
+    const ids = writes.map(({ prefix }) => this.#nextId(prefix));
+    const batches = this.#toBatches(writes, ids);
     // Of two clients that merge the same entries, only one succeeds.
-    const conditions = replaces.slice(0, 1).map((key) => ({ key, revision: this.#state.revision(key) }));
+    const first = writes.flatMap(({ replaces = [] }) => replaces.slice(0, 1)).map((key) => ({ key, revision: this.#state.revision(key) }));
+    const always = writes.some((write) => write.dropsVersions) ? [{ key: VERSIONS, revision: 0 }] : [];
     try {
-      if (batches.length === 1) await this.#state.commit({ conditions, changes: batches[0] });
-      else await this.#writeLocked(id, conditions, batches, signal);
+      if (batches.length > 1) await this.#writeLocked(batches, first, always, isStopped);
+      else {
+        const conditions = [...first, ...always];
+        const { revisions } = await this.#state.commit(conditions.length > 0 ? { conditions, changes: batches[0] } : { changes: batches[0] });
+        if (this.#unusedIds.length < MAX_UNUSED_IDS) this.#unusedIds.push(revisions[0]);
+      }
     } catch (error) {
       if (/** @type {{ code?: string }} */ (error).code === "timeout") this.#partsPerCommit = Math.ceil(this.#partsPerCommit / 2);
       throw error;
     }
-    if (parts.length > this.#partsPerCommit && this.#partsPerCommit < MAX_PARTS_PER_COMMIT) this.#partsPerCommit++;
-    return this.#stored.get(id)?.status === "read";
+    if (batches.length > 1 && this.#partsPerCommit < MAX_PARTS_PER_COMMIT) this.#partsPerCommit++;
+    return writes.every(({ prefix, update }, at) => !update || this.#documents.get(prefix)?.get(ids[at])?.status === "complete");
+  }
+
+  /**
+   * Hands all commits to the client before it returns, so that they precede a leave. It cannot wait for the lock, so it
+   * takes it over. The previous holder's next commit then fails, and is retried.
+   * @param {Write[]} writes They delete nothing.
+   */
+  async writeAtOnce(writes) {
+    const batches = this.#toBatches(writes.map((write) => ({ ...write, replaces: [] })), writes.map(randomId));
+    const holder = randomId();
+    const commits = batches.length === 1 ? batches : batches.map((batch, at) => [lockChange(holder, at === batches.length - 1), ...batch]);
+    await Promise.all(commits.map((changes) => this.#state.commit({ changes })));
   }
 
   /**
    * The first commit takes the lock, each further one requires and renews it, and the last one releases it.
-   * @param {string} id
-   * @param {{ key: string, revision: number }[]} conditions Those of the first commit.
    * @param {StateChange<Uint8Array>[][]} batches
-   * @param {AbortSignal} signal
+   * @param {{ key: string, revision: number }[]} first The conditions of the first commit.
+   * @param {{ key: string, revision: number }[]} always Those of every commit.
+   * @param {() => boolean} isStopped
    */
-  async #writeLocked(id, conditions, batches, signal) {
+  async #writeLocked(batches, first, always, isStopped) {
+    const holder = randomId();
     let revision = 0;
     try {
-      for (const batch of batches) {
-        signal.throwIfAborted();
-        /** @type {StateChange} */
-        const lock = batch === batches.at(-1) ? { key: LOCK, delete: true } : { key: LOCK, set: id, ephemeral: true, ttl_s: LOCK_TTL_S };
-        const commit = { conditions: [{ key: LOCK, revision }, ...(revision ? [] : conditions)], changes: [lock, ...batch] };
-        [revision] = (await this.#state.commit(commit)).revisions;
+      for (const [at, batch] of batches.entries()) {
+        if (isStopped()) throw failure("closed", "the provider has stopped");
+        const conditions = [{ key: LOCK, revision }, ...always, ...(at === 0 ? first : [])];
+        [revision] = (await this.#state.commit({ conditions, changes: [lockChange(holder, at === batches.length - 1), ...batch] })).revisions;
       }
     } catch (error) {
       // If this release fails too, the lock expires.
-      if (this.#state.get(LOCK) === id) await this.#state.delete(LOCK, { ifRevision: this.#state.revision(LOCK) }).catch(() => {});
+      if (this.#state.get(LOCK) === holder) await this.#state.delete(LOCK, { ifRevision: this.#state.revision(LOCK) }).catch(() => {});
       throw error;
     }
   }
 
-  /** @param {Stored["status"]} status */
-  #with(status) {
-    return [...this.#stored.values()].filter((stored) => stored.status === status);
+  /**
+   * @param {Write[]} writes
+   * @param {string[]} ids
+   */
+  #toBatches(writes, ids) {
+    const parts = writes.flatMap(({ prefix, update }, at) => (update ? split(ids[at], update, prefix) : []));
+    if (writes.some((write) => write.keepsVersions)) parts.unshift({ key: VERSIONS, set: Uint8Array.from(EMPTY_UPDATE) });
+    return toBatches(parts, writes.flatMap(({ replaces = [] }) => replaces), this.#partsPerCommit);
   }
+
+  /** @param {string} prefix */
+  #nextId(prefix) {
+    const id = this.#unusedIds.pop()?.toString(36);
+    return id === undefined || this.#documents.get(prefix)?.has(id) ? randomId() : id;
+  }
+}
+
+/**
+ * Parses the key of a part. The `prefix` of the main document is `PREFIX`.
+ * @param {string} key
+ */
+export function parseKey(key) {
+  const [, prefix, id, index, count] = PART_KEY.exec(key) ?? [];
+  return id ? { prefix, id, index: Number(index), count: Number(count) } : undefined;
+}
+
+/** @param {string} guid */
+export const subdocumentPrefix = (guid) => `${PREFIX}sub/${encodeURIComponent(guid)}/`;
+
+/** An id of 96 random bits. It is longer than any that is made from a revision. */
+export function randomId() {
+  return [...crypto.getRandomValues(new Uint32Array(3))].map((it) => it.toString(36).padStart(7, "0")).join("");
 }
 
 /**
  * @param {string} id
  * @param {Uint8Array} update
+ * @param {string} prefix
  */
-function split(id, update) {
+export function split(id, update, prefix = PREFIX) {
   const length = Math.ceil(update.length / PART_BYTES);
-  return Array.from({ length }, (_, at) => ({ key: `${PREFIX}${id}/${at}/${length}`, set: update.subarray(at * PART_BYTES, (at + 1) * PART_BYTES) }));
+  return Array.from({ length }, (_, at) => ({ key: `${prefix}${id}/${at}/${length}`, set: update.subarray(at * PART_BYTES, (at + 1) * PART_BYTES) }));
 }
 
 /**
- * Groups changes into commits. No key is deleted before the commit with the last part.
- * @param {StateChange<Uint8Array>[]} parts
- * @param {string[]} replaces
- * @param {number} partsPerCommit
+ * Joins the parts of an update.
+ * @param {{ parts: Map<string, Uint8Array> }} stored Its values by key.
  */
-function toBatches(parts, replaces, partsPerCommit) {
-  /** @type {StateChange<Uint8Array>[]} */
-  const deletions = replaces.map((key) => ({ key, delete: true }));
-  const writes = chunks(parts, partsPerCommit);
-  const [first = [], ...others] = chunks(deletions, MAX_DELETES_PER_COMMIT);
-  return [...writes.slice(0, -1), [...(writes.at(-1) ?? []), ...first], ...others];
-}
-
-/**
- * @template T
- * @param {T[]} items
- * @param {number} size
- */
-function chunks(items, size) {
-  return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
-}
-
-/** @param {Stored} stored */
-function concatenate({ parts }) {
-  const sorted = [...parts].sort(([a], [b]) => Number(a.split("/")[2]) - Number(b.split("/")[2]));
-  const update = new Uint8Array(sorted.reduce((sum, [, part]) => sum + part.length, 0));
+export function concatenate({ parts }) {
+  if (parts.size === 1) return [...parts.values()][0];
+  const sorted = [...parts].map(([key, part]) => ({ index: parseKey(key)?.index ?? 0, part })).sort((a, b) => a.index - b.index);
+  const update = new Uint8Array(sorted.reduce((sum, { part }) => sum + part.length, 0));
   let at = 0;
-  for (const [, part] of sorted) {
+  for (const { part } of sorted) {
     update.set(part, at);
     at += part.length;
   }
@@ -213,30 +239,67 @@ function concatenate({ parts }) {
 }
 
 /**
- * The size that the server counts for an update.
- * @param {Stored} stored
+ * Groups changes into commits. No key is deleted before the commit with the last part.
+ * @param {{ key: string, set: Uint8Array }[]} parts
+ * @param {string[]} replaces
+ * @param {number} partsPerCommit How many parts of the full size a commit holds.
  */
-function storedBytes({ parts }) {
-  return [...parts].reduce((sum, [key, part]) => sum + key.length + (part.length * 4) / 3 + ENTRY_OVERHEAD_BYTES, 0);
+export function toBatches(parts, replaces, partsPerCommit = MAX_PARTS_PER_COMMIT) {
+  /** @type {StateChange<Uint8Array>[][]} */
+  const batches = [[]];
+  let bytes = 0;
+  for (const part of parts) {
+    bytes += part.set.length;
+    if (bytes > partsPerCommit * PART_BYTES || batches[batches.length - 1].length === MAX_SETS_PER_COMMIT) {
+      batches.push([]);
+      bytes = part.set.length;
+    }
+    batches[batches.length - 1].push(part);
+  }
+  for (const [at, key] of replaces.entries()) {
+    if (at > 0 && at % MAX_DELETES_PER_COMMIT === 0) batches.push([]);
+    batches[batches.length - 1].push({ key, delete: true });
+  }
+  return batches;
 }
 
-/** @param {Stored[]} updates */
-function keysOf(updates) {
-  return updates.flatMap(({ parts }) => [...parts.keys()]);
+/**
+ * @param {string} holder
+ * @param {boolean} isLast
+ * @returns {StateChange<any>}
+ */
+function lockChange(holder, isLast) {
+  return isLast ? { key: LOCK, delete: true } : { key: LOCK, set: holder, ephemeral: true, ttl_s: LOCK_TTL_S };
+}
+
+/**
+ * An invalid update contains nothing. It is reported when it is applied.
+ * @param {Stored} stored
+ * @returns {Contents}
+ */
+function contentsOf(stored) {
+  try {
+    return (stored.contents ??= contentsOfUpdate(concatenate(stored)));
+  } catch {
+    return (stored.contents = new Map());
+  }
 }
 
 export const PREFIX = "yjs/";
-const LOCK = "yjs/lock";
-const PART_KEY = /^yjs\/(\w+)\/\d+\/([1-9]\d*)$/;
+export const LOCK = "yjs/lock";
+/**
+ * Present if the document keeps deleted content. Programs that take every key but the lock for a part read it as an empty
+ * update, and its hyphen hides it from the editors of version 0.3.
+ */
+export const VERSIONS = "yjs/keep-versions/0/1";
+export const EMPTY_UPDATE = [0, 0];
+const PART_KEY = /^(yjs\/(?:sub\/[^/]*\/)?)(\w+)\/(\d+)\/([1-9]\d*)$/;
 /** A frozen tab keeps its session, so the lock also needs a time limit. */
-const LOCK_TTL_S = 15;
+export const LOCK_TTL_S = 15;
 /** As Base64, a part fits the default `data_bytes`. */
 export const PART_BYTES = 12_000;
-/** Together, these two keep a commit below 256 KiB, also with the longest room name. */
-const MAX_PARTS_PER_COMMIT = 8;
-const MAX_DELETES_PER_COMMIT = 200;
-const ENTRY_OVERHEAD_BYTES = 320;
-const MIN_MERGED_UPDATES = 64;
-/** A fresh copy takes 1.37 times the document's encoding, so the room stays below three times while both copies exist. */
-const MAX_GROWTH = 1.6;
-const SLACK_BYTES = 65_536;
+/** Together, these three keep a commit below 256 KiB, also with the longest room name and keys. */
+export const MAX_PARTS_PER_COMMIT = 8;
+export const MAX_DELETES_PER_COMMIT = 200;
+const MAX_SETS_PER_COMMIT = 50;
+const MAX_UNUSED_IDS = 8;

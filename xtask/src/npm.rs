@@ -112,10 +112,11 @@ fn manifest() -> String {
   "sideEffects": [
     "./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js", "./server.js", "./server_browser.js"
   ],
-  "peerDependencies": {{ "polywasm": "*", "react": "*", "yjs": "*" }},
+  "peerDependencies": {{ "polywasm": "*", "react": "*", "y-protocols": "*", "yjs": "*" }},
   "peerDependenciesMeta": {{
     "polywasm": {{ "optional": true }},
     "react": {{ "optional": true }},
+    "y-protocols": {{ "optional": true }},
     "yjs": {{ "optional": true }}
   }},
   "engines": {{ "node": ">=20" }}

@@ -1,43 +1,11 @@
-// The Yjs provider's behavior at its limits. The argument is the URL of a server with the rules of yjs.rs.
+// The Yjs provider's behavior at its limits.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { Rollcall } from "rollcall-client";
 import { YjsProvider } from "rollcall-client/yjs";
 import { Awareness } from "y-protocols/awareness";
 import * as Y from "yjs";
-
-const connect = async (t) => {
-  const client = await Rollcall.connect({ servers: [process.argv[2]], timeout: 20_000 });
-  t.after(() => client.close());
-  return client;
-};
-
-/** Opens a document. Without a name, it is read-only. */
-async function open(t, name, as, doc = new Y.Doc(), options = undefined) {
-  const client = await connect(t);
-  const room = await (as ? client.join(name, { as, state: true }) : client.listen(name, { state: true }));
-  const provider = new YjsProvider(room, doc, options);
-  const errors = [];
-  provider.on("error", (error) => errors.push(error));
-  t.after(() => doc.destroy());
-  return { client, room, doc, provider, errors, text: doc.getText() };
-}
-
-async function until(condition) {
-  for (const deadline = Date.now() + 30_000; !condition(); await new Promise((resolve) => setTimeout(resolve, 20))) {
-    assert.ok(Date.now() < deadline, `timed out: ${condition}`);
-  }
-}
-
-const storedBytes = ({ room }) => room.state.entries().reduce((sum, [key, value]) => sum + key.length + (value.length * 4) / 3 + 320, 0);
-
-/** Makes the room's commits call `hook` with their number first. */
-function intercept({ room }, hook) {
-  const commit = room.state.commit.bind(room.state);
-  let count = 0;
-  room.state.commit = async (payload) => (await hook(++count), commit(payload));
-}
+import { connect, intercept, open, storedBytes, until, users } from "./support.mjs";
 
 describe("YjsProvider", { concurrency: true }, () => {
   test("saves earlier edits, and does not store again what the room has", async (t) => {
@@ -84,7 +52,7 @@ describe("YjsProvider", { concurrency: true }, () => {
 
   test("ignores the parts of a writer that left, and deletes them", async (t) => {
     const [ann, bob] = [await open(t, "parts", "ann"), await open(t, "parts", "bob")];
-    intercept(ann, (count) => count === 2 && new Promise(() => {}));
+    intercept(ann, (count) => count >= 2 && new Promise(() => {}));
     ann.text.insert(0, "a".repeat(300_000));
     await until(() => bob.room.state.has("yjs/lock"));
     bob.text.insert(0, "small");
@@ -180,7 +148,6 @@ describe("YjsProvider", { concurrency: true }, () => {
     ann.text.insert(0, "unsaved");
     const rejected = assert.rejects(ann.provider.flush(), { code: "not_owner" });
     await until(() => commits > 0);
-    const before = commits;
     await Promise.all([ann, bob, reader].map(({ room }) => room.leave()));
     assert.deepEqual([ann, bob, reader].map(({ errors }) => errors.map(({ code }) => code)), [["not_owner"], [], []]);
     await rejected;
@@ -192,6 +159,7 @@ describe("YjsProvider", { concurrency: true }, () => {
     const late = new YjsProvider(ann.room, ann.doc);
     late.on("error", () => {});
     await assert.rejects(late.flush(), { code: "not_owner" });
+    const before = commits;
     await new YjsProvider(await ann.client.join("leave", { as: "ann", state: true }), ann.doc).flush();
     assert.equal((await open(t, "leave")).text.toString(), "late unsaved");
     assert.equal(commits, before);
@@ -203,7 +171,6 @@ describe("YjsProvider", { concurrency: true }, () => {
     const doc = new Y.Doc();
     const bob = await open(t, "aware", "bob", doc, { awareness: new Awareness(doc) });
     bob.provider.awareness.setLocalStateField("user", "Bob");
-    const users = ({ provider }) => [...provider.awareness.getStates().values()].map(({ user }) => user).sort().join();
     await until(() => users(ann) === "Ann,Bob" && users(bob) === "Ann,Bob");
 
     const carl = await (await connect(t)).join("aware", { as: "carl" });
@@ -217,6 +184,7 @@ describe("YjsProvider", { concurrency: true }, () => {
     ann.provider.destroy();
     await until(() => users(bob) === "Bob");
     assert.deepEqual(removed, [1, ann.doc.clientID]);
-    assert.equal(bob.room.state.size, 0);
+    bob.provider.awareness.setLocalState(null);
+    await until(() => bob.room.state.size === 0);
   });
 });

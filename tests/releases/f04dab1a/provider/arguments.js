@@ -1,0 +1,203 @@
+// Argument checks that depend on JavaScript's types: names, option objects and misspelled options.
+// The protocol's own rules are checked by the WebAssembly module.
+
+import { findLoss } from "./values.js";
+
+/** @typedef {Error & { code: string, field?: string }} Failure */
+/** @typedef {Record<string, unknown>} Options */
+
+/**
+ * Calls the application's `getToken` in a way that also suits callbacks that expect no request.
+ * @template T
+ * @param {(request: any) => T} getToken
+ * @param {{ refresh: boolean }} request
+ */
+export function requestToken(getToken, { refresh }) {
+  if (hasOwnDefault(getToken)) return getToken(undefined);
+  // Identity SDKs merge their first argument into their own options, so the property is not enumerable.
+  return getToken(Object.defineProperty({}, "refresh", { value: refresh }));
+}
+
+/**
+ * Checks what `getToken` returned, and removes the white space that a file or a response leaves around a JWT.
+ * @param {unknown} value
+ */
+export function readToken(value) {
+  if (typeof value === "string") return PADDED_JWT.test(value) ? value.trim() : value;
+  if (typeof value !== "object" || value === null) return value;
+  throw invalid("getToken", `must return the token as a string, got ${describe(value)}; return the field or text that holds it`);
+}
+
+/**
+ * Whether the first parameter has a default that a token request must not replace, as in `(url = "/token") => …`.
+ * @param {Function} callback
+ */
+function hasOwnDefault(callback) {
+  const source = Function.prototype.toString.call(callback);
+  const start = callback.length === 0 && (PARAMETER_DEFAULT.exec(source) ?? TRANSPILED_DEFAULT.exec(source));
+  return Boolean(start && !REQUEST_DEFAULT.test(source.slice(start.index + start[0].length)));
+}
+
+/**
+ * @param {string} code
+ * @param {string} message
+ * @param {unknown} [cause]
+ * @returns {Failure}
+ */
+export function failure(code, message, cause) {
+  return Object.assign(new Error(message, cause === undefined ? {} : { cause }), { code });
+}
+
+/**
+ * @param {string} field The argument, as the caller names it.
+ * @param {string} problem
+ * @returns {Failure}
+ */
+export function invalid(field, problem) {
+  return Object.assign(failure("invalid_argument", `${field} ${problem}`), { field });
+}
+
+/**
+ * Describes a value for an error message. The contents of strings and objects may be secret and are omitted.
+ * @param {unknown} value
+ */
+export function describe(value) {
+  if (Array.isArray(value)) return "an array";
+  if (typeof value === "object" && value !== null) return "an object";
+  return ["string", "function"].includes(typeof value) ? `a ${typeof value}` : String(value);
+}
+
+/**
+ * Converts an integer to its decimal string, so that numeric ids can be names. An id object stands for the result of its
+ * `toJSON` method.
+ * @param {string} field
+ * @param {unknown} value
+ */
+export function toName(field, value) {
+  const isIdObject = typeof value === "object" && value !== null && "toJSON" in value;
+  const name = isIdObject && typeof value.toJSON === "function" ? value.toJSON() : value;
+  if (typeof name === "string" || typeof name === "bigint" || Number.isSafeInteger(name)) return String(name);
+  throw invalid(field, `must be a string or an integer, got ${describe(value)}`);
+}
+
+/**
+ * Returns a value unchanged if JSON can carry all of it.
+ * @template T
+ * @param {string} field
+ * @param {T} value
+ */
+export function checkJson(field, value) {
+  const problem = findLoss(value);
+  if (problem) throw invalid(field, problem);
+  return value;
+}
+
+/**
+ * A single name stands for a list of one.
+ * @param {unknown} value
+ */
+export function toNames(value, field = "usernames") {
+  return (Array.isArray(value) ? value : [value]).map((name) => toName(field, name));
+}
+
+/**
+ * Builds `room/name`. An error names the part at fault, because the caller never sees the combined username.
+ * @param {string} room
+ * @param {string} field The argument that `name` came from.
+ * @param {string} name
+ */
+export function usernameIn(room, field, name) {
+  checkPart("room", room);
+  checkPart(field, name);
+  const username = `${room}/${name}`;
+  if (byteLength(username) <= USERNAME_BYTES) return username;
+  const isRoomLonger = field === "as" && byteLength(room) > byteLength(name);
+  throw invalid(isRoomLonger ? "room" : field, `is too long: room, slash and name have ${byteLength(username)} bytes, the limit is ${USERNAME_BYTES}`);
+}
+
+/**
+ * @param {string} field
+ * @param {string} text
+ */
+function checkPart(field, text) {
+  if (text === "") throw invalid(field, "must not be empty");
+  if (FORBIDDEN.test(text)) throw invalid(field, `must not contain whitespace or control characters, got ${JSON.stringify(text)}`);
+}
+
+/** @param {unknown} history */
+export function checkHistory(history) {
+  if (typeof history === "number" && Number.isInteger(history) && history >= 0 && history <= MAX_HISTORY) return;
+  throw invalid("history", `must be an integer from 0 to ${MAX_HISTORY}, got ${describe(history)}`);
+}
+
+/**
+ * Returns the known options that have a value, with names converted and `meta` checked.
+ * Warns once about each unknown option.
+ * @param {string} method
+ * @param {unknown} given
+ * @param {string[]} known
+ * @returns {Options}
+ */
+export function readOptions(method, given, known) {
+  // `condition && { to }` is a common way to omit options.
+  if (given === undefined || given === null || given === false || given === "") return {};
+  if (typeof given !== "object" || Array.isArray(given)) {
+    throw invalid("options", `of ${method}() must be an object such as { ${known[0]}: … }, got ${describe(given)}`);
+  }
+  for (const name of Object.keys(given)) {
+    if (!known.includes(name)) warnOnce(`rollcall: ${method}() ignores the unknown option "${name}"; its options are ${known.join(", ")}`);
+  }
+  /** @type {Options} */
+  const options = {};
+  for (const name of known) {
+    const value = Reflect.get(given, name);
+    if (value === undefined || (value === null && name !== "data" && name !== "set")) continue;
+    // `{ to: isPrivate && name }` is a common way to send to the whole room.
+    if (value === false && name === "to" && method === "send") continue;
+    if (name === "usernames") options[name] = toNames(value);
+    else if (name === "rooms") options[name] = toNames(value, name);
+    else if (name === "meta") options[name] = checkJson(name, value);
+    else if (name === "after" && method !== "getRooms" && method !== "getState") options[name] = value; // a revision
+    else if (name === "user" && value === true && method === "listen") options[name] = value;
+    else options[name] = NAME_OPTIONS.includes(name) && !(name === "key" && method === "connect") ? toName(name, value) : value;
+  }
+  return options;
+}
+
+/**
+ * Like `readOptions`, but refuses unknown options. Ignoring a misspelled condition or lifetime would change a write's effect.
+ * @param {string} method
+ * @param {unknown} given
+ * @param {string[]} known
+ */
+export function readStrictOptions(method, given, known) {
+  const names = typeof given === "object" && !Array.isArray(given) ? Object.keys(given ?? {}) : [];
+  const unknown = names.find((name) => !known.includes(name));
+  if (unknown !== undefined) throw invalid(unknown, `is unknown to ${method}(); use ${known.join(", ")}`);
+  return readOptions(method, given, known);
+}
+
+/** @param {string} text */
+export function warnOnce(text) {
+  if (warnings.has(text) || warnings.size >= MAX_WARNINGS) return;
+  warnings.add(text);
+  console.warn(text);
+}
+
+/** @param {string} text */
+const byteLength = (text) => new TextEncoder().encode(text).length;
+
+/** The errors after which the same call may succeed later. */
+export const TEMPORARY_CODES = ["timeout", "unreachable", "no_quorum", "overloaded", "rate_limited", "outcome_unknown", "unauthenticated"];
+/** @type {Set<string>} */
+const warnings = new Set();
+const MAX_HISTORY = 1000;
+const MAX_WARNINGS = 100;
+const NAME_OPTIONS = ["device", "to", "prefix", "inbox", "room", "user", "from", "after", "key"];
+const PADDED_JWT = /^\s*[\w-]+\.[\w-]+\.[\w-]+\s*$/;
+const PARAMETER_DEFAULT = /^[^(]*\(\s*(?:[\w$]+|\{[^{}]*\})\s*=\s*/;
+const TRANSPILED_DEFAULT = /\?\s*arguments\[0\]\s*:\s*/;
+/** The defaults of a parameter that stands for the token request. */
+const REQUEST_DEFAULT = /^(?:\{\s*(?:\}|refresh\b)|undefined\b|void 0)/;
+const USERNAME_BYTES = 128;
+const FORBIDDEN = new RegExp("[\\p{White_Space}\\p{Cc}\\p{Cs}]", "u");

@@ -1,0 +1,75 @@
+// Finds the values that `JSON.stringify` would silently empty, drop or turn into null.
+
+/**
+ * Describes the first part of a value that JSON cannot carry. `toJSON` methods apply, and `undefined` counts as absent.
+ * @param {unknown} value
+ * @returns {string | undefined} The rest of an error message that starts with the argument's name.
+ */
+export function findLoss(value) {
+  /** @type {string | undefined} */
+  let problem;
+  try {
+    JSON.stringify(value, function (key, part) {
+      const loss = problem === undefined && describeLoss(part, this, key);
+      if (loss) problem = `${key === "" ? "is" : `has at key ${JSON.stringify(key)}`} ${loss[0]}, which JSON cannot carry; ${loss[1]}`;
+      return problem === undefined ? part : undefined;
+    });
+  } catch {
+    problem ??= "cannot be serialized as JSON; remove circular references and BigInt values";
+  }
+  return problem;
+}
+
+/**
+ * @param {unknown} value After its `toJSON` method.
+ * @param {Record<string, unknown>} holder
+ * @param {string} key
+ * @returns {[what: string, fix: string] | undefined}
+ */
+function describeLoss(value, holder, key) {
+  if (LONE_SURROGATE.test(key) || (typeof value === "string" && LONE_SURROGATE.test(value))) {
+    return ["text with half of a surrogate pair", "cut text between characters, or call toWellFormed()"];
+  }
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : [String(value), "use a finite number or null"];
+  if (typeof value === "symbol") return ["a symbol", "use a string"];
+  if (typeof value === "function") return isClassInstance(holder) ? undefined : ["a function", "call or remove it"];
+  if (value === null) return typeOf(holder[key]) === "Date" ? ["an invalid Date", "use a valid date or null"] : undefined;
+  if (typeof value !== "object") return undefined;
+  const type = typeOf(value);
+  if (type === "Number") return describeLoss(Number(value), holder, key);
+  if (type === "Object" && hasOnlyGetters(value)) return ["an object whose fields are private", "give its class a toJSON method"];
+  if (["Object", "Array", "String", "Boolean"].includes(type)) return undefined;
+  const what = `an object of type ${type}`;
+  if (ArrayBuffer.isView(value) || /ArrayBuffer$|^Blob$|^File$/.test(type)) return [what, "pass a Uint8Array as the whole message or state value, or encode the bytes as a string"];
+  if (type === "Map") return [what, "convert it with Object.fromEntries()"];
+  if (type === "Set") return [what, "convert it with Array.from()"];
+  if (type === "Promise") return [what, "await it"];
+  // Built-in types hide their content from JSON. An application's class may set `Symbol.toStringTag` and have fields.
+  const isOpaque = /(Error|Event)$/.test(type) && (type === "Error" || type in globalThis);
+  return isOpaque || Object.keys(value).length === 0 ? [what, "copy its fields into a plain object"] : undefined;
+}
+
+/**
+ * The functions in the fields of a class instance are its methods, not its data.
+ * @param {object} object
+ */
+function isClassInstance(object) {
+  const prototype = Object.getPrototypeOf(object);
+  return !Array.isArray(object) && prototype !== null && Object.getPrototypeOf(prototype) !== null;
+}
+
+/**
+ * Whether an instance exposes its data only through the getters of its class, which JSON skips.
+ * @param {object} object
+ */
+function hasOnlyGetters(object) {
+  if (!isClassInstance(object) || Object.keys(object).length > 0) return false;
+  for (let part = object; isClassInstance(part); part = Object.getPrototypeOf(part)) {
+    if (Object.values(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(part))).some(({ get }) => get)) return true;
+  }
+  return false;
+}
+
+const LONE_SURROGATE = new RegExp("\\p{Cs}", "u");
+/** @param {unknown} value */
+const typeOf = (value) => Object.prototype.toString.call(value).slice("[object ".length, -1);

@@ -1,0 +1,180 @@
+// `saved` and `flush()` keep their word: through deletions, in subdocuments, with versions and when an editor leaves.
+
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import * as Y from "yjs";
+import { codes, connect, erase, intercept, open, storedBytes, until } from "./support.mjs";
+
+const read = async (t, name) => (await open(t, name)).text.toString();
+
+describe("saving", { concurrency: true }, () => {
+  for (const [what, choose] of Object.entries({ all: (keys) => keys, one: (keys) => keys.slice(0, 1) })) {
+    test(`stores the document again when a member deletes ${what} of its entries`, async (t) => {
+      const name = `erased-${what}`;
+      const ann = await open(t, name, "ann");
+      const eve = await ann.client.join(name, { as: "eve", state: true });
+      for (const text of ["x".repeat(30_000), "y"]) {
+        ann.text.insert(ann.text.length, text);
+        await ann.provider.flush();
+      }
+      // The deletion lands between the planning of an edit's commit and that commit.
+      intercept(ann, (count) => count === 1 && erase(eve, choose(ann.room.state.entries().map(([key]) => key))));
+      ann.text.insert(ann.text.length, "z");
+      await ann.provider.flush();
+      ann.provider.destroy();
+      assert.equal(await read(t, name), `${"x".repeat(30_000)}yz`);
+    });
+  }
+
+  test("notices a lost deletion, a replaced value, and a deletion beside another update", async (t) => {
+    const ann = await open(t, "subtle", "ann");
+    const eve = await (await connect(t)).join("subtle", { as: "eve", state: true });
+    const other = new Y.Doc();
+    other.getMap("other").set("a", 1);
+    const set = Y.encodeStateAsUpdate(other);
+    let last;
+    ann.room.on("state", ({ key, by }) => by === "ann" && (last = key));
+    for (const [edit, changes] of [
+      [() => ann.text.insert(0, "abc"), () => [{ key: last, set }]],
+      [() => ann.text.delete(0, 1), () => [{ key: last, delete: true }]],
+      [() => ann.text.insert(2, "d"), () => [{ key: "yjs/fake/0/1", set }, { key: last, delete: true }]],
+    ]) {
+      edit();
+      await ann.provider.flush();
+      await eve.state.commit({ changes: changes() });
+      await ann.room.state.commit({ changes: [{ key: "barrier", set: 1 }], conditions: [] }).then(() => ann.provider.flush());
+      assert.equal(await read(t, "subtle"), ann.text.toString());
+    }
+  });
+
+  test("stores an update of another provider that had to wait for a stored one", async (t) => {
+    const [ann, bob] = [await open(t, "held", "ann"), await open(t, "held", "bob", undefined, { connect: false })];
+    bob.text.insert(0, "a");
+    const peer = new Y.Doc();
+    Y.applyUpdate(peer, Y.encodeStateAsUpdate(bob.doc));
+    peer.on("update", (update) => Y.applyUpdate(ann.doc, update, "webrtc"));
+    peer.getText().insert(1, "b");
+    bob.provider.connect();
+    await until(() => bob.text.toString() === "ab");
+  });
+
+  test("stores subdocuments, and loads them on load()", async (t) => {
+    const ann = await open(t, "sub", "ann");
+    const [page, note, auto] = [new Y.Doc({ guid: "pages/1 é" }), new Y.Doc(), new Y.Doc({ autoLoad: true })];
+    page.getText().insert(0, "before");
+    ann.doc.getMap("docs").set("page", page);
+    ann.doc.getMap("docs").set("auto", auto);
+    page.getMap("docs").set("note", note);
+    await ann.provider.flush();
+    note.getText().insert(0, "n".repeat(200_000));
+    auto.getText().insert(0, "auto");
+    assert.equal(ann.provider.saved, false);
+    await ann.provider.flush();
+
+    const bob = await open(t, "sub", "bob");
+    const docs = bob.doc.getMap("docs");
+    assert.deepEqual([docs.get("auto").getText().toString(), docs.get("page").getText().length, bob.text.length], ["auto", 0, 0]);
+    docs.get("page").load();
+    await docs.get("page").whenLoaded;
+    assert.equal(docs.get("page").getText().toString(), "before");
+    // An edit loads a subdocument too, and unloading it loses no edit.
+    docs.get("page").getMap("docs").get("note").getText().insert(0, "!");
+    docs.get("page").getText().insert(6, " and after");
+    docs.get("page").destroy();
+    docs.get("page").load();
+    docs.get("page").getText().insert(16, ".");
+    await bob.provider.flush();
+    await until(() => page.getText().toString() === "before and after." && note.getText().length === 200_001);
+
+    bob.provider.destroy();
+    await erase(bob.room);
+    note.getText().delete(0, 200_000);
+    await ann.provider.flush();
+    await until(() => storedBytes(ann) < 70_000);
+    const stored = (await open(t, "sub")).doc.getMap("docs").get("page");
+    stored.load();
+    assert.deepEqual([stored.getText().toString(), ann.errors, bob.errors], ["before and after.", [], []]);
+  });
+
+  test("saves hundreds of subdocuments in few commits", async (t) => {
+    const ann = await open(t, "many", "ann");
+    let commits = 0;
+    intercept(ann, (count) => (commits = count));
+    const pages = Array.from({ length: 300 }, () => new Y.Doc({ autoLoad: true }));
+    ann.doc.getArray("pages").push(pages);
+    pages.forEach((page, at) => page.getText().insert(0, `${at}`));
+    await ann.provider.flush();
+    assert.ok(commits < 10);
+    assert.deepEqual((await open(t, "many")).doc.getArray("pages").map((page) => page.getText().toString()), pages.map((_, at) => `${at}`));
+  });
+
+  test("keeps versions beside a default editor, and reports the mismatch", async (t) => {
+    const bob = await open(t, "versions", "bob");
+    const ann = await open(t, "versions", "ann", new Y.Doc({ gc: false }));
+    ann.text.insert(0, "v".repeat(150_000));
+    await ann.provider.flush();
+    const version = Y.snapshot(ann.doc);
+    ann.provider.destroy();
+    await until(() => bob.text.length === 150_000);
+    bob.text.delete(10, 149_990);
+    await bob.provider.flush();
+    // A second copy of the document makes Bob rewrite it.
+    const copy = Y.encodeStateAsUpdate(ann.doc);
+    const parts = Array.from({ length: 13 }, (_, at) => ({ key: `yjs/copy/${at}/13`, set: copy.subarray(at * 12_000, (at + 1) * 12_000) }));
+    await ann.room.state.commit({ changes: parts });
+    await until(() => !ann.room.state.has(parts[0].key));
+    const carl = await open(t, "versions", "carl", undefined, { keepVersions: true });
+    assert.deepEqual([carl.text.length, Y.createDocFromSnapshot(carl.doc, version).getText().length], [10, 150_000]);
+    assert.deepEqual([codes(bob), bob.errors[0].field, codes(ann), codes(carl)], [["conflict"], "keepVersions", [], []]);
+    assert.deepEqual(codes(await open(t, "versions")), []);
+    const viewer = await open(t, "no-versions", undefined, new Y.Doc({ gc: false }));
+    await until(() => codes(viewer).join() === "conflict");
+  });
+
+  test("a rewrite that was planned before the choice of versions fails", async (t) => {
+    const bob = await open(t, "late-versions", "bob");
+    bob.text.insert(0, "v".repeat(150_000));
+    await bob.provider.flush();
+    const version = Y.snapshot(bob.doc);
+    const opened = Promise.withResolvers();
+    intercept(bob, (count) => {
+      if (count === 2) opened.resolve(open(t, "late-versions", "ann", undefined, { keepVersions: true }).then(({ provider }) => provider.flush()));
+      return count === 2 && opened.promise;
+    });
+    bob.text.delete(10, 149_990);
+    await opened.promise;
+    await bob.room.state.set("barrier", 1);
+    const { doc } = await open(t, "late-versions", undefined, new Y.Doc({ gc: false }));
+    assert.equal(Y.createDocFromSnapshot(doc, version).getText().length, 150_000);
+  });
+
+  const cleanups = {
+    "destroy and leave": ({ provider, room }) => (provider.destroy(), room.leave()),
+    "leave and destroy": ({ provider, room }) => [room.leave(), provider.destroy()][0],
+    "the document's destroy and leave": ({ doc, room }) => (doc.destroy(), room.leave()),
+    "leave and close": ({ client, room }) => room.leave().then(() => client.close()),
+  };
+  for (const [index, [what, cleanUp]] of Object.entries(cleanups).entries()) {
+    for (const length of [1, 400_000]) {
+      test(`sends ${length} queued characters before ${what}`, async (t) => {
+        const name = `cleanup-${index}-${length}`;
+        const ann = await open(t, name, "ann");
+        const sent = new Promise((resolve) => intercept(ann, resolve));
+        ann.text.insert(0, "a".repeat(length));
+        await sent;
+        ann.text.insert(length, "b".repeat(length));
+        await cleanUp(ann);
+        assert.ok((await read(t, name)) === ann.text.toString());
+        assert.deepEqual(ann.errors, []);
+      });
+    }
+  }
+
+  test("reports the edits that destroy() could not send", async (t) => {
+    const ann = await open(t, "small/destroyed", "ann");
+    ann.text.insert(0, "a".repeat(400_000));
+    ann.provider.destroy();
+    await until(() => ann.errors.length > 0);
+    assert.deepEqual([codes(ann), ann.errors[0].cause.code, ann.provider.saved], [["closed"], "too_large", false]);
+  });
+});
