@@ -19,6 +19,12 @@ export function useRollcall(): Rollcall | null;
 /** Joins exactly this room, without nested rooms, while the component is mounted. `null` joins nothing. */
 export function useRoom<Data = AppMessage, Value = AppValue, Given = PlainObject>(room: string | null | undefined, options?: RoomOptions<Data, Given>): RoomState<Data, Value>;
 
+/** Like one `useRoom` for each room, with the results by room name. A change of the list keeps the rooms that stay in it. */
+export function useRooms<Data = AppMessage, Value = AppValue, Given = PlainObject>(
+  rooms: readonly string[],
+  options?: RoomsOptions<Data, Given> | ((room: string) => RoomsOptions<Data, Given>),
+): { readonly [room: string]: RoomState<Data, Value> };
+
 /** Receives the messages that back ends publish to the token's subject. */
 export function useNotifications<Data = AppMessage>(options?: NotificationOptions<Data>): FeedState<Data>;
 
@@ -50,6 +56,13 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   keepOnReload?: boolean | undefined;
   /** Load and follow the room's state. */
   state?: boolean | undefined;
+  /** With `state`, follow only the keys that start with one of these prefixes. */
+  statePrefixes?: readonly string[] | undefined;
+}
+
+export interface RoomsOptions<Data = AppMessage, Given = PlainObject> extends Omit<RoomOptions<Data, Given>, "onMessage"> {
+  /** As for `useRoom`, with the message's room. */
+  onMessage?: ((message: RoomMessage<Data>, room: string) => void) | undefined;
 }
 
 export interface FeedState<Data = AppMessage> {
@@ -72,6 +85,11 @@ type StateObject<Value> = AppTypes extends { state: infer Keys }
 
 export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedState<Data> {
   members: readonly Member[];
+  /**
+   * The handle of `join`, or `null` until the room is joined and after an error. Without `as`, it is the handle of `listen`,
+   * which has no `send`, `update` and `name`. The hook leaves the room, so do not call `leave()` or iterate it.
+   */
+  handle: Room<Data, Value> | null;
   /** Like `room.send`. Waits for a join in progress, except with `store: false`. */
   send: Room<Data>["send"];
   /** Like `room.update`. Waits for a join in progress. */

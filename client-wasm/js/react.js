@@ -3,13 +3,15 @@
 // happens on a server or in a render that React discards.
 "use client";
 
-import { createContext, createElement, useCallback, useContext, useEffect, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
-import { failure, readOptions, requestToken } from "./arguments.js";
+import { createContext, createElement, useContext, useEffect, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
+import { readOptions, requestToken, toNames } from "./arguments.js";
 import { Connection } from "./react_connection.js";
-import { CONNECTING, IDLE, metaKey, revisionIn } from "./react_feed.js";
+import { CONNECTING, IDLE, metaKey, toObject } from "./react_feed.js";
+import { RoomResults } from "./react_room.js";
 
-/** @import { FeedOptions, FeedState, NotificationOptions, RollcallProviderProps, RoomOptions, RoomState } from "rollcall-client/react" */
-/** @import { Feed, Source } from "./react_feed.js" */
+/** @import { FeedState, NotificationOptions, RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
+/** @import { Source } from "./react_feed.js" */
+/** @typedef {{ source: Source | null, key: string, meta?: RoomOptions["meta"], onMessage?: ((message: RoomMessage, room?: any) => void) | undefined }} Wanted What a hook wants of one room. */
 
 const Context = createContext(/** @type {Connection | null} */ (null));
 
@@ -37,48 +39,63 @@ export function useRollcall() {
  * @returns {RoomState}
  */
 export function useRoom(room, options) {
-  // An invalid `meta` is reported as `error`, so it must not be checked while rendering.
-  const meta = options?.meta;
-  /** @type {RoomOptions} */
-  const { as, history = 0, device, keepOnReload = false, state = false, onMessage } = readOptions("useRoom", meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
-  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state };
-  const { snapshot, find, retry } = useFeed(source, onMessage);
-  useEffect(() => {
-    if (meta) find()?.setMeta(meta);
-  }, [find, metaKey(meta)]);
-
-  const actions = useMemo(() => {
-    const handle = async () => (await mounted(find)).handle();
-    return /** @type {Omit<RoomState, keyof typeof snapshot | "retry" | "revisionOf">} */ ({
-      send: async (data, options) => (await mounted(find)).send(data, options),
-      update: async (registration) => (await mounted(find)).update(registration),
-      history: async (page) => (await handle()).history(page),
-      editMessage: async (revision, data, options) => (await handle()).edit(revision, data, options),
-      deleteMessage: async (revision) => (await handle()).delete(revision),
-      async setState(key, value, options) {
-        const { state } = await handle();
-        if (value !== undefined) return state.set(key, value, options);
-        // A deletion ignores the lifetime, so that one options object can serve both cases.
-        const others = { ...options };
-        delete others.ttl_s;
-        delete others.ephemeral;
-        return state.delete(key, others);
-      },
-      appendState: async (key, text, options) => (await handle()).state.append(key, text, options),
-      commit: async (commit) => (await handle()).state.commit(commit),
-    });
-  }, [find]);
-  const revisionOf = useCallback((/** @type {string} */ key) => revisionIn(snapshot.state, key), [snapshot.state]);
-  return useMemo(() => ({ ...snapshot, ...actions, revisionOf, retry }), [snapshot, actions, revisionOf, retry]);
+  return useRoomStates([readRoom("useRoom", room, options)])[0];
 }
 
-/** @param {() => Feed | undefined} find */
-async function mounted(find) {
-  // A child's effect runs before its parent has subscribed.
-  await undefined;
-  const found = find();
-  if (!found) throw failure("not_owner", "the hook is not in this room: the room is null or has changed, or the component was unmounted");
-  return found;
+/**
+ * @param {readonly string[]} rooms
+ * @param {RoomsOptions | ((room: string) => RoomsOptions)} [options]
+ * @returns {Record<string, RoomState>}
+ */
+export function useRooms(rooms, options) {
+  const names = [...new Set(toNames(rooms, "rooms"))];
+  const states = useRoomStates(
+    names.map((room) => {
+      const { onMessage, ...wanted } = readRoom("useRooms", room, typeof options === "function" ? options(room) : options);
+      return { ...wanted, onMessage: (message) => onMessage?.(message, room) };
+    }),
+  );
+  return useMemo(() => toObject(names.map((room, at) => [room, states[at]])), [states]);
+}
+
+/**
+ * @param {string} hook
+ * @param {string | null | undefined} room
+ * @param {RoomsOptions} [options]
+ * @returns {Wanted}
+ */
+function readRoom(hook, room, options) {
+  // An invalid `meta` is reported as `error`, so it must not be checked while rendering.
+  const meta = options?.meta;
+  /** @type {RoomsOptions} */
+  const { as, history = 0, device, keepOnReload = false, state = false, statePrefixes, onMessage } = readOptions(hook, meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
+  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state, ...(statePrefixes && { statePrefixes }) };
+  return { source, key: toKey(source), meta, onMessage };
+}
+
+/** @param {Wanted[]} wanted */
+function useRoomStates(wanted) {
+  const connection = useConnection();
+  const snapshots = useFeeds(wanted);
+  // Keeps a room's functions and result identical while other rooms come, go and change.
+  const known = useMemo(() => /** @type {Map<string, RoomResults>} */ (new Map()), [connection]);
+  const keys = toKey(wanted.map(({ key }) => key));
+  useEffect(() => {
+    for (const key of known.keys()) if (!wanted.some((room) => room.key === key)) known.delete(key);
+  }, [known, keys]);
+  useEffect(() => {
+    const releases = wanted.map(({ key, meta }) => meta && connection.claimMeta(known, key, meta));
+    return () => releases.forEach((release) => release?.());
+  }, [known, keys, toKey(wanted.map(({ meta }) => metaKey(meta)))]);
+  return useMemo(
+    () =>
+      wanted.map(({ key }, at) => {
+        const results = known.get(key) ?? new RoomResults(() => connection.find(key));
+        known.set(key, results);
+        return results.of(snapshots[at]);
+      }),
+    [known, snapshots],
+  );
 }
 
 /**
@@ -88,33 +105,37 @@ async function mounted(find) {
 export function useNotifications(options) {
   /** @type {NotificationOptions} */
   const { history = 0, user, onMessage } = readOptions("useNotifications", options, ["history", "user", "onMessage"]);
-  const { snapshot: { messages, truncated, status, error }, find, retry } = useFeed({ history, user }, onMessage);
-  const deleteMessage = useCallback(async (/** @type {number} */ revision) => (await (await mounted(find)).handle()).delete(revision), [find]);
+  const source = { history, user };
+  const [{ messages, truncated, status, error, deleteMessage, retry }] = useRoomStates([{ source, key: toKey(source), onMessage }]);
   return useMemo(() => ({ messages, truncated, status, error, deleteMessage, retry }), [messages, truncated, status, error, deleteMessage, retry]);
 }
 
 /**
- * Subscribes to the feed that all components with an equal source share.
- * @param {Source | null} source
- * @param {FeedOptions["onMessage"]} onMessage
+ * Subscribes to feeds, and returns their snapshots. All components with an equal source share one feed.
+ * @param {Wanted[]} wanted
  */
-function useFeed(source, onMessage) {
+function useFeeds(wanted) {
   const connection = useConnection();
-  const key = toKey(source);
-  const find = useCallback(() => connection.find(key), [connection, key]);
-  const latest = useLatest({ connection, key, onMessage });
-  const subscribe = useCallback(
-    (/** @type {() => void} */ onChange) => {
-      if (!source) return () => {};
-      // After a transition, React unsubscribes some time after it has committed the next room's handler.
-      const isCurrent = () => latest.current.connection === connection && latest.current.key === key;
-      return connection.feed(key, source).subscribe({ onChange, onMessage: (message) => isCurrent() && latest.current.onMessage?.(message) });
-    },
-    [connection, key],
-  );
-  const initial = source ? CONNECTING : IDLE;
-  const snapshot = useSyncExternalStore(subscribe, () => find()?.snapshot ?? initial, () => initial);
-  return { snapshot, find, retry: useCallback(() => find()?.retry(), [find]) };
+  const latest = useLatest({ connection, wanted });
+  const store = useMemo(() => {
+    const initial = wanted.map(({ source }) => (source ? CONNECTING : IDLE));
+    let snapshots = initial;
+    // After a transition, React unsubscribes some time after it has committed the next room's handler.
+    const current = (/** @type {string} */ key) => (latest.current.connection === connection ? latest.current.wanted.find((room) => room.key === key) : undefined);
+    return {
+      initial: () => initial,
+      subscribe(/** @type {() => void} */ onChange) {
+        const stops = wanted.map(({ source, key }) => source && connection.feed(key, source).subscribe({ onChange, onMessage: (message) => current(key)?.onMessage?.(message) }));
+        return () => stops.forEach((stop) => stop?.());
+      },
+      read() {
+        const next = wanted.map(({ key }, at) => connection.find(key)?.snapshot ?? initial[at]);
+        if (next.some((snapshot, at) => snapshot !== snapshots[at])) snapshots = next;
+        return snapshots;
+      },
+    };
+  }, [connection, toKey(wanted.map(({ key }) => key))]);
+  return useSyncExternalStore(store.subscribe, store.read, store.initial);
 }
 
 function useConnection() {
@@ -142,4 +163,4 @@ function useLatest(value) {
  */
 const toKey = (options) => JSON.stringify(options, (_, value) => (typeof value === "bigint" ? String(value) : value));
 
-const ROOM_OPTIONS = ["as", "history", "meta", "device", "keepOnReload", "state", "onMessage"];
+const ROOM_OPTIONS = ["as", "history", "meta", "device", "keepOnReload", "state", "statePrefixes", "onMessage"];

@@ -2,10 +2,11 @@
 
 // Imported by package name, so that Node.js (component tests) gets its own entry.
 import { Rollcall } from "rollcall-client";
-import { Feed } from "./react_feed.js";
+import { Feed, metaKey } from "./react_feed.js";
 
-/** @import { ConnectOptions } from "rollcall-client" */
+/** @import { ConnectOptions, Meta } from "rollcall-client" */
 /** @import { Source } from "./react_feed.js" */
+/** @typedef {{ owner: object, feed: Feed, meta: Meta, json: string, isReleased: boolean }} Claim The `meta` option of a mounted hook. */
 
 export class Connection {
   /** @type {Rollcall | null} */
@@ -19,6 +20,8 @@ export class Connection {
   #feeds = new Map();
   /** @type {Set<() => void>} */
   #listeners = new Set();
+  /** @type {Claim[]} Oldest first. */
+  #claims = [];
   /** Whether the last call of `getToken` returned no token. */
   #isSignedOut = false;
 
@@ -73,6 +76,43 @@ export class Connection {
     const feed = this.#feeds.get(key) ?? new Feed(source, () => this.#open(), () => this.#feeds.delete(key));
     this.#feeds.set(key, feed);
     return feed;
+  }
+
+  /**
+   * Applies a hook's `meta` until the returned function is called. Of the hooks of one member, the latest to change wins.
+   * @param {object} owner Identifies the hook.
+   * @param {string} key
+   * @param {Meta} meta
+   */
+  claimMeta(owner, key, meta) {
+    const [feed, json] = [this.find(key), metaKey(meta)];
+    if (feed?.source.as === undefined) return undefined;
+    // An effect that runs again keeps its rank.
+    const known = this.#claims.find((claim) => claim.owner === owner && claim.feed === feed && claim.json === json);
+    const claim = known ?? { owner, feed, meta, json, isReleased: false };
+    claim.isReleased = false;
+    if (!known) this.#replaceClaims(feed, [...this.#claims, claim]);
+    return () => {
+      claim.isReleased = true;
+      // A changed `meta` is claimed right after this, and other members must not see an older one in between.
+      queueMicrotask(() => this.#replaceClaims(feed, this.#claims.filter((other) => !other.isReleased || !this.#isSameMember(other.feed, feed))));
+    };
+  }
+
+  /**
+   * @param {Feed} feed
+   * @param {Claim[]} claims They differ from the current ones only for the feed's member.
+   */
+  #replaceClaims(feed, claims) {
+    const [before, after] = [this.#claims, claims].map((all) => all.filter((claim) => this.#isSameMember(claim.feed, feed)).pop());
+    this.#claims = claims;
+    if (after && after !== before) after.feed.setMeta(after.meta, before !== undefined && before.json !== after.json);
+  }
+
+  /** @param {Feed[]} feeds Two feeds. With different options, they can still share a registration. */
+  #isSameMember(...feeds) {
+    const [a, b] = feeds.map(({ source }) => `${source.room} ${source.as} ${source.device ?? this.client?.device}`);
+    return a === b;
   }
 
   #open() {

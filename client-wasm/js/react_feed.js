@@ -3,15 +3,15 @@
 import { TEMPORARY_CODES, failure, invalid } from "./arguments.js";
 import { findLoss } from "./values.js";
 
-/** @import { Json, Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomEdit } from "rollcall-client" */
+/** @import { Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomEdit } from "rollcall-client" */
 /** @import { RoomMessage, RoomState } from "rollcall-client/react" */
-/** @typedef {{ room?: string, user?: string, as?: string, history: number, device?: string, keepOnReload?: boolean, state?: boolean }} Source Without `room`: notifications. */
-/** @typedef {Pick<RoomState, "members" | "messages" | "status" | "error" | "state" | "truncated">} Snapshot */
+/** @typedef {{ room?: string, user?: string, as?: string, history: number, device?: string, keepOnReload?: boolean, state?: boolean, statePrefixes?: readonly string[] }} Source Without `room`: notifications. */
+/** @typedef {Pick<RoomState, "members" | "messages" | "status" | "error" | "state" | "truncated" | "handle">} Snapshot */
 /** @typedef {{ onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber */
 /** @typedef {Parameters<Room["update"]>[0]} Registration */
 
 /** @type {Snapshot} */
-export const IDLE = { members: [], messages: [], status: "idle", error: null, state: toObject([]), truncated: false };
+export const IDLE = { members: [], messages: [], status: "idle", error: null, state: toObject([]), truncated: false, handle: null };
 /** @type {Snapshot} */
 export const CONNECTING = { ...IDLE, status: "connecting" };
 
@@ -36,7 +36,7 @@ export class Feed {
   #onClose;
   /** @type {Set<Subscriber>} */
   #subscribers = new Set();
-  /** The next snapshot, apart from its members, state and `truncated`. */
+  /** The next snapshot, apart from what is read from the handle. */
   #next = CONNECTING;
   /** @type {Registration} */
   #registration = {};
@@ -48,6 +48,8 @@ export class Feed {
   #handle;
   /** @type {Promise<Room>} */
   #attempt;
+  /** The calls that wait for a join in progress. */
+  #waiting = 0;
   #isOpening = false;
   #isClosed = false;
   #hasStateChanged = false;
@@ -64,6 +66,15 @@ export class Feed {
     this.#connect = connect;
     this.#onClose = onClose;
     this.#attempt = this.#start(MIN_RETRY_MS);
+  }
+
+  get source() {
+    return this.#source;
+  }
+
+  /** Whether a call reaches the handle at once. */
+  get isReady() {
+    return this.#handle !== undefined && this.#waiting === 0;
   }
 
   /** @param {Subscriber} subscriber */
@@ -110,26 +121,39 @@ export class Feed {
   async send(data, options) {
     this.#checkMember();
     if (options?.store === false && !this.#handle) return { dropped: true };
-    return (await this.#attempt).send(data, options);
+    return this.run((handle) => handle.send(data, options));
   }
 
   /** @param {Registration} registration */
   async update(registration) {
     this.#checkMember();
-    const handle = await this.#attempt;
-    this.#registration = registration;
-    return handle.update(registration);
+    return this.run((handle) => handle.update((this.#registration = registration)));
   }
 
-  /** Waits for a join in progress. */
-  handle() {
-    return this.#attempt;
+  /**
+   * Uses the handle at once, or after a join in progress and the calls that wait for it.
+   * @template T
+   * @param {(handle: Room) => Promise<T>} work
+   */
+  async run(work) {
+    if (this.#handle && this.isReady) return work(this.#handle);
+    let handle;
+    this.#waiting++;
+    try {
+      handle = await this.#attempt;
+    } finally {
+      this.#waiting--;
+    }
+    return work(handle);
   }
 
-  /** @param {Meta} meta */
-  setMeta(meta) {
+  /**
+   * @param {Meta} meta
+   * @param {boolean} isReplaced Another hook has sent other metadata for this member, perhaps through another feed.
+   */
+  setMeta(meta, isReplaced) {
     const key = metaKey(meta);
-    if (key === this.#metaOption?.key || this.#source.as === undefined) return;
+    if (key === this.#metaOption?.key && !isReplaced) return;
     this.#metaOption = { meta, key };
     this.#registration = { ...this.#registration, meta };
     if (this.#next.error?.field === "meta") this.retry();
@@ -265,17 +289,18 @@ export class Feed {
       REVISIONS.set(this.#next.state, new Map(entries.map(([key]) => [key, state.revision(key)])));
     }
     this.#hasStateChanged = false;
-    this.snapshot = { ...this.#next, members: this.#handle?.members ?? IDLE.members, truncated: this.#handle?.truncated ?? false };
+    this.snapshot = { ...this.#next, members: this.#handle?.members ?? IDLE.members, truncated: this.#handle?.truncated ?? false, handle: this.#handle ?? null };
     for (const { onChange } of [...this.#subscribers]) onChange();
   }
 }
 
 /**
  * The object has no prototype, because users choose the keys.
- * @param {[string, Json][]} entries
- * @returns {Snapshot["state"]}
+ * @template Value
+ * @param {[string, Value][]} entries
+ * @returns {Record<string, Value>}
  */
-function toObject(entries) {
+export function toObject(entries) {
   return Object.setPrototypeOf(Object.fromEntries(entries), null);
 }
 
@@ -285,9 +310,9 @@ function toObject(entries) {
  * @param {Source} source
  * @param {Registration} registration
  */
-function openHandle(client, { room, user, as, history, ...options }, registration) {
-  if (room !== undefined && as !== undefined) return client.join(room, { ...options, ...registration, as, history, exact: true });
-  return /** @type {Promise<Room>} */ (room === undefined ? client.notifications({ history, user }) : client.listen(room, { history, state: options.state }));
+function openHandle(client, { room, user, as, history, device, keepOnReload, ...following }, registration) {
+  if (room !== undefined && as !== undefined) return client.join(room, { ...following, ...registration, as, history, device, keepOnReload, exact: true });
+  return /** @type {Promise<Room>} */ (room === undefined ? client.notifications({ history, user }) : client.listen(room, { ...following, history }));
 }
 
 /** @type {WeakMap<Snapshot["state"], Map<string, number>>} */

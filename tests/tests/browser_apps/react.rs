@@ -194,6 +194,16 @@ async fn a_room_shares_state_and_shows_edits() {
 }
 
 #[tokio::test]
+async fn hooks_cover_several_rooms_expose_handles_and_restore_meta() {
+    let server = Server::with_long_timeouts();
+    let (_project, _vite, page) = open("react-rooms", &server.url()).await;
+    page.value("hydrate()").await;
+    shows(&page, "#a", "connected [ann] []").await;
+    page.value(&format!("{}; return run()", include_str!("react/rooms.js"))).await;
+    assert_no_errors(&page, &[]).await;
+}
+
+#[tokio::test]
 async fn hooks_follow_sign_in_a_login_switch_and_sign_out() {
     let issuer = Issuer::new("react");
     let (keys, flags) = (

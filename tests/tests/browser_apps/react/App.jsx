@@ -1,7 +1,7 @@
 // One <output> per useRoom call. The test changes them with `setRooms`, and edits this file.
 
 import { useEffect, useLayoutEffect, useState } from "react";
-import { RollcallProvider, useNotifications, useRollcall, useRoom } from "rollcall-client/react";
+import { RollcallProvider, useNotifications, useRollcall, useRoom, useRooms } from "rollcall-client/react";
 
 function getToken(request) {
   window.tokenRequest = request;
@@ -15,7 +15,7 @@ export function App() {
   return (
     <RollcallProvider servers={[import.meta.env.SERVER]} getToken={getToken} maxReconnectDelay={200} {...provider}>
       <h1>version 1</h1>
-      {Object.entries(rooms).map(([id, props]) => <Room key={id} id={id} {...props} />)}
+      {Object.entries(rooms).map(([id, props]) => (props.names ? <Rooms key={id} id={id} {...props} /> : <Room key={id} id={id} {...props} />))}
       <Notifications />
     </RollcallProvider>
   );
@@ -29,6 +29,12 @@ function Room({ id, room = "general", greeting, ...options }) {
   useEffect(() => void (greeting && state.send(greeting)), [greeting, state.send]);
   const members = state.members.map(({ name, meta }) => name + (meta?.mood ?? "")).sort();
   return <output id={id}>{`${state.status} [${members}] [${state.messages.map(({ data }) => data)}]`}</output>;
+}
+
+function Rooms({ id, names, meta }) {
+  const all = useRooms(names, (room) => ({ as: "ann", device: "default", history: 50, meta: meta?.[room], onMessage: ({ data }, from) => window.received.push(from + data) }));
+  useEffect(() => void (window.hooks[id] = all));
+  return <output id={id}>{Object.entries(all).map(([room, it]) => `${room} ${it.status} [${it.messages.map(({ data }) => data)}]`).join()}</output>;
 }
 
 function Notifications() {

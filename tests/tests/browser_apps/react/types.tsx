@@ -1,7 +1,7 @@
 // Compiled against the installed package: correct uses pass and mistakes fail.
 
 import { Rollcall } from "rollcall-client";
-import { RollcallProvider, useRoom } from "rollcall-client/react";
+import { RollcallProvider, useRoom, useRooms } from "rollcall-client/react";
 
 function Chat() {
   const { members, messages, send, status, error } = useRoom<{ text: string }>("general", { as: "ann", history: 50 });
@@ -13,6 +13,13 @@ function Chat() {
   // @ts-expect-error: snapshots are shared between components
   messages.reverse();
   return <p>{members[0]?.name} {messages[0]?.data.text} {error?.code}</p>;
+}
+
+export function useChannels(names: string[]) {
+  const rooms = useRooms<{ text: string }>(names, (room) => ({ as: "ann", meta: { room }, onMessage: ({ data }, from) => data.text + from }));
+  // @ts-expect-error: the handle is null until the room is joined
+  void rooms.general.handle.name;
+  return rooms.general.handle?.send({ text: "hello" });
 }
 
 interface Profile { color: string }

@@ -1,0 +1,66 @@
+// What `useRoom` returns for one room: a feed's snapshot, and functions that keep their identity.
+
+import { failure } from "./arguments.js";
+import { revisionIn } from "./react_feed.js";
+
+/** @import { Room } from "rollcall-client" */
+/** @import { RoomState } from "rollcall-client/react" */
+/** @import { Feed, Snapshot } from "./react_feed.js" */
+
+export class RoomResults {
+  #actions;
+  /** @type {{ snapshot: Snapshot, result: RoomState } | undefined} */
+  #last;
+
+  /** @param {() => Feed | undefined} find */
+  constructor(find) {
+    this.#actions = createActions(find);
+  }
+
+  /** @param {Snapshot} snapshot */
+  of(snapshot) {
+    const last = this.#last;
+    if (last?.snapshot === snapshot) return last.result;
+    const { state } = snapshot;
+    /** @type {RoomState["revisionOf"]} */
+    const revisionOf = last?.snapshot.state === state ? last.result.revisionOf : (key) => revisionIn(state, key);
+    this.#last = { snapshot, result: { ...snapshot, ...this.#actions, revisionOf } };
+    return this.#last.result;
+  }
+}
+
+/**
+ * All functions reach the handle by the same path, so that the server applies their writes in the order of the calls.
+ * @param {() => Feed | undefined} find
+ * @returns {Omit<RoomState, keyof Snapshot | "revisionOf">}
+ */
+function createActions(find) {
+  /** @type {(work: (feed: Feed) => Promise<any>) => Promise<any>} */
+  const withFeed = async (work) => {
+    // A child's effect runs before its parent has subscribed.
+    if (!find()?.isReady) await undefined;
+    const feed = find();
+    if (!feed) throw failure("not_owner", "the hook is not in this room: the room is null or has changed, or the component was unmounted");
+    return work(feed);
+  };
+  /** @type {(work: (handle: Room) => Promise<any>) => Promise<any>} */
+  const withHandle = (work) => withFeed((feed) => feed.run(work));
+  return {
+    retry: () => find()?.retry(),
+    send: (data, options) => withFeed((feed) => feed.send(data, options)),
+    update: (registration) => withFeed((feed) => feed.update(registration)),
+    history: (page) => withHandle((handle) => handle.history(page)),
+    editMessage: (revision, data, options) => withHandle((handle) => handle.edit(revision, data, options)),
+    deleteMessage: (revision) => withHandle((handle) => handle.delete(revision)),
+    setState(key, value, options) {
+      if (value !== undefined) return withHandle(({ state }) => state.set(key, value, options));
+      // A deletion ignores the lifetime, so that one options object can serve both cases.
+      const others = { ...options };
+      delete others.ttl_s;
+      delete others.ephemeral;
+      return withHandle(({ state }) => state.delete(key, others));
+    },
+    appendState: (key, text, options) => withHandle(({ state }) => state.append(key, text, options)),
+    commit: (commit) => withHandle(({ state }) => state.commit(commit)),
+  };
+}

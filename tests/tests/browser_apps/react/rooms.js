@@ -1,0 +1,61 @@
+// Runs in the page of App.jsx: several rooms, handles, and the `meta` of several hooks.
+
+async function until(what, read, expected) {
+  for (const deadline = Date.now() + 20_000; read() !== expected; await new Promise((resolve) => setTimeout(resolve, 10))) {
+    if (Date.now() > deadline) throw new Error(`${what}: expected ${expected}, got ${read()}`);
+  }
+}
+const shows = (id, expected) => until(id, () => document.getElementById(id)?.textContent, expected);
+const sent = (type) => window.requests.filter((request) => request.type === type).map(({ payload }) => payload);
+
+async function severalRooms({ hooks, setRooms, received }) {
+  setRooms({ all: { names: ["x", "y", "x", "a b"] } });
+  await shows("all", "x connected [],y connected [],a b error []");
+  const { x, y } = hooks.all;
+  await y.handle.send(1);
+  await shows("all", "x connected [],y connected [1],a b error []");
+  await until("the quiet room's result", () => hooks.all.x, x);
+  await until("onMessage", () => received.join(), "y1");
+
+  setRooms({ all: { names: ["z", "y"] }, a: { room: "y" } });
+  await shows("all", "z connected [],y connected [1]");
+  await until("the left room", () => sent("DisconnectUser").some(({ username }) => username === "x/ann"), true);
+  await until("joins of the room that stayed", () => sent("ConnectUser").filter(({ username }) => username === "y/ann").length, 1);
+  await until("its functions", () => hooks.all.y.send, y.send);
+  await until("the shared handle", () => hooks.a.handle, y.handle);
+  setRooms({ a: { room: null } });
+  await until("no room", () => hooks.a.handle, null);
+}
+
+async function metaOfSeveralHooks({ setRooms }) {
+  const a = { room: "m", meta: { mood: 1 } };
+  // The second hook shares the subscription, or only the registration.
+  for (const history of [50, 1]) {
+    setRooms({ a });
+    await shows("a", "connected [ann1] []");
+    window.requests.length = 0;
+    for (const mood of [2, 3]) {
+      setRooms({ a, b: { room: "m", history, meta: { mood } } });
+      await shows("a", `connected [ann${mood}] []`);
+    }
+    setRooms({ a });
+    await shows("a", "connected [ann1] []");
+    await until("the updates", () => sent("ConnectUser").flatMap(({ meta }) => meta?.mood ?? []).join(), "2,3,1");
+  }
+  setRooms({ a, all: { names: ["m"], meta: { m: { mood: 4 } } } });
+  await shows("a", "connected [ann4] []");
+  setRooms({ a, all: { names: [] } });
+  await shows("a", "connected [ann1] []");
+}
+
+async function orderOfCalls({ hooks, setRooms }) {
+  setRooms({ a: { room: "o", state: true } });
+  await until("the room", () => hooks.a.handle !== null && hooks.a.members[0].meta?.mood, undefined);
+  const { setState, send } = hooks.a;
+  const revisions = (await Promise.all([setState("k", 1), send(1), setState("l", 2), send(2)])).map(({ revision }) => revision);
+  await until("the order", () => revisions.join(), [...revisions].sort((a, b) => a - b).join());
+}
+
+window.run = async () => {
+  for (const test of [severalRooms, metaOfSeveralHooks, orderOfCalls]) await test(window);
+};
