@@ -525,7 +525,7 @@ export interface Welcome {
     publish?: string[];
     publish_users?: string[];
     rooms?: string[];
-    revoke?: boolean;
+    revoke?: boolean; send?: string[]; write?: Record<string, string[]>;
   };
   /** The optional features that the whole cluster supports. Older servers omit them. */
   features?: string[];

@@ -415,6 +415,7 @@ export type WelcomeIs = Holds<Equal<Welcome, {
   rights?: {
     register: string[]; look_up: string[]; watch: string[]; numbers: boolean; admin: boolean;
     publish?: string[]; publish_users?: string[]; rooms?: string[]; revoke?: boolean;
+    send?: string[]; write?: Record<string, string[]>;
   };
   features?: string[]; subject?: string;
   token_expires_in_ms?: number;

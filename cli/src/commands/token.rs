@@ -166,8 +166,17 @@ fn failed(error: &dyn std::fmt::Display) -> Failure {
 
 /// Formats permissions as a TOML inline table.
 fn toml_of(rights: &Value) -> String {
-    let members = rights.as_object().into_iter().flatten();
-    let members: Vec<_> = members.map(|(name, value)| format!("{name} = {value}")).collect();
+    let Some(members) = rights.as_object() else {
+        // TOML has no null.
+        return if rights.is_null() { "[]".to_owned() } else { rights.to_string() };
+    };
+    let member = |(name, value): (&String, &Value)| {
+        let is_bare =
+            !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphabetic() || it == b'_');
+        let name = if is_bare { name.clone() } else { Value::from(name.as_str()).to_string() };
+        format!("{name} = {}", toml_of(value))
+    };
+    let members: Vec<_> = members.iter().map(member).collect();
     format!("{{ {} }}", members.join(", "))
 }
 

@@ -1,6 +1,7 @@
 //! Permissions from a token's rights claim or its entry in `[auth.tokens]`, and matching of name patterns.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_shared::id::RoomName;
 use rollcall_shared::wire;
@@ -32,6 +33,10 @@ pub(super) struct Claimed {
     rooms: Option<BTreeSet<RoomName>>,
     #[serde(deserialize_with = "null_as_empty")]
     revoke: Option<bool>,
+    #[serde(deserialize_with = "null_as_empty")]
+    send: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
+    write: Option<BTreeMap<String, Option<Vec<String>>>>,
     /// Describes the first list entry that was invalid and therefore left out.
     #[serde(skip)]
     pub(super) ignored: Option<String>,
@@ -52,14 +57,17 @@ impl Claimed {
     pub(super) fn from_json(claim: &Value) -> Result<Self, String> {
         let (mut claim, mut ignored) = (claim.clone(), None);
         for (permission, value) in claim.as_object_mut().into_iter().flatten() {
-            let Value::Array(entries) = value else { continue };
-            entries.retain_mut(|entry| {
-                let Err(cause) = normalize(permission, entry) else { return true };
-                let describe =
-                    || format!("{} in `{permission}` is ignored: it {cause}", quoted(Some(entry)));
-                ignored.get_or_insert_with(describe);
-                false
-            });
+            match (permission.as_str(), value) {
+                // PHP encodes an empty map as `[]`.
+                ("write", value) if value.as_array().is_some_and(Vec::is_empty) => {
+                    *value = Value::Null
+                }
+                ("write", value) => {
+                    let lists = value.as_object_mut().into_iter().flatten();
+                    lists.for_each(|(_, keys)| normalize_list(permission, keys, &mut ignored));
+                }
+                (_, value) => normalize_list(permission, value, &mut ignored),
+            }
         }
         Self::parse(&claim).map(|claimed| Self { ignored, ..claimed })
     }
@@ -92,6 +100,18 @@ impl Claimed {
             invalid.unwrap_or_else(|| format!("found {}; expected {example}", quoted(Some(claim))))
         })
     }
+}
+
+/// Removes the invalid entries of a permission's list, and describes the token's first one in `ignored`.
+fn normalize_list(permission: &str, list: &mut Value, ignored: &mut Option<String>) {
+    let Value::Array(entries) = list else { return };
+    entries.retain_mut(|entry| {
+        let Err(cause) = normalize(permission, entry) else { return true };
+        let describe =
+            || format!("{} in `{permission}` is ignored: it {cause}", quoted(Some(entry)));
+        ignored.get_or_insert_with(describe);
+        false
+    });
 }
 
 /// Converts an entry of a permission's list to a string and validates it. The error is a phrase without a subject, such
@@ -134,6 +154,10 @@ pub(crate) struct Permissions {
     /// Rooms that the token's holder may join and read. Rooms nested under them are not included.
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
     pub(crate) revoke: bool,
+    /// Patterns for the rooms in which a member may send any message, whatever the rule's `members_send`.
+    pub(crate) send: Vec<String>,
+    /// Room patterns, each with patterns for the keys that a member may write, whatever the rule's `members_write`.
+    write: Vec<(String, Vec<String>)>,
     /// Describes the first list entry of the token that was invalid and therefore left out.
     pub(super) ignored: Option<String>,
     /// For each of the permissions `register`, `look_up`, `watch` and `numbers`: whether the token omitted it, so
@@ -145,6 +169,7 @@ impl Permissions {
     pub(super) fn new(claimed: Claimed, defaults: Defaults) -> Self {
         let Claimed { register, look_up, watch, numbers, rooms, .. } = claimed;
         let omitted = [register.is_none(), look_up.is_none(), watch.is_none(), numbers.is_none()];
+        let write = claimed.write.into_iter().flatten();
         let stated = Self {
             register: register.unwrap_or_default(),
             look_up: look_up.unwrap_or_default(),
@@ -154,6 +179,8 @@ impl Permissions {
             publish: claimed.publish.unwrap_or_default(),
             publish_users: claimed.publish_users.unwrap_or_default(),
             revoke: claimed.revoke.unwrap_or_default(),
+            send: claimed.send.unwrap_or_default(),
+            write: write.map(|(room, keys)| (room, keys.unwrap_or_default())).collect(),
             ignored: claimed.ignored,
             defaulted: omitted.map(|is_omitted| is_omitted && rooms.is_none()),
             rooms,
@@ -206,6 +233,13 @@ impl Permissions {
         self.rooms.as_ref()?.get(name)
     }
 
+    /// Whether the `write` permission covers a state key.
+    pub(crate) fn may_write(&self, subject: &str, room: &str, key: &str) -> bool {
+        self.write.iter().any(|(rooms, keys)| {
+            matches_pattern(rooms, subject, room) && matches_any(keys, subject, key)
+        })
+    }
+
     /// The permissions in the form sent to clients in the `Welcome` message.
     pub(crate) fn to_wire(&self) -> wire::Rights {
         let if_any = |patterns: &[String]| (!patterns.is_empty()).then(|| patterns.to_vec());
@@ -220,6 +254,8 @@ impl Permissions {
         .publish_users(if_any(&self.publish_users))
         .rooms(self.rooms.as_ref().map(|rooms| rooms.iter().map(ToString::to_string).collect()))
         .revoke(self.revoke.then_some(true))
+        .send(if_any(&self.send))
+        .write((!self.write.is_empty()).then(|| wire::KeyPatterns::from(self.write.clone())))
     }
 }
 
@@ -237,15 +273,20 @@ pub(crate) fn may_watch(patterns: &[String], subject: &str, prefix: &str) -> boo
 /// that contains `/` never matches `{sub}`, because it could pose as a room member, whose name has the form
 /// `room/member`.
 fn matches_pattern(pattern: &str, subject: &str, name: &str) -> bool {
-    if pattern.contains(SUBJECT) && subject.contains('/') {
+    let has_subject = pattern.contains(SUBJECT);
+    if has_subject && subject.contains('/') {
         return false;
     }
-    let parts: Vec<String> =
-        pattern.split('*').map(|part| part.replace(SUBJECT, subject)).collect();
-    let [first, between @ .., last] = parts.as_slice() else { return parts[0] == name };
-    let inner = name.strip_prefix(first.as_str()).and_then(|it| it.strip_suffix(last.as_str()));
-    let Some(mut rest) = inner else { return false };
-    between.iter().all(|part| match rest.split_once(part.as_str()) {
+    // A commit tries every pattern on each of its changes, so only the placeholder allocates.
+    let mut parts = pattern.split('*').map(|part| {
+        if has_subject { Cow::Owned(part.replace(SUBJECT, subject)) } else { Cow::Borrowed(part) }
+    });
+    let Some(rest) = parts.next().and_then(|first| name.strip_prefix(&*first)) else {
+        return false;
+    };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    let Some(mut rest) = rest.strip_suffix(&*last) else { return false };
+    parts.all(|part| match rest.split_once(&*part) {
         Some((_, after)) => {
             rest = after;
             true
@@ -266,7 +307,8 @@ mod tests {
         let granted = |claim: Value| {
             Permissions::new(Claimed::from_json(&claim).unwrap(), Defaults::Permissive).to_wire()
         };
-        let lists = ["register", "look_up", "watch", "publish", "publish_users", "rooms"];
+        let lists =
+            ["register", "look_up", "watch", "publish", "publish_users", "rooms", "send", "write"];
         let flags = ["numbers", "admin", "revoke"];
         let empty =
             lists.map(|it| (it, json!([]))).into_iter().chain(flags.map(|it| (it, json!(false))));

@@ -46,7 +46,9 @@ fn describe(schema: &Value, indent: &str) -> String {
         (Some("array"), _) => format!("{}[]", describe(&schema["items"], indent)),
         (Some("integer"), _) => "number".to_owned(),
         (Some("object"), Some(_)) => object(schema, indent),
-        (Some("object"), None) => "{ [key: string]: unknown }".to_owned(),
+        (Some("object"), None) => {
+            format!("{{ [key: string]: {} }}", describe(&schema["additionalProperties"], indent))
+        }
         (Some(plain), _) => plain.to_owned(),
         (None, _) => schema.get("const").map_or_else(|| "unknown".to_owned(), Value::to_string),
     }

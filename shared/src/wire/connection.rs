@@ -2,6 +2,7 @@
 
 use super::Endpoint;
 use crate::id::{ClientId, NodeId, RequestId, SessionNumber, Subject};
+use crate::json::{self, Fault, Field as _, Json, Object};
 use crate::limits;
 
 objects! {
@@ -84,6 +85,11 @@ objects! {
         pub rooms: Option<Vec<String>>,
         /// Whether the client may revoke tokens.
         pub revoke: Option<bool>,
+        /// Rooms in which the client may send any message as a member, whatever their rule's `members_send`.
+        pub send: Option<Vec<String>>,
+        /// For each room pattern, the state keys that the client may write as a member, in addition to those that
+        /// the rule's `members_write` allows.
+        pub write: Option<KeyPatterns>,
     }
 
     /// A server of the cluster, as `Welcome` lists it.
@@ -189,4 +195,45 @@ impl Limits {
         subscriptions: limits::SUBSCRIPTIONS as u32,
         devices: limits::DEVICES as u32,
     };
+}
+
+/// Room patterns, each with patterns for state keys. It is encoded as an object of lists.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyPatterns(pub Vec<(String, Vec<String>)>);
+
+impl From<Vec<(String, Vec<String>)>> for KeyPatterns {
+    fn from(rooms: Vec<(String, Vec<String>)>) -> Self {
+        Self(rooms)
+    }
+}
+
+impl Json for KeyPatterns {
+    fn read(text: &str) -> Result<Self, Fault> {
+        let (object, mut rooms) = (Object::read(text)?, Vec::new());
+        for room in object.names() {
+            rooms.push((room.to_owned(), Vec::find(&object, room)?));
+        }
+        Ok(Self(rooms))
+    }
+
+    fn write(&self, out: &mut String) {
+        out.push('{');
+        for (at, (room, keys)) in self.0.iter().enumerate() {
+            if at > 0 {
+                out.push(',');
+            }
+            json::quote(room, out);
+            out.push(':');
+            keys.write(out);
+        }
+        out.push('}');
+    }
+}
+
+#[cfg(feature = "schema")]
+impl crate::schema::Schema for KeyPatterns {
+    fn schema(known: &mut crate::schema::Known) -> serde_json::Value {
+        serde_json::json!({ "type": "object", "additionalProperties": Vec::<String>::schema(known) })
+    }
 }

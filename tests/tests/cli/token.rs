@@ -76,11 +76,13 @@ async fn end_session_requires_the_admin_permission() {
         (stdout_of(&made).to_owned(), line.expect("the line for the servers' file"))
     };
     let (ops, ops_line) = lasting("ops", r#"{"admin": true}"#).await;
-    let (ann, ann_line) = lasting("ann", r#"{"register": ["*"]}"#).await;
+    let (ann, ann_line) =
+        lasting("ann", r#"{"register": ["*"], "write": {"room/*": ["{sub}"]}}"#).await;
     let config = format!("[auth.tokens]\n{ops_line}\n{ann_line}\n");
     let server = Server::with_auth(&config, &[], &[]);
     let mut holder = Client::new(&server).await;
-    holder.call("Hello", json!({ "token": ann })).await;
+    let welcome = holder.call("Hello", json!({ "token": ann })).await;
+    assert_eq!(welcome["rights"]["write"], json!({ "room/*": ["{sub}"] }));
     holder.register("room/ann", 1).await;
     let url = server.url();
     let end = async |token: &str, name: &str| {

@@ -2,6 +2,7 @@
 
 mod authors;
 mod matrix;
+mod members;
 mod revocation;
 mod rooms;
 mod shares;

@@ -18,7 +18,9 @@ pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> R
         if let Some(by) = &commit.by {
             may_register(grant, "by", &member_name(&change.room, by)?)?;
         }
-        if !is_publisher(grant, change) {
+        let (room, key) = (change.room.as_str(), change.key.as_str());
+        let is_granted = commit.by.is_some() && grant.rights.may_write(grant.name(), room, key);
+        if !is_granted && !is_publisher(grant, change) {
             let rule = rules.of_room(&change.room);
             may_write_as_member(rule, change, commit.by.as_ref())
                 .map_err(|error| error.in_item("changes", index))?;
@@ -46,7 +48,7 @@ pub(in crate::service) fn member_name(room: &RoomName, by: &Username) -> Result<
         .map_err(|why| Error::in_field("by", format!("{room}/{by} {why}; shorten the room or by")))
 }
 
-/// Checks whether a caller without the `publish` permission may make this state change as a room member.
+/// Checks whether a caller without the permissions `publish` and `write` may make this state change as a room member.
 fn may_write_as_member(
     rule: &Rule,
     change: &StateChange,
@@ -60,6 +62,10 @@ fn may_write_as_member(
         ));
     };
     let is_own = change.key.as_str().split_once('/').is_some_and(|(it, _)| it == by.as_str());
+    let permission = || {
+        let (room, key) = (change.room.as_str(), change.key.as_str());
+        format!("use a token that grants `write` for {key:?} in {room:?}, or `publish`")
+    };
     let (field, allowed) = match rule.members_write {
         MembersWrite::All => return Ok(()),
         MembersWrite::Own if is_own => return Ok(()),
@@ -67,16 +73,18 @@ fn may_write_as_member(
         MembersWrite::None if rule.prefix.is_none() => {
             let message = format!(
                 "members may write no keys, because no [[rooms]] rule matches {:?}; add one with \
-                 members_write, or use a token that grants `publish`",
-                change.room.as_str()
+                 members_write, or {}",
+                change.room.as_str(),
+                permission()
             );
             return Err(Error::in_field("room", message).code(ErrorCode::Forbidden));
         }
         MembersWrite::None => ("room", "no keys".to_owned()),
     };
     let message = format!(
-        "{} lets this member write {allowed}; change that, or use a token that grants `publish`",
-        rule.setting("members_write")
+        "{} lets this member write {allowed}; change that, or {}",
+        rule.setting("members_write"),
+        permission()
     );
     Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
 }

@@ -79,7 +79,7 @@ impl Admission {
                 self.authorize(link, &input).and_then(|()| validate(&self.service, link, input));
             let operation = operation.and_then(|mut operation| {
                 if let Operation::Write(write) = &mut operation {
-                    rules::check(&self.service, &rules, write)?;
+                    rules::check(&self.service, &rules, link.state().grant.as_ref(), write)?;
                     rules::mark_cache_event(&self.service, write);
                 }
                 Ok(operation)

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use rollcall_replica::command::{Commit, Edit, Operation, Publication, Write};
 use rollcall_replica::{MembersSend, Rule, Rules, StoredMessage};
-use rollcall_shared::id::Revision;
+use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::limits::{DATA_BYTES, RESERVED_PREFIX};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{Error, ErrorCode};
 
+use crate::auth::{Grant, matches_any};
 use crate::service::Service;
 
 impl Service {
@@ -31,12 +32,22 @@ impl Service {
     }
 }
 
-/// Checks a message's size and, if a member sends it, the rule's `members_send`.
-pub(super) fn check(service: &Service, rules: &Rules, write: &Write) -> Result<(), Error> {
+/// Checks a message's size and, if a member sends it, the rule's `members_send` and the token's `send`.
+pub(super) fn check(
+    service: &Service,
+    rules: &Rules,
+    grant: Option<&Grant>,
+    write: &Write,
+) -> Result<(), Error> {
     match write {
         Write::SendMessage { username, device, to, data, options, .. } => {
             let rule = rules.of_name(username.as_str());
-            check_sender(rule, options.transient)?;
+            if !rule_allows(rule, options.transient) {
+                // `send` for one room must not reach the members of a room in which the sender is muted.
+                for name in [username].into_iter().chain(to) {
+                    check_sender(rules, grant, name, options.transient)?;
+                }
+            }
             check_data(rule, "data", data)?;
             // A direct message is retained in the recipient's room.
             let rule = to.as_ref().map_or(rule, |to| rules.of_name(to.as_str()));
@@ -149,14 +160,33 @@ pub(super) fn mark_cache_event(service: &Service, write: &mut Write) {
     }
 }
 
-fn check_sender(rule: &Rule, is_transient: bool) -> Result<(), Error> {
-    let (field, value, fix) = match rule.members_send {
-        MembersSend::All => return Ok(()),
-        MembersSend::Transient if is_transient => return Ok(()),
-        MembersSend::Transient => ("store", "transient", "send with store: false, or publish"),
-        MembersSend::None => ("username", "none", "publish"),
+fn rule_allows(rule: &Rule, is_transient: bool) -> bool {
+    rule.members_send == MembersSend::All
+        || rule.members_send == MembersSend::Transient && is_transient
+}
+
+/// Checks that the rule or the `send` permission allows a member's message in the room of `name`.
+fn check_sender(
+    rules: &Rules,
+    grant: Option<&Grant>,
+    name: &Username,
+    is_transient: bool,
+) -> Result<(), Error> {
+    let rule = rules.of_name(name.as_str());
+    let room = name.as_str().rsplit_once('/').map(|(room, _)| room);
+    let is_granted =
+        grant.zip(room).is_some_and(|(it, room)| matches_any(&it.rights.send, it.name(), room));
+    if is_granted || rule_allows(rule, is_transient) {
+        return Ok(());
+    }
+    let (field, value, transient) = match rule.members_send {
+        MembersSend::Transient => ("store", "transient", "send with store: false, or "),
+        _ => ("username", "none", ""),
     };
-    let setting = rule.setting("members_send");
-    let message = format!("{setting} is \"{value}\"; {fix} the message from a back end");
+    let permission = room.map(|it| format!("use a token that grants `send` for {it:?}, or "));
+    let (setting, permission) = (rule.setting("members_send"), permission.unwrap_or_default());
+    let message = format!(
+        "{setting} is \"{value}\"; {transient}{permission}publish the message from a back end"
+    );
     Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
 }
