@@ -183,6 +183,8 @@ class State(Base):
             "messages": [{"room": "w/b", "data": "done"}],
         }
         self.assertEqual(*(self.sync.commit(**commit, idempotency_key="whole") for _ in range(2)))
+        votes = {"changes": [{"room": "votes", "key": "n", "increment": 2}], "idempotency_key": "vote"}
+        self.assertEqual([self.sync.commit(**votes).values for _ in range(2)], [[2], [2]])
         self.assertEqual((await anext(feed)).data, "done")
         self.assertEqual(seen, [("x", True, 2), ("y", True, 2), ("z", False, 2)])
 

@@ -67,9 +67,19 @@ export function readCommit(given, room) {
 
 /** @param {unknown} given */
 function readChange(given) {
-  const change = readStrictOptions("commit", given, ["room", "key", "set", "append", "delete", "offset", "ttl_s", "ephemeral"]);
+  const change = readStrictOptions("commit", given, ["room", "key", "set", "append", "increment", "delete", "offset", "ttl_s", "ephemeral"]);
+  if (change.increment !== undefined) checkInteger("increment", change.increment);
   checkJson("append", change.append);
   return isBytes(change.set) ? encodeBytes(change, "set") : { ...change, set: checkJson("set", change.set) };
+}
+
+/**
+ * @param {string} field
+ * @param {unknown} value
+ */
+export function checkInteger(field, value) {
+  if (!Number.isSafeInteger(value)) throw invalid(field, `must be a safe integer, got ${describe(value)}`);
+  return value;
 }
 
 /**

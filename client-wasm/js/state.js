@@ -3,7 +3,7 @@
 import { checkJson, describe, invalid, readStrictOptions, toName } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
 import { bindHandle } from "./handle.js";
-import { readCommit } from "./requests.js";
+import { checkInteger, readCommit } from "./requests.js";
 
 /** @import { Options } from "./arguments.js" */
 /** @typedef {{ value: unknown, revision: number }} Entry */
@@ -159,7 +159,7 @@ class SharedState {
 
   /**
    * @param {Map<string, Entry>} entries
-   * @param {(commit: unknown) => Promise<{ revisions: number[] }>} commit
+   * @param {(commit: unknown) => Promise<{ revisions: number[], values?: number[] }>} commit
    */
   constructor(entries, commit) {
     this.#entries = entries;
@@ -215,6 +215,15 @@ class SharedState {
 
   /**
    * @param {unknown} key
+   * @param {unknown} by
+   * @param {unknown} [options]
+   */
+  async increment(key, by = 1, options) {
+    return this.#write(key, { increment: checkInteger("by", by), ...readStrictOptions("state.increment", options, ["ifRevision"]) }, options);
+  }
+
+  /**
+   * @param {unknown} key
    * @param {unknown} [options]
    */
   async delete(key, options) {
@@ -237,8 +246,8 @@ class SharedState {
       throw invalid("ifRevision", `must be a revision, or 0 for an absent entry, got ${describe(options.ifRevision)}`);
     }
     const conditions = ifRevision === undefined ? undefined : [{ key, revision: ifRevision }];
-    const { revisions } = await this.#commit({ conditions, changes: [{ key, ...change }] });
-    return { revision: revisions[0] };
+    const { revisions, values } = await this.#commit({ conditions, changes: [{ key, ...change }] });
+    return values ? { revision: revisions[0], value: values[0] } : { revision: revisions[0] };
   }
 }
 

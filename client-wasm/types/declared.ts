@@ -65,6 +65,12 @@ export async function state(rollcall: Rollcall, id: string): Promise<void> {
   room.on("state", ({ key, value }) => key === "votes" && exactly<number | undefined>()(value));
   await Promise.all([state.set(`cards/${id}`, { done: true }), state.set("logo", new ArrayBuffer(1)), state.append("title", "!")]);
   await state.commit({ conditions: [{ key: "votes", revision: 0 }], changes: [{ key: "votes", set: 1 }, { key: "title", append: "!" }] });
+  exactly<number>()((await state.increment("votes")).value);
+  exactly<number[] | undefined>()((await state.commit({ changes: [{ key: "votes", increment: -1 }] })).values);
+  // @ts-expect-error only a number can be incremented
+  await state.increment("title");
+  // @ts-expect-error only a number can be incremented
+  await state.commit({ changes: [{ key: "title", increment: 1 }] });
   // @ts-expect-error an unknown key
   state.get("titel");
   // @ts-expect-error an unknown key

@@ -249,6 +249,7 @@ export async function sharing(rollcall: Rollcall): Promise<void> {
   exactly<[string, { done: boolean }][]>()(board.state.entries("cards/"));
   await board.state.set("cards/1", { done: true }, { ifRevision: board.state.revision("cards/1"), ttl_s: 5, ephemeral: true });
   await board.state.commit({ conditions: [{ key: "a", revision: 0 }], changes: [{ key: "a", delete: true }], messages: [{ data: 1 }] });
+  await board.state.increment("votes", 2, { ifRevision: 0 });
   await board.state.append("text", "more", { offset: 0 }).catch((error: client.CommitError) => error.code === "conflict");
   board.on("state", ({ value }) => exactly<{ done: boolean } | undefined>()(value));
   board.on("edited", ({ edited }) => exactly<number>()(edited));

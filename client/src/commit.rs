@@ -76,6 +76,15 @@ impl Commit {
         Self { by: Some(name.to_owned()), ..self }
     }
 
+    /// Sends the commit, and yields the new value after each of its increments beside the revisions.
+    ///
+    /// # Errors
+    /// Those of awaiting the commit.
+    pub async fn with_values(self) -> Result<(Vec<Revision>, Vec<i64>), CommitError> {
+        let Committed { revisions, values, .. } = self.run().await?;
+        Ok((revisions, values.unwrap_or_default()))
+    }
+
     fn require(mut self, room: Option<&str>, key: &str, revision: Revision) -> Self {
         let condition =
             self.locate(room, key).map(|(room, key)| Condition::new(room, key, revision));
@@ -91,7 +100,7 @@ impl Commit {
         Ok((parse_name("room", room)?, parse_name("key", key)?))
     }
 
-    async fn run(self) -> Result<Vec<Revision>, CommitError> {
+    async fn run(self) -> Result<Committed, CommitError> {
         let Self { client, state, conditions, changes, messages, by } = self;
         let commit = wire::Commit::new()
             .conditions(items("conditions", conditions)?)
@@ -114,11 +123,13 @@ impl Commit {
             },
             _ => client.explain(error).into(),
         })?;
-        let Committed { revisions, .. } = parse(&payload)?;
-        if let Some((state, revision)) = state.zip(last_followed.and_then(|at| revisions.get(at))) {
+        let committed: Committed = parse(&payload)?;
+        if let Some((state, revision)) =
+            state.zip(last_followed.and_then(|at| committed.revisions.get(at)))
+        {
             state.live.reach(*revision).await;
         }
-        Ok(revisions)
+        Ok(committed)
     }
 }
 
@@ -138,7 +149,7 @@ impl IntoFuture for Commit {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.run().boxed()
+        self.run().map(|result| Ok(result?.revisions)).boxed()
     }
 }
 
@@ -146,8 +157,8 @@ impl IntoFuture for Commit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// A condition or offset of the commit did not match the room's state, or an append targeted a value that is not
-    /// text. Nothing was applied.
+    /// A condition or offset of the commit did not match the room's state, an append or increment targeted a value of
+    /// another type, or an increment overflowed. Nothing was applied.
     Conflict {
         /// The path of the first part of the commit that conflicted, such as `conditions[1]`, `changes[0].offset` or
         /// `changes[0].append`.
@@ -208,6 +219,12 @@ impl StateChange {
     /// absent.
     pub fn append(key: &str, text: &str) -> Self {
         Self::new(key, Ok((StateOperation::Append(text.to_owned()), None)))
+    }
+
+    /// Adds to the integer of a state entry, whose expiry stays unchanged. An absent entry counts as 0.
+    /// [`Commit::with_values`] yields the sum, which must be within ±(2^53−1).
+    pub fn increment(key: &str, by: i64) -> Self {
+        Self::new(key, Ok((StateOperation::Increment(by), None)))
     }
 
     /// Removes an entry of a room's state. A missing key is not an error.

@@ -15,7 +15,10 @@ use tokio::sync::watch;
 use crate::entries::Entries;
 use crate::inbox::Inbox;
 use crate::registration::parse_name;
-use crate::{Client, Commit, Error, Revision, Speaker, StateChange, StateEntry, StateWrite};
+use crate::{
+    Client, Code, Commit, CommitError, Error, ErrorCode, Revision, Speaker, StateChange,
+    StateEntry, StateWrite,
+};
 
 /// A cheap, cloneable handle to one room's state. It is current whether or not events are read, and never shows half
 /// a commit. The writes of a joined room are made as its member; those of a listener need the `publish` permission.
@@ -72,6 +75,19 @@ impl SharedState {
     /// Appends text to the string value of a state entry. Creates the entry if it is absent.
     pub fn append(&self, key: &str, text: &str) -> StateWrite {
         StateWrite::new(self.commit(), StateChange::append(key, text))
+    }
+
+    /// Adds to the integer of a state entry, and returns the new value. An absent entry counts as 0.
+    ///
+    /// # Errors
+    /// A conflict if the value or the sum is not an integer within ±(2^53−1), or another error of a commit.
+    pub async fn increment(&self, key: &str, by: i64) -> Result<i64, CommitError> {
+        let (_, values) =
+            self.commit().change(StateChange::increment(key, by)).with_values().await?;
+        let message = "the server's response to an increment has no value";
+        Ok(*values
+            .first()
+            .ok_or_else(|| Error::new(Code::Refused(ErrorCode::Internal), message))?)
     }
 
     /// Removes an entry of the room's state. A missing key is not an error.

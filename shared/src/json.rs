@@ -221,6 +221,24 @@ impl Json for u64 {
     }
 }
 
+/// Only integers that every JSON parser represents exactly are read.
+impl Json for i64 {
+    fn read(text: &str) -> Result<Self, Fault> {
+        let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
+        match u64::read(digits) {
+            Ok(size @ ..=crate::limits::SAFE_INTEGER) => Ok(sign * size as Self),
+            _ => Err(Fault::new("is not an integer from -(2^53-1) to 2^53-1")),
+        }
+    }
+
+    fn write(&self, out: &mut String) {
+        if *self < 0 {
+            out.push('-');
+        }
+        self.unsigned_abs().write(out);
+    }
+}
+
 /// Implements `Json` for unsigned integers narrower than `u64`.
 macro_rules! whole {
     ($($type:ty),*) => {$(

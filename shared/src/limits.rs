@@ -37,6 +37,10 @@ pub const STATE_VALUE_BYTES: usize = 128 * 1024;
 pub const COMMIT_CONDITIONS: usize = 1000;
 /// Maximum changes in one commit.
 pub const COMMIT_CHANGES: usize = 1000;
+/// Maximum increments in one commit. Their new values are stored to answer retries.
+pub const COMMIT_INCREMENTS: usize = 100;
+/// The largest magnitude of an increment and of its result: 2^53−1, as for [`REQUEST_ID`].
+pub const SAFE_INTEGER: u64 = (1 << 53) - 1;
 /// Maximum ephemeral state entries of one session.
 pub const EPHEMERAL_ENTRIES: usize = 1000;
 /// Maximum items in a page of messages, rooms or members.

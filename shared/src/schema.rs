@@ -208,6 +208,7 @@ plain! {
     u16 => { "type": "integer", "minimum": 0, "maximum": 65535 },
     u32 => { "type": "integer", "format": "int64", "minimum": 0, "maximum": 4_294_967_295_u32 },
     u64 => { "type": "integer", "format": "int64", "minimum": 0 },
+    i64 => { "type": "integer", "format": "int64", "minimum": -9_007_199_254_740_991_i64, "maximum": 9_007_199_254_740_991_i64 },
     IpAddr => { "type": "string", "examples": ["203.0.113.7", "2001:db8::7"] },
     Meta => { "type": "object" },
     Data => {},

@@ -79,6 +79,8 @@ features! {
     PIPELINED_JOIN = "pipelined_join",
     /// The server supports `lock` in `EditMessage`.
     EDIT_LOCK = "edit_lock",
+    /// The server supports `increment` in a commit's changes.
+    INCREMENT = "increment",
 }
 
 requests! {

@@ -68,6 +68,7 @@ struct Shared {
     ledger: Mutex<Ledger>,
     progress: Mutex<Progress>,
     notes: Notes,
+    has_increments: bool,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +103,13 @@ enum Stage {
 impl Witness {
     /// Starts the workload and waits until it makes progress on every server.
     pub async fn start(endpoints: Vec<ServerEndpoint>) -> Self {
+        Self::start_with(endpoints, true).await
+    }
+
+    /// Like [`Witness::start`]. Servers before version 0.4.0 need a workload without increments.
+    pub async fn start_with(endpoints: Vec<ServerEndpoint>, has_increments: bool) -> Self {
         let shared = Arc::new(Shared {
+            has_increments,
             ledger: Mutex::default(),
             progress: Mutex::default(),
             notes: Notes::new(),

@@ -55,7 +55,7 @@ async fn main() -> ExitCode {
     fs::write(&config, SETTINGS).expect("the folder is writable");
     let mut cluster = Cluster::on_disk(3, &[&format!("--config={}", config.display())]).await;
     let mut history = Vec::new();
-    let mut witness = Witness::start(cluster.endpoints()).await;
+    let mut witness = Witness::start_with(cluster.endpoints(), false).await;
     let (member, is_done) = (Roaming::new(cluster.endpoints(), Notes::new()), Arc::default());
     let answer = tokio::spawn(stream_answer(member, Arc::clone(&is_done)));
     let steps = [

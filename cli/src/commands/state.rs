@@ -82,6 +82,16 @@ enum Action {
         #[arg(long, value_name = "BYTES")]
         offset: Option<u64>,
     },
+    /// Add to the integer of an entry, or create it from 0
+    ///
+    /// Prints the new value instead of the revision. Needs version 0.4 on all servers.
+    Increment {
+        #[command(flatten)]
+        entry: Entry,
+        /// Add this integer, which may be negative
+        #[arg(value_name = "AMOUNT", default_value_t = 1, allow_negative_numbers = true)]
+        by: i64,
+    },
     /// Remove an entry; a missing key is no error
     Delete {
         #[command(flatten)]
@@ -102,7 +112,7 @@ enum Action {
     /// Apply several changes and messages, all or none
     ///
     /// The JSON object has `conditions`, `changes` and `messages`, like the body of `POST /v1/commits`. Prints one
-    /// revision for each change and message.
+    /// revision for each change and message; --json adds the new values of increments.
     Commit {
         /// Apply this commit [default: standard input]
         #[arg(value_name = "JSON", value_parser = json_value)]
@@ -144,6 +154,7 @@ impl State {
                 entry.commit(api, change.offset(offset)).await.map(drop)
             }
             Action::Append { entry, offset, .. } => append_lines(api, entry, offset).await,
+            Action::Increment { entry, by } => increment(api, &entry, by).await,
             Action::Delete { entry } => {
                 entry.commit(api, entry.change(StateOperation::Delete)).await.map(drop)
             }
@@ -160,10 +171,14 @@ impl Entry {
     }
 
     async fn commit(&self, api: &mut Api, change: StateChange) -> Result<Committed, Failure> {
+        commit(api, &self.body(change)).await
+    }
+
+    fn body(&self, change: StateChange) -> String {
         let condition =
             |it| vec![Condition::new(self.room.clone(), self.key.clone(), Revision(it))];
         let body = Commit::new().conditions(self.if_revision.map(condition)).changes(vec![change]);
-        commit(api, &json::text(&body)).await
+        json::text(&body)
     }
 }
 
@@ -175,6 +190,16 @@ async fn commit(api: &mut Api, body: &str) -> Result<Committed, Failure> {
         committed.revisions.iter().try_for_each(output::line)
     };
     output::unless_closed(printed).map(|()| committed)
+}
+
+async fn increment(api: &mut Api, entry: &Entry, by: i64) -> Result<(), Failure> {
+    let body = entry.body(entry.change(StateOperation::Increment(by)));
+    let committed: Committed = api.write("POST", "/v1/commits", &body).await?;
+    output::unless_closed(if api.args.json {
+        output::line(json::text(&committed))
+    } else {
+        committed.values.iter().flatten().try_for_each(output::line)
+    })
 }
 
 async fn clear(api: &mut Api, room: &RoomName, prefix: Option<&StateKey>) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ Start with `Rollcall.connect` in asyncio programs, and with `SyncRollcall` elsew
 """
 
 from ._client import Rollcall
-from ._commits import Condition, StateChange
+from ._commits import Committed, Condition, StateChange
 from ._listener import Listener, PartialListener
 from ._room import Room
 from ._state import SharedState
@@ -54,6 +54,7 @@ from ._types import (
 __all__ = [
     "Address",
     "Change",
+    "Committed",
     "Condition",
     "Deleted",
     "Edited",

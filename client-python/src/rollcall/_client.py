@@ -165,7 +165,7 @@ class Rollcall(BaseClient):
 
     async def commit(
         self, *, conditions: Conditions = (), changes: Changes = (), messages: Messages = (), by: Name | None = None
-    ) -> list[int]:
+    ) -> commits.Committed:
         """Checks the conditions, changes state and publishes messages, in any rooms, all or none.
 
         Returns one revision for each change and message. A failed condition raises `conflict`, whose `field` names it.
@@ -173,7 +173,7 @@ class Rollcall(BaseClient):
         """
         payload = commits.commit(conditions, changes, messages, self._json_default)
         payload["by"] = arguments.optional_name("by", by)
-        return list((await self._call("Commit", without_none(payload)))["revisions"])
+        return commits.read_committed(await self._call("Commit", without_none(payload)))
 
     async def get_state(
         self, room: Name, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50

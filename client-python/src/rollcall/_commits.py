@@ -21,7 +21,7 @@ class Condition(TypedDict, total=False):
 
 
 class StateChange(TypedDict, total=False):
-    """A change of `key`, with exactly one of `set`, `append` and `delete`."""
+    """A change of `key`, with exactly one of `set`, `append`, `increment` and `delete`."""
 
     room: Name
     key: Name
@@ -30,7 +30,17 @@ class StateChange(TypedDict, total=False):
     ephemeral: bool
     append: str
     offset: int | None
+    increment: int
     delete: bool
+
+
+class Committed(list[int]):
+    """The revisions of a commit: one for each change and message."""
+
+    def __init__(self, revisions: Iterable[int] = (), values: Iterable[int] = ()) -> None:
+        super().__init__(revisions)
+        self.values = list(values)
+        """The new value after each increment."""
 
 
 Conditions = Iterable[Condition]
@@ -71,7 +81,19 @@ def change(item: object, room: str | None) -> dict[str, Any]:
         payload.update(value_fields("set", fields["set"]))
     if not isinstance(fields.get("append", ""), str):
         raise arguments.invalid("append", "a string", fields["append"])
+    if "increment" in fields:
+        safe_integer("increment", fields["increment"])
     return payload
+
+
+def safe_integer(argument: str, value: object) -> int:
+    if isinstance(value, bool) or not isinstance(value, int) or abs(value) >= 2**53:
+        raise arguments.invalid(argument, "an integer from -(2**53-1) to 2**53-1", value)
+    return value
+
+
+def read_committed(payload: dict[str, Any]) -> Committed:
+    return Committed(payload["revisions"], payload.get("values", ()))
 
 
 def message(item: object, room: str | None) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from . import _arguments as arguments
 from ._arguments import Name
+from ._commits import Committed, read_committed
 from ._connections import USER_CHANGED
 from ._driver import Driver
 from ._feed import Arrival, Cursor, Feed, Here, read_message
@@ -333,10 +334,10 @@ class Listener:
 
     # State.
 
-    async def _commit(self, payload: dict[str, Any]) -> list[int]:
+    async def _commit(self, payload: dict[str, Any]) -> Committed:
         author = self._author()
         by = {} if author is None else {"by": self._scope.split(author[0])[1]}
-        revisions: list[int] = (await self._client._call("Commit", {**payload, **by}, author))["revisions"]
+        revisions = read_committed(await self._client._call("Commit", {**payload, **by}, author))
         changes = zip(payload.get("changes", ()), revisions, strict=False)
         rooms = self._states.keys() - self._lost.keys()
         last = max((revision for change, revision in changes if change["room"] in rooms), default=0)

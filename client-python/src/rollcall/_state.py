@@ -9,7 +9,7 @@ from typing import Any
 from . import _arguments as arguments
 from . import _commits as commits
 from ._arguments import Name
-from ._commits import Changes, Conditions, Messages, StateChange
+from ._commits import Changes, Committed, Conditions, Messages, StateChange
 from ._state_updates import StateUpdate
 from ._types import StateEvent
 from ._values import Default, read_value
@@ -38,7 +38,7 @@ class SharedState(Mapping[str, Any]):
     """
 
     def __init__(
-        self, room: str, send: Callable[[dict[str, Any]], Awaitable[list[int]]], default: Default = None
+        self, room: str, send: Callable[[dict[str, Any]], Awaitable[Committed]], default: Default = None
     ) -> None:
         """Use `state=True` with `Rollcall.join` or `Rollcall.listen`."""
         self._room = room
@@ -90,11 +90,16 @@ class SharedState(Mapping[str, Any]):
         """Extends a string, or creates it. `offset` must be its length in UTF-8 bytes. Returns the revision."""
         return await self._change({"key": key, "append": text, "offset": offset}, if_revision)
 
+    async def increment(self, key: Name, by: int = 1) -> int:
+        """Adds to an integer, or creates it from 0. Returns the new value."""
+        change: StateChange = {"key": arguments.name("key", key), "increment": commits.safe_integer("by", by)}
+        return (await self.commit(changes=[change])).values[0]
+
     async def delete(self, key: Name, *, if_revision: int | None = None) -> int:
         """Removes a key, which may be absent. Returns the revision."""
         return await self._change({"key": key, "delete": True}, if_revision)
 
-    async def commit(self, *, conditions: Conditions = (), changes: Changes = (), messages: Messages = ()) -> list[int]:
+    async def commit(self, *, conditions: Conditions = (), changes: Changes = (), messages: Messages = ()) -> Committed:
         """As `Rollcall.commit`, with this room as the default of each item."""
         return await self._send(commits.commit(conditions, changes, messages, self._json_default, self._room))
 

@@ -105,13 +105,13 @@ class SyncRollcall:
         changes: Changes = (),
         messages: Messages = (),
         idempotency_key: str | None = None,
-    ) -> list[int]:
+    ) -> commits.Committed:
         """Checks the conditions, changes state and publishes messages, in any rooms, all or none, once.
 
         Returns one revision for each change and message. A failed condition raises `conflict`, whose `field` names it.
         """
         payload = commits.commit(conditions, changes, messages, self._json_default)
-        return list(self._write("/v1/commits", payload, key_header(idempotency_key), "state")["revisions"])
+        return commits.read_committed(self._write("/v1/commits", payload, key_header(idempotency_key), "state"))
 
     def get_state(
         self, room: Name, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50

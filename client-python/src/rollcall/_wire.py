@@ -40,6 +40,8 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
     """Returns the feature without which a server would refuse a request or ignore one of its fields."""
     if "lock" in payload:
         return "edit_lock"
+    if kind == "Commit" and any("increment" in it for it in payload.get("changes", ())):
+        return "increment"
     if "encoding" in payload:
         return "bytes"
     if kind == "Subscribe" and payload.keys() & {"state", "rooms"}:
@@ -58,7 +60,7 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
 
 def unsupported(feature: str | None) -> RollcallError:
     release = "0.3.0" if feature in ("read_rooms", "edit", "bytes", "state") else "0.2.0"
-    release = "0.4.0" if feature == "edit_lock" else release
+    release = "0.4.0" if feature in ("edit_lock", "increment") else release
     fix = f"upgrade all servers to {release} or later"
     return RollcallError("unknown_type", f'the cluster does not support the feature "{feature}"; {fix}')
 

@@ -30,6 +30,8 @@ export type StateKey<Value = AppValue> = AppTypes extends { state: infer Keys } 
 export type ValueAt<Value, Key> = AppTypes extends { state: infer Keys } ? IfDeclared<Value, Required<Keys>[Key & keyof Keys], Value> : Value;
 type IfDeclared<Value, Then, Else> = 0 extends 1 & Value ? Else : [Value, AppValue] extends [AppValue, Value] ? Then : Else;
 
+/** The keys whose value can be any number. */
+export type NumberKey<Value = AppValue, Key = StateKey<Value>> = string extends Key ? Key : Key extends unknown ? (number extends ValueAt<Value, Key> ? Key : never) : never;
 /** The keys whose value can be any string. */
 export type TextKey<Value = AppValue, Key = StateKey<Value>> = string extends Key ? Key : Key extends unknown ? (string extends ValueAt<Value, Key> ? Key : never) : never;
 /** The pairs of a key and its value that `entries(prefix)` can return. */

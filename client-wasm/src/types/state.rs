@@ -107,6 +107,7 @@ export type SetOptions = WriteOptions & Lifetime;
 export type StateChange<Value = AppValue, Given = JsonLike, Key = StateKey<Value>> = Key extends unknown ? { key: Key } & (
   | ({ set: Writable<ValueAt<Value, Key>, Given>; append?: undefined; delete?: undefined } & Lifetime)
   | { key: TextKey<Value>; append: string; offset?: number | undefined; set?: undefined; delete?: undefined }
+  | { key: NumberKey<Value>; increment: number; set?: undefined; append?: undefined; delete?: undefined }
   | { delete: true; set?: undefined; append?: undefined }
 ) : never;
 
@@ -129,6 +130,8 @@ export interface CheckedCommit<Value, Where, Sets extends readonly unknown[], Se
 export interface Committed {
   /** One for each change, then for each message. */
   revisions: number[];
+  /** The new value after each increment. Absent if the commit has none. */
+  values?: number[];
 }
 
 type StoredEntry<Value, Key = StateKey<Value>> = Key extends unknown ? { key: Key; value: ValueAt<Value, Key>; revision: number } : never;
@@ -169,6 +172,8 @@ export interface SharedState<Value = AppValue> {
   set<Key extends StateKey<Value>, Given = JsonLike>(key: Key, value: Writable<ValueAt<Value, Key>, Given>, options?: SetOptions): Promise<{ revision: number }>;
   /** Extends or creates a string. `offset` must equal its length in UTF-8 bytes. */
   append(key: TextKey<Value>, text: string, options?: WriteOptions & { offset?: number | undefined }): Promise<{ revision: number }>;
+  /** Adds a safe integer, by default 1, and resolves to the new value. An absent entry counts as 0. */
+  increment(key: NumberKey<Value>, by?: number, options?: WriteOptions): Promise<{ revision: number; value: number }>;
   delete(key: StateKey<Value>, options?: WriteOptions): Promise<{ revision: number }>;
   /** `room` defaults to this room. */
   commit<Sets extends readonly unknown[] = JsonLike[], Sends extends readonly unknown[] = JsonLike[]>(commit: CheckedCommit<Value, { room?: string | undefined }, Sets, Sends>): Promise<Committed>;

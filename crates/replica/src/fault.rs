@@ -145,11 +145,15 @@ pub enum Fault {
     HistoryEvictsOldest,
     /// Injected bug: one subject may fill a whole state budget.
     NoStateShares,
+    /// Injected bug: an increment makes its entry permanent.
+    IncrementDropsLifetime,
+    /// Injected bug: a commit that repeats an idempotency key gets no values for its increments.
+    KeyForgetsValues,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 63] = [
+    pub const ALL: [Self; 65] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -213,6 +217,8 @@ impl Fault {
         Self::TtlLostInSnapshot,
         Self::HistoryEvictsOldest,
         Self::NoStateShares,
+        Self::IncrementDropsLifetime,
+        Self::KeyForgetsValues,
     ];
 }
 

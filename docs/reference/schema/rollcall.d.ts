@@ -275,7 +275,7 @@ export type ClientMessage = {
   payload?: {
     /** The name of the room member that makes the changes, without the room prefix. The session must have registered `<room>/<by>` in each changed room. WebSocket only. */
     by?: Username;
-    /** Up to 1000 changes to state entries, applied in order. */
+    /** Up to 1000 changes to state entries, applied in order. At most 100 may be increments. */
     changes?: StateChange[];
     /** Up to 1000 conditions on state entries. The commit applies only if all hold before its first change. */
     conditions?: Condition[];
@@ -459,8 +459,12 @@ export type Rights = {
   revoke?: boolean;
   /** Rooms that the client may join and read, as literal names. */
   rooms?: string[];
+  /** Rooms in which the client may send any message as a member, whatever their rule's `members_send`. */
+  send?: string[];
   /** Usernames that the client may subscribe to by prefix and receive messages from. */
   watch: string[];
+  /** For each room pattern, the state keys that the client may write as a member, in addition to those that the rule's `members_write` allows. */
+  write?: { [key: string]: string[] };
 };
 
 /** A server's role in its cluster. */
@@ -769,6 +773,8 @@ export type ServerMessage = {
   payload: {
     /** The consecutive revisions assigned to the commit's state changes, followed by those of its messages. */
     revisions: Revision[];
+    /** The new value after each `increment`, in the order of those changes; absent if the commit has none. */
+    values?: number[];
   };
 } | {
   type: "State";
@@ -969,7 +975,7 @@ export type ServerMessage = {
     revision: Revision;
     /** The room whose state changed. */
     room: RoomName;
-    /** The entry's new value, which may be `null`. Exactly one of `set`, `append` and `delete` is present. */
+    /** The entry's new value, which may be `null`. A change has exactly one operation, such as `set` or `delete`. */
     set?: unknown;
     /** The id of the subscription to cancel, from `Subscribed`. */
     subscription: SubscriptionId;
@@ -1019,13 +1025,15 @@ export type StateChange = {
   encoding?: "base64";
   /** With `set`: delete the state entry when the session ends or loses its registration of the commit's `by` name. WebSocket only. */
   ephemeral?: boolean;
+  /** The amount to add to the entry's integer, or to 0 if the entry is absent. */
+  increment?: number;
   /** The key of the state entry to change. */
   key: StateKey;
   /** With `append`: the length that the entry's text must have before the append, in UTF-8 bytes. */
   offset?: number;
   /** The room whose state is changed. */
   room: RoomName;
-  /** The entry's new value, which may be `null`. Exactly one of `set`, `append` and `delete` is present. */
+  /** The entry's new value, which may be `null`. A change has exactly one operation, such as `set` or `delete`. */
   set?: unknown;
   /** With `set`: delete the state entry after this many seconds, at least 1. */
   ttl_s?: number;

@@ -104,7 +104,7 @@ fn commit(known: &mut Known) -> Value {
         .body(&body, true)
         .error::<HttpError>(
             "409",
-            "A condition, offset or append failed, or the idempotency key was reused.",
+            "A condition, offset, append or increment failed, or the idempotency key was reused.",
         )
         .error::<Error>(
             "413",

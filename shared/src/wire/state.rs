@@ -12,7 +12,7 @@ objects! {
     pub struct Commit {
         /// Up to 1000 conditions on state entries. The commit applies only if all hold before its first change.
         pub conditions: Option<Vec<Condition>>,
-        /// Up to 1000 changes to state entries, applied in order.
+        /// Up to 1000 changes to state entries, applied in order. At most 100 may be increments.
         pub changes: Option<Vec<StateChange>>,
         /// Up to 100 messages, published after the commit's state changes.
         pub messages: Option<Vec<Publish>>,
@@ -39,7 +39,7 @@ objects! {
         pub room: RoomName,
         /// The key of the state entry to change.
         pub key: StateKey,
-        /// Whether the state entry is set, appended to or deleted, with the new value or text.
+        /// Whether the state entry is set, appended to, incremented or deleted, with the new value, text or amount.
         pub operation: StateOperation,
         /// With `set`: `base64` if the new value is a string that encodes bytes.
         pub encoding: Option<Encoding>,
@@ -57,6 +57,8 @@ objects! {
     pub struct Committed {
         /// The consecutive revisions assigned to the commit's state changes, followed by those of its messages.
         pub revisions: Vec<Revision>,
+        /// The new value after each `increment`, in the order of those changes; absent if the commit has none.
+        pub values: Option<Vec<i64>>,
     }
 
     /// Payload of `GetState`.
@@ -175,6 +177,17 @@ objects! {
 }
 
 impl Commit {
+    /// The number of changes that are increments.
+    pub(super) const fn increments(&self) -> usize {
+        let Some(changes) = &self.changes else { return 0 };
+        let (mut rest, mut count) = (changes.as_slice(), 0);
+        while let [change, later @ ..] = rest {
+            count += matches!(change.operation, StateOperation::Increment(_)) as usize;
+            rest = later;
+        }
+        count
+    }
+
     /// Checks the rules of a commit that its field types do not express, except for the content of values and
     /// messages.
     pub(super) fn check(&self) -> Result<(), Error> {
@@ -185,6 +198,8 @@ impl Commit {
             ("conditions", "has more than 1000 items; split the commit")
         } else if changes.len() > limits::COMMIT_CHANGES {
             ("changes", "has more than 1000 items; split the commit")
+        } else if self.increments() > limits::COMMIT_INCREMENTS {
+            ("changes", "has more than 100 increments; split the commit")
         } else if messages > limits::BATCH_MESSAGES {
             ("messages", "has more than 100 items; split the commit")
         } else if changes.is_empty() && messages == 0 {
@@ -212,6 +227,11 @@ impl StateChange {
                 ("ephemeral", "is allowed only with set")
             }
             Self { ttl_s: Some(0), .. } => ("ttl_s", "must be at least 1"),
+            Self { operation: StateOperation::Increment(by), .. }
+                if by.unsigned_abs() > limits::SAFE_INTEGER =>
+            {
+                ("increment", "is not an integer from -(2^53-1) to 2^53-1")
+            }
             _ => return Ok(()),
         };
         Err(Fault::new(problem).within(field).into())
@@ -265,6 +285,9 @@ pub enum StateOperation {
     Append(String),
     /// Removes the entry, if it exists. It is encoded as `delete: true`.
     Delete,
+    /// Adds to the entry's integer, or creates the entry from 0. It is encoded in the field `increment`. Subscribers
+    /// receive the result as [`StateOperation::Set`].
+    Increment(i64),
 }
 
 impl Field for StateOperation {
@@ -272,13 +295,19 @@ impl Field for StateOperation {
         // `null` is a value, so `set` is not read as an `Option`.
         let set = object.text("set").map(Data::trusted);
         let delete = Option::find(object, "delete")? == Some(true);
-        let (field, problem) = match (set, Option::find(object, "append")?, delete) {
-            (Some(value), None, false) => return Ok(Self::Set(value)),
-            (None, Some(text), false) => return Ok(Self::Append(text)),
-            (None, None, true) => return Ok(Self::Delete),
-            (None, None, false) => ("set", "is missing; specify one of set, append and delete"),
-            (_, _, false) => ("append", "cannot be combined with set"),
-            (_, _, true) => ("delete", "cannot be combined with set or append"),
+        let (append, increment) =
+            (Option::find(object, "append")?, Option::find(object, "increment")?);
+        let (field, problem) = match (set, append, delete, increment) {
+            (Some(value), None, false, None) => return Ok(Self::Set(value)),
+            (None, Some(text), false, None) => return Ok(Self::Append(text)),
+            (None, None, true, None) => return Ok(Self::Delete),
+            (None, None, false, Some(by)) => return Ok(Self::Increment(by)),
+            (None, None, false, None) => {
+                ("set", "is missing; specify one of set, append, increment and delete")
+            }
+            (.., Some(_)) => ("increment", "cannot be combined with set, append or delete"),
+            (_, _, false, _) => ("append", "cannot be combined with set"),
+            (_, _, true, _) => ("delete", "cannot be combined with set or append"),
         };
         Err(Fault::new(problem).within(field))
     }
@@ -288,18 +317,25 @@ impl Field for StateOperation {
             Self::Set(value) => value.put(object, "set"),
             Self::Append(text) => text.put(object, "append"),
             Self::Delete => true.put(object, "delete"),
+            Self::Increment(by) => by.put(object, "increment"),
         }
     }
 }
 
 #[cfg(feature = "schema")]
 impl crate::schema::Member for StateOperation {
-    fn describe(object: &mut crate::schema::Fields<'_>, _: &'static str, _: &str) {
-        let set = "The entry's new value, which may be `null`. Exactly one of `set`, `append` and `delete` is present.";
+    fn describe(object: &mut crate::schema::Fields<'_>, _: &'static str, about: &str) {
+        let set = "The entry's new value, which may be `null`. A change has exactly one operation, such as `set` or `delete`.";
         Option::<Data>::describe(object, "set", set);
         let append = "The text that extends the entry's string, or creates the entry.";
         Option::<String>::describe(object, "append", append);
         Option::<bool>::describe(object, "delete", "`true` removes the entry, if it exists.");
+        // Events share this type, but never hold an increment.
+        if about.contains("incremented") {
+            let increment =
+                "The amount to add to the entry's integer, or to 0 if the entry is absent.";
+            Option::<i64>::describe(object, "increment", increment);
+        }
     }
 }
 

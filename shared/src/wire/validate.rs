@@ -16,6 +16,7 @@ impl Request {
         Some(match self {
             Self::Subscribe(Subscribe { state: Some(true), .. }) => feature::STATE,
             Self::EditMessage(EditMessage { lock: Some(_), .. }) => feature::EDIT_LOCK,
+            Self::Commit(commit) if commit.increments() > 0 => feature::INCREMENT,
             Self::GetRooms(GetRooms { usage: Some(true), .. }) => feature::RETENTION,
             Self::SendMessage(SendMessage { encoding: Some(_), .. })
             | Self::Publish(Publish { encoding: Some(_), .. }) => feature::BYTES,

@@ -74,6 +74,7 @@ fn commit() -> Commit {
         ),
         (id("ann/text"), Operation::Append { text: "b".into(), offset: Some(1) }),
         (id("old"), Operation::Delete),
+        (id("votes"), Operation::Increment(-1)),
     ];
     Commit { conditions: vec![(id("old"), Revision(0))], changes, ..Commit::default() }
 }

@@ -95,7 +95,7 @@ pub enum Event<'a> {
     /// A client received the response to an operation.
     Answered { operation: &'a Operation, answer: &'a Response },
     /// A server completed an HTTP call (a write without a session).
-    Called { id: CallId, result: Result<Called, Refused> },
+    Called { id: CallId, result: &'a Result<Called, Refused> },
     /// The webhook receiver got a request.
     Webhook {
         /// The webhook events, as JSON.

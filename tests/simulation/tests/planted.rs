@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 56] = [
+const FAULTS: [(Fault, Kind, u64); 58] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -75,6 +75,8 @@ const FAULTS: [(Fault, Kind, u64); 56] = [
     (EphemeralOutlivesName, General, 100),
     (StateGapUnreported, Gateways, 100),
     (TtlLostInSnapshot, General, 100),
+    (IncrementDropsLifetime, Gateways, 100),
+    (KeyForgetsValues, Gateways, 100),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

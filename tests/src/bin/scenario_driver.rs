@@ -104,6 +104,10 @@ impl Driver {
                     |it: &StateEntry| json!([it.key, content_json(&it.value, it.bytes.as_ref())]);
                 return Ok(entries.iter().map(|it| pair(it)).collect());
             }
+            "state_increment" => {
+                let value = state().increment(key(), command["by"].as_i64().unwrap_or(1)).await?;
+                return Ok(json!({ "value": value }));
+            }
             "state_set" => state().set(key(), content(&command["value"])),
             "state_append" => state().append(key(), text(&command["text"])),
             "state_delete" => state().delete(key()),
@@ -129,12 +133,19 @@ impl Driver {
             let change = match (text(&it["key"]), it.get("set"), it["append"].as_str()) {
                 (key, Some(value), _) => StateChange::set(key, content(value)),
                 (key, _, Some(text)) => StateChange::append(key, text),
+                (key, ..) if let Some(by) = it["increment"].as_i64() => {
+                    StateChange::increment(key, by)
+                }
                 (key, ..) => StateChange::delete(key),
             };
             commit = commit.change(it["room"].as_str().into_iter().fold(change, StateChange::room));
         }
         commit = items("messages").map(|it| self.message(it)).fold(commit, Commit::message);
-        Ok(json!({ "revisions": commit.await? }))
+        if items("changes").all(|it| it.get("increment").is_none()) {
+            return Ok(json!({ "revisions": commit.await? }));
+        }
+        let (revisions, values) = commit.with_values().await?;
+        Ok(json!({ "revisions": revisions, "values": values }))
     }
 
     async fn get_state(&self, command: &Value) -> Result<Value, Error> {

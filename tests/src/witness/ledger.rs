@@ -2,10 +2,11 @@
 //!
 //! A client reports each request before sending it, which fixes the oldest state that the response may reflect. A
 //! response that breaks a rule produces an error that describes it. The rules specific to messages are in
-//! [`messages`], and those for room state in [`commits`].
+//! [`messages`], and those for room state in [`commits`] and [`votes`].
 
 pub mod commits;
 pub mod messages;
+pub mod votes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,6 +33,7 @@ pub struct Ledger {
     /// The `sent_at_ms` of each observed message, by revision.
     times: BTreeMap<u64, u64>,
     counter: commits::Counter,
+    tally: votes::Tally,
 }
 
 /// The kind of a test write: a registration or a message.

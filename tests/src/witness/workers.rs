@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Shared, Stage,
-    ledger::{Feed, Verdict, Write, commits::Reading, messages::RETAINED},
+    ledger::{Feed, Verdict, Write, commits::Reading, messages::RETAINED, votes::Vote},
 };
 use crate::{
     TEST_TIMEOUT,
@@ -35,7 +35,7 @@ pub(super) async fn write(
 ) -> Result<Roaming, String> {
     let name = format!("{PREFIX}{number}");
     let mut client = Roaming::new(endpoints, shared.notes.clone());
-    let mut last_message = None;
+    let (mut last_message, mut last_vote) = (None, None);
     let mut last_message_phase = 0;
     let mut counter = Reading::default();
     for round in 1_u64.. {
@@ -45,6 +45,10 @@ pub(super) async fn write(
             // Resend the last message as if its reply had been lost. It must still be applied only once.
             if let Some((id, message)) = &last_message {
                 send_message(&shared, &mut client, Some(*id), message).await?;
+            }
+            if let Some((id, vote)) = &mut last_vote {
+                let reply = client.repeat(*id, "Commit", &Vote::payload()).await?;
+                shared.ledger().check_vote(vote, &reply)?;
             }
         }
         let write = shared.ledger().write(&name);
@@ -66,6 +70,9 @@ pub(super) async fn write(
             let id = send_message(&shared, &mut client, None, &message).await?;
             last_message = Some((id, message));
             counter = increment(&shared, &mut client, &name, counter).await?;
+            if shared.has_increments {
+                last_vote = Some(vote(&shared, &mut client).await?);
+            }
         }
 
         shared.progress().serve(Worker::Writer(number), phase);
@@ -115,6 +122,14 @@ async fn increment(
         }
     }
     Ok(base)
+}
+
+/// Adds 1 to the shared tally with an `increment` change. Returns the request id and the vote, to repeat it.
+async fn vote(shared: &Shared, client: &mut Roaming) -> Result<(u64, Vote), String> {
+    let mut vote = shared.ledger().vote();
+    let reply = client.request_with_retries("Commit", &Vote::payload()).await?;
+    shared.ledger().check_vote(&mut vote, &reply)?;
+    Ok((reply["id"].as_u64().expect("a response has an id"), vote))
 }
 
 /// Runs a reader, which repeatedly looks up all usernames on one server.

@@ -61,6 +61,21 @@ async fn entries_are_set_appended_read_and_deleted() {
 }
 
 #[tokio::test]
+async fn an_increment_prints_the_new_value() {
+    let server = Server::start();
+    let url = &server.url();
+    assert_eq!(succeeds(url, "increment poll votes", "").await, "1");
+    assert_eq!(succeeds(url, "increment poll votes -3", "").await, "-2");
+    assert_eq!(
+        parse(&succeeds(url, "increment poll votes 7 --json", "").await)["values"],
+        json!([5])
+    );
+    fails(url, "increment poll votes --if-revision 0", 1, "conflict").await;
+    fails(url, "increment poll votes 1.5", 2, "AMOUNT").await;
+    assert_eq!(succeeds(url, "get poll votes", "").await, "5");
+}
+
+#[tokio::test]
 async fn refusals_and_invalid_arguments_are_named_and_change_nothing() {
     let server = Server::start();
     let url = &server.url();

@@ -74,6 +74,7 @@ const operations = {
   state_entries: ({ handle, prefix }) => handles.get(handle).state.entries(prefix),
   state_set: ({ handle, key, value, if_revision: ifRevision, ...options }) => handles.get(handle).state.set(key, value, { ifRevision, ...options }),
   state_append: ({ handle, key, text, offset }) => handles.get(handle).state.append(key, text, { offset }),
+  state_increment: ({ handle, key, by }) => handles.get(handle).state.increment(key, by),
   state_delete: ({ handle, key }) => handles.get(handle).state.delete(key),
   state_commit: ({ handle, ...commit }) => handles.get(handle).state.commit(commit),
   position({ handle }) {

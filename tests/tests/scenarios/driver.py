@@ -126,11 +126,15 @@ class Driver:
     async def state_append(self, handle, **options):
         return {"revision": await self.rooms[handle].state.append(**options)}
 
+    async def state_increment(self, handle, **options):
+        return {"value": await self.rooms[handle].state.increment(**options)}
+
     async def state_delete(self, handle, **options):
         return {"revision": await self.rooms[handle].state.delete(**options)}
 
     async def state_commit(self, handle, **options):
-        return {"revisions": await self.rooms[handle].state.commit(**options)}
+        committed = await self.rooms[handle].state.commit(**options)
+        return {"revisions": committed, "values": committed.values}
 
     async def get_messages(self, **options):
         return await self.client.get_messages(**options)

@@ -26,6 +26,7 @@
 //! | `state_entries` | `handle`, `prefix` | a list of `[key, value]` |
 //! | `state_set` | `handle`, `key`, `value`, `if_revision`, `ttl_s`, `ephemeral` | `revision` |
 //! | `state_append`, `state_delete` | `handle`, `key`; for the former `text`, `offset` | `revision` |
+//! | `state_increment` | `handle`, `key`, `by` | `value` |
 //! | `refresh_token` | | |
 //! | `token_calls` | | how often the token callback ran |
 //! | `token_requests` | | the `refresh` flag of each of those calls |

@@ -9,10 +9,25 @@ use crate::{
     relay::{self, Frame},
 };
 
-scenarios!(new_requests_fail_clearly_and_plain_rooms_work);
+scenarios!(new_requests_fail_clearly_and_plain_rooms_work, an_increment_fails_on_version_0_3);
 scenarios!(on [javascript, rust]: state_edits_bytes_and_room_sets_fail_clearly);
 // The other clients have neither option.
 scenarios!(on [javascript]: edits_and_usage_fail_on_version_0_2);
+
+async fn an_increment_fails_on_version_0_3(language: Language) {
+    let (_server, mut client) = relay::connect(language, |mut frame| {
+        if let Frame::ToClient(it) = &mut frame
+            && it["type"] == "Welcome"
+        {
+            it["payload"]["features"] = json!(["publish", "state"]);
+        }
+        vec![frame]
+    })
+    .await;
+    let commit = json!({ "changes": [{ "room": "hall", "key": "n", "increment": 1 }] });
+    let error = client.fails("commit", commit, "unknown_type").await;
+    assert!(error["message"].to_string().contains("0.4.0 or later"), "{error}");
+}
 
 async fn edits_and_usage_fail_on_version_0_2(language: Language) {
     let (_server, mut client) = relay::connect(language, |mut frame| {

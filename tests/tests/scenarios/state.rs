@@ -16,6 +16,7 @@ scenarios!(
     a_member_reads_follows_and_writes,
     a_conflict_names_its_cause_and_applies_nothing,
     a_commit_spans_rooms_without_a_subscription,
+    an_increment_returns_the_new_value,
     an_ephemeral_key_ends_with_the_session_and_is_not_restored,
 );
 
@@ -60,6 +61,30 @@ async fn a_conflict_names_its_cause_and_applies_nothing(language: Language) {
         assert_eq!(client.fails(op, arguments, "conflict").await["field"], field);
     }
     assert_eq!(entries(&mut client).await, json!([["n", 1]]));
+}
+
+async fn an_increment_returns_the_new_value(language: Language) {
+    let server = Server::with_long_timeouts();
+    let mut client = join(language, &server).await;
+    let add = |key, by: i64| json!({ "handle": "room", "key": key, "by": by });
+    assert_eq!(
+        client.call("state_increment", json!({ "handle": "room", "key": "n" })).await["value"],
+        1
+    );
+    client.expect("room", json!({ "type": "state", "key": "n", "value": 1, "by": "ann" })).await;
+    assert_eq!(client.call("state_increment", add("n", -3)).await["value"], -2);
+    let changes = json!([{ "key": "n", "increment": 2 }, { "key": "t", "set": "" }, { "key": "m", "increment": 9 }]);
+    let committed =
+        client.call("state_commit", json!({ "handle": "room", "changes": changes })).await;
+    assert_eq!(committed["values"], json!([0, 9]));
+    for arguments in [add("t", 1), add("m", (1 << 53) - 1)] {
+        assert_eq!(
+            client.fails("state_increment", arguments, "conflict").await["field"],
+            "changes[0].increment"
+        );
+    }
+    client.fails("state_increment", add("n", 1 << 53), "invalid_argument").await;
+    assert_eq!(entries(&mut client).await, json!([["m", 9], ["n", 0], ["t", ""]]));
 }
 
 async fn a_commit_spans_rooms_without_a_subscription(language: Language) {

@@ -1,6 +1,7 @@
 //! Tests of room state: commits and reads by WebSocket and HTTP, retries, limits and what operators see.
 
 mod following;
+mod increments;
 mod members;
 mod slow_readers;
 

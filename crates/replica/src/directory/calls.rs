@@ -101,7 +101,7 @@ impl Directory {
         if let Some(result) = self.call_results.results.get(&id)
             && !planted(Fault::CallAppliedTwice)
         {
-            return Some(*result);
+            return Some(result.clone());
         }
         if self.call_results.may_have_evicted(id, since) {
             return None;
@@ -111,7 +111,7 @@ impl Directory {
                 && !planted(Fault::RevokedCallApplied)
         });
         let result = if is_revoked { Called::Revoked } else { self.execute(call, at_ms, effects) };
-        self.call_results.remember(id, floor, self.applied, result);
+        self.call_results.remember(id, floor, self.applied, result.clone());
         Some(result)
     }
 
@@ -123,9 +123,14 @@ impl Directory {
                 Called::Published { first, count }
             }),
             Call::Commit { commit, key } => self.once(key, at_ms, |this| {
-                let (first, count) =
-                    (this.commit(&commit, None, at_ms, effects), commit.revisions() as u32);
-                first.map_or_else(Called::Uncommitted, |first| Called::Published { first, count })
+                let count = commit.revisions() as u32;
+                match this.commit(&commit, None, at_ms, effects) {
+                    Ok((first, values)) if values.is_empty() => Called::Published { first, count },
+                    Ok((first, values)) => {
+                        Called::Incremented { first, count, values: values.into() }
+                    }
+                    Err(why) => Called::Uncommitted(why),
+                }
             }),
             Call::Sequence { count } => Called::Numbers { first: self.allocate(count), count },
             Call::Delete { room, revision } => {
@@ -195,15 +200,20 @@ impl Directory {
         };
         let key = Key { subject, key };
         if let Some(record) = self.keys.records.get(&key) {
-            return if record.digest == digest { record.result } else { Called::Conflict };
+            return if record.digest == digest { record.result.clone() } else { Called::Conflict };
         }
         if self.keys.is_full(&key) {
             return Called::Full;
         }
         let result = apply(self);
-        if let Called::Published { .. } = result {
-            self.keys.insert(key, KeyRecord { digest, result, at_ms });
-        }
+        let stored = match result {
+            Called::Incremented { first, count, .. } if planted(Fault::KeyForgetsValues) => {
+                Called::Published { first, count }
+            }
+            Called::Published { .. } | Called::Incremented { .. } => result.clone(),
+            _ => return result,
+        };
+        self.keys.insert(key, KeyRecord { digest, result: stored, at_ms });
         result
     }
 

@@ -264,8 +264,7 @@ impl Write {
             {
                 Format(5)
             }
-            Self::Commit { commit, .. } if commit.subject.is_some() => Commit::SUBJECT_SINCE,
-            Self::Commit { .. } => Format(5),
+            Self::Commit { commit, .. } => commit.min_format(),
             Self::Publish { .. } | Self::Delete { .. } | Self::Close => Format(4),
             Self::SendMessage { options, .. } if *options != MessageOptions::default() => Format(4),
             Self::SendMessage { to: Some(username), .. }
@@ -456,6 +455,9 @@ pub enum Applied {
         first: Revision,
         /// The number of consecutive revisions assigned to the transaction's changes and messages.
         count: u32,
+        /// The new value after each increment.
+        #[serde(with = "Since::<6>")]
+        values: Vec<i64>,
     },
     /// The commit (a room state transaction) was refused, and a retry gets the same refusal.
     Uncommitted(#[serde(with = "OnlySince::<5>")] Uncommitted),

@@ -21,7 +21,7 @@ pub(super) struct Key {
     pub(super) key: Vec<u8>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct KeyRecord {
     pub(super) digest: [u8; 32],
     pub(super) result: Called,

@@ -360,6 +360,7 @@ impl StateEvent {
             }
             Operation::Append { text, .. } => (StateOperation::Append(text.to_string()), false),
             Operation::Delete => (StateOperation::Delete, false),
+            Operation::Increment(by) => (StateOperation::Increment(*by), false),
         };
         wire::StateChanged::new(self.id.room.clone(), self.id.key.clone(), operation, revision)
             .encoding(is_bytes.then_some(Encoding::Base64))

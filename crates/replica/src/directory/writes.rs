@@ -60,14 +60,11 @@ impl Directory {
                 })
             }
             Write::Commit { commit, at_ms, .. } => {
-                let first = self.commit(&commit, Some(holder.client()), at_ms, effects);
                 let count = commit.revisions() as u32;
-                Some(
-                    first.map_or_else(Applied::Uncommitted, |first| Applied::Committed {
-                        first,
-                        count,
-                    }),
-                )
+                Some(match self.commit(&commit, Some(holder.client()), at_ms, effects) {
+                    Ok((first, values)) => Applied::Committed { first, count, values },
+                    Err(why) => Applied::Uncommitted(why),
+                })
             }
             Write::Close => {
                 let (generation, _) = self.live_session(holder.client())?;

@@ -37,8 +37,18 @@ pub(crate) fn publishing(body: &[u8]) -> Result<Publishing, Error> {
 pub(crate) fn commit(body: &[u8]) -> Result<Commit, Error> {
     let object = object(body, Commit::FIELDS)?;
     let commit = Commit::from_members(&object).map_err(Error::with_path)?;
-    let change =
-        ["room", "key", "set", "append", "delete", "encoding", "offset", "ttl_s", "ephemeral"];
+    let change = [
+        "room",
+        "key",
+        "set",
+        "append",
+        "increment",
+        "delete",
+        "encoding",
+        "offset",
+        "ttl_s",
+        "ephemeral",
+    ];
     for (list, fields) in
         [("conditions", Condition::FIELDS), ("changes", &change), ("messages", Publish::FIELDS)]
     {

@@ -12,7 +12,7 @@ use rollcall_replica::command::{Call, Called, Idempotency, Publication, Token, W
 use rollcall_shared::id::{Device, RequestId, Revision, Subject, Username};
 use rollcall_shared::limits::MESSAGE_BYTES;
 use rollcall_shared::wire::{
-    Commit, Error, ErrorCode, Filter, Publish, Request, RequestKind, Revoke, Revoked,
+    Commit, Committed, Error, ErrorCode, Filter, Publish, Request, RequestKind, Revoke, Revoked,
 };
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -99,20 +99,20 @@ impl Caller {
         Ok(Some(vec![Revision(0); drafts.len()]))
     }
 
-    /// Applies a commit. Returns its revisions, or `None` if the idempotency key was used for other content.
+    /// Applies a commit. Returns `None` if the idempotency key was used for other content.
     pub(crate) async fn commit_state(
         &self,
         shard: &Shard,
         commit: Commit,
         key: Option<Idempotency>,
-    ) -> Result<Option<Vec<Revision>>, Error> {
+    ) -> Result<Option<Committed>, Error> {
         let input = Input::Request(Request::Commit(commit), None);
         let call = self.admit(shard, [input], key.as_ref())?.into_call(key)?;
         match (self.commit(shard, call.clone()).await?, call) {
             (Called::Uncommitted(why), Call::Commit { commit, .. }) => {
                 Err(results::uncommitted(&shard.service, &commit, why))
             }
-            (called, _) => results::published(called),
+            (called, _) => results::committed(called),
         }
     }
 

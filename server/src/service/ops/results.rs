@@ -110,6 +110,14 @@ pub(super) fn published(called: Called) -> Result<Option<Vec<Revision>>, Error> 
     }
 }
 
+/// The result of a commit without a session, or `None` if its idempotency key was used for other content.
+pub(super) fn committed(called: Called) -> Result<Option<Committed>, Error> {
+    if let Called::Incremented { first, count, values } = called {
+        return Ok(Some(Committed::new(revisions(first, count)).values(values.to_vec())));
+    }
+    Ok(published(called)?.map(Committed::new))
+}
+
 fn revisions(first: Revision, count: u32) -> Vec<Revision> {
     (first.0..).take(count as usize).map(Revision).collect()
 }
@@ -183,8 +191,11 @@ fn response(service: &Service, applied: Applied, pending: &Pending) -> Result<Re
         Applied::Edited { revision } => {
             Response::Written(WriteReply::Edited(Edited::new(revision)))
         }
-        Applied::Committed { first, count } => {
-            Response::Written(WriteReply::Committed(Committed::new(revisions(first, count))))
+        Applied::Committed { first, count, values } => {
+            let values = (!values.is_empty()).then_some(values);
+            Response::Written(WriteReply::Committed(
+                Committed::new(revisions(first, count)).values(values),
+            ))
         }
         Applied::Uncommitted(_) => return Err(error_texts::unexpected()),
         Applied::Closed => Response::Closed,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use hyper::{HeaderMap, StatusCode, Uri};
-use rollcall_shared::wire::{Committed, GetState, Request, page_size};
+use rollcall_shared::wire::{GetState, Request, page_size};
 use tokio::task::spawn_blocking;
 
 use super::body;
@@ -21,8 +21,8 @@ pub(super) async fn commit(api: Api, headers: HeaderMap, body: Body) -> Result<R
     let key = key.map(|key| idempotency(&api, key, &body));
     let commit = bodies::commit(&body)?;
     drop(body);
-    let revisions = api.run(|caller, shard| caller.commit_state(shard, commit, key)).await?;
-    Ok(in_json(StatusCode::OK, &Committed::new(revisions.ok_or_else(key_reused)?)))
+    let committed = api.run(|caller, shard| caller.commit_state(shard, commit, key)).await?;
+    Ok(in_json(StatusCode::OK, &committed.ok_or_else(key_reused)?))
 }
 
 pub(super) async fn read(api: Api, uri: Uri) -> Result<Reply, ApiError> {

@@ -40,9 +40,9 @@ impl Invariant for Calls {
                 }
                 _ => {}
             },
-            Event::Called { id, result } if result != Err(Refused::OutcomeUnknown) => {
-                let committed = self.results.get(&id).copied();
-                if result.ok() != committed {
+            Event::Called { id, result } if *result != Err(Refused::OutcomeUnknown) => {
+                let committed = self.results.get(&id);
+                if result.as_ref().ok() != committed {
                     return Err(format!("{id:?} returned {result:?}, but committed {committed:?}"));
                 }
                 self.refused.extend(result.is_err().then_some(id));
@@ -60,16 +60,18 @@ impl Calls {
         index: Index,
         submitted: &Submitted,
     ) -> Result<(), String> {
-        let Some(&Outcome::Called(id, Some(result))) = truth.outcome(index) else { return Ok(()) };
+        let Some(&Outcome::Called(id, Some(ref result))) = truth.outcome(index) else {
+            return Ok(());
+        };
         if self.refused.contains(&id) {
             return Err(format!("entry {index} applies {id:?}, which was refused"));
         }
-        let mut earlier = self.results.insert(id, result);
+        let mut earlier = self.results.insert(id, result.clone());
         let before = truth.revision(Index(index.0 - 1)).max(truth.first_revision);
         let added = truth.revision(index).0 - before.0;
-        let first_edit = (Called::Edited { revision: before.next() }, 1);
+        let first_edit = (&Called::Edited { revision: before.next() }, 1);
         if matches!(result, Called::Edited { .. })
-            && (result, added) != earlier.map_or(first_edit, |it| (it, 0))
+            && (result, added) != earlier.as_ref().map_or(first_edit, |it| (it, 0))
         {
             return Err(format!(
                 "entry {index} adds {added} changes and returns {result:?} after {earlier:?}"
@@ -77,20 +79,20 @@ impl Calls {
         }
         let Call::Publish { messages, key } = &submitted.call else { return Ok(()) };
         // Invariant 17 checks the HTTP calls that are refused because their token was revoked.
-        if result == Called::Revoked && earlier.is_none_or(|it| it == result) {
+        if *result == Called::Revoked && earlier.as_ref().is_none_or(|it| it == result) {
             return Ok(());
         }
         if let Some(key) = key
             && earlier.is_none()
         {
-            earlier = self.keys.get(&key.key).map(|(result, _)| *result);
-            self.keys.entry(key.key.clone()).or_insert((result, submitted.at_ms));
+            earlier = self.keys.get(&key.key).map(|(result, _)| result.clone());
+            self.keys.entry(key.key.clone()).or_insert_with(|| (result.clone(), submitted.at_ms));
         }
         let count = messages.len() as u32;
-        let is_right = match earlier {
+        let is_right = match &earlier {
             Some(earlier) => result == earlier && added == 0,
             None => {
-                result == Called::Published { first: before.next(), count }
+                *result == Called::Published { first: before.next(), count }
                     && added == u64::from(count)
                     && follow(truth, before, messages)
             }

@@ -27,10 +27,13 @@ pub(super) struct Commits {
     /// When a transaction last changed each room's state, in Unix milliseconds.
     changed_at_ms: BTreeMap<RoomName, u64>,
     /// The first result of each room state transaction, by request id or call id. Retries must get the same result.
-    results: BTreeMap<String, Result<Revision, Uncommitted>>,
-    /// For each idempotency key, the first revision of the transaction that used it, and when the key expires.
-    keys: BTreeMap<String, (Revision, u64)>,
+    results: BTreeMap<String, Result<Success, Uncommitted>>,
+    /// For each idempotency key, the result of the transaction that used it, and when the key expires.
+    keys: BTreeMap<String, (Success, u64)>,
 }
+
+/// The first revision of an applied commit, and the new value after each increment.
+type Success = (Revision, Vec<i64>);
 
 #[derive(Debug)]
 struct Lifetime {
@@ -40,14 +43,14 @@ struct Lifetime {
     owner: Option<(ClientId, Option<Username>)>,
 }
 
-/// A room state transaction in the log, with its result: its first revision or its refusal.
+/// A room state transaction in the log, with its result.
 struct Attempt<'a> {
     commit: &'a Commit,
     client: Option<&'a ClientId>,
     id: String,
     key: Option<String>,
     at_ms: u64,
-    result: Result<Revision, Uncommitted>,
+    result: Result<Success, Uncommitted>,
 }
 
 impl Invariant for Commits {
@@ -85,13 +88,15 @@ impl Commits {
         changes: &[&Change],
         after: &Directory,
     ) -> Result<(), String> {
-        let Attempt { commit, result, .. } = *attempt;
+        let Attempt { commit, result, .. } = attempt;
         let keyed = attempt.key.as_ref().and_then(|it| self.keys.get(it));
-        let earlier =
-            self.results.insert(attempt.id.clone(), result).or_else(|| keyed.map(|it| Ok(it.0)));
-        let is_right = match (earlier, result, self.refusal(attempt, after)) {
+        let earlier = self
+            .results
+            .insert(attempt.id.clone(), result.clone())
+            .or_else(|| keyed.map(|it| Ok(it.0.clone())));
+        let is_right = match (&earlier, result, self.refusal(attempt, after)) {
             (Some(earlier), ..) => result == earlier && changes.is_empty(),
-            (None, Err(found), Some(due)) => found == due && changes.is_empty(),
+            (None, Err(found), Some(due)) => *found == due && changes.is_empty(),
             // Accept any refusal at a byte limit. This model does not track sizes; the unit tests of the replicated
             // state do.
             (None, Err(found), None) => {
@@ -99,10 +104,10 @@ impl Commits {
                     && changes.is_empty()
             }
             (None, Ok(_), Some(_)) => false,
-            (None, Ok(first), None) => {
-                self.apply(attempt, first);
-                changes.first().is_some_and(|it| it.revision == first)
-                    && is_announced(commit, changes)
+            (None, Ok((first, values)), None) => {
+                self.apply(attempt, *first) == *values
+                    && changes.first().is_some_and(|it| it.revision == *first)
+                    && is_announced(commit, values, changes)
             }
         };
         if is_right {
@@ -140,14 +145,24 @@ impl Commits {
                     return refuse(Cause::Offset(length), index);
                 }
             }
+            if let Operation::Increment(by) = operation {
+                match entries.0.get(id).map_or(Ok(0), |entry| entry.0.parse::<i64>()) {
+                    Err(_) => return refuse(Cause::NotInteger, index),
+                    Ok(old) if (old + by).abs() >= 1 << 53 => {
+                        return refuse(Cause::Overflow(old), index);
+                    }
+                    Ok(_) => {}
+                }
+            }
             entries.apply(id, operation, Revision(0));
         }
         None
     }
 
-    fn apply(&mut self, attempt: &Attempt<'_>, first: Revision) {
+    /// Applies a commit to the model, and returns the new value after each increment.
+    fn apply(&mut self, attempt: &Attempt<'_>, first: Revision) -> Vec<i64> {
         let Attempt { commit, client, at_ms, .. } = *attempt;
-        self.keys.extend(attempt.key.clone().map(|it| (it, (first, at_ms + KEY_LIFETIME_MS))));
+        let mut values = Vec::new();
         for (revision, (id, operation)) in (first.0..).zip(&commit.changes) {
             self.entries.apply(id, operation, Revision(revision));
             self.changed_at_ms.insert(id.room.clone(), at_ms);
@@ -160,8 +175,12 @@ impl Commits {
                 }
                 Operation::Delete => _ = self.lifetimes.remove(id),
                 Operation::Append { .. } => {}
+                Operation::Increment(_) => values.extend(self.entries.0[id].0.parse::<i64>()),
             }
         }
+        let stored = ((first, values.clone()), at_ms + KEY_LIFETIME_MS);
+        self.keys.extend(attempt.key.clone().map(|key| (key, stored)));
+        values
     }
 
     /// Checks that a log command other than a room state transaction deletes exactly the state entries whose lifetime
@@ -228,19 +247,20 @@ impl<'a> Attempt<'a> {
                 },
                 Outcome::Written(Written::Applied(applied)),
             ) => {
-                let result = match *applied {
-                    Applied::Committed { first, .. } => Ok(first),
-                    Applied::Uncommitted(why) => Err(why),
+                let result = match applied {
+                    Applied::Committed { first, values, .. } => Ok((*first, values.clone())),
+                    Applied::Uncommitted(why) => Err(*why),
                     _ => return None,
                 };
                 let id = format!("{client:?} {request}");
                 Some(Self { commit, client: Some(client), id, key: None, at_ms: *at_ms, result })
             }
-            (Command::Call(submitted), &Outcome::Called(id, Some(called))) => {
+            (Command::Call(submitted), Outcome::Called(id, Some(called))) => {
                 let Call::Commit { commit, key } = &submitted.call else { return None };
                 let result = match called {
-                    Called::Published { first, .. } => Ok(first),
-                    Called::Uncommitted(why) => Err(why),
+                    Called::Published { first, .. } => Ok((*first, Vec::new())),
+                    Called::Incremented { first, values, .. } => Ok((*first, values.to_vec())),
+                    Called::Uncommitted(why) => Err(*why),
                     _ => return None,
                 };
                 let (id, key) = (format!("{id:?}"), key.as_ref().map(|it| format!("{it:?}")));
@@ -252,12 +272,21 @@ impl<'a> Attempt<'a> {
 }
 
 /// Whether the emitted `changes` are exactly the transaction's state changes followed by its messages. Each state
-/// change must have the right `more` flag, which says that another follows in the same room.
-fn is_announced(commit: &Commit, changes: &[&Change]) -> bool {
+/// change must have the right `more` flag, which says that another follows in the same room. An increment must be a
+/// `Set` of its new value.
+fn is_announced(commit: &Commit, values: &[i64], changes: &[&Change]) -> bool {
+    let mut values = values.iter().map(i64::to_string);
     let is_right = |(at, change): (usize, &&Change)| match (&change.event, commit.changes.get(at)) {
         (Happened::State(it), Some((id, operation))) => {
             let more = commit.changes[at + 1..].iter().any(|(later, _)| later.room == id.room);
-            (&it.id, &it.operation, &it.by, it.more) == (id, operation, &commit.by, more)
+            let is_same = match (operation, &it.operation) {
+                (Operation::Increment(_), Operation::Set { value, .. }) => {
+                    values.next().is_some_and(|it| it == value.as_str())
+                }
+                (Operation::Increment(_), _) => false,
+                (sent, announced) => sent == announced,
+            };
+            is_same && (&it.id, &it.by, it.more) == (id, &commit.by, more)
         }
         (Happened::Message(it), None) => {
             it.message.data == commit.messages[at - commit.changes.len()].data

@@ -42,12 +42,12 @@ impl Invariant for Revocations {
                     *outcome == Outcome::Written(Written::Revoked),
                 )
             }
-            (Command::Call(attempt), Some(&Outcome::Called(id, Some(result))))
-                if self.results.insert(id, result).is_none() =>
+            (Command::Call(attempt), Some(&Outcome::Called(id, Some(ref result))))
+                if self.results.insert(id, result.clone()).is_none() =>
             {
                 let token = attempt.token.as_ref();
                 let is_revoked = token.is_some_and(|token| self.refuses(token, attempt.at_ms));
-                if is_revoked && result != Called::Revoked {
+                if is_revoked && *result != Called::Revoked {
                     return Err(format!("entry {index} returns {result:?} to {token:?}"));
                 }
                 if let (Call::Revoke { subject, issued_before, until_ms }, Called::Done) =
@@ -56,7 +56,7 @@ impl Invariant for Revocations {
                     let known = self.revoked.entry(subject.clone()).or_default();
                     *known = (known.0.max(*issued_before), known.1.max(*until_ms));
                 }
-                (is_revoked, result == Called::Revoked)
+                (is_revoked, *result == Called::Revoked)
             }
             (Command::ExpireRecords(now_ms), _) => {
                 self.revoked.retain(|_, (_, until_ms)| *until_ms > *now_ms);

@@ -66,6 +66,10 @@ impl Entries {
             Operation::Append { text, .. } => {
                 format!("\"{}{text}\"", old.unwrap_or_default().0.trim_matches('"'))
             }
+            Operation::Increment(by) => (old
+                .map_or(0, |it| it.0.parse::<i64>().expect("the model has checked the type"))
+                + by)
+                .to_string(),
             Operation::Delete => return,
         };
         self.0.insert(id.clone(), (json, revision));

@@ -18,7 +18,7 @@ impl<W: World> Sim<W> {
             while let Some((id, result)) = self.world.poll_called(node) {
                 self.note(|| format!("{node} completes {id:?}: {result:?}"));
                 self.counts.add(if result.is_ok() { Count::Call } else { Count::FailedCall });
-                self.observe(&Event::Called { id, result })?;
+                self.observe(&Event::Called { id, result: &result })?;
             }
             if self.injecting_faults && self.world.sends_webhooks(node) && self.random.one_in(4) {
                 self.send_webhook(node)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rollcall_replica::command::{Commit, EntryId, MessageOptions, Operation, Publication, Write};
 use rollcall_shared::id::{Device, Revision, Username};
+use rollcall_shared::limits::SAFE_INTEGER;
 use rollcall_shared::meta::Data;
 
 use super::{Sim, World};
@@ -45,9 +46,13 @@ impl<W: World> Sim<W> {
             if self.random.one_in(3) {
                 commit.conditions.push((id.clone(), self.known_revision(&id)));
             }
-            let text = format!("é{}", self.random.below(10));
+            let digit = self.random.below(10);
+            let text = format!("é{digit}");
+            let is_counter = id.key.as_str() == COUNTER && digit > 0;
             let operation = match self.random.below(8) {
                 0 => Operation::Delete,
+                1..=3 if is_counter && digit == 9 => Operation::Increment(SAFE_INTEGER as i64),
+                1..=3 if is_counter => Operation::Increment(digit as i64 - 3),
                 1..=3 => {
                     let offset = self.random.one_in(3).then(|| 3 * self.random.below(2));
                     Operation::Append { text: text.into(), offset }
@@ -55,6 +60,8 @@ impl<W: World> Sim<W> {
                 kind => Operation::Set {
                     value: Data::trusted(&if kind == 4 {
                         "null".to_owned()
+                    } else if is_counter {
+                        digit.to_string()
                     } else {
                         format!("\"{text}\"")
                     }),
@@ -91,3 +98,5 @@ impl<W: World> Sim<W> {
 
 /// The member name under which every simulated client joins the rooms, each with its own device.
 const MEMBER: &str = "ann";
+/// The key that mostly holds integers.
+const COUNTER: &str = "k3";

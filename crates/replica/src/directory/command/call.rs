@@ -111,7 +111,7 @@ pub struct Idempotency {
 }
 
 /// The result of a [`Call`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Called {
     /// The messages were published or the room state transaction was applied, by this call or an earlier one with the
     /// same idempotency key.
@@ -151,6 +151,16 @@ pub enum Called {
     },
     /// The commit (a room state transaction) was refused. Its idempotency key remains unused.
     Uncommitted(#[serde(with = "OnlySince::<5>")] Uncommitted),
+    /// Like [`Called::Published`], for a commit with increments.
+    Incremented {
+        /// The revision of the commit's first change.
+        first: Revision,
+        /// The number of consecutive revisions assigned to the commit's changes and messages.
+        count: u32,
+        /// The new value after each increment.
+        #[serde(with = "OnlySince::<6>")]
+        values: Arc<[i64]>,
+    },
 }
 
 /// Identifies a call (a write outside a session) across its retries.
@@ -206,7 +216,8 @@ impl Call {
             Self::Publish { messages, .. } if messages.iter().any(|it| it.options.is_base64) => {
                 Format(5)
             }
-            Self::Commit { .. } | Self::SkipWebhook { .. } => Format(5),
+            Self::Commit { commit, .. } => commit.min_format(),
+            Self::SkipWebhook { .. } => Format(5),
             _ => Format(4),
         }
     }

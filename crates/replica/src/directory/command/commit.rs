@@ -10,6 +10,7 @@ use rollcall_shared::wire::{self, Encoding, Error, ErrorCode, StateOperation};
 use serde::{Deserialize, Serialize};
 
 use super::Publication;
+use crate::format::OnlySince;
 use crate::{Format, Since};
 
 /// Changes to room state and messages that are applied together or not at all.
@@ -62,6 +63,8 @@ pub enum Operation {
     },
     /// Removes the state entry, if it exists.
     Delete,
+    /// Adds to the entry's integer, or creates the entry from 0. It is announced as a `Set`.
+    Increment(#[serde(with = "OnlySince::<6>")] i64),
 }
 
 /// Why a commit (a room state transaction) was refused.
@@ -97,11 +100,21 @@ pub enum Cause {
     Ephemeral,
     /// The commit's subject would hold more than its share of `state_bytes`. Only a commit in format 6 has a subject.
     ShareBytes,
+    /// The commit increments a value that is not a safe integer.
+    NotInteger,
+    /// An increment of this value would leave the range of safe integers.
+    Overflow(#[serde(with = "OnlySince::<6>")] i64),
 }
 
 impl Commit {
     /// The first log format that stores [`Commit::subject`].
     pub const SUBJECT_SINCE: Format = Format(6);
+
+    /// The oldest log format that can encode this commit.
+    pub(super) fn min_format(&self) -> Format {
+        let increments = self.changes.iter().any(|(_, it)| matches!(it, Operation::Increment(_)));
+        if increments || self.subject.is_some() { Format(6) } else { Format(5) }
+    }
 
     /// The number of revisions that the transaction consumes: one per state change and one per message.
     #[must_use]
@@ -147,7 +160,7 @@ impl Operation {
         match self {
             Self::Set { value, .. } => value.as_str().len(),
             Self::Append { text, .. } => text.len(),
-            Self::Delete => 0,
+            Self::Delete | Self::Increment(_) => 0,
         }
     }
 }
@@ -176,6 +189,7 @@ fn change(change: wire::StateChange) -> Result<(EntryId, Operation), Error> {
         StateOperation::Set(value) => Operation::Set { value, is_bytes, ttl_s, is_ephemeral },
         StateOperation::Append(text) => Operation::Append { text: text.into(), offset },
         StateOperation::Delete => Operation::Delete,
+        StateOperation::Increment(by) => Operation::Increment(by),
         _ => {
             return Err(Error::new(
                 ErrorCode::UnknownType,

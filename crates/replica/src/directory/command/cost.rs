@@ -142,7 +142,7 @@ fn commit_cost(commit: &Commit, mut bytes: usize) -> Cost {
                 bytes += quoted.len() - text.len();
                 1
             }
-            Operation::Delete => 1,
+            Operation::Delete | Operation::Increment(_) => 1,
         };
     }
     if planted(Fault::ConditionsUncharged) {

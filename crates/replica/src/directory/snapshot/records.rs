@@ -95,7 +95,7 @@ impl Directory {
                     if let RecordPlace::$variant(key) = place { Excluded(key) } else { Unbounded };
                 let entries = $map.range::<_, $key>((start, Unbounded));
                 entries
-                    .map(|(key, value)| Record::$variant(<$key>::clone(key), *value))
+                    .map(|(key, value)| Record::$variant(<$key>::clone(key), Clone::clone(value)))
                     .take_while(is_due)
             }};
         }

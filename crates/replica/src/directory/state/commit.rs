@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rollcall_shared::id::{ClientId, Device, Revision, Subject, Username};
 use rollcall_shared::limits;
+use rollcall_shared::meta::Data;
 
 use super::{Entry, Owner, RoomStates, StateEvent, Value, entry_bytes, member_of};
 use crate::command::{Cause, Commit, EntryId, Operation, Uncommitted};
@@ -35,14 +36,14 @@ struct Growth {
 
 impl Directory {
     /// Applies a commit (a room state transaction) from the session of `client`, or from no session, and returns its
-    /// first revision.
+    /// first revision and the new value after each increment.
     pub(in crate::directory) fn commit(
         &mut self,
         commit: &Commit,
         client: Option<&ClientId>,
         at_ms: u64,
         effects: &mut Vec<Effect>,
-    ) -> Result<Revision, Uncommitted> {
+    ) -> Result<(Revision, Vec<i64>), Uncommitted> {
         let first = self.revision().next();
         self.check_member(commit, client)?;
         let (state, rules) = self.users.state_mut();
@@ -54,35 +55,45 @@ impl Directory {
             self.commit(&Commit { changes, ..commit.clone() }, client, at_ms, effects)?;
             return Err(refusal(Cause::NotText, index as usize));
         }
-        let plan = state.plan(commit, client, first, at_ms)?;
+        let (plan, values) = state.plan(commit, client, first, at_ms)?;
         state.check_bytes(&plan, commit, rules)?;
         state.check_ephemeral(&plan, client)?;
         for (id, planned) in plan {
             state.put(id, planned.after, at_ms, rules);
         }
-        self.announce(&commit.changes, commit.by.as_ref(), false, effects);
+        self.announce(&commit.changes, &values, commit.by.as_ref(), false, effects);
         for publication in &commit.messages {
             self.publish(publication.clone(), at_ms, effects);
         }
-        Ok(first)
+        Ok((first, values))
     }
 
     /// Assigns a revision to each state change of one transaction, and passes the change to webhooks and subscribers.
+    /// Each increment becomes a `Set` of the next of `values`.
     pub(super) fn announce(
         &mut self,
         changes: &[(EntryId, Operation)],
+        values: &[i64],
         by: Option<&Username>,
         is_expiry: bool,
         effects: &mut Vec<Effect>,
     ) {
-        let mut last = BTreeMap::new();
+        let (mut last, mut values) = (BTreeMap::new(), values.iter());
         last.extend(changes.iter().enumerate().map(|(index, (id, _))| (&id.room, index)));
         for (index, (id, operation)) in changes.iter().enumerate() {
             let revision = self.revision().next();
             self.users.set_revision(revision);
             let (more, username) = (index < last[&id.room], id.room.prefix().first_username());
-            let (id, operation) = (id.clone(), operation.clone());
-            let event = StateEvent { id, operation, by: by.cloned(), more, is_expiry };
+            let operation = match operation {
+                Operation::Increment(_) => {
+                    let value = integer_data(
+                        *values.next().expect("the plan has a value for each increment"),
+                    );
+                    Operation::Set { value, is_bytes: false, ttl_s: None, is_ephemeral: false }
+                }
+                other => other.clone(),
+            };
+            let event = StateEvent { id: id.clone(), operation, by: by.cloned(), more, is_expiry };
             let (device, edges, event) =
                 (Device::default(), Edges::default(), Event::State(Arc::new(event)));
             self.emit(
@@ -120,15 +131,16 @@ impl RoomStates {
         Ok(())
     }
 
-    /// Computes the state entries that result from a transaction whose first change gets the revision `first`.
+    /// Computes the state entries that result from a transaction whose first change gets the revision `first`, and
+    /// the new value after each increment.
     fn plan<'a>(
         &self,
         commit: &'a Commit,
         client: Option<&ClientId>,
         first: Revision,
         at_ms: u64,
-    ) -> Result<Plan<'a>, Uncommitted> {
-        let mut plan = Plan::new();
+    ) -> Result<(Plan<'a>, Vec<i64>), Uncommitted> {
+        let (mut plan, mut values) = (Plan::new(), Vec::new());
         for (index, (id, operation)) in commit.changes.iter().enumerate() {
             let planned = match plan.entry(id) {
                 Slot::Occupied(slot) => slot.into_mut(),
@@ -159,11 +171,24 @@ impl RoomStates {
                     let entry = appended.map_err(|cause| refusal(cause, index))?;
                     Some(Entry { subject: commit.subject.clone(), ..entry })
                 }
+                Operation::Increment(by) => {
+                    let old = planned.after.as_deref();
+                    let sum = add(old, by).map_err(|cause| refusal(cause, index))?;
+                    values.push(sum);
+                    let lifetime = old.filter(|_| !planted(Fault::IncrementDropsLifetime));
+                    Some(Entry {
+                        value: Value::new(integer_data(sum), false),
+                        revision,
+                        expires_at_ms: lifetime.and_then(|it| it.expires_at_ms),
+                        owner: lifetime.and_then(|it| it.owner.clone()),
+                        subject: commit.subject.clone(),
+                    })
+                }
                 Operation::Delete => None,
             };
             (planned.after, planned.index) = (entry.map(Arc::new), index);
         }
-        Ok(plan)
+        Ok((plan, values))
     }
 
     /// Refuses a transaction that makes the state of a room, of one member or of a group of rooms grow beyond its byte
@@ -295,6 +320,17 @@ fn append(
     } else {
         Ok(entry)
     }
+}
+
+/// The sum of `by` and the integer of the entry `old`, or of 0 if it is absent.
+fn add(old: Option<&Entry>, by: i64) -> Result<i64, Cause> {
+    let old = old.map_or(Some(0), |entry| entry.value.integer()).ok_or(Cause::NotInteger)?;
+    let sum = old.checked_add(by).filter(|sum| sum.unsigned_abs() <= limits::SAFE_INTEGER);
+    sum.ok_or(Cause::Overflow(old))
+}
+
+fn integer_data(integer: i64) -> Data {
+    Data::trusted(&integer.to_string())
 }
 
 const fn refusal(cause: Cause, index: usize) -> Uncommitted {

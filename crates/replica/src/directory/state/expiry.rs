@@ -90,7 +90,7 @@ impl Directory {
         let (state, rules) = self.users.state_mut();
         ids.iter().for_each(|id| state.put(id, None, 0, rules));
         let changes: Vec<_> = ids.into_iter().map(|id| (id, Operation::Delete)).collect();
-        self.announce(&changes, None, true, effects);
+        self.announce(&changes, &[], None, true, effects);
     }
 }
 

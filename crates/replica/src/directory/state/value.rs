@@ -7,6 +7,7 @@ use std::iter::successors;
 use std::sync::Arc;
 
 use rollcall_shared::json::{self, Json as _};
+use rollcall_shared::limits::SAFE_INTEGER;
 use rollcall_shared::meta::Data;
 
 /// A JSON value, which may be a string that has been extended.
@@ -49,6 +50,13 @@ impl Value {
 
     pub(super) fn empty_text() -> Self {
         Self::new(Data::trusted("\"\""), false)
+    }
+
+    /// The value as a safe integer, if it is one. `2.0` and `2e0` count, because JavaScript cannot tell them from `2`.
+    pub(super) fn integer(&self) -> Option<i64> {
+        let number: f64 = self.first.as_str().parse().ok()?;
+        let integer = number as i64;
+        (integer.unsigned_abs() <= SAFE_INTEGER && integer as f64 == number).then_some(integer)
     }
 
     pub(super) const fn json_bytes(&self) -> usize {

@@ -1,6 +1,7 @@
 //! Tests of room state: commits, limits, lifetimes, retries and resuming. `model` compares random commits with a
 //! reference.
 
+mod increments;
 mod model;
 mod shares;
 
@@ -328,7 +329,7 @@ fn an_idempotency_key_repeats_only_a_successful_commit_also_after_a_restore() {
     let first = Called::Published { first: Revision(3), count: 1 };
     assert_eq!(
         [app.call(call(0)), app.call(call(0)), app.call(call(1))],
-        [first, first, Called::Conflict]
+        [first.clone(), first.clone(), Called::Conflict]
     );
     let state = app.users().state().clone();
     app.restore();

@@ -59,6 +59,13 @@ fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
         Cause::NotText => {
             in_field(ErrorCode::Conflict, "append", "is not text; use set".to_owned())
         }
+        Cause::NotInteger => {
+            in_field(ErrorCode::Conflict, "increment", "is not a safe integer; use set".to_owned())
+        }
+        Cause::Overflow(value) => {
+            let problem = format!("is {value}, so the sum would be outside ±(2^53-1); use set");
+            in_field(ErrorCode::Conflict, "increment", problem)
+        }
         Cause::ValueBytes => {
             let problem =
                 format!("would exceed {STATE_VALUE_BYTES} bytes as JSON; continue in another key");

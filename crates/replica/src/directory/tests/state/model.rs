@@ -56,6 +56,9 @@ fn expected(before: &Model, commit: &Commit, first: u64) -> Result<Model, Cause>
                 Value::String(old + text)
             }
             (Operation::Append { .. }, _) => return Err(Cause::NotText),
+            (Operation::Increment(_), _) => {
+                unreachable!("the simulator has the model of increments")
+            }
         };
         after.insert(id.clone(), (value, Revision(revision)));
     }

@@ -111,6 +111,9 @@ fn commit_cases() -> Vec<Case> {
             it.changes((0..500).map(|at| json!({ "key": key(at), "set": 0, "ttl_s": 1 })))
         })
         .or("too_large"),
+        case("of most increments", |it| {
+            it.changes(vec![json!({ "key": "sum", "increment": 1 }); limits::COMMIT_INCREMENTS])
+        }),
         case("of escaped text", |it| {
             let append = json!({ "key": "text", "append": "\0".repeat(20_000) });
             it.changes([json!({ "key": "text", "delete": true }), append])
