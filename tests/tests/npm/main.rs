@@ -72,6 +72,27 @@ async fn state_bytes_and_cursors_work_in_node() {
 }
 
 #[tokio::test]
+async fn the_samples_of_the_moderation_guide_are_safe() {
+    let guide = include_str!("../../../docs/guides/moderation.md");
+    let rule =
+        guide.split("```").find_map(|it| it.strip_prefix("toml")).expect("the guide has a rule");
+    let config = format!(
+        "[auth]\nsecret_file = 'secret'\ndefault_rights = 'none'\n{rule}\
+         [[rooms]]\nprefix = 'live/'\nmembers_send = 'transient'\n\
+         [[rooms]]\nprefix = 'own/'\nmembers_write = 'own'\n\
+         [[rooms]]\nprefix = 'board/'\nmembers_write = 'all'\n"
+    );
+    let secret = "0123456789abcdef0123456789abcdef";
+    let server = Server::with_auth(&config, &[("secret", secret)], &["--heartbeat-ms", "120000"]);
+    let mut node = Command::new(command("node").as_std().get_program());
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/moderation.mjs");
+    node.args(["--test", "--test-timeout=120000", script]);
+    node.envs([("SERVER", server.url().as_str()), ("SECRET", secret)]);
+    let output = node.kill_on_drop(true).output().await.expect("node starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[tokio::test]
 async fn token_callbacks_receive_a_request_only_if_they_can_take_it() {
     let mut node = Command::new(command("node").as_std().get_program());
     node.args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/tokens.mjs")]);
