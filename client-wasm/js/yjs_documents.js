@@ -46,12 +46,15 @@ export class Documents {
     /** @type {(transaction: Y.Transaction) => unknown} */
     const classify = (transaction) => followed.isApplying && isFormattingCleanup(transaction) && cleanups.add(transaction);
     /** @type {(update: Uint8Array, origin: unknown, doc: Y.Doc, transaction: Y.Transaction) => void} */
-    const onUpdate = (update, origin, _doc, transaction) => {
-      if (origin === this.#origin) return;
+    const onUpdate = (update, _origin, _doc, transaction) => {
       if (followed.isOpen) this.#writer.add(followed, update, !cleanups.has(transaction));
       else this.#open(followed);
     };
+    // Yjs next encodes the transaction if anyone listens, which for a load is the whole document.
+    /** @type {(transaction: Y.Transaction) => unknown} */
+    const listen = ({ origin }) => doc[origin === this.#origin ? "off" : "on"]("update", onUpdate);
     const unobserve = () => {
+      doc.off("afterTransactionCleanup", listen);
       doc.off("afterTransaction", classify);
       doc.off("update", onUpdate);
       doc.off("subdocs", this.#onSubdocs);
@@ -61,7 +64,7 @@ export class Documents {
     this.#followed.set(doc, followed);
     if (this.#keepsVersions) doc.gc = false;
     doc.on("afterTransaction", classify);
-    doc.on("update", onUpdate);
+    doc.on("afterTransactionCleanup", listen);
     doc.on("subdocs", this.#onSubdocs);
     for (const subdoc of doc.subdocs) this.follow(subdoc, subdocumentPrefix(subdoc.guid));
     if (prefix === PREFIX || doc.shouldLoad || !isEmpty(doc)) this.#open(followed);

@@ -25,7 +25,7 @@ export class UpdateLog {
   #documents = new Map();
   /** @type {Map<string, Stored[]>} The updates that were deleted since `takeLosses`, by prefix. */
   #removed = new Map();
-  /** @type {number[]} Revisions of this log's commits. No other writer has them, so they make short, unique ids. */
+  /** @type {number[]} Revisions of this log's commits. No other writer has them, so their last digits make short ids. */
   #unusedIds = [];
   /** Halved after a timeout, so that a slow connection makes progress. */
   #partsPerCommit = MAX_PARTS_PER_COMMIT;
@@ -165,11 +165,17 @@ export class UpdateLog {
   async #writeLocked(batches, first, always, isStopped) {
     const holder = randomId();
     let revision = 0;
+    /** @type {{ key: string, revision: number }[]} */
+    const written = [];
     try {
       for (const [at, batch] of batches.entries()) {
         if (isStopped()) throw failure("closed", "the provider has stopped");
-        const conditions = [{ key: LOCK, revision }, ...always, ...(at === 0 ? first : [])];
-        [revision] = (await this.#state.commit({ conditions, changes: [lockChange(holder, at === batches.length - 1), ...batch] })).revisions;
+        // Deleting the old copy would turn another client's deletion of one new part into the loss of the document.
+        const intact = "delete" in batch[0] ? written.slice(-MAX_CHECKED_PARTS) : [];
+        const conditions = [{ key: LOCK, revision }, ...always, ...(at === 0 ? first : intact)];
+        const { revisions } = await this.#state.commit({ conditions, changes: [lockChange(holder, at === batches.length - 1), ...batch] });
+        revision = revisions[0];
+        written.push(...batch.flatMap((change, index) => ("set" in change ? [{ key: change.key, revision: revisions[index + 1] }] : [])));
       }
     } catch (error) {
       // If this release fails too, the lock expires.
@@ -190,7 +196,7 @@ export class UpdateLog {
 
   /** @param {string} prefix */
   #nextId(prefix) {
-    const id = this.#unusedIds.pop()?.toString(36);
+    const id = this.#unusedIds.pop()?.toString(36).slice(-SHORT_ID_DIGITS);
     return id === undefined || this.#documents.get(prefix)?.has(id) ? randomId() : id;
   }
 }
@@ -239,7 +245,7 @@ export function concatenate({ parts }) {
 }
 
 /**
- * Groups changes into commits. No key is deleted before the commit with the last part.
+ * Groups changes into commits. If the parts need several, the deletions follow in commits of their own.
  * @param {{ key: string, set: Uint8Array }[]} parts
  * @param {string[]} replaces
  * @param {number} partsPerCommit How many parts of the full size a commit holds.
@@ -257,7 +263,7 @@ export function toBatches(parts, replaces, partsPerCommit = MAX_PARTS_PER_COMMIT
     batches[batches.length - 1].push(part);
   }
   for (const [at, key] of replaces.entries()) {
-    if (at > 0 && at % MAX_DELETES_PER_COMMIT === 0) batches.push([]);
+    if ((at > 0 || batches.length > 1) && at % MAX_DELETES_PER_COMMIT === 0) batches.push([]);
     batches[batches.length - 1].push({ key, delete: true });
   }
   return batches;
@@ -302,4 +308,8 @@ export const PART_BYTES = 12_000;
 export const MAX_PARTS_PER_COMMIT = 8;
 export const MAX_DELETES_PER_COMMIT = 200;
 const MAX_SETS_PER_COMMIT = 50;
+/** More than the default `room_state_bytes` holds. */
+const MAX_CHECKED_PARTS = 600;
 const MAX_UNUSED_IDS = 8;
+/** Five digits repeat only after 60 million revisions, and an id that is still stored is skipped. */
+const SHORT_ID_DIGITS = 5;

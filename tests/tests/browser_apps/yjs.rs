@@ -2,7 +2,11 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use rollcall_tests::{released::lay_out, server::Server, tokens::sha256};
+use rollcall_tests::{
+    released::lay_out,
+    server::{Server, new_directory},
+    tokens::sha256,
+};
 use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
@@ -21,6 +25,38 @@ async fn the_provider_follows_y_websocket_and_serves_viewers() {
 #[tokio::test]
 async fn saved_edits_reach_a_newcomer() {
     run("saving.mjs").await;
+}
+
+#[tokio::test]
+async fn flushed_edits_survive_random_actions() {
+    run("random.mjs").await;
+}
+
+#[tokio::test]
+async fn awareness_follows_presence() {
+    run("awareness.mjs").await;
+}
+
+#[tokio::test]
+async fn editors_of_the_last_release_share_a_document() {
+    run("mixed.mjs").await;
+}
+
+#[tokio::test]
+async fn opening_and_typing_take_little_work() {
+    run("costs.mjs").await;
+}
+
+#[tokio::test]
+async fn the_provider_compiles_and_loads_without_y_protocols() {
+    let (project, tools) = (new_directory(), target("tools/javascript/node_modules"));
+    fill(&project).await;
+    let mut copy = Command::new("cp");
+    copy.arg("-R").args(["yjs", "lib0"].map(|name| tools.join(name)));
+    succeed(copy.arg(project.path().join("node_modules"))).await;
+    let flags = ["--strict", "--module", "nodenext", "--target", "es2022", "types.ts"];
+    succeed(node(&project).arg(tools.join("typescript/bin/tsc")).args(flags)).await;
+    succeed(node(&project).arg("types.js")).await;
 }
 
 /// Runs a script against a server without tokens and one with them.

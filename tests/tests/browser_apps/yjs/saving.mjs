@@ -47,6 +47,25 @@ describe("saving", { concurrency: true }, () => {
     }
   });
 
+  test("a rewrite keeps the old copy if a part of the new one is deleted", async (t) => {
+    const ann = await open(t, "rewrite", "ann");
+    ann.text.insert(0, "a".repeat(600_000));
+    await ann.provider.flush();
+    const eve = await (await connect(t)).join("rewrite", { as: "eve", state: true });
+    let newPart;
+    const sent = Promise.withResolvers();
+    // Ann deletes text, starts the rewrite, and is gone after it, so that she cannot repair anything.
+    intercept(ann, (count, { changes }) => {
+      if (count === 2) newPart = changes[1].key;
+      if (count === 3) return erase(eve, [newPart]);
+      if (count > 3 && changes.some(({ key, delete: deletes }) => deletes && key !== "yjs/lock")) sent.resolve(ann.provider.destroy());
+    });
+    ann.text.delete(0, 400_000);
+    await sent.promise;
+    await ann.room.state.commit({ changes: [{ key: "barrier", set: 1 }] });
+    assert.equal((await read(t, "rewrite")).length, 200_000);
+  });
+
   test("stores an update of another provider that had to wait for a stored one", async (t) => {
     const [ann, bob] = [await open(t, "held", "ann"), await open(t, "held", "bob", undefined, { connect: false })];
     bob.text.insert(0, "a");

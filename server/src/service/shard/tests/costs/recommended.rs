@@ -74,13 +74,13 @@ fn message(bytes: usize, store: bool) -> Write {
 
 #[test]
 fn a_user_types_in_two_editors_and_merges_the_updates_of_twenty() {
-    let (key, merge) = (yjs(false, 1, 30, 0), yjs(false, 1, 12_000, 200));
+    let (key, merge) = (yjs(false, 1, 30, 0), yjs(false, 1, 12_000, 100));
     let (awareness, chat) = (message(300, false), message(100, true));
-    let first = [(0, 25, &key), (0, 10, &awareness), (0, 1, &chat), (0, 1, &merge)];
+    let first = [(0, 32, &key), (0, 10, &awareness), (0, 1, &chat), (0, 1, &merge)];
     check(
         "eve",
         120,
-        &[first, [(1, 25, &key), (1, 10, &awareness), (1, 1, &chat), (1, 0, &merge)]].concat(),
+        &[first, [(1, 32, &key), (1, 10, &awareness), (1, 1, &chat), (1, 0, &merge)]].concat(),
     );
 }
 
