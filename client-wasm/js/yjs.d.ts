@@ -46,6 +46,8 @@ export interface YjsOptions<A extends Awareness = ProviderAwareness> {
   readOnly?: boolean | undefined;
   /** Records in the room that all editors must keep deleted content, for `Y.snapshot`. The default is `!doc.gc`. */
   keepVersions?: boolean | undefined;
+  /** With `false`, subdocuments are left to other providers. */
+  subdocuments?: boolean | undefined;
 }
 
 export interface YjsEvents {

@@ -9,7 +9,7 @@ import { Awareness } from "./yjs_awareness.js";
 import { AwarenessChannel } from "./yjs_channel.js";
 import { Compactor } from "./yjs_compactor.js";
 import { Documents } from "./yjs_documents.js";
-import { UpdateLog, VERSIONS } from "./yjs_log.js";
+import { PREFIX, UpdateLog, VERSIONS } from "./yjs_log.js";
 import { Writer } from "./yjs_writer.js";
 
 /** @import { Room, StateEvent } from "rollcall-client" */
@@ -45,10 +45,13 @@ export class YjsProvider extends Y.AbstractConnector {
     const room = unwrap(handle);
     if (typeof room?.on !== "function" || !room.state) throw invalid("room", `must be the result of await join(name, { state: true }), got ${describe(room)}`);
     if (!(doc instanceof Y.Doc)) throw invalid("doc", `must be a Y.Doc from the application's only copy of yjs, got ${describe(doc)}`);
-    const given = readOptions("YjsProvider", options, ["awareness", "connect", "readOnly", "keepVersions"]);
+    // This throws unless the handle follows all of the document's keys.
+    room.state.has(PREFIX);
+    const given = readOptions("YjsProvider", options, ["awareness", "connect", "readOnly", "keepVersions", "subdocuments"]);
     const connect = toBoolean("connect", given.connect ?? true);
     const readOnly = toBoolean("readOnly", given.readOnly ?? false);
     const keepVersions = toBoolean("keepVersions", given.keepVersions ?? !doc.gc);
+    const subdocuments = toBoolean("subdocuments", given.subdocuments ?? true);
     const { awareness = new Awareness(doc) } = given;
     if (!(/** @type {Awareness} */ (awareness).states instanceof Map)) throw invalid("awareness", `must be an Awareness, got ${describe(awareness)}`);
     super(doc, awareness);
@@ -65,7 +68,7 @@ export class YjsProvider extends Y.AbstractConnector {
       onWritten: () => this.#connection?.compactor.allow(),
       onRefused: (error) => this.#handleRefusal(error),
     });
-    this.#documents = new Documents(this, this.#writer, this.#report);
+    this.#documents = new Documents(this, this.#writer, subdocuments, this.#report);
     if (keepVersions) this.#documents.keepVersions();
 
     /** @type {AbortSignal | undefined} */
@@ -129,7 +132,7 @@ export class YjsProvider extends Y.AbstractConnector {
   /** @override */
   destroy = () => {
     const error = failure("closed", "the provider was destroyed; a new one for the same document saves any remaining edits");
-    this.#disconnect().catch((cause) => this.#notify("error", Object.assign(error, { cause })));
+    this.#sendRemaining(error);
     this.#stop(error);
     // A provider that has only stopped still follows edits, so that `saved` turns false.
     this.#documents.destroy();
@@ -174,13 +177,16 @@ export class YjsProvider extends Y.AbstractConnector {
 
   #onLeave = () => {
     const error = failure("not_owner", "the provider's handle has left the room; a new provider on a new handle saves any remaining edits");
-    const sending = this.#disconnect().catch(() => false);
     // A handle that fails leaves first, and then emits the error that says why.
-    queueMicrotask(async () => {
-      this.#stop(error);
-      if (!(await sending) && this.#end === error && !this.#isReadOnly) this.#notify("error", error);
-    });
+    queueMicrotask(() => this.#stop(error));
+    this.#sendRemaining(error);
   };
+
+  /** @param {Failure} reason It is reported if edits stay unsaved, and the provider has stopped for no other reason. */
+  async #sendRemaining(reason) {
+    const isSent = await this.#disconnect().catch((cause) => void Object.assign(reason, { cause }));
+    if (!isSent && this.#end === reason && !this.#isReadOnly) this.#notify("error", reason);
+  }
 
   /** @param {Failure} reason */
   #stop(reason) {

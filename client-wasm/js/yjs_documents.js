@@ -15,6 +15,7 @@ import { isFormattingCleanup } from "./yjs_updates.js";
 export class Documents {
   #origin;
   #writer;
+  #hasSubdocuments;
   #onError;
   /** @type {Map<Y.Doc, Followed>} */
   #followed = new Map();
@@ -28,11 +29,13 @@ export class Documents {
   /**
    * @param {unknown} origin That of the transactions with stored updates.
    * @param {Writer} writer
+   * @param {boolean} hasSubdocuments Whether to store them.
    * @param {(error: unknown) => void} onError
    */
-  constructor(origin, writer, onError) {
+  constructor(origin, writer, hasSubdocuments, onError) {
     this.#origin = origin;
     this.#writer = writer;
+    this.#hasSubdocuments = hasSubdocuments;
     this.#onError = onError;
   }
 
@@ -41,7 +44,9 @@ export class Documents {
    * @param {string} prefix
    */
   follow(doc, prefix = PREFIX) {
-    if (this.#followed.has(doc)) return;
+    if (prefix === PREFIX) claim(doc);
+    else if (!this.#hasSubdocuments || OWNERS.get(doc) === null || this.#followed.has(doc)) return;
+    else OWNERS.set(doc, this);
     const cleanups = new WeakSet();
     /** @type {(transaction: Y.Transaction) => unknown} */
     const classify = (transaction) => followed.isApplying && isFormattingCleanup(transaction) && cleanups.add(transaction);
@@ -137,11 +142,15 @@ export class Documents {
     for (const doc of added) this.follow(doc, subdocumentPrefix(doc.guid));
     for (const doc of loaded) this.#open(this.#followed.get(doc));
     // The writer still saves their remaining edits.
-    for (const doc of removed) {
-      this.#followed.get(doc)?.unobserve();
-      this.#followed.delete(doc);
-    }
+    for (const doc of removed) this.unfollow(doc);
   };
+
+  /** @param {Y.Doc} doc */
+  unfollow(doc) {
+    this.#followed.get(doc)?.unobserve();
+    this.#followed.delete(doc);
+    for (const subdoc of doc.subdocs) this.unfollow(subdoc);
+  }
 
   /** @param {string} [prefix] */
   #opened(prefix) {
@@ -205,6 +214,18 @@ export class Documents {
     }
   }
 }
+
+/**
+ * A subdocument with a room of its own may have other readers, so its parent's provider must stop storing it.
+ * @param {Y.Doc} doc
+ */
+function claim(doc) {
+  OWNERS.get(doc)?.unfollow(doc);
+  OWNERS.set(doc, null);
+}
+
+/** @type {WeakMap<Y.Doc, Documents | null>} What follows each subdocument, or `null` if it has its own provider. */
+const OWNERS = new WeakMap();
 
 /** @param {Y.Doc} doc */
 const isEmpty = (doc) => doc.store.clients.size === 0;

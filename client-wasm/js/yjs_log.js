@@ -149,6 +149,7 @@ export class UpdateLog {
    * @param {Write[]} writes They delete nothing.
    */
   async writeAtOnce(writes) {
+    if (writes.length === 0) return;
     const batches = this.#toBatches(writes.map((write) => ({ ...write, replaces: [] })), writes.map(randomId));
     const holder = randomId();
     const commits = batches.length === 1 ? batches : batches.map((batch, at) => [lockChange(holder, at === batches.length - 1), ...batch]);

@@ -29,7 +29,7 @@ export function findMissing(log, { doc, prefix }) {
 /**
  * Plans the write of everything that a document has and the room lacks.
  * @param {UpdateLog} log
- * @param {Document} document Every stored update was applied to it, unless `isFull` is false.
+ * @param {Document} document With `isFull`, every stored update must have been applied to it.
  * @param {boolean} isFull Whether the room refuses growth, so that the write should also free space.
  * @returns {Write | undefined}
  */
@@ -78,7 +78,7 @@ export function planCompaction(log, document, mayRewrite) {
  */
 function planRewrite(document, all, bytes) {
   const { doc, prefix, size = { estimated: 1, encoded: 1 } } = document;
-  const estimated = estimateBytes(doc) + 1;
+  const estimated = ESTIMATE_SHARE * estimateBytes(doc) + 1;
   // The last estimate's error is assumed to shrink with the document.
   const corrected = estimated + (size.encoded - size.estimated) * Math.min(1, estimated / size.estimated);
   if (bytes <= MAX_GROWTH * corrected + SLACK_BYTES) return undefined;
@@ -123,4 +123,6 @@ const MIN_MERGED_UPDATES = 64;
 const TIER_BYTES = [64, 512, 4096];
 /** A fresh copy takes 1.37 times the document's encoding, so the room stays below three times while both copies exist. */
 const MAX_GROWTH = 1.6;
+/** An estimate that is too high would delay a rewrite, and one that is too low only costs an encoding. */
+const ESTIMATE_SHARE = 0.9;
 const SLACK_BYTES = 65_536;

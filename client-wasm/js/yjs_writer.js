@@ -49,6 +49,8 @@ export class Writer {
   #refusal;
   /** @type {{ ms: number, timer?: ReturnType<typeof setTimeout> } | undefined} */
   #pause;
+  /** @type {{ edit: number, result: Promise<boolean> } | undefined} What `stop` has sent. */
+  #lastAttempt;
 
   /** @param {Host} host */
   constructor(host) {
@@ -79,12 +81,13 @@ export class Writer {
     this.#failure = undefined;
     this.#setRefusal(undefined);
     this.resume();
-    if (this.#isSaved || !log || this.#host.isReadOnly()) return this.#isSaved;
+    if (this.#isSaved || this.#host.isReadOnly()) return this.#isSaved;
+    if (!log) return this.#lastAttempt?.edit === this.#lastEdit && this.#lastAttempt.result;
     const writes = this.#plan(log, this.#queued);
     // The outcome is not seen, so a later start must not send the same updates again.
     this.#requeue(this.#queued, false);
-    if (writes.length > 0) await log.writeAtOnce(writes);
-    return true;
+    this.#lastAttempt = { edit: this.#lastEdit, result: log.writeAtOnce(writes).then(() => true) };
+    return this.#lastAttempt.result;
   }
 
   /**

@@ -63,7 +63,7 @@ async fn the_provider_compiles_and_loads_without_y_protocols() {
 async fn run(script: &str) {
     let open =
         Server::with_auth("[[rooms]]\nprefix = 'small/'\nroom_state_bytes = 262144\n", &[], &[]);
-    let write = ", publish = ['guarded/*']";
+    let write = ", write = { 'guarded/*' = ['yjs/*'] }";
     let tokens =
         [("writer", "writer", write), ("viewer", "viewer", ""), ("promoted", "viewer", write)];
     let tokens = tokens.map(|(token, subject, more)| {

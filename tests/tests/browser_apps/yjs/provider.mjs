@@ -7,6 +7,10 @@ import { Awareness } from "y-protocols/awareness";
 import * as Y from "yjs";
 import { connect, intercept, open, storedBytes, until, users } from "./support.mjs";
 
+// React Native lacks these.
+delete AbortSignal.prototype.throwIfAborted;
+delete AbortSignal.prototype.reason;
+
 describe("YjsProvider", { concurrency: true }, () => {
   test("saves earlier edits, and does not store again what the room has", async (t) => {
     const doc = new Y.Doc();

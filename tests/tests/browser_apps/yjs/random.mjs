@@ -31,7 +31,8 @@ async function run(t, seed) {
   async function join() {
     const editor = await open(t, name, `user${nextName++}`, undefined, { readOnly: nextName > 1 && random(4) === 0 });
     Object.assign(editor, { typed: [], writtenAt: 0 });
-    editor.room.on("state", ({ revision, by }) => by === editor.room.name && (editor.writtenAt = revision));
+    // A disconnected provider sees no erasure, although a merge that it had sent may follow one.
+    editor.room.on("state", ({ revision, by }) => by === editor.room.name && editor.provider.status === "connected" && (editor.writtenAt = revision));
     return editor;
   }
 

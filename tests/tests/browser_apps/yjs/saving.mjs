@@ -115,6 +115,18 @@ describe("saving", { concurrency: true }, () => {
     assert.deepEqual([stored.getText().toString(), ann.errors, bob.errors], ["before and after.", [], []]);
   });
 
+  test("leaves a subdocument to a provider of its own", async (t) => {
+    for (const subdocuments of [true, false]) {
+      const [ann, secret] = [await open(t, `parent-${subdocuments}`, "ann", undefined, { subdocuments }), new Y.Doc()];
+      ann.doc.getMap("docs").set("secret", secret);
+      if (!subdocuments) secret.getText().insert(0, "early ");
+      const own = await open(t, `child-${subdocuments}`, "ann", secret);
+      own.text.insert(own.text.length, "secret");
+      await Promise.all([ann.provider.flush(), own.provider.flush()]);
+      assert.deepEqual([ann.room.state.entries("yjs/sub/"), await read(t, `child-${subdocuments}`)], [[], own.text.toString()]);
+    }
+  });
+
   test("saves hundreds of subdocuments in few commits", async (t) => {
     const ann = await open(t, "many", "ann");
     let commits = 0;
@@ -171,6 +183,7 @@ describe("saving", { concurrency: true }, () => {
     "destroy and leave": ({ provider, room }) => (provider.destroy(), room.leave()),
     "leave and destroy": ({ provider, room }) => [room.leave(), provider.destroy()][0],
     "the document's destroy and leave": ({ doc, room }) => (doc.destroy(), room.leave()),
+    "disconnect and leave": ({ provider, room }) => (provider.disconnect(), room.leave()),
     "leave and close": ({ client, room }) => room.leave().then(() => client.close()),
   };
   for (const [index, [what, cleanUp]] of Object.entries(cleanups).entries()) {
@@ -195,5 +208,9 @@ describe("saving", { concurrency: true }, () => {
     ann.provider.destroy();
     await until(() => ann.errors.length > 0);
     assert.deepEqual([codes(ann), ann.errors[0].cause.code, ann.provider.saved], [["closed"], "too_large", false]);
+    const bob = await open(t, "small/destroyed", "bob", undefined, { connect: false });
+    bob.text.insert(0, "never connected");
+    bob.provider.destroy();
+    await until(() => codes(bob).join() === "closed");
   });
 });
