@@ -68,7 +68,7 @@ export class YjsProvider extends Y.AbstractConnector {
       onWritten: () => this.#connection?.compactor.allow(),
       onRefused: (error) => this.#handleRefusal(error),
     });
-    this.#documents = new Documents(this, this.#writer, subdocuments, this.#report);
+    this.#documents = new Documents(this, this.#writer, this.#report, subdocuments);
     if (keepVersions) this.#documents.keepVersions();
 
     /** @type {AbortSignal | undefined} */

@@ -29,10 +29,10 @@ export class Documents {
   /**
    * @param {unknown} origin That of the transactions with stored updates.
    * @param {Writer} writer
-   * @param {boolean} hasSubdocuments Whether to store them.
    * @param {(error: unknown) => void} onError
+   * @param {boolean} hasSubdocuments Whether to store them.
    */
-  constructor(origin, writer, hasSubdocuments, onError) {
+  constructor(origin, writer, onError, hasSubdocuments = true) {
     this.#origin = origin;
     this.#writer = writer;
     this.#hasSubdocuments = hasSubdocuments;
