@@ -87,6 +87,50 @@ class Backend(unittest.TestCase):
         self.assertGreater(self.client.publish(1, room=room, store=False), first)
         self.assertEqual(self.stored(room), values[1:])
 
+    def test_a_client_with_the_secret_signs_its_own_token_and_those_of_users(self):
+        with SyncRollcall(SERVERS, secret=SECRET, timeout=30) as client:
+            client.publish("yours", user="signed")
+            token = client.sign_token(subject="signed", rights={"rooms": []})
+        with SyncRollcall(SERVERS, token=token, timeout=30) as user:
+            self.assertEqual([it.data for it in user.get_messages(user="signed").messages], ["yours"])
+            with self.assertRaisesRegex(RollcallError, "forbidden"):
+                user.publish(1, room="signed")
+
+    def test_concurrent_updates_all_apply_and_state_is_cleared(self):
+        def add(name):
+            return self.client.update("updated", "k", lambda old: old.append(name) or old, default=empty)
+
+        empty = []
+        self.client.commit(changes=[{"room": "updated", "key": "k2", "set": "a longer key"}])
+        with ThreadPoolExecutor(5) as pool:
+            newest = max(pool.map(add, range(5)), key=lambda it: it.revision)
+        self.assertEqual((sorted(newest.value), empty), ([0, 1, 2, 3, 4], []))
+        self.assertEqual(self.client.update("updated", "k", lambda _: None), newest)
+        with self.assertRaisesRegex(RollcallError, "conflict .* 2 attempts"):
+            self.client.update("updated", "k", lambda _: add(5).value, attempts=2)
+        self.assertEqual([self.client.clear_state("updated", prefix=it) for it in ("k2", None)], [1, 1])
+
+    def test_an_update_applies_once_if_a_delayed_request_arrives_after_its_retry_had_a_conflict(self):
+        entry, run, delayed = {"room": "delayed", "key": "k"}, self.client._transport.run, []
+        other = SyncRollcall(SERVERS, get_token=sign, timeout=30)
+        self.addCleanup(other.close)
+
+        def delay_the_first_commit(call):
+            if call.method == "POST" and not delayed:
+                delayed.append(call)
+                other.commit(changes=[{**entry, "set": 10}])
+            return run(call)
+
+        def add_one(old):
+            if old == 10:
+                other.commit(changes=[{**entry, "delete": True}])
+                run(delayed[0])
+            return old + 1
+
+        with patch.object(self.client._transport, "run", delay_the_first_commit):
+            result = self.client.update("delayed", "k", add_one, default=0)
+        self.assertEqual((result.value, other.get_state("delayed").entries), (1, (result,)))
+
     def test_the_token_names_the_member_and_the_notifications(self):
         async def names():
             async with await connect() as client:

@@ -7,6 +7,7 @@ from ._client import Rollcall
 from ._commits import Committed, Condition, StateChange
 from ._listener import Listener, PartialListener
 from ._room import Room
+from ._signing import Rights, sign_token
 from ._state import SharedState
 from ._streams import Subscription
 from ._sync import SyncRollcall
@@ -50,6 +51,7 @@ from ._types import (
     UserDisconnected,
     UserUpdated,
 )
+from ._webhooks import WebhookBatch, WebhookEvent, verify_webhook
 
 __all__ = [
     "Address",
@@ -76,6 +78,7 @@ __all__ = [
     "RegistrationLost",
     "RegistrationRenewed",
     "Resync",
+    "Rights",
     "Rollcall",
     "RollcallError",
     "Room",
@@ -100,4 +103,8 @@ __all__ = [
     "UserConnected",
     "UserDisconnected",
     "UserUpdated",
+    "WebhookBatch",
+    "WebhookEvent",
+    "sign_token",
+    "verify_webhook",
 ]

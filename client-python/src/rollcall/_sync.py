@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import secrets
 import ssl
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import Callable, Iterable, Mapping
+from copy import deepcopy
+from functools import partial
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -16,8 +19,20 @@ from ._commits import Changes, Conditions, Messages
 from ._feed import read_users, users
 from ._http import Address
 from ._scope import read_history
-from ._transport import Transport
-from ._types import History, Member, MemberList, Publication, RollcallError, RoomInfo, RoomList, StatePage, User
+from ._signing import Rights, Signer
+from ._transport import RANDOM, Transport
+from ._types import (
+    History,
+    Member,
+    MemberList,
+    Publication,
+    RollcallError,
+    RoomInfo,
+    RoomList,
+    StateEntry,
+    StatePage,
+    User,
+)
 from ._values import JsonEncoder, default_of, encode_checked, value_field
 from ._wire import unsupported, without_none
 
@@ -25,6 +40,11 @@ LONGEST_TIMEOUT_S = 500
 """Servers remember an idempotency key for 600 s. A later retry would be applied again."""
 LARGEST_BODY = 256 * 1024
 KEY_BYTES = 128
+LONGEST_UPDATE_DELAY_S = 1.0
+OWN_SUBJECT = "rollcall/server"
+"""Rate limits and idempotency keys belong to a subject. The slash keeps this one apart from ordinary user ids."""
+OWN_RIGHTS = Rights(publish=["*"], publish_users=["*"], watch=["*"], look_up=["*"], register=[], revoke=True)
+OWN_TTL_S = 600
 
 
 class SyncRollcall:
@@ -42,17 +62,28 @@ class SyncRollcall:
         timeout: float = 10.0,
         tls: ssl.SSLContext | None = None,
         json_encoder: JsonEncoder = None,
+        secret: str | bytes | None = None,
+        issuer: str | None = None,
+        audience: str | None = None,
+        key_id: str | None = None,
+        subject: Name = OWN_SUBJECT,
+        rights: Rights = OWN_RIGHTS,
     ) -> None:
         """`servers` are HTTP or WebSocket URLs, of every server or of a load balancer.
 
         The result of `get_token` is reused until it is about to expire or is refused. `timeout`, in seconds, applies to
-        each call, including its retries. `json_encoder` is as in `Rollcall.connect`.
+        each call, including its retries. `json_encoder` is as in `Rollcall.connect`. Without a token, the client
+        signs its own with `secret`, for `subject` and with `rights`.
         """
         addresses = [Address.parse(it) for it in ([servers] if isinstance(servers, str) else servers)]
         if not addresses:
             raise RollcallError("invalid_argument", "servers is empty; pass an http:// or https:// URL", "servers")
         if not isinstance(timeout, (int, float)) or not 0 < timeout <= LONGEST_TIMEOUT_S:
             raise arguments.invalid("timeout", f"above 0 and at most {LONGEST_TIMEOUT_S} seconds", timeout)
+        self._signer = signer = None if secret is None else Signer(secret, issuer, audience, key_id)
+        if signer is not None and get_token is None:
+            get_token = partial(signer.sign, subject, rights, OWN_TTL_S)
+            get_token()  # Reports an invalid subject or permission now.
         self._transport = Transport(addresses, token, get_token, timeout, tls)
         self._json_default = default_of(json_encoder)
         self._reads_rooms = False
@@ -112,6 +143,46 @@ class SyncRollcall:
         """
         payload = commits.commit(conditions, changes, messages, self._json_default)
         return commits.read_committed(self._write("/v1/commits", payload, key_header(idempotency_key), "state"))
+
+    def update(
+        self,
+        room: Name,
+        key: Name,
+        change: Callable[[Any], Any],
+        *,
+        default: Any = None,
+        ttl_s: int | None = None,
+        attempts: int = 20,
+    ) -> StateEntry:
+        """Replaces an entry with the result of `change`, which runs again if another write came between.
+
+        `change` receives a copy of `default` if the entry is absent. A result of `None` writes nothing.
+        """
+        entry = commits.entry_id({"room": room, "key": key}, None)
+        if not isinstance(attempts, int) or attempts < 1:
+            raise arguments.invalid("attempts", "a positive integer", attempts)
+        # All rounds share one key. A delayed request of an earlier round then cannot apply in addition to a later one.
+        header = key_header(None)
+        rounds: list[tuple[Any, dict[str, Any]]] = []
+        while len(rounds) < attempts:
+            if rounds:
+                time.sleep(RANDOM.uniform(0, min(0.01 * 2 ** min(len(rounds), 10), LONGEST_UPDATE_DELAY_S)))
+            found = self.get_state(room, prefix=key, limit=1).entries
+            old = found[0] if found and found[0].key == entry["key"] else StateEntry(entry["key"], deepcopy(default), 0)
+            value = change(old.value)
+            if value is None:
+                return old
+            conditions, changes = [{**entry, "revision": old.revision}], [{**entry, "set": value, "ttl_s": ttl_s}]
+            rounds.insert(0, (value, commits.commit(conditions, changes, (), self._json_default)))
+            if (result := self._commit_round(entry["key"], rounds, header)) is not None:
+                return result
+        why = f"key {entry['key']!r} changed during each of {attempts} attempts; raise attempts, or use an increment"
+        raise RollcallError("conflict", why, "key")
+
+    def clear_state(self, room: Name, *, prefix: Name | None = None) -> int:
+        """Deletes the entries whose keys have the prefix, or all of the room's, not atomically. Returns how many."""
+        path = with_query("/v1/state", **commits.state_query(room, prefix, None, None))
+        return int(self._transport.run(Call("DELETE", path, feature="clear_state"))["deleted"])
 
     def get_state(
         self, room: Name, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50
@@ -197,6 +268,14 @@ class SyncRollcall:
         # The server waits for the next whole second. A repeated revocation only moves that second.
         return int(self._transport.run(Call("POST", "/v1/revocations", body, hold_s=1.0))["issued_before"])
 
+    def sign_token(
+        self, *, subject: Name, rights: Rights, ttl_s: int = 3600, claims: Mapping[str, Any] | None = None
+    ) -> str:
+        """Signs a user's token with this client's `secret`."""
+        if self._signer is None:
+            raise RollcallError("invalid_argument", "secret is missing; pass it to SyncRollcall", "secret")
+        return self._signer.sign(subject, rights, ttl_s, claims)
+
     def close(self) -> None:
         """Closes the idle connections. A later call opens new ones."""
         self._transport.close()
@@ -216,6 +295,26 @@ class SyncRollcall:
         """Posts to a route that applies each `Idempotency-Key` once. Without a key, it would apply a repetition."""
         call = Call("POST", path, self._body(payload), key, feature=feature, is_repeatable=key is not None)
         return self._transport.run(call)
+
+    def _commit_round(
+        self, key: str, rounds: list[tuple[Any, dict[str, Any]]], header: bytes | None
+    ) -> StateEntry | None:
+        """Commits an update's newest round, or returns `None` after a conflict.
+
+        If the key is taken, an earlier round was applied after all, and repeating it returns its result.
+        """
+        for index, (value, payload) in enumerate(rounds):
+            try:
+                return StateEntry(key, value, self._write("/v1/commits", payload, header, "state")["revisions"][0])
+            except RollcallError as error:
+                if error.field == "Idempotency-Key":
+                    continue
+                if index > 0:
+                    raise RollcallError("outcome_unknown", f"{error}; an earlier attempt was applied") from None
+                if error.code != "conflict":
+                    raise
+                break
+        return None
 
     def _body(self, payload: dict[str, Any]) -> bytes:
         body = encode_checked(payload, self._json_default).encode()

@@ -60,7 +60,7 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
 
 def unsupported(feature: str | None) -> RollcallError:
     release = "0.3.0" if feature in ("read_rooms", "edit", "bytes", "state") else "0.2.0"
-    release = "0.4.0" if feature in ("edit_lock", "increment") else release
+    release = "0.4.0" if feature in ("edit_lock", "increment", "clear_state") else release
     fix = f"upgrade all servers to {release} or later"
     return RollcallError("unknown_type", f'the cluster does not support the feature "{feature}"; {fix}')
 
