@@ -37,6 +37,6 @@ export class EarlySockets {
   }
 }
 
-const SUBPROTOCOL = "rollcall.v1.json";
+export const SUBPROTOCOL = "rollcall.v1.json";
 /** Servers allow 5 s from the upgrade to an authenticated `Hello`. An older socket would leave too little of that. */
 const MAX_WAIT_MS = 3000;

@@ -8,12 +8,14 @@ import { WASM_URL_HINT, download } from "./download.js";
 
 /**
  * How the module is obtained; the entry files set these functions. `replace` is called if `read` fails. `isPresent`
- * means that no download is needed. `start` takes the place of reading and instantiating the module.
+ * means that no download is needed. `start` takes the place of reading and instantiating the module. `sockets`
+ * takes the place of `EarlySockets`.
  * @type {{
  *   read: (wasmUrl?: string | URL) => Promise<Response | BufferSource>,
  *   replace?: () => Promise<Replacement | undefined>,
  *   start?: () => Promise<undefined>,
  *   isPresent?: boolean,
+ *   sockets?: { take(url: string): WebSocket | undefined, close(): void },
  * }}
  */
 export const source = { read: download };

@@ -2,10 +2,12 @@
 // Entry of the npm package on Node.js, Deno and Bun, and of the standalone bundle. The WebAssembly module is part of the
 // code, because server-side bundlers move or omit other files.
 
+import { jsdomSockets } from "./jsdom.js";
 import { source } from "./loader.js";
 import { WASM_BASE64 } from "./rollcall_wasm.js";
 
 source.read = async () => Uint8Array.from(atob(WASM_BASE64), (character) => character.charCodeAt(0));
 source.isPresent = true;
+source.sockets = jsdomSockets;
 
 export * from "./rollcall.js";

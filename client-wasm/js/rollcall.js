@@ -101,7 +101,7 @@ const SERVERS = new WeakMap();
 Rollcall.connect = async function (given) {
   const options = readOptions("connect", given, CONNECT_OPTIONS);
   const loading = load(init, options.wasmUrl);
-  const earlySockets = source.isPresent ? undefined : new EarlySockets(options.servers);
+  const earlySockets = source.isPresent ? source.sockets : new EarlySockets(options.servers);
   const closeUnused = () => earlySockets?.close();
   let client;
   try {

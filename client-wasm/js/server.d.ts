@@ -20,14 +20,8 @@ export interface RollcallError extends Error, Pick<Received<"Error">, "field" | 
 }
 
 /** The permissions of a token. In a pattern, `*` matches any characters and `{sub}` is the token's subject. */
-export type Rights = {
-  readonly [Name in Exclude<keyof Wire.Rights, "send" | "write">]?: NonNullable<Wire.Rights[Name]> extends boolean ? boolean : readonly string[];
-} & {
-  /** Patterns of the rooms in which the member may send any message. */
-  readonly send?: readonly string[] | undefined;
-  /** Maps room patterns to the patterns of the keys that the member may write. */
-  readonly write?: { readonly [roomPattern: string]: readonly string[] } | undefined;
-};
+export type Rights = Frozen<Partial<Omit<Wire.Rights, "send" | "write">> & Input<Pick<Wire.Rights, "send" | "write">>>;
+type Frozen<T> = { readonly [Key in keyof T]: Frozen<T[Key]> };
 
 export interface SignerOptions {
   /** The content of the servers' `secret_file`: at least 32 bytes. */

@@ -1,6 +1,7 @@
 // Runs HTTP calls with `fetch` and timers. server_attempts.js decides about retries.
 
 import { describe, invalid } from "./arguments.js";
+import { nodeAbortController } from "./jsdom.js";
 import { Attempts } from "./server_attempts.js";
 
 /** @import { Failure, Options } from "./arguments.js" */
@@ -72,7 +73,7 @@ export class Transport {
     if (body !== undefined) headers["Content-Type"] = "application/json";
     if (key !== undefined) headers["Idempotency-Key"] = key;
     if (token !== undefined) headers.Authorization = `Bearer ${token}`;
-    const controller = new AbortController();
+    const controller = nodeAbortController() ?? new AbortController();
     const timer = setTimeout(() => controller.abort(), attempts.timeLimit(performance.now()));
     let response, text;
     try {
