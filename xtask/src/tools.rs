@@ -39,13 +39,14 @@ struct CargoTool {
 
 /// The packages of the main virtual environment: dependencies of the Python client and tests, linters, and
 /// validators for container files.
-const PYTHON_PACKAGES: [&str; 12] = [
+const PYTHON_PACKAGES: [&str; 13] = [
     "psycopg==3.3.9",
     "psycopg-binary==3.3.9",
     "gunicorn==27.0.1",
     "pusher==3.3.4",
     "cryptography==51.0.1",
     "pyjwt==2.15.1",
+    "pytest==9.2.0",
     "ruff==0.17.8",
     "websockets==17.4",
     "mypy==2.5.0",
@@ -205,7 +206,12 @@ pub(crate) fn generator(workspace: &Workspace) -> Result {
 }
 
 pub(crate) fn php(workspace: &Workspace) -> Result {
-    ensure_on_path(workspace, "the Pusher test", &["php"], "php-cli")
+    ensure_on_path(workspace, "the Pusher and back-end tests", &["php"], "php-cli")
+}
+
+/// Ensures that Go is installed.
+pub(crate) fn go(workspace: &Workspace) -> Result {
+    ensure_on_path(workspace, "the back-end test", &["go"], "golang-go")
 }
 
 /// Installs PgBouncer, and OpenSSL for database certificates.

@@ -48,7 +48,8 @@ const PAGES: &[&[&str]] = &[
 const OPERATORS: [&str; 4] = ["docs/deployment", "docs/operations", "docs/clients", "docs/guides"];
 
 /// The keywords that mark a documentation code sample as not to be run, each with its reason.
-const NOT_RUN: [(&str, &str); 4] = [
+const NOT_RUN: [(&str, &str); 5] = [
+    ("backend", "it needs its own runtime and a signing secret; the `backend` test runs it"),
     ("build", "it builds and tests everything; the step `dev smoke` runs `cargo xtask dev`"),
     ("forever", "it runs until Ctrl-C"),
     ("machine", "it installs packages and restarts services of the machine"),
