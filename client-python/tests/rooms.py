@@ -19,6 +19,15 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
         self.client = await Rollcall.connect(sys.argv[1], timeout=15)
         self.addAsyncCleanup(self.client.close)
 
+    async def test_appending_half_a_character_is_refused_with_its_cause(self) -> None:
+        feed = await self.client.listen("halves", state=True)
+        for text in ("Done \ud83c", "\udf89", "\ud83c\udf89"):
+            with self.assertRaisesRegex(RollcallError, "half of a surrogate pair") as raised:
+                await feed.state.append("text", text)
+            self.assertEqual(raised.exception.code, "invalid_argument")
+        await feed.state.append("text", "Done 🎉")
+        self.assertEqual(feed.state["text"], "Done 🎉")
+
     async def test_an_unread_iterator_neither_stalls_handlers_nor_loses_events(self) -> None:
         room = await self.client.join("unread", as_="ann")
         handled: asyncio.Queue[Said] = asyncio.Queue()

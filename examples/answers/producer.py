@@ -1,5 +1,6 @@
 """Writes one answer. In production this is a job of a task queue; here run.py starts it as a process."""
 
+import codecs
 import json
 import sys
 import time
@@ -30,7 +31,7 @@ def produce(room: str, answer: str, question: str, lease: int) -> None:
     """Every commit requires `lease`, the revision of the key `writing`, so none applies after a stop or an expiry."""
     lease, renewed = renew(room, answer, lease), time.monotonic()
     part, size = 0, 0
-    for text in batches(generate(question)):
+    for text in batches(whole_characters(generate(question))):
         if text:
             size += len(json.dumps(text, ensure_ascii=False).encode())
             client().commit(
@@ -59,6 +60,11 @@ def finish(room: str, answer: str, lease: int, outcome: str) -> None:
             {"room": room, "key": f"{answer}/outcome", "set": outcome},
         ],
     )
+
+
+def whole_characters(tokens: Iterator[str]) -> Iterator[str]:
+    """A token can end in half of an emoji, which Rollcall refuses. A half without its rest becomes U+FFFD."""
+    return codecs.iterdecode((it.encode("utf-16-le", "surrogatepass") for it in tokens), "utf-16-le", "replace")
 
 
 def batches(tokens: Iterator[str]) -> Iterator[str]:

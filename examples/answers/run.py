@@ -69,6 +69,8 @@ def stop(chat: str, answer: str) -> ResponseReturnValue:
 def explain(error: RollcallError) -> ResponseReturnValue:
     if error.code == "conflict":
         return {"error": "Another answer is still being written."}, 409
+    if error.code == "invalid_argument":
+        return {"error": "The question is not valid text."}, 400
     if error.code == "too_large":
         return {"error": "This conversation is full. Start a new one."}, 413
     app.logger.error("a call to Rollcall failed: %s", error)

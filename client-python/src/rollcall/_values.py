@@ -60,6 +60,9 @@ def encode_checked(payload: dict[str, Any], default: Default = None) -> str:
         check_keys(payload)
     except Exception as error:  # The application's encoder may raise anything.
         why = f"value cannot be serialized as JSON: {error}"
+        if isinstance(error, UnicodeEncodeError) and error.encoding == "utf-8":
+            half = ascii(error.object[error.start])
+            why = f"text has half of a surrogate pair, {half}; join both halves into one character before sending it"
         raise RollcallError("invalid_argument", why, value_field(payload)) from None
     return text
 
