@@ -118,7 +118,7 @@ export class RollcallServer {
   /** Publishes up to 100 messages in order, all or none. */
   publishBatch(messages: readonly Publication[], options?: PublishOptions): Promise<Pick<Committed, "revisions"> & Pick<Published, "ordered">>;
   /** Checks the conditions, changes state and publishes, in any rooms, once. A failed condition is a `conflict`. */
-  commit<Value = AppValue>(commit: Commit<Unchanged<Value>>, options?: CommitOptions): Promise<Committed>;
+  commit<Value = AppValue>(commit: Commit<Unchanged<Value>>, options?: PublishOptions): Promise<Committed>;
   /**
    * Replaces an entry with the result of `change`, which runs again if another write came between. `old` is `undefined` if
    * the entry is absent. A result of `undefined` writes nothing.

@@ -64,7 +64,7 @@ export class RollcallServer {
   async commit(commit, options) {
     const lists = Object.entries(readStrictOptions("commit", commit, Object.keys(COMMIT_FIELDS)));
     const payload = Object.fromEntries(lists.map(([name, list]) => [name, readItems("commit", name, list, COMMIT_FIELDS[name])]));
-    return this.#write("/v1/commits", payload, readKey("commit", options, ["idempotencyKey"]));
+    return this.#write("/v1/commits", payload, readKey("commit", options));
   }
 
   /**
@@ -276,8 +276,8 @@ function readItems(method, field, list, known) {
  * @param {string} method
  * @param {unknown} options
  */
-function readKey(method, options, known = ["idempotencyKey", "atMostOnce"]) {
-  const { idempotencyKey, atMostOnce } = readStrictOptions(method, options, known);
+function readKey(method, options) {
+  const { idempotencyKey, atMostOnce } = readStrictOptions(method, options, ["idempotencyKey", "atMostOnce"]);
   if (idempotencyKey === undefined) return atMostOnce ? undefined : crypto.randomUUID();
   if (atMostOnce) throw invalid("atMostOnce", "cannot be combined with idempotencyKey; pass one of them");
   const key = toName("idempotencyKey", idempotencyKey);

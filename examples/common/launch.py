@@ -1,4 +1,4 @@
-"""Starts the editor or answers example: a local three-server cluster and a web server."""
+"""Starts an example: a local three-server cluster and a web server."""
 
 import argparse
 import logging
@@ -6,8 +6,8 @@ import os
 import secrets
 import signal
 import sys
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from subprocess import PIPE, Popen
 
@@ -18,13 +18,23 @@ from cluster import servers
 
 
 def run(app: Flask) -> None:
-    """Serves the application until Ctrl-C. It and its child processes find the cluster in the environment."""
-    here = Path(app.root_path)
+    """Serves the application until Ctrl-C."""
+    args = prepare(Path(app.root_path))
+    logging.getLogger("werkzeug").setLevel(logging.WARNING)
+    app.add_url_rule("/", "index", lambda: app.send_static_file("index.html"))
+    app.add_url_rule("/api/servers", "servers", servers)
+    web = make_server("127.0.0.1", args.port, app, threaded=True)
+    with running_cluster(args):
+        print(f"Open http://127.0.0.1:{web.port}/", flush=True)
+        web.serve_forever()
+
+
+def prepare(here: Path) -> argparse.Namespace:
+    """Reads the command line, and writes the cluster's configuration and secret."""
     parser = argparse.ArgumentParser(description="Run the example and a three-server Rollcall cluster, until Ctrl-C.")
     parser.add_argument("--port", type=int, default=7300, help="Rollcall uses the next three ports; 0 picks free ones")
     parser.add_argument("--data-dir", type=Path, default=here / "data", help="for the secret and Rollcall's state")
     args = parser.parse_args()
-    logging.getLogger("werkzeug").setLevel(logging.WARNING)
     for stop in signal.SIGTERM, signal.SIGHUP:
         signal.signal(stop, signal.default_int_handler)
 
@@ -35,18 +45,20 @@ def run(app: Flask) -> None:
         secret.touch(mode=0o600)
         secret.write_text(secrets.token_hex(32))
     os.environ["EXAMPLE_SECRET_FILE"] = str(secret)
+    return args
 
-    app.add_url_rule("/", "index", lambda: app.send_static_file("index.html"))
-    app.add_url_rule("/api/servers", "servers", servers)
-    web = make_server("127.0.0.1", args.port, app, threaded=True)
+
+@contextmanager
+def running_cluster(args: argparse.Namespace) -> Iterator[None]:
+    """Runs the cluster until the block ends or Ctrl-C. This process and its children find it in the environment."""
     command = [os.environ.get("ROLLCALL_BIN", "rollcall"), "dev", "--config", "rollcall.toml", "--log", "warn"]
     command += ["--data-dir", "rollcall", "--base-port", str(args.port and args.port + 1)]
     with Popen(command, cwd=args.data_dir, stdout=PIPE, text=True, start_new_session=True) as cluster:
         try:
-            with suppress(KeyboardInterrupt):
-                os.environ["EXAMPLE_SERVERS"] = " ".join(wait_until_ready(cluster.stdout or []))
-                print(f"Open http://127.0.0.1:{web.port}/", flush=True)
-                web.serve_forever()
+            os.environ["EXAMPLE_SERVERS"] = " ".join(wait_until_ready(cluster.stdout or []))
+            yield
+        except KeyboardInterrupt:
+            sys.exit()
         finally:
             cluster.terminate()
 

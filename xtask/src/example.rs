@@ -20,6 +20,8 @@ pub(crate) enum Example {
     Editor,
     /// Generated answers, streamed by a Python back end
     Answers,
+    /// A Next.js chat on the Vercel AI SDK, with a login and resumable answers
+    AiChat,
 }
 
 impl Example {
@@ -28,6 +30,7 @@ impl Example {
             Self::TeamApp => "team-app",
             Self::Editor => "editor",
             Self::Answers => "answers",
+            Self::AiChat => "ai-chat",
         }
     }
 
@@ -81,7 +84,7 @@ impl Example {
             "npm install --prefer-offline --no-package-lock --ignore-scripts --no-audit --no-fund",
         )
         .run(&project)?;
-        Task::words("npm run build").run(&project)
+        Task::words("npm run build").env("NEXT_TELEMETRY_DISABLED", "1").run(&project)
     }
 }
 

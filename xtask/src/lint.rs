@@ -87,13 +87,14 @@ fn is_source(file: &str) -> bool {
     !file.split('/').any(|part| matches!(part, "tests" | "packaged" | "lint"))
 }
 
-/// Removes the errors in lint-exempt files from tsc's output. tsc reports them when a checked file imports such a
-/// file.
+/// Removes the errors in lint-exempt files and other packages from tsc's output. tsc reports them when a checked file
+/// imports such a file.
 fn without_exempt(report: &str) -> String {
     let mut is_included = true;
     let included = report.split_inclusive('\n').filter(|line| {
         if !line.starts_with(' ') {
-            is_included = !line.split_once('(').is_some_and(|(file, _)| is_exempt(file));
+            let is_ignored = |file: &str| is_exempt(file) || file.contains("node_modules/");
+            is_included = !line.split_once('(').is_some_and(|(file, _)| is_ignored(file));
         }
         is_included
     });

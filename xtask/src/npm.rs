@@ -35,7 +35,8 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
 }
 
 /// The npm package's additional entry points, each with the name of its `.js` and `.d.ts` files in `client-wasm/js`.
-const ENTRIES: [(&str, &str); 3] = [("react", "react"), ("yjs", "yjs"), ("order.js", "order")];
+const ENTRIES: [(&str, &str); 4] =
+    [("ai", "ai"), ("react", "react"), ("yjs", "yjs"), ("order.js", "order")];
 
 /// The output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
 const OUTPUT: &str = "target/npm";
@@ -112,8 +113,9 @@ fn manifest() -> String {
   "sideEffects": [
     "./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js", "./server.js", "./server_browser.js"
   ],
-  "peerDependencies": {{ "polywasm": "*", "react": "*", "y-protocols": "*", "yjs": "*" }},
+  "peerDependencies": {{ "ai": "*", "polywasm": "*", "react": "*", "y-protocols": "*", "yjs": "*" }},
   "peerDependenciesMeta": {{
+    "ai": {{ "optional": true }},
     "polywasm": {{ "optional": true }},
     "react": {{ "optional": true }},
     "y-protocols": {{ "optional": true }},
@@ -132,7 +134,7 @@ mod tests {
     #[test]
     fn the_manual_and_the_examples_install_the_tarball() {
         let pages = ["docs/deployment/install.md", "client-wasm/README.md"].map(str::to_owned);
-        let examples = ["answers", "editor", "team-app"];
+        let examples = ["ai-chat", "answers", "editor", "team-app"];
         for file in examples.map(|it| format!("examples/{it}/package.json")).iter().chain(&pages) {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
             let text = fs::read_to_string(path).expect("the file exists");

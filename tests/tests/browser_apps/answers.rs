@@ -1,5 +1,7 @@
 //! `examples/answers` on two devices: a reload, a failover, the stop button, a killed producer and a long answer.
 
+use std::process::Command;
+
 use futures::join;
 use rollcall_tests::{browser::Browser, process, server::send_signal, wire::eventually};
 use rustix::process::Signal;
@@ -8,7 +10,7 @@ use serde_json::Value;
 use crate::{
     assert_no_errors,
     example::{Example, assert_quotes, check_layout},
-    shows,
+    shows, target,
 };
 
 #[tokio::test]
@@ -23,6 +25,7 @@ async fn every_device_shows_the_same_answers_however_they_end() {
     shows(laptop, ".outcome", "Done").await;
     let short = last_answer(laptop).await;
     assert!(short.starts_with("This text") && short.ends_with("as interrupted."), "{short}");
+    assert!(short.contains("the same. 🎉\n"), "{short}");
     let whole = vec![short; 300].join("\n\n");
 
     // The answer to this question would stream for most of an hour, so it is still streaming while both pages load and
@@ -70,8 +73,26 @@ async fn every_device_shows_the_same_answers_however_they_end() {
 }
 
 #[test]
+fn the_producer_holds_back_half_a_character() {
+    let script = r#"
+from producer import whole_characters
+for tokens, expected in [
+    (["Done \ud83c", "", "\udf89!"], ["Done ", "🎉!"]),
+    (["Done \ud83c"], ["Done ", "\ufffd"]),
+    (["a\ud83c", "b\udf89c"], ["a", "\ufffdb\ufffdc"]),
+]:
+    assert list(whole_characters(iter(tokens))) == expected, ascii(tokens)
+"#;
+    let mut python = Command::new(target("tools/common/bin/python"));
+    python.args(["-c", script]).env("PYTHONPATH", target("common")).current_dir(target("answers"));
+    assert!(python.status().expect("Python starts").success());
+}
+
+#[test]
 fn the_guide_quotes_the_application() {
-    assert_quotes("streamed-answers", "answers", "run.py producer.py src/main.js");
+    let files = "answers/run.py answers/producer.py answers/src/main.js ai-chat/src/lib/live-chat.ts \
+        ai-chat/src/app/api/chat/route.ts ai-chat/src/app/api/token/route.ts";
+    assert_quotes("streamed-answers", ".", files);
 }
 
 /// Asks a question, waits for the first words, and returns the producer's process id.

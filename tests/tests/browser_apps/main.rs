@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask test browser_apps` builds what they need.
 
+mod ai;
 mod answers;
 mod editor;
 mod example;

@@ -1,0 +1,156 @@
+// Keeps an open chat in step with its room. `useChat` resumes only when it mounts, and a transport cannot change its messages.
+
+import { TEMPORARY_CODES, failure } from "./arguments.js";
+import { toMessage } from "./ai_message.js";
+import { Waiters, delay } from "./ai_wait.js";
+
+/** @import { UIMessage } from "ai" */
+/** @import { Rollcall } from "rollcall-client" */
+/** @import { FollowedChat } from "rollcall-client/ai" */
+/** @import { RunCursor, RunFeed, SeenRun } from "./ai_feed.js" */
+
+export class Follower {
+  /** @type {SeenRun | undefined} The last run that the chat has begun to read. Without one, it is due the room's current run. */
+  shown;
+  /** Counts the chat's calls of the transport. */
+  requests = 0;
+  /** Whether the application still follows the chat. */
+  isHeld = true;
+  #load;
+  #isBusy;
+  #controller = new AbortController();
+  /** @type {Waiters} */
+  #waiters = new Waiters();
+  /** Whether runs may have come and gone unseen. */
+  #hasGap = false;
+
+  /**
+   * @param {FollowedChat} chat
+   * @param {(() => PromiseLike<UIMessage[]>) | undefined} load
+   * @param {() => boolean} isBusy Whether the chat has a request or stream in progress.
+   */
+  constructor(chat, load, isBusy) {
+    this.chat = chat;
+    this.#load = load;
+    this.#isBusy = isBusy;
+  }
+
+  /**
+   * Resumes the chat whenever it is idle and behind. Errors reach the application as the chat's error.
+   * @param {() => Promise<Rollcall>} connect
+   * @param {() => Promise<RunFeed>} open
+   */
+  async run(connect, open) {
+    const { signal } = this.#controller;
+    while (!signal.aborted) {
+      let client, feed;
+      try {
+        client = await connect();
+        feed = await open();
+        client.on("resync", this.#handleGap);
+        await this.#keepUp(feed);
+      } catch (error) {
+        if (signal.aborted) return;
+        if (!this.#isBusy()) await this.chat.resumeStream();
+        if (!feed && !TEMPORARY_CODES.includes(Object(error).code)) return;
+        this.#handleGap();
+        this.shown = undefined;
+        await delay(RETRY_MS, signal);
+      } finally {
+        client?.off("resync", this.#handleGap);
+        feed?.release();
+      }
+    }
+  }
+
+  close() {
+    this.#controller.abort();
+  }
+
+  /** Checks again whether the chat is behind. */
+  notify() {
+    this.#waiters.notify();
+  }
+
+  /**
+   * Makes the chat's messages end with the run's prompt. Returns whether the chat still has to stream the answer.
+   * @param {RunCursor | undefined} cursor With the prompt and the start of the answer, as far as they exist.
+   * @param {boolean} isOld Whether the run may be in the chat's messages already.
+   * @param {{ abortSignal?: AbortSignal, isOutdated?: boolean }} request
+   */
+  async prepare(cursor, isOld, request) {
+    const [first, ...chunks] = cursor?.chunks ?? [];
+    const { message: prompt, after } = Object(first);
+    const isFinished = cursor?.run.status === "done" || cursor?.run.status === "stopped";
+    // A finished answer is not streamed again, which would repeat callbacks such as `onToolCall` at each reload.
+    const answer = isOld && isFinished ? await toMessage(chunks, prompt) : undefined;
+    let messages = this.#messages();
+    const isMissing = prompt && indexOfPrompt(messages, prompt, after) < 0;
+    if (this.#load && (this.#hasGap || isMissing)) {
+      this.#hasGap = false;
+      messages = await this.#load();
+    } else if (isMissing) {
+      throw failure("messages_lost", "this chat has missed messages; reload it, or give the transport loadMessages");
+    }
+    request.abortSignal?.throwIfAborted();
+    if (request.isOutdated) return false;
+    const hasAnswer = answer && messages.some(({ id }) => id === answer.id);
+    const at = prompt && !hasAnswer ? indexOfPrompt(messages, prompt, after) : undefined;
+    if (at !== undefined) messages = [...(at < 0 ? messages : messages.slice(0, at)), prompt];
+    if (answer) messages = hasAnswer ? messages.map((it) => (it.id === answer.id ? answer : it)) : [...messages.filter(({ id }) => id !== answer.id), answer];
+    this.#setMessages(() => messages);
+    return !(isOld && isFinished);
+  }
+
+  /** @param {RunFeed} feed */
+  async #keepUp(feed) {
+    const { signal } = this.#controller;
+    const isDue = () => !this.#isBusy() && (!this.shown || this.shown.next || this.#hasGap);
+    this.#waiters = feed;
+    for (;;) {
+      await feed.wait(isDue, { signal });
+      // The chat handles the end of its previous stream first.
+      await delay(0);
+      if (feed.error) throw feed.error;
+      if (signal.aborted || !isDue()) continue;
+      const { requests } = this;
+      if (this.#hasGap) this.shown = undefined;
+      await this.chat.resumeStream();
+      if (requests === this.requests) return console.error("rollcall: follow() got a chat with another transport; create the transport once, outside of rendering");
+    }
+  }
+
+  #handleGap = () => {
+    this.#hasGap = this.#load !== undefined;
+    this.notify();
+  };
+
+  /** The `messages` of a hook's result are those of one render, so the current ones are read through its setter. */
+  #messages() {
+    /** @type {UIMessage[]} */
+    let current = [];
+    this.#setMessages((messages) => (current = messages));
+    return current;
+  }
+
+  /** @param {(messages: UIMessage[]) => UIMessage[]} change */
+  #setMessages(change) {
+    if ("setMessages" in this.chat) this.chat.setMessages(change);
+    else this.chat.messages = change(this.chat.messages);
+  }
+}
+
+/**
+ * Where a prompt belongs, or -1 if the message before it is missing.
+ * @param {UIMessage[]} messages
+ * @param {UIMessage} prompt
+ * @param {string | undefined} after
+ */
+function indexOfPrompt(messages, prompt, after) {
+  const own = messages.findIndex(({ id }) => id === prompt.id);
+  if (own >= 0 || after === undefined) return Math.max(own, 0);
+  const previous = messages.findIndex(({ id }) => id === after);
+  return previous < 0 ? -1 : previous + 1;
+}
+
+const RETRY_MS = 2000;
