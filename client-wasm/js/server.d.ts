@@ -2,7 +2,7 @@
 // the same definitions as the OpenAPI document. Messages and state values follow the application's `AppTypes`.
 
 import type * as Wire from "rollcall-client/protocol";
-import type { AppMessage, AppMeta, AppValue, Bytes, StateKey, StatePage, Target, TextKey, ValueAt, Writable } from "rollcall-client";
+import type { AppMessage, AppMeta, AppValue, Bytes, NumberKey, StateKey, StatePage, Target, TextKey, ValueAt, Writable } from "rollcall-client";
 
 type Sent<Type> = NonNullable<Extract<Wire.ClientMessage, { type: Type }>["payload"]>;
 type Received<Type> = Extract<Wire.ServerMessage, { type: Type }>["payload"];
@@ -85,7 +85,6 @@ export interface UpdateOptions {
 export type Publication = Targeted<With<Wire.Publish, { data: Writable<AppMessage> }>>;
 
 type Only<Fields> = Pick<Wire.StateChange, "room"> & Fields & { [Name in Exclude<"set" | "append" | "increment" | "delete", keyof Fields>]?: undefined };
-type NumberKey<Value, Key = StateKey<Value>> = string extends Key ? Key : Key extends unknown ? (number extends ValueAt<Value, Key> ? Key : never) : never;
 type SetChange<Value, Key = StateKey<Value>> = Key extends unknown ? Only<{ key: Key; set: Writable<ValueAt<Value, Key>> } & Input<Pick<Wire.StateChange, "ttl_s">>> : never;
 
 export type StateChange<Value = AppValue> =
