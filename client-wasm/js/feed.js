@@ -10,6 +10,7 @@ import { Reloader } from "./reload.js";
 import { encodeData, getMessages, retryForbidden, subjectOf } from "./requests.js";
 import { Roster } from "./roster.js";
 import { StateStore } from "./state.js";
+import { readStateOptions } from "./state_prefixes.js";
 import { subscribe, subscribeToRest } from "./subscription.js";
 
 /** @import { Failure } from "./arguments.js" */
@@ -28,13 +29,13 @@ import { subscribe, subscribeToRest } from "./subscription.js";
 export async function listen(client, name, options) {
   const target = Array.isArray(name) ? undefined : { room: toName("room", name) };
   const rooms = target ? undefined : toNames(name, "rooms");
-  const { history = 0, presence = false, user, partial = false, ...others } = readOptions("listen", options, ["history", "presence", "since", "state", "user", "partial"]);
+  const { history = 0, presence = false, user, partial = false, state, statePrefixes, ...others } = readOptions("listen", options, ["history", "presence", "since", "state", "statePrefixes", "user", "partial"]);
   checkHistory(history);
   if (target && user !== undefined) throw invalid("user", "needs an array of rooms, such as listen([room], { user })");
   if (typeof partial !== "boolean") throw invalid("partial", `must be true or false, got ${describe(partial)}`);
   const subject = user === true ? await subjectOf(client, "user") : user;
   const losable = partial && rooms ? [...new Set(rooms)] : undefined;
-  const filter = { ...target, rooms: losable ?? rooms, ...others, user: subject, presence, messages: history };
+  const filter = { ...target, rooms: losable ?? rooms, ...others, ...readStateOptions(state, statePrefixes), user: subject, presence, messages: history };
   // A room is given up only after a new token has not helped.
   const starting = retryForbidden(client, () => subscribe(client, filter, partial));
   return new Feed(client, target, await starting.catch((error) => subscribeToRest(client, filter, losable ?? [], error)));

@@ -4,6 +4,7 @@ import { checkHistory, failure, invalid, readOptions, toName, usernameIn, warnOn
 import { Feed } from "./feed.js";
 import { Membership } from "./membership.js";
 import { retryForbidden, subjectOf } from "./requests.js";
+import { readStateOptions } from "./state_prefixes.js";
 import { subscribe } from "./subscription.js";
 
 /** @import { Failure, Options } from "./arguments.js" */
@@ -18,8 +19,9 @@ import { subscribe } from "./subscription.js";
  */
 export async function join(client, room, options) {
   const name = toName("room", room);
-  const { as, state, since, exact: isExact, history = 0, device: givenDevice, keepOnReload, ...registration } = readOptions("join", options, JOIN_OPTIONS);
-  const exact = isExact || state;
+  const { as, state, statePrefixes, since, exact: isExact, history = 0, device: givenDevice, keepOnReload, ...registration } = readOptions("join", options, JOIN_OPTIONS);
+  const following = readStateOptions(state, statePrefixes);
+  const exact = isExact || following.state;
   // Without `as`, the name must still be known at once if possible, so that a following call is ordered after the join.
   const member = toName("as", as ?? client.welcome?.subject ?? (await subjectOf(client, "as")));
   const device = givenDevice ?? client.device;
@@ -41,7 +43,7 @@ export async function join(client, room, options) {
   const holder = { keepOnReload: Boolean(keepOnReload), onLost: (error) => (lost = error) };
   const membership = Membership.acquire(client, username, String(device), holder);
   try {
-    const start = () => subscribe(client, { ...filter, messages: history, inbox: username, since, state });
+    const start = () => subscribe(client, { ...filter, messages: history, inbox: username, since, ...following });
     const subscription = await retryForbidden(client, () => registerAndSubscribe(membership, registration, start));
     if (!lost) return new Room(client, name, membership, holder, subscription);
     subscription.watch.return();
@@ -143,6 +145,6 @@ class Room extends Feed {
 }
 
 const REGISTRATION_OPTIONS = ["meta", "ip", "port"];
-const JOIN_OPTIONS = ["as", "exact", "history", "since", "state", "keepOnReload", "device", ...REGISTRATION_OPTIONS];
+const JOIN_OPTIONS = ["as", "exact", "history", "since", "state", "statePrefixes", "keepOnReload", "device", ...REGISTRATION_OPTIONS];
 /** The argument of `join` that each wire field comes from. */
 const ARGUMENT_OF = new Map([["username", "as"], ["inbox", "as"], ["prefix", "room"], ["messages", "history"]]);

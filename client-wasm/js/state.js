@@ -4,11 +4,12 @@ import { checkJson, describe, invalid, readStrictOptions, toName } from "./argum
 import { decodeBytes } from "./bytes.js";
 import { bindHandle } from "./handle.js";
 import { checkInteger, readCommit } from "./requests.js";
+import { FollowedKeys } from "./state_prefixes.js";
 
 /** @import { Options } from "./arguments.js" */
 /** @typedef {{ value: unknown, revision: number }} Entry */
 /** @typedef {{ room: string, key: string, revision: number, set?: unknown, append?: string, delete?: true, by?: string }} StateChange */
-/** @typedef {{ revision: number, changes?: StateChange[], rooms?: { room: string, entries: (Entry & { key: string })[] }[] }} StateUpdate */
+/** @typedef {{ revision: number, prefixes?: string[], changes?: StateChange[], rooms?: { room: string, entries: (Entry & { key: string })[] }[] }} StateUpdate */
 /** @typedef {{ type: "state", room: string, key: string, value: unknown, revision: number, by?: string, append?: string, deleted?: true, more?: true }} StateEvent */
 
 /** The state of a subscription's rooms. */
@@ -17,6 +18,7 @@ export class StateStore {
   #rooms = new Map();
   /** @type {Map<string, SharedState>} */
   #views = new Map();
+  #followed;
   #revision = 0;
   /** @type {Set<{ revision: number, wake: () => void }>} */
   #waiting = new Set();
@@ -26,10 +28,11 @@ export class StateStore {
    * @param {(commit: Options) => Promise<{ revisions: number[] }>} send
    */
   constructor(snapshot, send) {
+    this.#followed = new FollowedKeys(snapshot.prefixes);
     for (const { room } of snapshot.rooms ?? []) {
       const entries = new Map();
       this.#rooms.set(room, entries);
-      this.#views.set(room, new SharedState(entries, (commit) => this.#commit(readCommit(commit, room), send)));
+      this.#views.set(room, new SharedState(entries, this.#followed, (commit) => this.#commit(readCommit(commit, room), send)));
     }
     this.apply(snapshot);
   }
@@ -130,7 +133,7 @@ export class StateStore {
    */
   async #commit(commit, send) {
     const result = await send(commit);
-    const isFollowed = (commit.changes ?? []).map(({ room }) => this.#rooms.has(String(room)));
+    const isFollowed = (commit.changes ?? []).map(({ room, key }) => this.#rooms.has(String(room)) && this.#followed.has(String(key)));
     const revision = result.revisions[isFollowed.lastIndexOf(true)] ?? 0;
     if (revision <= this.#revision) return result;
     await new Promise((resolve) => {
@@ -155,13 +158,16 @@ export class StateStore {
 /** The object that applications know as `room.state`. */
 class SharedState {
   #entries;
+  #followed;
   #commit;
 
   /**
    * @param {Map<string, Entry>} entries
+   * @param {FollowedKeys} followed
    * @param {(commit: unknown) => Promise<{ revisions: number[], values?: number[] }>} commit
    */
-  constructor(entries, commit) {
+  constructor(entries, followed, commit) {
+    this.#followed = followed;
     this.#entries = entries;
     this.#commit = commit;
     bindHandle(this);
@@ -173,22 +179,22 @@ class SharedState {
 
   /** @param {unknown} key */
   get(key) {
-    return this.#entries.get(toName("key", key))?.value;
+    return this.#entries.get(this.#followed.toKey(key))?.value;
   }
 
   /** @param {unknown} key */
   has(key) {
-    return this.#entries.has(toName("key", key));
+    return this.#entries.has(this.#followed.toKey(key));
   }
 
   /** @param {unknown} key */
   revision(key) {
-    return this.#entries.get(toName("key", key))?.revision ?? 0;
+    return this.#entries.get(this.#followed.toKey(key))?.revision ?? 0;
   }
 
   /** @param {unknown} prefix */
   entries(prefix = "") {
-    const start = toName("prefix", prefix);
+    const start = this.#followed.toPrefix(prefix);
     const keys = [...this.#entries.keys()].filter((key) => key.startsWith(start));
     return keys.sort(compareCodePoints).map((key) => [key, this.#entries.get(key)?.value]);
   }

@@ -22,7 +22,7 @@ export async function subscribe(client, filter, isPartial = false, refused = [])
   const [watch, live] = await client.subscribePair({ ...filter, deletions: true, edits: true }, isPartial);
   const { users, revision } = watch;
   // The session queues the state as the first event.
-  const state = filter.state === true ? (await live.next()).value : undefined;
+  const state = filter.state === true ? { ...(await live.next()).value, prefixes: filter.state_prefixes } : undefined;
   return { watch, live, snapshot: { users, revision }, state, refused };
 }
 

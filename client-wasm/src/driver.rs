@@ -96,7 +96,9 @@ pub(crate) fn connect(options: Options) -> Promise {
         let timeout = config.timeout;
         let client = identity.client.clone();
         let mut core = Core {
-            session: Session::new(config, client, seed, host::unix_ms(), now).compact(),
+            session: Session::new(config, client, seed, host::unix_ms(), now)
+                .compact()
+                .compact_state(),
             sockets: Table::default(),
             early_sockets,
             waiting: Table::default(),
@@ -310,9 +312,10 @@ impl Core {
         match socket_event {
             SocketEvent::Opened => self.session.handle_opened(now, link),
             SocketEvent::Text(text) => {
-                let text = self.session.expand(link, &text).unwrap_or(text);
-                self.trace("in", &text);
-                self.session.handle_text(now, link, &text);
+                for text in self.session.expand_all(link, &text).unwrap_or_else(|| vec![text]) {
+                    self.trace("in", &text);
+                    self.session.handle_text(now, link, &text);
+                }
             }
             SocketEvent::Closed(code) => {
                 self.sockets.remove(&link);

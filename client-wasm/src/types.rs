@@ -81,6 +81,7 @@ fn state_update(update: &StateUpdate) -> JsValue {
     let (name, list) = match update {
         StateUpdate::Snapshot { rooms, .. } => ("rooms", json::text(rooms)),
         StateUpdate::Commit(changes) => ("changes", json::text(changes)),
+        StateUpdate::Progress(_) => ("changes", "[]".to_owned()),
         _ => return JsValue::UNDEFINED,
     };
     let revision = update.revision().0 as f64;
@@ -360,7 +361,7 @@ export type Change = UserHere | UserGone | Message;
 
 export type JoinOptions = JoinSettings & { as: string };
 
-export type JoinSettings<Given = PlainObject> = Whereabouts & ReadOptions & {
+export type JoinSettings<Given = PlainObject> = Whereabouts & ReadOptions & StatePrefixOption & {
   /** The name in the room. Defaults to the token's subject. */
   as?: string | undefined;
   /** Load and follow the room's state. Implies `exact`. */

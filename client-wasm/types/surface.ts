@@ -261,6 +261,7 @@ export async function sharing(rollcall: Rollcall): Promise<void> {
   feed.on("message", ({ data }) => exactly<Uint8Array>()(data));
   feed.on("joined", ({ room }) => exactly<string>()(room));
   exactly<number>()(feed.stateOf("a").size);
+  await Promise.all([rollcall.listen(["a"], { statePrefixes: ["read/"] }), rollcall.join("a", { statePrefixes: ["read/"] })]);
   for await (const { room } of feed) exactly<string | undefined>()(room);
 }
 

@@ -108,7 +108,9 @@ impl Commit {
             .messages(items("messages", messages)?)
             .by(by.map(|name| parse_name::<Username>("by", &name)).transpose()?);
         let last_followed = state.as_ref().zip(commit.changes.as_ref()).and_then(|(state, all)| {
-            all.iter().rposition(|change| state.live.has_room(change.room.as_str()))
+            all.iter().rposition(|change| {
+                state.live.has_room(change.room.as_str()) && state.live.follows(change.key.as_str())
+            })
         });
         let request = Request::Commit(commit).checked().map_err(|it| client.explain(it.into()))?;
         let member = state.as_ref().and_then(|it| it.member.as_ref());

@@ -112,7 +112,9 @@ pub(crate) fn spawn(
     let seed = u64::from_le_bytes(seed);
     let client_id = identity.current().clone();
     let driver = Driver {
-        session: Session::new(config, client_id, seed, unix_ms(), Instant::default()).compact(),
+        session: Session::new(config, client_id, seed, unix_ms(), Instant::default())
+            .compact()
+            .compact_state(),
         identity,
         start,
         options,

@@ -8,6 +8,7 @@ use rollcall_shared::wire::{Filter, Request, RoomSet, Subscribe};
 
 use crate::registration::parse_name;
 use crate::room::check_history;
+use crate::state::parse_prefixes;
 use crate::{Client, Code, Cursor, Error, ErrorCode, RoomEvents};
 
 impl Client {
@@ -57,6 +58,7 @@ pub struct Listen {
     since: Option<Cursor>,
     edits: bool,
     state: bool,
+    state_prefixes: Option<Vec<String>>,
     partial: bool,
 }
 
@@ -84,6 +86,7 @@ impl Listen {
             since: None,
             edits: false,
             state: false,
+            state_prefixes: None,
             partial: false,
         }
     }
@@ -115,6 +118,13 @@ impl Listen {
     pub const fn state(mut self, state: bool) -> Self {
         self.state = state;
         self
+    }
+
+    /// Like [`Listen::state`], for only the keys that start with one of these 1 to 64 prefixes. See
+    /// [`SharedState::try_get`](crate::SharedState::try_get).
+    pub fn state_prefixes(self, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { state_prefixes: Some(prefixes.into_iter().map(Into::into).collect()), ..self }
+            .state(true)
     }
 
     /// With `true`, a room that the client may not read yields [`RoomEventKind::Lost`](crate::RoomEventKind::Lost)
@@ -157,7 +167,8 @@ impl Listen {
             .presence(self.presence)
             .deletions(true)
             .edits(true)
-            .state(self.state.then_some(true));
+            .state(self.state.then_some(true))
+            .state_prefixes(parse_prefixes(self.state_prefixes.as_deref())?);
         Request::Subscribe(subscription.clone()).checked().map_err(client_session::Error::from)?;
         let (client, since) = (&self.client, self.since.as_ref());
         let options = WatchOptions::of_room_handle().partial(self.partial);
@@ -175,7 +186,7 @@ impl Listen {
         let mut events = RoomEvents::listening(client, result?, prefix, &lost);
         events.has_edits = self.edits;
         if self.state {
-            events.load_state(client).await?;
+            events.load_state(client, subscription.state_prefixes).await?;
         }
         Ok(events)
     }

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
-use rollcall_shared::client_session::WatchId;
+use rollcall_shared::client_session::{self, WatchId};
 use rollcall_shared::id::{Device, Username};
 use rollcall_shared::limits;
 use rollcall_shared::message::{Registered, Sent, User};
@@ -26,6 +26,7 @@ use crate::handle::parse;
 use crate::memberships::Membership;
 use crate::registration::parse_name;
 use crate::room_events::by_name;
+use crate::state::parse_prefixes;
 use crate::{
     Client, Code, Cursor, Error, ErrorCode, GetMessages, History, Listener, Outgoing, Registration,
     Revision, RoomChange, RoomEvent, RoomEventKind, RoomEvents, SharedState,
@@ -44,6 +45,7 @@ pub struct Join {
     since: Option<Cursor>,
     edits: bool,
     state: bool,
+    state_prefixes: Option<Vec<String>>,
     registration: Registration,
 }
 
@@ -58,6 +60,7 @@ impl Join {
             since: None,
             edits: false,
             state: false,
+            state_prefixes: None,
             registration: Registration::without_address(),
         }
     }
@@ -91,6 +94,13 @@ impl Join {
         self
     }
 
+    /// Like [`Join::state`], for only the keys that start with one of these 1 to 64 prefixes. See
+    /// [`SharedState::try_get`].
+    pub fn state_prefixes(self, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { state_prefixes: Some(prefixes.into_iter().map(Into::into).collect()), ..self }
+            .state(true)
+    }
+
     /// Sets this member's address, `meta` and device.
     pub fn registration(mut self, registration: Registration) -> Self {
         self.registration = registration;
@@ -98,8 +108,9 @@ impl Join {
     }
 
     async fn run(self) -> Result<Room, Error> {
-        let Self { client, room, name, history, exact, since, edits, state, mut registration } =
-            self;
+        let prefixes = parse_prefixes(self.state_prefixes.as_deref())?;
+        let Self { client, room, name, history, exact, since, edits, state, .. } = self;
+        let mut registration = self.registration;
         let exact = exact || state;
         let name = match name {
             Some(name) => name,
@@ -128,8 +139,10 @@ impl Join {
             .inbox(username)
             .deletions(true)
             .edits(true)
-            .state(state.then_some(true));
-        let options = rollcall_shared::client_session::WatchOptions::of_room_handle();
+            .state(state.then_some(true))
+            .state_prefixes(prefixes.clone());
+        Request::Subscribe(subscription.clone()).checked().map_err(client_session::Error::from)?;
+        let options = client_session::WatchOptions::of_room_handle();
 
         let me = Arc::new(Membership::new(&request));
         let guard = LeaveOnDrop(Speaker {
@@ -158,7 +171,7 @@ impl Join {
         let mut room = Room { guard, watch: feed.id, events };
         room.events.has_edits = edits;
         if state {
-            room.events.load_state(&client).await?;
+            room.events.load_state(&client, prefixes).await?;
         }
         Ok(room)
     }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::Stream;
 use rollcall_shared::client_session::{RoomLost, WatchChange, WatchEvent, WatchQueue};
+use rollcall_shared::id::StateKey;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -171,7 +172,11 @@ impl RoomEvents {
     }
 
     /// Takes the state snapshot, which is the first event of a subscription with `state`, and starts to follow it.
-    pub(crate) async fn load_state(&mut self, client: &Client) -> Result<(), Error> {
+    pub(crate) async fn load_state(
+        &mut self,
+        client: &Client,
+        prefixes: Option<Vec<StateKey>>,
+    ) -> Result<(), Error> {
         let Some((WatchEvent::State(snapshot), _)) = poll_fn(|cx| self.inbox.poll_next(cx)).await
         else {
             let ended =
@@ -179,7 +184,8 @@ impl RoomEvents {
             return Err(self.ended().unwrap_or_else(ended));
         };
         self.entries.apply(&snapshot);
-        self.live = Some(LiveState::follow(client, self.inbox.fork(), self.entries.clone()));
+        self.live =
+            Some(LiveState::follow(client, self.inbox.fork(), self.entries.clone(), prefixes));
         Ok(())
     }
 

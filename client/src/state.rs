@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rollcall_shared::client_session::{self, WatchEvent};
+use rollcall_shared::id::StateKey;
 use rollcall_shared::wire::{self, Request};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -31,10 +32,23 @@ pub struct SharedState {
 }
 
 impl SharedState {
-    /// The entry with this key.
+    /// The entry with this key. For a key outside the handle's `state_prefixes`, it logs a warning and returns `None`.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Arc<StateEntry>> {
-        self.live.read(|entries| entries.get(&self.room, key))
+        self.try_get(key).inspect_err(|error| tracing::warn!(%error, "state read failed")).ok()?
+    }
+
+    /// The entry with this key, or `None` if it is known to be absent.
+    ///
+    /// # Errors
+    /// `invalid_argument` for a key outside the handle's `state_prefixes`.
+    pub fn try_get(&self, key: &str) -> Result<Option<Arc<StateEntry>>, Error> {
+        if !self.live.follows(key) {
+            let message =
+                format!("key {key:?} is outside state_prefixes; add its prefix, or use get_state");
+            return Err(Error::invalid("key", message));
+        }
+        Ok(self.live.read(|entries| entries.get(&self.room, key)))
     }
 
     /// The revision of the entry's last change, or 0 if it is absent, as a condition expects it.
@@ -43,9 +57,13 @@ impl SharedState {
         self.get(key).map_or(Revision(0), |entry| entry.revision)
     }
 
-    /// The entries whose keys start with `prefix`, all at one revision, sorted by the bytes of their keys.
+    /// The followed entries whose keys start with `prefix`, all at one revision, sorted by the bytes of their keys.
     #[must_use]
     pub fn entries(&self, prefix: &str) -> Vec<Arc<StateEntry>> {
+        let is_within = |followed: &StateKey| followed.as_str().starts_with(prefix);
+        if !self.live.follows(prefix) && !self.live.prefixes.iter().flatten().any(is_within) {
+            tracing::warn!(prefix, "state read outside state_prefixes");
+        }
         self.live.read(|entries| entries.with_prefix(&self.room, prefix))
     }
 
@@ -106,12 +124,19 @@ impl SharedState {
 pub(crate) struct LiveState {
     inbox: Arc<Inbox>,
     entries: watch::Sender<Entries>,
+    /// The prefixes of the followed keys, or `None` for all keys.
+    prefixes: Option<Vec<StateKey>>,
 }
 
 impl LiveState {
     /// Spawns a task that applies the events of `inbox` until the subscription ends.
-    pub(crate) fn follow(client: &Client, inbox: Arc<Inbox>, entries: Entries) -> Arc<Self> {
-        let live = Arc::new(Self { inbox, entries: watch::Sender::new(entries) });
+    pub(crate) fn follow(
+        client: &Client,
+        inbox: Arc<Inbox>,
+        entries: Entries,
+        prefixes: Option<Vec<StateKey>>,
+    ) -> Arc<Self> {
+        let live = Arc::new(Self { inbox, entries: watch::Sender::new(entries), prefixes });
         let follower = Arc::clone(&live);
         client.runtime.spawn(poll_fn(move |cx| {
             follower.inbox.register(cx);
@@ -124,6 +149,10 @@ impl LiveState {
 
     pub(crate) fn has_room(&self, room: &str) -> bool {
         self.entries.borrow().has_room(room)
+    }
+
+    pub(crate) fn follows(&self, key: &str) -> bool {
+        self.prefixes.as_ref().is_none_or(|all| all.iter().any(|it| key.starts_with(it.as_str())))
     }
 
     pub(crate) fn loss_of(&self, room: &str) -> Option<Error> {
@@ -160,6 +189,11 @@ impl LiveState {
             is_modified
         });
     }
+}
+
+pub(crate) fn parse_prefixes(prefixes: Option<&[String]>) -> Result<Option<Vec<StateKey>>, Error> {
+    let parse = |prefix: &String| parse_name("state_prefixes", prefix);
+    prefixes.map(|all| all.iter().map(parse).collect()).transpose()
 }
 
 impl Client {

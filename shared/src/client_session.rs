@@ -8,6 +8,7 @@ mod backoff;
 mod buffer;
 mod calls;
 mod catch_up;
+mod compact;
 mod config;
 mod cursor;
 mod event;
@@ -113,6 +114,7 @@ pub struct Session {
     client: ClientId,
     /// Whether `Hello` asks for the compact envelope.
     is_compact: bool,
+    is_state_compact: bool,
     random: Random,
     backoff: Backoff,
     servers: Servers,
@@ -188,6 +190,7 @@ impl Session {
         let first = random.below(config.servers.len() as u64) as usize;
         let mut session = Self {
             is_compact: false,
+            is_state_compact: false,
             random,
             backoff: Backoff::new(config.min_reconnect_delay, config.max_reconnect_delay),
             servers: Servers::new(&config.servers, first),
@@ -230,13 +233,6 @@ impl Session {
         }
         session.reconcile();
         session
-    }
-
-    /// Makes the session ask its servers for the [compact envelope](crate::wire::compact).
-    #[must_use]
-    pub const fn compact(mut self) -> Self {
-        self.is_compact = true;
-        self
     }
 
     /// Starts a request. [`Event::Done`] delivers the response's payload.
@@ -377,15 +373,11 @@ impl Session {
     /// Reports a text message received on a connection.
     pub fn handle_text(&mut self, now: Instant, link: LinkId, text: &str) {
         self.advance(now);
-        let plain = self.expand(link, text);
-        self.receive(link, plain.as_deref().unwrap_or(text));
+        match self.expand_all(link, text) {
+            Some(messages) => messages.iter().for_each(|plain| self.receive(link, plain)),
+            None => self.receive(link, text),
+        }
         self.reconcile();
-    }
-
-    /// Converts a message in the compact envelope to its plain form, for a driver that shows messages to the
-    /// application. If this returns a text, pass it to [`Session::handle_text`] instead of the original.
-    pub fn expand(&mut self, link: LinkId, text: &str) -> Option<String> {
-        self.links.get_mut(&link)?.decoder.expand(text)
     }
 
     /// Reports another frame, such as a WebSocket ping, which shows that the server is alive.

@@ -19,6 +19,7 @@ pub fn all() -> [(&'static str, String); 4] {
     let requests = wire::Request::schemas(&mut known);
     let sent = wire::sent_schemas(&mut known);
     known.named.insert("CompactMessage".into(), compact_message());
+    known.named.insert("CompactState".into(), compact_state());
     let schema = schema(&requests, &sent, &known.named);
     let mut asyncapi = asyncapi(&requests, &sent, known.named);
     add_event_stream(&mut asyncapi, &sent);
@@ -69,6 +70,25 @@ fn compact_message() -> Value {
             array(5, "subscription username data revision sent_at_ms device rest"),
             array(4, "name data revision sent_at_ms device"),
         ],
+    })
+}
+
+/// The schema of the arrays in [`wire::compact::state`].
+fn compact_state() -> Value {
+    let text = json!({ "type": "string" });
+    let items = [
+        json!({ "title": "context", "type": "object" }),
+        json!({ "title": "names", "oneOf": [text, { "type": "array", "items": text }] }),
+        json!({ "title": "value" }),
+        json!({ "title": "revision", "type": "integer", "minimum": 0 }),
+    ];
+    let array = |items: &[Value]| {
+        let count = items.len();
+        json!({ "type": "array", "prefixItems": items, "minItems": count, "maxItems": count })
+    };
+    json!({
+        "description": "One or more `StateChanged`, sent only after a `Hello` with `compact_state`.",
+        "oneOf": [array(&items), array(&items[1..])],
     })
 }
 
@@ -136,6 +156,7 @@ fn add_event_stream(document: &mut Value, sent: &[Message]) {
         tag::MESSAGE_EDITED,
         tag::STATE_ENTRIES,
         tag::STATE_CHANGED,
+        tag::PROGRESS,
     ];
     let mut channel = json!({
         "address": "/v1/events",

@@ -33,6 +33,8 @@ pub const BATCH_MESSAGES: usize = 100;
 pub const STATE_KEY_BYTES: usize = 256;
 /// Maximum size of a state value as JSON, in bytes, even after appends.
 pub const STATE_VALUE_BYTES: usize = 128 * 1024;
+/// Maximum key prefixes in one subscription.
+pub const STATE_PREFIXES: usize = 64;
 /// Maximum conditions in one commit.
 pub const COMMIT_CONDITIONS: usize = 1000;
 /// Maximum changes in one commit.

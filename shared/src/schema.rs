@@ -137,6 +137,8 @@ impl Known {
             });
             let about = "Allow the server to send `CompactMessage` arrays on this connection.";
             properties["compact"] = described(json!({ "type": "boolean" }), about);
+            let about = "Allow the server to send `CompactState` arrays on this connection.";
+            properties["compact_state"] = described(json!({ "type": "boolean" }), about);
         } else if name == "Ping" {
             let about = "Switch this connection to the standby heartbeat interval, or back.";
             properties["standby"] = described(json!({ "type": "boolean" }), about);

@@ -81,6 +81,8 @@ features! {
     EDIT_LOCK = "edit_lock",
     /// The server supports `increment` in a commit's changes.
     INCREMENT = "increment",
+    /// The server supports `state_prefixes` in `Subscribe`.
+    STATE_PREFIXES = "state_prefixes",
 }
 
 requests! {
@@ -180,6 +182,8 @@ sent! {
     STATE_ENTRIES = "StateEntries": Push(StateEntries & Unsubscribe),
     /// A state entry changed; sent only to subscriptions with `state`.
     STATE_CHANGED = "StateChanged": Push(StateChanged & Unsubscribe),
+    /// A subscription with `state_prefixes` has passed changes to other keys, and can resume after them.
+    PROGRESS = "Progress": Push(Progress),
     /// Another session took over one of this session's registrations.
     SESSION_REPLACED = "SessionReplaced": Push(SessionReplaced),
     /// The server is shutting down.

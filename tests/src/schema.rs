@@ -30,7 +30,8 @@ pub fn check_answer(name: &str, body: &Value) {
 #[track_caller]
 pub fn check_compact(array: &Value) {
     let document = read(include_str!("../../docs/reference/schema/rollcall.schema.json"));
-    assert_valid(&compile(&document["$defs"]["CompactMessage"]), array);
+    let forms = ["CompactMessage", "CompactState"].map(|name| &document["$defs"][name]);
+    assert_valid(&compile(&json!({ "oneOf": forms })), array);
 }
 
 /// A validator for each message type.

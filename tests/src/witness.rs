@@ -4,6 +4,7 @@
 //! The consistency rules are in [`ledger`] and the clients in `workers`. They implement the protocol themselves.
 
 pub mod ledger;
+mod prefix_follower;
 mod workers;
 
 use std::{
@@ -106,10 +107,10 @@ impl Witness {
         Self::start_with(endpoints, true).await
     }
 
-    /// Like [`Witness::start`]. Servers before version 0.4.0 need a workload without increments.
-    pub async fn start_with(endpoints: Vec<ServerEndpoint>, has_increments: bool) -> Self {
+    /// Like [`Witness::start`]. Servers before version 0.4.0 need a workload without increments and key prefixes.
+    pub async fn start_with(endpoints: Vec<ServerEndpoint>, is_current: bool) -> Self {
         let shared = Arc::new(Shared {
-            has_increments,
+            has_increments: is_current,
             ledger: Mutex::default(),
             progress: Mutex::default(),
             notes: Notes::new(),
@@ -122,6 +123,9 @@ impl Witness {
         for (number, endpoint) in endpoints.iter().enumerate() {
             readers.spawn(workers::read(Arc::clone(&shared), *endpoint));
             followers.spawn(workers::follow(Arc::clone(&shared), number, from(&endpoints, number)));
+        }
+        if is_current {
+            readers.spawn(prefix_follower::follow(Arc::clone(&shared), endpoints.clone()));
         }
         let mut witness =
             Self { shared, endpoints, writers, readers, written: Vec::new(), followers };

@@ -16,6 +16,7 @@ from ._values import value_fields
 from ._wire import without_none
 
 NAME_BYTES = 128
+MOST_STATE_PREFIXES = 64
 
 
 def invalid(argument: str, expected: str, value: object) -> RollcallError:
@@ -41,6 +42,14 @@ def names(argument: str, value: object) -> list[str]:
     if isinstance(value, Iterable) and not isinstance(value, (str, bytes, bytearray)):
         return [name(argument, it) for it in value]
     return [name(argument, value)]
+
+
+def state_prefixes(value: object) -> list[str]:
+    """Accepts one key prefix or an iterable of them. The server checks their characters and lengths."""
+    prefixes = names("state_prefixes", value)
+    if not 1 <= len(prefixes) <= MOST_STATE_PREFIXES:
+        raise invalid("state_prefixes", f"1 to {MOST_STATE_PREFIXES} prefixes", prefixes)
+    return prefixes
 
 
 def name_part(argument: str, value: object) -> str:

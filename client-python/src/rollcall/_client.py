@@ -239,6 +239,7 @@ class Rollcall(BaseClient):
         presence: bool = ...,
         since: str | int | None = ...,
         state: bool = ...,
+        state_prefixes: Name | Iterable[Name] | None = ...,
         user: Name | bool | None = ...,
         partial: Literal[True],
     ) -> PartialListener: ...
@@ -251,6 +252,7 @@ class Rollcall(BaseClient):
         presence: bool = ...,
         since: str | int | None = ...,
         state: bool = ...,
+        state_prefixes: Name | Iterable[Name] | None = ...,
         user: Name | bool | None = ...,
         partial: bool = ...,
     ) -> Listener: ...
@@ -263,19 +265,20 @@ class Rollcall(BaseClient):
         presence: bool = False,
         since: str | int | None = None,
         state: bool = False,
+        state_prefixes: Name | Iterable[Name] | None = None,
         user: Name | bool | None = None,
         partial: bool = False,
     ) -> Listener:
         """Reads exactly this room, or up to 256 rooms as one ordered stream, without joining.
 
         `presence` adds the members, which a public room does not allow. `user` adds the notifications of a subject, or
-        with `True` those of the token's. `since` and `state` are as in `join`. With `partial`, a room that the
-        client may not read yields a `Lost` event instead of ending the feed, unless it is the last one.
+        with `True` those of the token's. `since`, `state` and `state_prefixes` are as in `join`. With `partial`, a
+        room that the client may not read yields a `Lost` event instead of ending the feed, unless it is the last one.
         """
         rooms = [arguments.name_part("room", it) for it in arguments.names("room", room)]
         if not rooms:
             raise arguments.invalid("room", "a name or a non-empty list of names", room)
-        wanted, cursor = reading(history, state), arguments.cursor(since)
+        wanted, cursor = reading(history, state, state_prefixes), arguments.cursor(since)
         if user is True:
             user = await self._subject("user")
         subject = None if user is False else arguments.optional_name("user", user)
@@ -311,6 +314,7 @@ class Rollcall(BaseClient):
         history: int = 0,
         since: str | int | None = None,
         state: bool = False,
+        state_prefixes: Name | Iterable[Name] | None = None,
         exact: bool = False,
         ip: str | None = None,
         port: int | None = None,
@@ -323,9 +327,10 @@ class Rollcall(BaseClient):
         `exact` excludes nested rooms: a member of `docs` does not see `docs/42`.
         `since` resumes from an earlier `cursor` instead of loading the history; check `recovered`.
         `state` loads and follows the room's state, and implies `exact`.
+        `state_prefixes` does so for only the keys with one of these prefixes. Reading another key raises an error.
         """
-        room, exact = arguments.name_part("room", room), exact or state
-        wanted = {**reading(history, state), **({"room": room} if exact else {"prefix": f"{room}/"})}
+        room, exact = arguments.name_part("room", room), exact or state or state_prefixes is not None
+        wanted = {**reading(history, state, state_prefixes), **({"room": room} if exact else {"prefix": f"{room}/"})}
         cursor = arguments.cursor(since)
         as_ = arguments.name_part("as_", await self._subject("as_") if as_ is None else as_)
         if exact and "/" in as_:
@@ -399,6 +404,9 @@ class Rollcall(BaseClient):
         return subject
 
 
-def reading(history: int, state: bool) -> dict[str, Any]:
+def reading(history: int, state: bool, prefixes: object = None) -> dict[str, Any]:
     """The `Subscribe` fields of every handle. Servers without edits ignore that field."""
-    return {"messages": arguments.history(history), "deletions": True, "edits": True, "state": True if state else None}
+    wanted: dict[str, Any] = {"messages": arguments.history(history), "deletions": True, "edits": True}
+    if prefixes is not None:
+        return {**wanted, "state": True, "state_prefixes": arguments.state_prefixes(prefixes)}
+    return {**wanted, "state": True if state else None}

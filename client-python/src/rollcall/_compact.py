@@ -1,4 +1,4 @@
-"""Decoding of the compact envelope: the arrays that stand for `Message` and `Sent`."""
+"""Decoding of the compact envelope: the arrays that stand for `Message`, `Sent` and `StateChanged`."""
 
 from __future__ import annotations
 
@@ -14,6 +14,18 @@ class Decoder:
     def __init__(self) -> None:
         self._room = ""
         self._previous: dict[str, Any] = {}
+        self._context: dict[str, Any] = {}
+        """The fields that the next state change shares with the previous one."""
+        self._state_revision = 0
+
+    def expand_all(self, message: Any) -> list[Any]:
+        """As `expand`, but also for an array of state changes, which can stand for several messages."""
+        match message:
+            case [dict() as changed, names, value, revision]:
+                return self._state_changes(changed, names, value, revision)
+            case [str() | list() as names, value, revision]:
+                return self._state_changes({}, names, value, revision)
+        return [self.expand(message)]
 
     def expand(self, message: Any) -> Any:
         """Returns an object unchanged. Raises `ValueError`, `KeyError` or `TypeError` for an invalid array."""
@@ -33,6 +45,19 @@ class Decoder:
         self._previous.update(revision=revision, sent_at_ms=time)
         device = optional[0] if optional else "default"
         return {"type": "Message", "payload": {**self._previous, "username": username, "device": device, "data": data}}
+
+    def _state_changes(self, changed: dict[str, Any], names: str | list[str], value: Any, first: int) -> list[Any]:
+        self._context.update(changed)
+        shared = {name: it for name, it in self._context.items() if it is not None}
+        operation, (start, end) = shared.pop("operation"), shared.pop("affixes")
+        if first < BLOCK and "subscription" not in changed:
+            first += self._state_revision - self._state_revision % BLOCK
+        keys = [start + name + end for name in ([names] if isinstance(names, str) else names)]
+        changes = [{**shared, "key": key, operation: value, "revision": it} for it, key in enumerate(keys, first)]
+        for change in changes[:-1]:
+            change["more"] = True
+        self._state_revision = first + len(keys) - 1
+        return [{"type": "StateChanged", "payload": it} for it in changes]
 
     def _whole(self, field: str, given: int) -> int:
         previous: int = self._previous[field]

@@ -39,6 +39,7 @@ OVERLAP_S = 15
 """The longest that an unordered message waits in servers' queues. After it, an earlier send time means a slow clock."""
 
 FILTERS = frozenset(("usernames", "prefix", "all", "room", "rooms", "user"))
+SNAPSHOT_FIELDS = FILTERS | {"presence", "state", "state_prefixes"}
 """By what a subscription may choose names; one that has none of these is of an inbox alone."""
 
 FeedEvent = Change | Amendment | Lost
@@ -137,7 +138,7 @@ class Feed:
         """Returns the next `Subscribe` payload, or `None` while the inbox's name is being registered again."""
         self.cluster = self.cluster or cluster
         if self._needs_snapshot(cluster):
-            return {name: value for name, value in self.wanted.items() if name in FILTERS | {"presence", "state"}}
+            return {name: value for name, value in self.wanted.items() if name in SNAPSHOT_FIELDS}
         payload = dict(self.wanted)
         if "inbox" in payload:
             if holds_inbox is False:
@@ -187,8 +188,8 @@ class Feed:
         if revision <= (self.revision or 0):
             return False
         cursor = Cursor(self.cluster, revision)
-        if kind == "StateChanged":
-            self._tell_state(self.state.take_change(payload), cursor)
+        if kind in ("StateChanged", "Progress"):
+            self._tell_state(None if kind == "Progress" else self.state.take_change(payload), cursor)
             self.cursor = self.cursor if self.waiting else cursor
         else:
             self._tell(read_change(kind, payload), cursor, revision > (self.replays_to or 0))
@@ -438,5 +439,5 @@ def read_change(kind: str, payload: dict[str, Any]) -> Change | Amendment:
 
 CHANGES = frozenset(
     ("UserConnected", "UserUpdated", "UserDisconnected", "Message", "MessageDeleted", "MessageEdited", "StateChanged")
-)
+) | {"Progress"}
 """The pushes that belong to a subscription."""

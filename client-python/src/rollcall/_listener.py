@@ -294,8 +294,8 @@ class Listener:
             self._arrived.extend(it for it in feed.unread() if isinstance(it.event, Lost))
         self._lost = {it.room: it.error for it in feed.waiting if isinstance(it, Lost)}
         if "state" in feed.wanted:
-            default = self._client._json_default
-            self._states = {room: SharedState(room, self._commit, default) for room in self._scope.rooms}
+            default, prefixes = self._client._json_default, feed.wanted.get("state_prefixes", ("",))
+            self._states = {room: SharedState(room, self._commit, default, prefixes) for room in self._scope.rooms}
             for update in feed.early_state or ():
                 self._update_state(update)
         feed.early_state = None
@@ -339,8 +339,8 @@ class Listener:
         by = {} if author is None else {"by": self._scope.split(author[0])[1]}
         revisions = read_committed(await self._client._call("Commit", {**payload, **by}, author))
         changes = zip(payload.get("changes", ()), revisions, strict=False)
-        rooms = self._states.keys() - self._lost.keys()
-        last = max((revision for change, revision in changes if change["room"] in rooms), default=0)
+        rooms = {room: state._prefixes for room, state in self._states.items() if room not in self._lost}
+        last = max((at for change, at in changes if change["key"].startswith(rooms.get(change["room"], ()))), default=0)
         if self._state_revision < last:
             with suppress(asyncio.TimeoutError):  # The commit has succeeded, even if the subscription is interrupted.
                 await asyncio.wait_for(self._state_reaches(last), self._client._session.timeout_s)

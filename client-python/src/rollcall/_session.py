@@ -193,10 +193,10 @@ class Session(Connections):
             return
         known.heard(now)
         try:
-            self._receive(known, known.decoder.expand(json.loads(text)))
+            for message in known.decoder.expand_all(json.loads(text)):
+                self._receive(known, message)
         except (ValueError, KeyError, TypeError, AttributeError):
-            # To leave it out would leave a gap that nobody sees.
-            known.failure = "the server sent an invalid message"
+            known.failure = "the server sent an invalid message"  # Skipping it would leave an undetected gap.
             self._drop(known)
         self._settle()
 

@@ -38,19 +38,24 @@ class SharedState(Mapping[str, Any]):
     """
 
     def __init__(
-        self, room: str, send: Callable[[dict[str, Any]], Awaitable[Committed]], default: Default = None
+        self,
+        room: str,
+        send: Callable[[dict[str, Any]], Awaitable[Committed]],
+        default: Default = None,
+        prefixes: Iterable[str] = ("",),
     ) -> None:
         """Use `state=True` with `Rollcall.join` or `Rollcall.listen`."""
         self._room = room
         self._send = send
         self._json_default = default
+        self._prefixes = tuple(prefixes)
         self._entries: dict[str, Entry] = {}
 
     def __getitem__(self, key: Name) -> Any:
-        return deepcopy(self._entries[arguments.name("key", key)].value())
+        return deepcopy(self._entries[self._followed("key", key)].value())
 
     def __contains__(self, key: object) -> bool:
-        return arguments.name("key", key) in self._entries
+        return self._followed("key", key) in self._entries
 
     def __iter__(self) -> Iterator[str]:
         return iter(sorted(self._entries))  # The order of code points equals that of their UTF-8 bytes.
@@ -64,11 +69,13 @@ class SharedState(Mapping[str, Any]):
     def entries(self, prefix: Name = "") -> list[tuple[str, Any]]:
         """The keys that start with `prefix`, and their values."""
         start = arguments.name("prefix", prefix)
+        if not any(it.startswith(start) for it in self._prefixes):
+            self._followed("prefix", start)
         return [(key, self[key]) for key in sorted(it for it in self._entries if it.startswith(start))]
 
     def revision(self, key: Name) -> int:
         """The revision of the key's last change, or 0 if it is absent. Pass it as `if_revision`."""
-        entry = self._entries.get(arguments.name("key", key))
+        entry = self._entries.get(self._followed("key", key))
         return 0 if entry is None else entry.revision
 
     async def set(
@@ -102,6 +109,13 @@ class SharedState(Mapping[str, Any]):
     async def commit(self, *, conditions: Conditions = (), changes: Changes = (), messages: Messages = ()) -> Committed:
         """As `Rollcall.commit`, with this room as the default of each item."""
         return await self._send(commits.commit(conditions, changes, messages, self._json_default, self._room))
+
+    def _followed(self, argument: str, value: object) -> str:
+        """A key outside the prefixes is unknown, so reading it must not look like an absent entry."""
+        key = arguments.name(argument, value)
+        if not key.startswith(self._prefixes):
+            raise arguments.invalid(argument, "within this handle's state_prefixes; use get_state for others", key)
+        return key
 
     async def _change(self, change: StateChange, if_revision: int | None) -> int:
         change["key"] = key = arguments.name("key", change["key"])

@@ -33,7 +33,7 @@ def encode(value: Any, default: Callable[[Any], Any] | None = None) -> str:
 def hello(number: int, client_id: str, token: str | None, session: int | None) -> str:
     payload = without_none({"versions": [1], "members": True, "token": token, "session": session})
     envelope = {"type": "Hello", "origin": f"client/{client_id}", "id": number, "part_bytes": PART_BYTES}
-    return encode({**envelope, "compact": True, "payload": payload})
+    return encode({**envelope, "compact": True, "compact_state": True, "payload": payload})
 
 
 def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
@@ -42,6 +42,8 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
         return "edit_lock"
     if kind == "Commit" and any("increment" in it for it in payload.get("changes", ())):
         return "increment"
+    if "state_prefixes" in payload:
+        return "state_prefixes"
     if "encoding" in payload:
         return "bytes"
     if kind == "Subscribe" and payload.keys() & {"state", "rooms"}:
@@ -60,7 +62,7 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
 
 def unsupported(feature: str | None) -> RollcallError:
     release = "0.3.0" if feature in ("read_rooms", "edit", "bytes", "state") else "0.2.0"
-    release = "0.4.0" if feature in ("edit_lock", "increment", "clear_state") else release
+    release = "0.4.0" if feature in ("edit_lock", "increment", "clear_state", "state_prefixes") else release
     fix = f"upgrade all servers to {release} or later"
     return RollcallError("unknown_type", f'the cluster does not support the feature "{feature}"; {fix}')
 

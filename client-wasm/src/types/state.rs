@@ -25,7 +25,12 @@ export interface ReadOptions {
   since?: string | number | null | undefined;
 }
 
-export interface ListenOptions extends ReadOptions {
+export interface StatePrefixOption {
+  /** Load and follow only the keys that start with one of these 1 to 64 prefixes. Implies `state`. Reading another key throws. */
+  statePrefixes?: readonly string[] | undefined;
+}
+
+export interface ListenOptions extends ReadOptions, StatePrefixOption {
   presence?: boolean | undefined;
   /** Load and follow the state. */
   state?: boolean | undefined;

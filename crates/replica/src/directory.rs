@@ -51,7 +51,7 @@ pub use revocations::Revocations;
 pub use rules::{MembersSend, MembersWrite, Rule, Rules};
 use session::{Lookup, Session};
 use snapshot::{Builder, Cursor, Piece};
-pub use state::{RoomStates, StateEvent, StateVersion};
+pub use state::{KeyPrefixes, RoomStates, StateEvent, StateVersion};
 pub use users::{Holder, Registration, User, Users};
 
 /// How many ended sessions are remembered for retries (R35 of docs/internals/replication.md).

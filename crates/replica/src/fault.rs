@@ -139,6 +139,8 @@ pub enum Fault {
     /// Injected bug: state changes are not recorded for their room, so a resuming subscription skips evicted ones
     /// without being told of a gap.
     StateGapUnreported,
+    /// Injected bug: a subscription to key prefixes is told to wait for a change that it will not receive.
+    MoreOfOtherKeys,
     /// Injected bug: loading a snapshot drops the `ttl_s` of state entries.
     TtlLostInSnapshot,
     /// Injected bug: a full history evicts its oldest change, whichever room is busy.
@@ -153,7 +155,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 65] = [
+    pub const ALL: [Self; 66] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -214,6 +216,7 @@ impl Fault {
         Self::ConditionOnOlderRevision,
         Self::EphemeralOutlivesName,
         Self::StateGapUnreported,
+        Self::MoreOfOtherKeys,
         Self::TtlLostInSnapshot,
         Self::HistoryEvictsOldest,
         Self::NoStateShares,

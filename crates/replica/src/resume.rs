@@ -8,7 +8,7 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use rollcall_shared::id::{Revision, Username};
 
-use crate::directory::{ChangeKind, Messages, Scope};
+use crate::directory::{Change, ChangeKind, Messages, Scope};
 use crate::fault::{Fault, planted};
 use crate::history::{History, HistoryItem};
 
@@ -77,6 +77,19 @@ impl<C: HistoryItem> History<C> {
             revisions.push_back(self.newest());
         }
         (revisions, visited)
+    }
+
+    /// The state changes that follow a retained `change` in its commit and room.
+    pub fn rest_of_commit<'a>(&'a self, change: &'a Change) -> impl Iterator<Item = &'a C> {
+        let (queue, mut more) = (self.queue(ChangeKind::State), true);
+        let rooms = change.state().filter(|event| event.more).into_iter().flat_map(move |event| {
+            queue.revisions_by_room(change.revision, Scope::Room(&event.id.room))
+        });
+        rooms.flatten().map_while(move |revision| {
+            let item = queue.get(revision).filter(|_| more)?;
+            more = item.change().state()?.more;
+            Some(item)
+        })
     }
 }
 

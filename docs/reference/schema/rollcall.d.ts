@@ -27,6 +27,8 @@ export type ClientMessage = {
   type: "Hello";
   /** Allow the server to send `CompactMessage` arrays on this connection. */
   compact?: boolean;
+  /** Allow the server to send `CompactState` arrays on this connection. */
+  compact_state?: boolean;
   id: number;
   origin?: string;
   /** Split large responses on this connection into parts of about this many bytes. */
@@ -116,6 +118,8 @@ export type ClientMessage = {
     since?: Revision;
     /** Whether to deliver the state of `room` or `rooms` and its changes; defaults to false. */
     state?: boolean;
+    /** With `state`: deliver only the keys that start with one of these 1 to 64 prefixes, in each room. */
+    state_prefixes?: StateKey[];
     /** Subscribe to the messages published to this subject, which must be the client's own. */
     user?: Subject;
     /** Subscribe to these 1 to 1000 usernames. Specify one of `usernames`, `prefix`, `all`, `room`, `rooms` and `user`, or only `inbox`. */
@@ -301,6 +305,9 @@ export type ClientMessage = {
 
 /** A `Sent`, a full `Message` or a short `Message`, sent only after a `Hello` with `compact`. */
 export type CompactMessage = [id: number, revision: number, rest?: { [key: string]: unknown }] | [subscription: number, username: string, data: unknown, revision: number, sent_at_ms: number, device?: string, rest?: { [key: string]: unknown }] | [name: string, data: unknown, revision: number, sent_at_ms: number, device?: string];
+
+/** One or more `StateChanged`, sent only after a `Hello` with `compact_state`. */
+export type CompactState = [context: { [key: string]: unknown }, names: string | string[], value: unknown, revision: number] | [names: string | string[], value: unknown, revision: number];
 
 /** A precondition of a commit: the revision that a state entry must have. */
 export type Condition = {
@@ -969,7 +976,7 @@ export type ServerMessage = {
     encoding?: "base64";
     /** The key of the changed state entry. */
     key: StateKey;
-    /** `true` if the same commit has a further change in this room; otherwise absent. */
+    /** `true` if the same commit has a further change in this room that the subscription receives; otherwise absent. */
     more?: boolean;
     /** The state change's position in the global order of events. */
     revision: Revision;
@@ -978,6 +985,16 @@ export type ServerMessage = {
     /** The entry's new value, which may be `null`. A change has exactly one operation, such as `set` or `delete`. */
     set?: unknown;
     /** The id of the subscription to cancel, from `Subscribed`. */
+    subscription: SubscriptionId;
+  };
+} | {
+  type: "Progress";
+  origin: string;
+  /** Payload of `Progress`. */
+  payload: {
+    /** The subscription has received all of its events up to this revision. */
+    revision: Revision;
+    /** The subscription id, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {

@@ -5,7 +5,7 @@ pub(crate) mod bodies;
 pub(crate) mod events;
 pub(crate) mod parts;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use rollcall_shared::close::CloseCode;
 use rollcall_shared::codec::{self, encode};
 use rollcall_shared::id::{RequestId, SubscriptionId};
 use rollcall_shared::json::{self, Json};
+use rollcall_shared::wire::compact::state::StateEncoder;
 use rollcall_shared::wire::compact::{self, Encoder, Form};
 use rollcall_shared::wire::decode::{Incoming, Rejected};
 use rollcall_shared::wire::{Empty, Error, RequestKind, WriteReply, tag};
@@ -34,6 +35,8 @@ pub(crate) struct Native {
     part_bytes: Cell<Option<usize>>,
     /// Set while the client accepts the compact envelope.
     compact: RefCell<Option<Encoder>>,
+    /// Set while the client accepts compact state events.
+    compact_state: RefCell<Option<StateEncoder>>,
 }
 
 impl Native {
@@ -42,6 +45,7 @@ impl Native {
             context: Arc::clone(context),
             part_bytes: Cell::new(None),
             compact: RefCell::new(None),
+            compact_state: RefCell::new(None),
         }
     }
 
@@ -94,6 +98,7 @@ impl Protocol for Native {
         if kind == RequestKind::Hello && request.is_ok() {
             self.part_bytes.set(part_bytes);
             self.compact.replace(incoming.compact.then(Encoder::default));
+            self.compact_state.replace(incoming.compact_state.then(StateEncoder::default));
         } else if kind == RequestKind::Ping {
             // A ping tells the server whether this is the client's active connection or a spare one for failover.
             // Record that even if the ping is rate limited, or a newly active connection would still be treated as
@@ -146,11 +151,16 @@ impl Sink for Native {
             Notice::Replaced(it) => self.send(link, None, tag::SESSION_REPLACED, &it),
             Notice::GoingAway(it) => self.send(link, None, tag::GOING_AWAY, &it),
             Notice::MembersChanged(it) => self.send(link, None, tag::MEMBERS_CHANGED, &it),
+            Notice::Progress(it) => self.send(link, None, tag::PROGRESS, &it),
         }
     }
 
     fn is_compact(&self) -> bool {
         self.compact.borrow().is_some()
+    }
+
+    fn state_encoder(&self) -> Option<RefMut<'_, StateEncoder>> {
+        RefMut::filter_map(self.compact_state.borrow_mut(), Option::as_mut).ok()
     }
 
     fn event_form(&self, event: &Announcement, number: SubscriptionId) -> Form {

@@ -17,7 +17,7 @@ use super::json::parts::{Envelope, ListingResponse};
 use crate::backend::Announcement;
 use crate::service::link::{Closing, Link, Sink};
 use crate::service::listing::Head;
-use crate::service::output::Response;
+use crate::service::output::{Notice, Response};
 
 pub(crate) struct Sse {
     /// The cluster incarnation, which every event id includes.
@@ -54,6 +54,13 @@ impl Sink for Sse {
                 link.send(retry_later(&error));
                 link.close(Closing::AfterQueue(CloseCode::TryLater));
             }
+        }
+    }
+
+    fn notify(&self, link: &Link, notice: Notice) {
+        if let Notice::Progress(progress) = notice {
+            let (data, id) = (json::text(&progress), self.event(progress.revision).id);
+            link.send(format!("event: {}\ndata: {data}\nid: {id}\n\n", tag::PROGRESS));
         }
     }
 

@@ -201,7 +201,11 @@ async fn serve_shard(
     let unordered = Rc::clone(&shard);
     links.spawn_local(async move { unordered.run_unordered().await });
     let draining = Rc::clone(&shard);
-    links.spawn_local(async move { draining.links.drain_gradually().await });
+    links.spawn_local(async move {
+        draining.context().drain_begins().await;
+        draining.hub.report_progress(&draining.links);
+        draining.links.drain_gradually().await;
+    });
     let members = Rc::clone(&shard);
     links.spawn_local(async move { members.links.notify_member_changes().await });
     if number == 0 {
@@ -244,6 +248,7 @@ async fn serve_shard(
             links.spawn_local(link.serve(Rc::clone(&shard)));
         }
     }
+    shard.hub.report_progress(&shard.links);
     shard.links.drain();
     // Give in-flight requests a short time to complete before leadership is transferred.
     let _ = timeout(IN_FLIGHT_TIMEOUT, shard.links.all_removed()).await;

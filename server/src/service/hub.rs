@@ -4,9 +4,12 @@
 
 mod backlog;
 mod delivery;
+mod frames;
 mod index;
 mod live;
+mod progress;
 mod snapshots;
+mod state_events;
 mod unordered;
 
 use std::cell::{Cell, RefCell};
@@ -14,6 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::StoredMessage;
+use rollcall_replica::directory::KeyPrefixes;
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe};
 use tokio::sync::Semaphore;
@@ -30,6 +34,7 @@ use backlog::Backlog;
 use index::LiveSubscriptions;
 use live::Deferred;
 pub(crate) use live::Position;
+use progress::Lag;
 use snapshots::Snapshots;
 use unordered::Unordered;
 
@@ -56,6 +61,7 @@ pub(crate) struct Hub {
     /// Changes that have been received but not yet announced to subscribers.
     work: RefCell<Backlog>,
     snapshots: RefCell<Snapshots>,
+    lag: Cell<Option<Lag>>,
     /// The shard's end of the relay, if the backend has one.
     unordered: Option<Unordered>,
     pub(super) unwritten: Unwritten,
@@ -100,6 +106,7 @@ impl Hub {
             deferred: RefCell::default(),
             work: RefCell::default(),
             snapshots: RefCell::default(),
+            lag: Cell::new(None),
             unwritten: Unwritten::default(),
         }
     }
@@ -150,10 +157,11 @@ impl Hub {
         let (presence, edits) = (subscribe.wants_presence(), subscribe.wants_edits());
         let state = subscribe.wants_state();
         let deletions = subscribe.wants_deletions() && subscribe.messages.is_some();
-        let Subscribe { filter, since, messages, inbox, .. } = subscribe;
+        let Subscribe { filter, since, messages, inbox, state_prefixes, .. } = subscribe;
         let topic = Topic {
             filter,
             state,
+            keys: state_prefixes.map(KeyPrefixes::new).unwrap_or_default(),
             presence,
             deletions,
             edits,
@@ -183,14 +191,14 @@ impl Hub {
             let mut listing =
                 Listing::subscribed(number, topic.members(), recovered, users, before);
             if state {
-                let bytes = listing.add_state(topic.filter.rooms());
+                let bytes = listing.add_state(topic.filter.rooms(), &topic.keys);
                 link.charge_extra(bytes as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
             }
             follower = listing.follower();
             self.service.respond(&link, ticket, Ok(Response::Listing(listing)));
             Feed::Snapshot
         };
-        link.state().subscriptions.insert(number, Box::new(Subscription { topic, feed, bytes }));
+        link.state().subscriptions.insert(number, Subscription::new(topic, feed, bytes));
         drop(applied);
         self.count_subscriptions(1, 0);
         self.send_responses(&link);
@@ -406,7 +414,9 @@ fn memory_of(subscribe: &Subscribe) -> usize {
         _ => 0,
     };
     let inbox = subscribe.inbox.as_ref().map_or(0, |name| of_name(name.as_str()));
-    2 * size_of::<Subscription>() + filter + inbox
+    let prefixes = subscribe.state_prefixes.iter().flatten();
+    let prefixes: usize = prefixes.map(|prefix| prefix.as_str().len() + NAME_BYTES).sum();
+    2 * size_of::<Subscription>() + filter + inbox + prefixes
 }
 
 /// The overhead of a name: its pointer, reference counts and allocator padding.

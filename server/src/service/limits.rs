@@ -168,12 +168,14 @@ pub(super) fn cost_of_further_rooms(subscribe: &Subscribe) -> u64 {
 }
 
 fn subscription_cost(subscribe: &Subscribe) -> u64 {
-    match &subscribe.filter {
+    let prefixes = subscribe.state_prefixes.as_ref().map_or(0, Vec::len) as u64 / 10;
+    let filter = match &subscribe.filter {
         Filter::Usernames(names) => names.len() as u64 / 10,
         // Charge a high fixed cost, because the snapshot may list any number of users.
         _ if subscribe.wants_presence() => 100,
         _ => u64::from(subscribe.messages.unwrap_or(0)) / 10,
-    }
+    };
+    filter + prefixes
 }
 
 /// For rate limiting, this many conditions of a commit count as one request, and this many events of a room

@@ -166,6 +166,14 @@ pub(crate) struct Subscription {
     pub(crate) feed: Feed,
     /// The subscription's estimated memory use.
     pub(crate) bytes: usize,
+    /// Whether the subscription has passed changes to keys that it does not follow since its last `Progress`.
+    pub(crate) has_skipped: bool,
+}
+
+impl Subscription {
+    pub(crate) fn new(topic: Topic, feed: Feed, bytes: usize) -> Box<Self> {
+        Box::new(Self { topic, feed, bytes, has_skipped: false })
+    }
 }
 
 /// Where a subscription's events currently come from.

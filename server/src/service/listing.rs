@@ -6,6 +6,7 @@ mod view;
 
 use std::sync::Arc;
 
+use rollcall_replica::directory::KeyPrefixes;
 use rollcall_replica::{Registration, StoredMessage, User, Users};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
 use rollcall_shared::wire::Filter;
@@ -113,10 +114,10 @@ impl Listing {
         }
     }
 
-    /// Makes the state entries of these distinct rooms follow a subscription's list. Returns their size, as for the
-    /// limit `room_state_bytes`.
-    pub(crate) fn add_state(&mut self, rooms: &[RoomName]) -> usize {
-        self.state_bytes = self.view.as_ref().map(|view| view.add_state(rooms));
+    /// Makes the entries with these keys in these distinct rooms follow a subscription's list. Returns an upper bound
+    /// on their size, as for the limit `room_state_bytes`.
+    pub(crate) fn add_state(&mut self, rooms: &[RoomName], keys: &KeyPrefixes) -> usize {
+        self.state_bytes = self.view.as_ref().map(|view| view.add_state(rooms, keys));
         self.state_bytes.unwrap_or(0)
     }
 

@@ -1,8 +1,8 @@
 //! The typed output of the service, before a protocol encodes it.
 
 use rollcall_shared::wire::{
-    GoingAway, MembersChanged, Messages, RoomPresence, Rooms, SessionReplaced, StatePage, Status,
-    Subscribed, Unsubscribe, Welcome, WriteReply,
+    GoingAway, MembersChanged, Messages, Progress, RoomPresence, Rooms, SessionReplaced, StatePage,
+    Status, Subscribed, Unsubscribe, Welcome, WriteReply,
 };
 
 use super::listing::Listing;
@@ -26,9 +26,10 @@ pub(crate) enum Response {
     Pong,
 }
 
-/// An unsolicited message about the connection or its session.
+/// An unsolicited message about the connection, its session or a subscription.
 pub(crate) enum Notice {
     Replaced(SessionReplaced),
     GoingAway(GoingAway),
     MembersChanged(MembersChanged),
+    Progress(Progress),
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rollcall_replica::directory::KeyPrefixes;
 use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, ChangeKind, Event, Messages, Scope, StoredMessage};
 use rollcall_shared::id::{Revision, RoomName, Username};
@@ -26,6 +27,8 @@ pub(crate) struct Topic {
     pub(crate) messages: bool,
     /// Whether changes to the state of the filter's rooms are delivered.
     pub(crate) state: bool,
+    /// The keys whose entries and changes are delivered, in each room.
+    pub(crate) keys: KeyPrefixes,
     /// The username whose direct messages the subscription receives. The session must have registered it.
     pub(crate) inbox: Option<Username>,
 }
@@ -55,7 +58,7 @@ impl Topic {
         }
     }
 
-    /// Whether the topic selects a presence event, an edit or a deletion.
+    /// Whether the topic selects a presence event, an edit, a deletion or a state change, whatever its key.
     pub(crate) fn wants(&self, change: &Change) -> bool {
         let is_enabled = match &change.event {
             Event::Deleted(MessageDeleted { target: Target::User(user), .. }) => {

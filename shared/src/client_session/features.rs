@@ -45,7 +45,7 @@ impl Session {
             return None;
         }
         let version = match feature {
-            names::EDIT_LOCK | names::INCREMENT => "0.4.0 or later",
+            names::EDIT_LOCK | names::INCREMENT | names::STATE_PREFIXES => "0.4.0 or later",
             names::STATE | names::EDIT | names::BYTES | names::READ_ROOMS | names::RETENTION => {
                 "0.3.0 or later"
             }

@@ -124,6 +124,9 @@ impl Session {
         if self.is_compact {
             add_field(&mut text, "compact", &true);
         }
+        if self.is_state_compact {
+            add_field(&mut text, "compact_state", &true);
+        }
         self.output(Output::Send { link, text });
     }
 

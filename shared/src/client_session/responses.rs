@@ -103,6 +103,7 @@ impl Session {
                 self.watches.handle_event(key()?, WatchEvent::Edited(message.read()?))
             }
             tag::STATE_CHANGED => self.watches.handle_state_change(key()?, message.read()?),
+            tag::PROGRESS => self.watches.handle_progress(link, message.read()?),
             tag::STATE_ENTRIES => {
                 self.handle_state_entries(key()?, message.read()?, origin(message));
                 None

@@ -19,6 +19,8 @@ pub enum StateUpdate {
     },
     /// State changes in revision order. The changes that one commit made in a room are never split across updates.
     Commit(Vec<StateChanged>),
+    /// Only keys outside the subscription's `state_prefixes` changed up to this revision. It moves the cursor.
+    Progress(Revision),
 }
 
 impl StateUpdate {
@@ -26,7 +28,7 @@ impl StateUpdate {
     #[must_use]
     pub const fn revision(&self) -> Revision {
         match self {
-            Self::Snapshot { revision, .. } => *revision,
+            Self::Snapshot { revision, .. } | Self::Progress(revision) => *revision,
             Self::Commit(changes) => match changes.as_slice() {
                 [.., last] => last.revision,
                 [] => Revision(0),
@@ -67,6 +69,10 @@ pub(super) struct PartialCommit {
 }
 
 impl PartialCommit {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
     /// Adds a state change, and returns the whole commit if this was its last change. Changes that are already buffered
     /// are ignored, because the server repeats them when the subscription resumes.
     pub(super) fn add(&mut self, change: StateChanged) -> Option<StateUpdate> {

@@ -21,7 +21,7 @@ use crate::id::{Revision, SubscriptionId, Username};
 use crate::limits;
 use crate::meta::Data;
 use crate::time::Instant;
-use crate::wire::{Change, Part, StateChanged, StateEntries, Subscribe};
+use crate::wire::{self, Change, Part, StateChanged, StateEntries, Subscribe};
 
 /// Identifies a server-side subscription. Its number is unique only within its connection.
 pub(super) type SubscriptionKey = (LinkId, SubscriptionId);
@@ -516,6 +516,14 @@ impl Watches {
         let update = if is_new { Some(watch.commit.add(change)?) } else { None };
         watch.progress = Progress::At(revision);
         update.map(|update| state_event(id, update))
+    }
+
+    /// Moves a subscription past the changes to keys that it does not follow, except in the middle of a commit.
+    pub(super) fn handle_progress(&mut self, link: LinkId, to: wire::Progress) -> Option<Output> {
+        let found = self.find_behind((link, to.subscription), to.revision);
+        let (id, watch) = found.filter(|(_, watch)| watch.commit.is_empty())?;
+        watch.progress = Progress::At(to.revision);
+        Some(state_event(id, StateUpdate::Progress(to.revision)))
     }
 
     /// Advances a subscription to `revision`, unless the pushed event is a duplicate or from before a cluster

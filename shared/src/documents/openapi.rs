@@ -162,6 +162,8 @@ fn events(known: &mut Known) -> Value {
     let count = json!({ "type": "integer", "minimum": 0, "maximum": limits::MESSAGES });
     let rooms =
         json!({ "type": "array", "items": RoomName::schema(known), "maxItems": limits::ROOMS });
+    let state = json!({ "oneOf": [{ "type": "boolean" }, { "const": "prefixes" }] });
+    let prefixes = json!({ "type": "array", "items": text, "maxItems": limits::STATE_PREFIXES });
     let mut operation =
         Operation::new(known, "streamEvents", "Subscribe with Server-Sent Events.", &text)
             .parameter(
@@ -183,7 +185,18 @@ fn events(known: &mut Known) -> Value {
                 "Whether to send members and their events; defaults to true.",
             )
             .query::<bool>("edits", "Whether to send edits, and the deletions of `user`.")
-            .query::<bool>("state", "Whether to send the state of the rooms and its changes.")
+            .parameter(
+                "query",
+                "state",
+                "Whether to send the rooms' state and its changes.",
+                &state,
+            )
+            .parameter(
+                "query",
+                "state_prefixes",
+                "With `state=prefixes`: a prefix of the keys to send; may be repeated.",
+                &prefixes,
+            )
             .query::<String>("cursor", "Resume after the event with this id.")
             .query::<String>("access_token", "The token, for clients that cannot set headers.")
             .parameter("header", "Last-Event-ID", "Takes precedence over `cursor`.", &text)

@@ -11,9 +11,12 @@
 //!
 //! Numbers are abbreviated by digits and not as differences, so that a message has only a few encodings, which all
 //! connections share.
+//!
+//! [`state`] has the arrays that stand for `StateChanged`.
 
 #[cfg(feature = "server")]
 mod encode;
+pub mod state;
 #[cfg(all(test, feature = "server"))]
 mod tests;
 
@@ -30,6 +33,7 @@ use crate::json::{self, Json as _, Members};
 pub struct Decoder {
     origin: Option<String>,
     previous: Option<Previous>,
+    state: state::Context,
 }
 
 /// The fields of the last `Message` that the next one may omit. The strings are JSON text.
@@ -49,9 +53,13 @@ impl Decoder {
         self.origin = origin;
     }
 
-    /// Returns the plain message that an array stands for, or `None` if `text` is not a valid array.
+    /// Returns the `Sent` or `Message` that an array stands for, or `None` if `text` is not a valid array.
     pub fn expand(&mut self, text: &str) -> Option<String> {
-        match json::items(text)?[..] {
+        self.expand_items(&json::items(text)?)
+    }
+
+    fn expand_items(&mut self, items: &[&str]) -> Option<String> {
+        match *items {
             [id, revision] => self.sent(id, revision, "{}"),
             [id, revision, rest] => self.sent(id, revision, rest),
             [name, data, revision, time, ref device @ ..] if name.starts_with('"') => {
@@ -74,6 +82,21 @@ impl Decoder {
                 self.message(name, data, optional)
             }
             _ => None,
+        }
+    }
+
+    /// Like [`Decoder::expand`], but also for an array of [`state`] changes, which can stand for several messages.
+    pub fn expand_all(&mut self, text: &str) -> Option<Vec<String>> {
+        let items = json::items(text)?;
+        let origin = self.origin.as_deref();
+        match items[..] {
+            [context, names, value, revision] if context.starts_with('{') => {
+                self.state.expand(origin, [context, names, value, revision])
+            }
+            [names, value, revision] if names.starts_with(['"', '[']) => {
+                self.state.expand(origin, ["{}", names, value, revision])
+            }
+            _ => self.expand_items(&items).map(|message| vec![message]),
         }
     }
 

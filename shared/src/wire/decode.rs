@@ -30,6 +30,8 @@ pub struct Incoming<'a> {
     pub part_bytes: Option<usize>,
     /// For `Hello`: whether the client accepts the [compact envelope](super::compact).
     pub compact: bool,
+    /// For `Hello`: whether the client accepts [compact state events](super::compact::state).
+    pub compact_state: bool,
     /// For `Ping`: `true` marks the connection as an unused spare (standby) with a slower heartbeat, and `false`
     /// marks it as active.
     pub standby: Option<bool>,
@@ -107,9 +109,10 @@ impl<'a> Incoming<'a> {
             text.map(|text| boolean(name, text).map_err(reject)).transpose()
         };
         let compact = flag(kind == RequestKind::Hello, "compact")? == Some(true);
+        let compact_state = flag(kind == RequestKind::Hello, "compact_state")? == Some(true);
         let standby = flag(kind == RequestKind::Ping, "standby")?;
         let payload = message.text("payload").unwrap_or("{}");
-        Ok(Self { kind, id, origin, after, part_bytes, compact, standby, payload })
+        Ok(Self { kind, id, origin, after, part_bytes, compact, compact_state, standby, payload })
     }
 }
 

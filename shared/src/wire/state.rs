@@ -124,7 +124,7 @@ objects! {
         pub encoding: Option<Encoding>,
         /// The name of the room member that made the change, without the room prefix.
         pub by: Option<Username>,
-        /// `true` if the same commit has a further change in this room; otherwise absent.
+        /// `true` if the same commit has a further change in this room that the subscription receives; otherwise absent.
         pub more: Option<bool>,
     }
 

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::{Encoding, Filter, Message, Presence, Reason, User};
-use crate::id::{Device, EventName, Revision, Subject, SubscriptionId, Username};
+use crate::id::{Device, EventName, Revision, StateKey, Subject, SubscriptionId, Username};
 use crate::meta::Data;
 
 objects! {
@@ -28,6 +28,8 @@ objects! {
         pub edits: Option<bool>,
         /// Whether to deliver the state of `room` or `rooms` and its changes; defaults to false.
         pub state: Option<bool>,
+        /// With `state`: deliver only the keys that start with one of these 1 to 64 prefixes, in each room.
+        pub state_prefixes: Option<Vec<StateKey>>,
     }
 
     /// Payload of `Subscribed`.
@@ -55,6 +57,16 @@ objects! {
     pub struct Unsubscribe {
         /// The id of the subscription to cancel, from `Subscribed`.
         pub subscription: SubscriptionId,
+    }
+
+    /// Payload of `Progress`.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Progress {
+        /// The subscription id, from `Subscribed`.
+        pub subscription: SubscriptionId,
+        /// The subscription has received all of its events up to this revision.
+        pub revision: Revision,
     }
 
     /// The extra field in the first part of a multi-part `UserAddress` or `Subscribed` response.

@@ -14,6 +14,7 @@ impl Request {
     /// decides about `deletions` and `edits`, which room handles also send to servers that ignore them.
     pub(super) const fn option_feature(&self) -> Option<&'static str> {
         Some(match self {
+            Self::Subscribe(Subscribe { state_prefixes: Some(_), .. }) => feature::STATE_PREFIXES,
             Self::Subscribe(Subscribe { state: Some(true), .. }) => feature::STATE,
             Self::EditMessage(EditMessage { lock: Some(_), .. }) => feature::EDIT_LOCK,
             Self::Commit(commit) if commit.increments() > 0 => feature::INCREMENT,
@@ -98,9 +99,7 @@ impl Request {
             {
                 ("count", "is not a whole number from 1 to 10000")
             }
-            Self::Subscribe(it) if it.wants_state() && it.filter.rooms().is_empty() => {
-                ("state", "needs the filter room or rooms")
-            }
+            Self::Subscribe(subscribe) => return subscribe.check_state().map(|()| self),
             Self::Commit(commit) => return commit.check().map(|()| self),
             Self::GetState(page) => return page.check().map(|()| self),
             Self::Publish(publish) => return publish.sender().map(|_| self),
@@ -109,6 +108,22 @@ impl Request {
                 return page_size(*limit).map(|_| self);
             }
             _ => return Ok(self),
+        };
+        Err(Fault::new(problem).within(field).into())
+    }
+}
+
+impl Subscribe {
+    fn check_state(&self) -> Result<(), Error> {
+        let (field, problem) = match &self.state_prefixes {
+            Some(list) if !(1..=limits::STATE_PREFIXES).contains(&list.len()) => {
+                ("state_prefixes", "must have 1 to 64 prefixes; omit it to follow all keys")
+            }
+            Some(_) if !self.wants_state() => ("state_prefixes", "needs state: true"),
+            _ if self.wants_state() && self.filter.rooms().is_empty() => {
+                ("state", "needs the filter room or rooms")
+            }
+            _ => return Ok(()),
         };
         Err(Fault::new(problem).within(field).into())
     }

@@ -103,7 +103,10 @@ fn server_messages(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     // Each line is also read as the next frame of a connection with the compact envelope.
     let mut decoder = rollcall_shared::wire::compact::Decoder::default();
-    text.lines().filter_map(|line| decoder.expand(line)).for_each(|it| server_message(&it));
+    text.lines()
+        .filter_map(|line| decoder.expand_all(line))
+        .flatten()
+        .for_each(|it| server_message(&it));
     server_message(text);
 }
 

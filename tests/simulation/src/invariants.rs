@@ -15,6 +15,7 @@ mod numbers;
 mod one_leader;
 mod one_way;
 mod order;
+mod prefix_views;
 mod promises;
 mod pushes;
 mod read_points;
@@ -190,6 +191,7 @@ pub fn of_clients() -> Vec<Box<dyn Invariant>> {
         Box::<pushes::Pushes>::default(),
         Box::<commits::Commits>::default(),
         Box::<state_views::StateViews>::default(),
+        Box::<prefix_views::PrefixViews>::default(),
         Box::<subscriptions::Subscriptions>::default(),
         Box::<room_sets::RoomSets>::default(),
         Box::<gaps::Gaps>::default(),

@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 58] = [
+const FAULTS: [(Fault, Kind, u64); 59] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -74,6 +74,7 @@ const FAULTS: [(Fault, Kind, u64); 58] = [
     (ConditionOnOlderRevision, Gateways, 50),
     (EphemeralOutlivesName, General, 100),
     (StateGapUnreported, Gateways, 100),
+    (MoreOfOtherKeys, Gateways, 100),
     (TtlLostInSnapshot, General, 100),
     (IncrementDropsLifetime, Gateways, 100),
     (KeyForgetsValues, Gateways, 100),

@@ -14,8 +14,8 @@ use futures::{FutureExt as _, Stream, StreamExt as _};
 use rollcall_client::api::{Filter, Subscribe};
 use rollcall_client::{
     Bytes, Change, Client, Commit, CommitError, Cursor, Error, Event, GetMessages, GetState,
-    History, Listen, Publish, Registration, Revision, Room, RoomChange, RoomEventKind, RoomEvents,
-    SharedState, Speaker, StateChange, StateEntry, StateWrite, Watch,
+    History, Join, Listen, Publish, Registration, Revision, Room, RoomChange, RoomEventKind,
+    RoomEvents, SharedState, Speaker, StateChange, StateEntry, StateWrite, Watch,
 };
 use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::Serialize;
@@ -98,6 +98,7 @@ impl Driver {
         let mut write = match text(&command["op"]) {
             "commit" => return self.commit(self.client().commit(), command).await,
             "state_commit" => return self.commit(state().commit(), command).await,
+            "state_has" => return Ok(json!(state().try_get(key())?.is_some())),
             "state_entries" => {
                 let entries = state().entries(command["prefix"].as_str().unwrap_or_default());
                 let pair =
@@ -264,12 +265,13 @@ impl Driver {
             Some(name) => self.client().join(text(&command["room"]), name),
             None => self.client().join_as_subject(text(&command["room"])),
         };
-        let room = join
+        let room = prefixes(command).into_iter().fold(join, Join::state_prefixes);
+        let room = room
             .history(count(&command["history"]).unwrap_or(0))
             .exact(command["exact"] == true)
             .since(since(command)?)
             .edits(true)
-            .state(command["state"] == true)
+            .state(has_state(command))
             .registration(registration(command))
             .await?;
         let handle = &command["handle"];
@@ -286,8 +288,8 @@ impl Driver {
         let history = count(&command["history"]).unwrap_or(0);
         let listen = listen.history(history).since(since(command)?).edits(true);
         let listen = listen.partial(command["partial"] == true);
-        let events =
-            listen.presence(command["presence"] == true).state(command["state"] == true).await?;
+        let listen = prefixes(command).into_iter().fold(listen, Listen::state_prefixes);
+        let events = listen.presence(command["presence"] == true).state(has_state(command)).await?;
         let state = events.state();
         self.follow(events, state, command);
         Ok(())
@@ -476,6 +478,14 @@ fn event_json(event: &Event) -> Value {
 fn error_json(Error { code, message, field }: &Error) -> Value {
     let kind = if field.as_deref() == Some("sub") { "userchanged" } else { "error" };
     json!({ "type": kind, "code": code.as_str(), "message": message, "field": field })
+}
+
+fn prefixes(command: &Value) -> Option<Vec<&str>> {
+    Some(command["state_prefixes"].as_array()?.iter().map(text).collect())
+}
+
+fn has_state(command: &Value) -> bool {
+    command["state"] == true || prefixes(command).is_some()
 }
 
 fn registration(command: &Value) -> Registration {

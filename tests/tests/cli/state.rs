@@ -202,6 +202,25 @@ async fn watch_prints_entries_then_changes_and_expiry() {
 }
 
 #[tokio::test]
+async fn watch_prints_only_the_keys_with_its_prefixes() {
+    let server = Server::start();
+    let url = &server.url();
+    let changes =
+        ["m/1", "other", "title", "z"].map(|key| json!({ "room": "a", "key": key, "set": 1 }));
+    let commit = json!({ "changes": changes }).to_string();
+    succeeds(url, "commit", &commit).await;
+    let prefixes = ["--prefix", "m/", "--prefix", "title"];
+    let mut watch =
+        Running::start(&[&["state", "watch", "a", "--server", url][..], &prefixes].concat());
+    for _snapshot_and_commit in 0..2 {
+        assert!(watch.line().await.contains("  = a  m/1 "));
+        assert!(watch.line().await.contains("  = a  title "));
+        succeeds(url, "commit", &commit).await;
+    }
+    fails(url, "watch a --prefix a\tb", 2, "--prefix").await;
+}
+
+#[tokio::test]
 async fn watch_resumes_on_another_server_and_from_a_cursor() {
     let mut cluster = Cluster::start(3).await;
     let urls = &[1, 2, 3].map(|id| cluster.url(id)).join(",");

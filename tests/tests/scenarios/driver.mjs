@@ -48,8 +48,8 @@ const operations = {
     }
   },
 
-  async join({ handle, room: name, read, then_leave: thenLeave, ...options }) {
-    const room = await client.join(name, options);
+  async join({ handle, room: name, read, then_leave: thenLeave, state_prefixes: statePrefixes, ...options }) {
+    const room = await client.join(name, { ...options, statePrefixes });
     handles.set(handle, room);
     if (thenLeave) await room.leave();
     else follow(handle, room, read);
@@ -63,7 +63,7 @@ const operations = {
   },
 
   status: () => client.getStatus(),
-  listen: async ({ handle, room, read, ...options }) => follow(handle, await client.listen(room, options), read),
+  listen: async ({ handle, room, read, state_prefixes: statePrefixes, ...options }) => follow(handle, await client.listen(room, { ...options, statePrefixes }), read),
   notifications: async ({ handle, read, ...options }) => follow(handle, await client.notifications(options), read),
   publish: async (message) => (await client.publish(message)).revision,
   delete: async (message) => (await client.deleteMessage(message)).revision,
@@ -71,6 +71,7 @@ const operations = {
   edit_message: (edit) => client.editMessage(edit),
   commit: (commit) => client.commit(commit),
   get_state: (options) => client.getState(options),
+  state_has: ({ handle, key }) => handles.get(handle).state.has(key),
   state_entries: ({ handle, prefix }) => handles.get(handle).state.entries(prefix),
   state_set: ({ handle, key, value, if_revision: ifRevision, ...options }) => handles.get(handle).state.set(key, value, { ifRevision, ...options }),
   state_append: ({ handle, key, text, offset }) => handles.get(handle).state.append(key, text, { offset }),

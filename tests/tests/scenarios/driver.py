@@ -117,6 +117,9 @@ class Driver:
     async def get_state(self, **options):
         return await self.client.get_state(**options)
 
+    async def state_has(self, handle, key):
+        return key in self.rooms[handle].state
+
     async def state_entries(self, handle, prefix=""):
         return self.rooms[handle].state.entries(prefix)
 

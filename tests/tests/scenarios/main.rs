@@ -47,5 +47,6 @@ mod rooms;
 mod slow_lines;
 mod slow_readers;
 mod state;
+mod state_prefixes;
 mod tokens;
 mod wire_costs;

@@ -27,6 +27,13 @@ impl Compact {
         client
     }
 
+    /// A connection that has also asked for compact state events.
+    async fn with_state(server: &Server) -> Self {
+        let mut client = Self::new(server).await;
+        client.call(json!({ "type": "Hello", "compact": true, "compact_state": true })).await;
+        client
+    }
+
     /// Sends a request, and returns the next frame.
     async fn call(&mut self, mut request: Value) -> (String, Value) {
         self.last_id += 1;
@@ -42,15 +49,22 @@ impl Compact {
 
     /// The next frame, and the message that it stands for.
     async fn next(&mut self) -> (String, Value) {
+        let (frame, mut messages) = self.next_all().await;
+        assert_eq!(messages.len(), 1, "{frame}");
+        (frame, messages.remove(0))
+    }
+
+    async fn next_all(&mut self) -> (String, Vec<Value>) {
         loop {
             let frame = within("a frame", self.socket.next()).await.expect("the socket is open");
             let Message::Text(text) = frame.expect("a valid frame") else { continue };
-            let plain = self.decoder.expand(&text).inspect(|_| {
+            let plain = self.decoder.expand_all(&text).inspect(|_| {
                 schema::check_compact(&text.parse().expect("JSON"));
             });
-            let message = plain.as_deref().unwrap_or(&text).parse().expect("JSON");
-            schema::check(&message);
-            return (text.to_string(), message);
+            let plain = plain.unwrap_or_else(|| vec![text.to_string()]);
+            let messages: Vec<Value> = plain.iter().map(|it| it.parse().expect("JSON")).collect();
+            messages.iter().for_each(schema::check);
+            return (text.to_string(), messages);
         }
     }
 }
@@ -92,6 +106,57 @@ async fn compact_and_plain_subscribers_receive_the_same_events_live_and_in_a_rep
     }
     writer.call("EditMessage", json!({ "room": "a", "revision": first, "data": 4 })).await;
     assert_eq!(early.next().await.1, plain.push().await);
+}
+
+#[tokio::test]
+async fn compact_state_events_stand_for_the_plain_ones_live_and_in_a_replay() {
+    let server = Server::start();
+    let mut writer = Client::new(&server).await;
+    let since = writer.register("a/ann", 1).await;
+    let delete = |room, key: &str| json!({ "room": room, "key": key, "delete": true });
+    let deletions = |keys: &str| keys.split(' ').map(|key| delete("a", key)).collect::<Value>();
+    let commits = [
+        json!({ "by": "ann", "changes": [{ "room": "a", "key": "k/\"/x", "set": "AP8=", "encoding": "base64" }] }),
+        json!({ "changes": [{ "room": "b", "key": "k/1", "append": "é" }, { "room": "a", "key": "k/1", "set": null }] }),
+        json!({ "by": "ann", "changes": deletions("k/1 k/2 other k/3 k/4 last") }),
+        json!({ "changes": deletions("k/5") }),
+        json!({ "changes": [delete("a", "k/6"), delete("b", "k/7"), delete("a", "k/8"), delete("a", "k/9")] }),
+        json!({ "changes": (0..480).map(|key| delete("a", &format!("k/{key:03}"))).collect::<Value>() }),
+    ];
+    let all = json!({ "rooms": ["a", "b"], "state": true, "presence": false, "since": since });
+    let mut some = all.clone();
+    some["state_prefixes"] = json!(["k/"]);
+    // The number of changes in each frame. The last commit exceeds the size of a run.
+    let mut readers = Vec::new();
+    for (filter, runs) in [
+        (all, vec![1, 1, 1, 6, 1, 1, 1, 2, 420, 60]),
+        (some, vec![1, 1, 1, 2, 2, 1, 1, 1, 2, 420, 60]),
+    ] {
+        let (mut released, mut live) =
+            (Compact::new(&server).await, Compact::with_state(&server).await);
+        released.subscribe(&filter).await;
+        live.subscribe(&filter).await;
+        readers.push((filter, runs, released, live));
+    }
+    for commit in commits {
+        writer.call("Commit", commit).await;
+    }
+    for (filter, runs, mut released, mut live) in readers {
+        let mut resumed = Compact::with_state(&server).await;
+        resumed.subscribe(&filter).await;
+        for count in runs {
+            let mut events = Vec::new();
+            for _ in 0..count {
+                let (frame, event) = released.next().await;
+                assert!(frame.starts_with(r#"{"type":"StateChanged""#), "{frame}");
+                events.push(event);
+            }
+            for client in [&mut live, &mut resumed] {
+                let (frame, messages) = client.next_all().await;
+                assert_eq!((frame.starts_with('['), &messages), (true, &events));
+            }
+        }
+    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 mod following;
 mod increments;
 mod members;
+mod prefixes;
 mod slow_readers;
 
 use rollcall_tests::{

@@ -21,8 +21,8 @@ pub(crate) const COST: Figure = Figure {
     name: "rooms-state",
     description: "A client of the leader of three on-disk servers alternates between two workloads: storing messages \
            and setting keys in 1,000 rooms; appending to small and to large values; resuming a small and a large \
-           room in which one key changed. It also reads 20 answers that 100 appends built each. CPU time is that \
-           of all servers.",
+           room in which one key changed; subscribing to 10 keys of a small and a large room. It also reads 20 \
+           answers that 100 appends built each. CPU time is that of all servers.",
     rows: &[
         row("CPU per stored message", "µs"),
         row("CPU per set", "µs"),
@@ -33,6 +33,9 @@ pub(crate) const COST: Figure = Figure {
         row("100 keys: CPU per resume", "µs"),
         row("10,000 keys: CPU per resume", "µs"),
         row("10,000 / 100", "").at_most(SAME),
+        row("100 other keys: CPU per subscription to 10 keys", "µs"),
+        row("20,000 other keys: CPU per subscription to 10 keys", "µs"),
+        row("20,000 / 100 other keys", "").at_most(1.5),
         row("20 answers of 10 kB: bytes received / text", "").at_most(1.2),
     ],
     measure: |_| cost().boxed_local(),
@@ -58,7 +61,8 @@ async fn cost() -> Vec<f64> {
     cluster.wait_ready().await;
     let leader = cluster.server(cluster.leader().await);
     let (link, pids) = (&mut Link::open(leader), [1, 2, 3].map(|id| cluster.server(id).pid()));
-    [sets(link, &pids), appends(link, &pids), resumes(link, &pids), vec![answers(link)]].concat()
+    let costs = [sets, appends, resumes, prefixes].map(|measure| measure(link, &pids));
+    [costs.concat(), vec![answers(link)]].concat()
 }
 
 fn sets(link: &mut Link, pids: &[u32]) -> Vec<f64> {
@@ -103,6 +107,27 @@ fn resumes(link: &mut Link, pids: &[u32]) -> Vec<f64> {
     });
     compare(take_turns(|at| {
         cpu_us(pids, each, || (0..each).for_each(|_| replay(link, &requests[at], 1)))
+    }))
+}
+
+fn prefixes(link: &mut Link, pids: &[u32]) -> Vec<f64> {
+    let requests = [("small", 100), ("large", scaled(20_000))].map(|(room, others)| {
+        let keys = (0..others).map(|it| format!("likes/{it}"));
+        let keys = keys.chain((0..10).map(|it| format!("read/{it}")));
+        let commit =
+            |key| json!({ "changes": [{ "room": room, "key": key, "set": 1 }] }).to_string();
+        link.call_all("Commit", keys.map(commit), "Committed");
+        json!({ "room": room, "state": true, "presence": false, "state_prefixes": ["read/"] })
+            .to_string()
+    });
+    let each = scaled(100);
+    let mut subscribe = |request: &str| {
+        let number = link.call("Subscribe", request, "Subscribed")["subscription"].take();
+        assert_eq!(link.payload("StateEntries")["entries"].as_array().map(Vec::len), Some(10));
+        link.call("Unsubscribe", &json!({ "subscription": number }).to_string(), "Unsubscribed");
+    };
+    compare(take_turns(|at| {
+        cpu_us(pids, each, || (0..each).for_each(|_| subscribe(&requests[at])))
     }))
 }
 

@@ -133,7 +133,8 @@ impl Api {
             [Some(message), Some(code @ "unauthenticated"), _] => {
                 format!("{message} ({code}); check --token or ROLLCALL_TOKEN")
             }
-            _ if status == StatusCode::METHOD_NOT_ALLOWED => {
+            // Version 0.3 has no route for clearing, and refuses `state=prefixes`.
+            [.., field] if status == StatusCode::METHOD_NOT_ALLOWED || field == Some("state") => {
                 format!(
                     "{} returned {status}; check that it runs version 0.4 or later",
                     self.server()

@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use rollcall_client::Cursor;
 use rollcall_shared::codec::add_field;
-use rollcall_shared::id::RoomName;
+use rollcall_shared::id::{RoomName, StateKey};
 use rollcall_shared::json::{self, Json as _};
 use rollcall_shared::wire::{StateChanged, StateEntries, StateOperation, tag};
 use tokio::time::{sleep, timeout};
@@ -32,6 +32,9 @@ pub(super) struct Watch {
     /// Watch these rooms (up to 256)
     #[arg(value_name = "ROOM", required = true)]
     rooms: Vec<RoomName>,
+    /// Watch only the keys that start with this prefix; repeat for up to 64 prefixes
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    prefixes: Vec<StateKey>,
     /// Resume after this cursor from --json output
     #[arg(long, value_name = "CURSOR", value_parser = |text: &str| Cursor::parse(text).map_err(|it| it.message))]
     since: Option<Cursor>,
@@ -60,12 +63,15 @@ impl Watch {
 
     async fn follow(&self, api: &mut Api) -> Result<(), Failure> {
         let rooms: String = self.rooms.iter().map(|it| parameter(("room", it.as_str()))).collect();
+        let prefixes = self.prefixes.iter().map(|it| parameter(("state_prefixes", it.as_str())));
+        let keys: String = prefixes.collect();
+        let state = if keys.is_empty() { "true" } else { "prefixes" };
         let mut cursor = self.since.as_ref().map(|it| it.text().to_owned()).unwrap_or_default();
         let probe = format!("/v1/state?limit=1{}", parameter(("room", self.rooms[0].as_str())));
         let mut has_started = false;
         loop {
             let path = format!(
-                "/v1/events?state=true&presence=false{rooms}{}",
+                "/v1/events?state={state}&presence=false{rooms}{keys}{}",
                 parameter(("cursor", &cursor))
             );
             let attempt = async |api: &Api| {

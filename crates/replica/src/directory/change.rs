@@ -110,6 +110,12 @@ impl Change {
         }
     }
 
+    /// The change to a state entry, if this is one.
+    #[must_use]
+    pub fn state(&self) -> Option<&StateEvent> {
+        if let Event::State(event) = &self.event { Some(event) } else { None }
+    }
+
     /// The key of the room that the change belongs to, or of the user whose message it deletes.
     pub(crate) fn history_key(&self) -> Cow<'_, str> {
         match &self.event {

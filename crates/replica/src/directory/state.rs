@@ -5,6 +5,7 @@
 
 mod commit;
 mod expiry;
+mod prefixes;
 mod shares;
 mod transition;
 mod usage;
@@ -24,6 +25,7 @@ use super::{Rule, Rules, count_visit};
 use crate::Since;
 use crate::command::{EntryId, Operation};
 use crate::fault::{Fault, planted};
+pub use prefixes::KeyPrefixes;
 pub(super) use shares::Holding;
 use shares::Shares;
 pub(super) use transition::Transition;

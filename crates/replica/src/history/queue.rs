@@ -80,7 +80,7 @@ impl<C: HistoryItem> Queue<C> {
         }
     }
 
-    pub(super) fn get(&self, revision: Revision) -> Option<&C> {
+    pub(crate) fn get(&self, revision: Revision) -> Option<&C> {
         self.all.get(&revision)
     }
 

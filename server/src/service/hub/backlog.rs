@@ -1,10 +1,12 @@
 //! The bounded queue of state changes that a shard (worker thread) has received but not yet sent to its
 //! subscribers.
 
-use std::collections::VecDeque;
+use std::cell::OnceCell;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use crate::backend::{State, Step};
+use super::state_events::{further_deletions, state_of};
+use crate::backend::{Announcement, State, Step};
 
 /// The changes and resulting states that a shard has received but not yet processed.
 #[derive(Default)]
@@ -12,6 +14,8 @@ pub(super) struct Backlog {
     items: VecDeque<Item>,
     /// The total cost of the queued changes in work and memory, where a presence event counts as 1.
     weight: usize,
+    /// The result of [`link_commits`] for the first batch, once it is needed.
+    successors: OnceCell<Vec<Option<usize>>>,
 }
 
 enum Item {
@@ -33,6 +37,7 @@ impl Backlog {
     /// Discards all queued changes and states. Used when there are no subscribers.
     pub(super) fn clear(&mut self) {
         self.items.clear();
+        self.successors.take();
         self.weight = 0;
     }
 
@@ -45,7 +50,7 @@ impl Backlog {
             self.items.push_back(Item::Steps(part, 0));
         }
         if self.weight > most {
-            self.items.clear();
+            self.clear();
             self.weight = 1;
             self.items
                 .push_back(Item::Steps(Arc::new([Step::Installed(state.users.revision())]), 0));
@@ -62,8 +67,29 @@ impl Backlog {
         self.weight -= step.as_ref().map_or(0, Step::weight);
         if *next == part.len() {
             self.items.pop_front();
+            self.successors.take();
         }
         step
+    }
+
+    /// Removes and returns the deletions that continue the run of `first`, the change that was just popped.
+    pub(super) fn pop_deletions(&mut self, first: &Announcement) -> Vec<Announcement> {
+        let further = further_deletions(first, self.rest_of_commit());
+        further.iter().for_each(|_| drop(self.pop_step()));
+        further
+    }
+
+    /// The state changes that follow the last popped one in its commit and room. A batch holds only whole commits.
+    pub(super) fn rest_of_commit(&self) -> impl Iterator<Item = &Announcement> {
+        let (steps, mut at) = match self.items.front() {
+            Some(Item::Steps(steps, next)) => (&steps[..], next.checked_sub(1)),
+            _ => (&[][..], None),
+        };
+        std::iter::from_fn(move || {
+            let last = at?;
+            at = self.successors.get_or_init(|| link_commits(steps))[last];
+            changed(&steps[at?])
+        })
     }
 
     pub(super) fn pop_state(&mut self) -> Option<Arc<State>> {
@@ -76,6 +102,22 @@ impl Backlog {
             None => None,
         }
     }
+}
+
+/// For each state change, the index of the next one of its commit and room. Rooms can alternate within a commit, so a
+/// search for each subscriber would take quadratic time.
+fn link_commits(steps: &[Step]) -> Vec<Option<usize>> {
+    let (mut successors, mut next_in_room) = (vec![None; steps.len()], HashMap::new());
+    for (at, step) in steps.iter().enumerate().rev() {
+        if let Some(state) = changed(step).and_then(state_of) {
+            successors[at] = next_in_room.insert(&state.id.room, at).filter(|_| state.more);
+        }
+    }
+    successors
+}
+
+const fn changed(step: &Step) -> Option<&Announcement> {
+    if let Step::Changed(announcement) = step { Some(announcement) } else { None }
 }
 
 #[cfg(test)]

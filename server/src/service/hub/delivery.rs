@@ -3,21 +3,21 @@
 //! Work is done in small portions so that sockets can write in between. A connection that had no chance to write
 //! must not count as a slow reader.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{Change, Event, Messages, Past};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{Revision, SubscriptionId};
 use tokio::task::{spawn_blocking, spawn_local};
 
-use super::Hub;
+use super::frames::{Frames, Variant};
+use super::state_events::{InRun, follows, replayed_variant};
+use super::{Hub, progress};
 use crate::backend::{Announcement, State, Step};
 use crate::service::link::{Closing, Feed, Link, Part, Subscription};
 use crate::service::links::Links;
@@ -54,12 +54,7 @@ impl Hub {
             match step {
                 // Skip a change that is already included in the shard's initial state.
                 Some(step) if step.revision() <= announced => {}
-                Some(Step::Changed(announcement)) => {
-                    self.note_release(announcement.change());
-                    self.snapshots.borrow_mut().record(&announcement);
-                    announced_bytes += self.announce(&announcement) + CHANGE_BYTES;
-                    self.applied.borrow_mut().history.push(announcement);
-                }
+                Some(Step::Changed(first)) => announced_bytes += self.announce_run(&first),
                 Some(Step::Installed(revision)) => self.reset(revision, links),
                 None => {
                     let Some(state) = self.work.borrow_mut().pop_state() else { return };
@@ -69,6 +64,7 @@ impl Hub {
                     let before = self.applied.replace(State::clone(&state));
                     self.advance_snapshots(&before.users, &state.users);
                     self.end_lost_inboxes();
+                    self.limit_lag(links);
                     self.wake_parked();
                     self.retry_waiting();
                     self.run_deferred();
@@ -95,60 +91,70 @@ impl Hub {
         });
     }
 
+    /// Sends a change to subscribers, with the rest of its run of deletions: no subscription may become live within a
+    /// run. Returns their cost against [`ANNOUNCED_BYTES`].
+    fn announce_run(&self, first: &Announcement) -> usize {
+        let further = self.work.borrow_mut().pop_deletions(first);
+        let (mut previous, mut bytes) = (None, 0);
+        for (at, event) in std::iter::once(first).chain(&further).enumerate() {
+            self.note_release(event.change());
+            self.snapshots.borrow_mut().record(event);
+            bytes += self.announce(InRun { previous, event, further: &further[at..] });
+            self.add_lag(event);
+            self.applied.borrow_mut().history.push(event.clone());
+            previous = Some(event);
+        }
+        bytes + (1 + further.len()) * CHANGE_BYTES
+    }
+
     /// Sends a change to the matching live subscriptions, and switches those whose connection is behind to the
     /// history. Returns an upper bound on the bytes queued for any one connection.
-    fn announce(&self, announcement: &Announcement) -> usize {
+    fn announce(&self, run: InRun<'_>) -> usize {
         let mut behind = Vec::new();
-        let (_, bytes) = self.fan_out(announcement, |link, number| {
+        let (_, bytes) = self.send_frames(Frames::new(run.event, run.further), |link, number| {
+            let variant = self.live_variant(link, number, run)?;
             let is_behind = !link.is_adapted && link.state().should_fall_behind(number);
             behind.extend(is_behind.then(|| (Rc::clone(link), number)));
-            is_behind
+            (!is_behind).then_some(variant)
         });
         for (link, number) in behind {
-            self.fall_behind(&link, number, announcement.change().revision);
+            self.fall_behind(&link, number, run.event.change().revision);
         }
         bytes
     }
 
-    /// Queues an event for the matching live subscriptions, except those that `skips` selects. Returns the number
+    /// Queues a message for the matching live subscriptions, except those that `skips` selects. Returns the number
     /// of subscriptions that get it, and an upper bound on the bytes queued for any one connection.
     pub(super) fn fan_out(
         &self,
         announcement: &Announcement,
         mut skips: impl FnMut(&Rc<Link>, SubscriptionId) -> bool,
     ) -> (u64, usize) {
-        let (mut pushed, mut bytes, mut frames) = (0, 0, Vec::new());
-        let change = announcement.change();
+        let frames = Frames::new(announcement, &[]);
+        self.send_frames(frames, |link, number| (!skips(link, number)).then(Variant::default))
+    }
+
+    /// Like [`Hub::fan_out`], for any event. `select` returns the variant that a subscription receives, if any.
+    fn send_frames(
+        &self,
+        mut frames: Frames<'_>,
+        mut select: impl FnMut(&Rc<Link>, SubscriptionId) -> Option<Variant>,
+    ) -> (u64, usize) {
+        let (mut pushed, change) = (0, frames.event.change());
         let is_reserved = self.service.hides(change.username.as_str());
         self.subscriptions.borrow().for_each_listener(change, is_reserved, |link, number| {
-            if link.is_adapted && link.sink.skips(change) || skips(link, number) {
-                return;
+            if !(link.is_adapted && link.sink.skips(change))
+                && let Some(variant) = select(link, number)
+                && let Some(frame) = frames.next(link, number, variant)
+            {
+                self.unwritten.send(link, frame);
+                pushed += 1 + variant.further as u64;
             }
-            let number = if link.is_adapted { SubscriptionId::default() } else { number };
-            let form = link.sink.event_form(announcement, number);
-            let key = (<dyn Any>::type_id(&*link.sink), number, form);
-            let known = frames.iter().find(|(known, _)| *known == key);
-            let frame = if let Some((_, frame)) = known {
-                Bytes::clone(frame)
-            } else {
-                // Count the size of each distinct encoding of the event once. A connection receives each encoding at
-                // most once, so the sum is an upper bound on the bytes sent to any one connection.
-                let Some(frame) = link.sink.encode_event(announcement, number, form) else {
-                    return;
-                };
-                bytes += frame.len();
-                if frames.len() < FRAMES {
-                    frames.push((key, frame.clone()));
-                }
-                frame
-            };
-            self.unwritten.send(link, frame);
-            pushed += 1;
         });
         if pushed > 0 {
             self.service.context.metrics.pushed(pushed);
         }
-        (pushed, bytes)
+        (pushed, frames.bytes)
     }
 
     /// Queues the part of a large response that a helper thread has encoded, if it is ready.
@@ -250,9 +256,11 @@ impl Hub {
             (topic.clone(), *after)
         };
         let is_state_behind = history.newest() > users.revision();
-        if is_state_behind && (topic.wants_messages() || !topic.can_resume(after, &applied)) {
+        let needs_state = topic.wants_messages() || !topic.keys.is_all();
+        if is_state_behind && (needs_state || !topic.can_resume(after, &applied)) {
             // The replay needs the stored messages and eviction records in the shard's copy of the state, which is
-            // older than the changes now being sent to subscribers. Wait until that copy is updated.
+            // older than the changes now being sent to subscribers. Wait until that copy is updated. Key prefixes
+            // need whole commits, which the history then has too.
             self.parked.borrow_mut().push((Rc::clone(link), number));
             return 1;
         }
@@ -286,6 +294,10 @@ impl Hub {
         }
         if live {
             examined += size_of_filter(&topic.filter).max(1);
+            if state.subscriptions.get(&number).is_some_and(|it| it.has_skipped) {
+                drop(state);
+                progress::report(link, after);
+            }
         } else if missed.is_empty() {
             state.catching_up.push_back(number);
         } else {
@@ -307,7 +319,9 @@ impl Hub {
     ) -> usize {
         let State { users, history } = &*self.applied.borrow();
         let (mut pushed, mut read) = (0, 0);
-        for revision in revisions.iter().take(max).take_while(|_| link.state().is_low()) {
+        while let Some(revision) =
+            revisions.get(read).filter(|_| read < max && link.state().is_low())
+        {
             read += 1;
             let event = history.get(*revision, users.messages()).and_then(|past| match past {
                 Past::Changed(change) => {
@@ -325,12 +339,17 @@ impl Hub {
                     .receives(link, topic, stored)
                     .then(|| Announcement::new(Arc::clone(stored).into())),
             });
-            if let Some(event) = event
-                && let form = link.sink.event_form(&event, number)
-                && let Some(frame) = link.sink.encode_event(&event, number, form)
-            {
+            let Some(event) = event else { continue };
+            if !follows(&topic.keys, &event) {
+                link.state().subscriptions.entry(number).and_modify(|it| it.has_skipped = true);
+                continue;
+            }
+            let (variant, further) =
+                replayed_variant(link, &topic.keys, &event, history, revisions.len() - read);
+            read += further.len();
+            if let Some(frame) = Frames::new(&event, &further).next(link, number, variant) {
                 link.send(frame);
-                pushed += 1;
+                pushed += 1 + further.len() as u64;
             }
         }
         self.service.context.metrics.pushed(pushed);
@@ -390,8 +409,6 @@ impl Hub {
 /// The work limit for replaying missed events to one connection before other connections get a turn. Each change
 /// examined and each index entry added counts as 1.
 const CATCH_UP: usize = 1024;
-/// How many distinct encodings of one change are cached during fan-out. Further ones are encoded each time.
-const FRAMES: usize = 64;
 /// Maximum event bytes queued for a connection before the shard yields so that sockets can write. It is far below
 /// the send queue's capacity, yet large enough to batch many events.
 const ANNOUNCED_BYTES: usize = 64 * 1024;

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use rollcall_replica::Users;
+use rollcall_replica::directory::KeyPrefixes;
 use rollcall_shared::id::{Revision, SubscriptionId};
 use rollcall_shared::wire::{Error, Subscribe};
 
@@ -69,13 +70,12 @@ impl Position<'_> {
             deletions: false,
             edits: false,
             state: false,
+            keys: KeyPrefixes::default(),
             inbox: None,
         };
         let number = account(link, &topic, bytes);
         self.hub.subscriptions.borrow_mut().insert(&topic, number, link);
-        link.state()
-            .subscriptions
-            .insert(number, Box::new(Subscription { topic, feed: Feed::Live, bytes }));
+        link.state().subscriptions.insert(number, Subscription::new(topic, Feed::Live, bytes));
         self.hub.count_subscriptions(1, 0);
         number
     }

@@ -1,12 +1,14 @@
 //! The interface through which the service reaches a protocol without depending on it.
 
 use std::any::Any;
+use std::cell::RefMut;
 
 use bytes::Bytes;
 use rollcall_replica::Change;
 use rollcall_shared::id::{RequestId, Revision, SubscriptionId};
 use rollcall_shared::wire::Error;
 use rollcall_shared::wire::compact::Form;
+use rollcall_shared::wire::compact::state::StateEncoder;
 
 use super::Link;
 use crate::access::Access;
@@ -28,6 +30,12 @@ pub(crate) trait Sink: Any {
     /// Encodes an event, unless the protocol cannot express it. The frame is shared by all connections with the
     /// same sink type, subscription number and form.
     fn encode_event(&self, _: &Announcement, _: SubscriptionId, _: Form) -> Option<Bytes> {
+        None
+    }
+
+    /// The connection's context for compact state events, if its client accepts them. They bypass
+    /// [`Sink::encode_event`], because one can stand for several changes.
+    fn state_encoder(&self) -> Option<RefMut<'_, StateEncoder>> {
         None
     }
 

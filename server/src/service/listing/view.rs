@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use rollcall_replica::command::EntryId;
-use rollcall_replica::directory::StateVersion;
+use rollcall_replica::directory::{KeyPrefixes, StateVersion};
 use rollcall_replica::{Change, Event, User, Users};
 use rollcall_shared::id::{Revision, RoomName, StateKey, Username};
 use rollcall_shared::wire::StateEntry;
@@ -58,6 +58,7 @@ struct Unsent {
     users: Arc<Users>,
     members: VecDeque<(Members, Section<Username, User>)>,
     entries: VecDeque<(RoomName, Section<StateKey, StateVersion>)>,
+    keys: KeyPrefixes,
     /// The size of the unsent messages, which the response holds.
     message_bytes: usize,
     /// An upper bound for the size of the messages that the state has dropped or replaced since the snapshot.
@@ -80,17 +81,27 @@ impl View {
             users: Arc::new(users.clone()),
             members: members.into_iter().map(|members| (members, Section::new())).collect(),
             entries: VecDeque::new(),
+            keys: KeyPrefixes::default(),
             message_bytes,
             dropped_bytes: 0,
         });
         Self(Arc::new(Shared { unsent, bytes: AtomicUsize::new(0) }))
     }
 
-    /// Adds the state entries of these distinct rooms. Returns their size, as for the limit `room_state_bytes`.
-    pub(super) fn add_state(&self, rooms: &[RoomName]) -> usize {
+    /// See [`Listing::add_state`](super::Listing::add_state).
+    pub(super) fn add_state(&self, rooms: &[RoomName], keys: &KeyPrefixes) -> usize {
         let mut unsent = self.lock();
         unsent.entries = rooms.iter().map(|room| (room.clone(), Section::new())).collect();
-        rooms.iter().map(|room| unsent.users.state().room_bytes(room)).sum()
+        unsent.keys = keys.clone();
+        let state = unsent.users.state();
+        let mut budget = if keys.is_all() { 0 } else { MEASURED_ENTRIES };
+        let measure = |room: &RoomName| {
+            let id = |key: &StateKey| EntryId { room: room.clone(), key: key.clone() };
+            let entries = state.versions(room, keys, None).take(budget).inspect(|_| budget -= 1);
+            let bytes = entries.map(|(key, version)| version.bytes(&id(key))).sum();
+            if budget > 0 { bytes } else { state.room_bytes(room) }
+        };
+        rooms.iter().map(measure).sum()
     }
 
     pub(super) fn follower(&self) -> Follower {
@@ -147,9 +158,10 @@ impl View {
     /// Passes the current room's remaining state entries to the callback `take` until it refuses one. The next call
     /// starts with the refused entry. Returns whether the room has no entries left.
     pub(crate) fn take_entries(&self, mut take: impl FnMut(&StateEntry) -> bool) -> bool {
-        self.update(|Unsent { revision, users, entries, .. }| {
+        self.update(|Unsent { revision, users, entries, keys, .. }| {
             let Some((room, section)) = entries.front_mut() else { return true };
-            let current = users.state().versions(room, section.after.as_ref());
+            let (room, after) = (room.clone(), section.after.clone());
+            let current = users.state().versions(&room, keys, after.as_ref());
             let current = current.filter(|(_, version)| version.revision() <= *revision);
             section.take(current, |key, version| take(&version.to_wire(key)))
                 && entries.pop_front().is_some()
@@ -258,15 +270,16 @@ impl Unsent {
     }
 
     fn save_entries(&mut self, changed: &Changed) {
-        let Self { revision, users, entries, .. } = self;
+        let Self { revision, users, entries, keys: followed, .. } = self;
         for (room, section) in entries {
             let Some(keys) = changed.entries.get(&*room) else { continue };
             let start = section.after.clone().map_or(Unbounded, Excluded);
             for (key, _) in keys.range((start, Unbounded)).filter(|(_, at)| **at > users.revision())
             {
                 let id = EntryId { room: room.clone(), key: key.clone() };
-                if let Some(old) =
-                    users.state().version(&id).filter(|it| it.revision() <= *revision)
+                if followed.contains(key)
+                    && let Some(old) =
+                        users.state().version(&id).filter(|it| it.revision() <= *revision)
                 {
                     let bytes = old.bytes(&id);
                     section.save(key, old, bytes);
@@ -332,3 +345,7 @@ fn is_older(user: &User, revision: Revision) -> bool {
 fn dropped_bytes(users: &Users) -> u64 {
     users.messages().total_bytes().saturating_sub(users.messages().bytes() as u64)
 }
+
+/// How many entries of a snapshot with key prefixes are measured one by one, which blocks the shard. Beyond them, rooms
+/// count in full.
+const MEASURED_ENTRIES: usize = 4096;

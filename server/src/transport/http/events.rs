@@ -99,11 +99,18 @@ fn subscription(query: &Query<'_>) -> Result<Subscribe, Error> {
         (1.., None, user) => Filter::Rooms(RoomSet::new(rooms).user(user)),
         _ => return Err(Error::in_field("room", "specify room, user, both, or only prefix")),
     };
+    // An older server would ignore `state_prefixes` and send all keys, but it refuses this value of `state`.
+    let prefixes = Some(query.list("state_prefixes")?).filter(|list| !list.is_empty());
+    if prefixes.is_some() != (query.text("state")?.as_deref() == Some("prefixes")) {
+        let message = "state_prefixes and state=prefixes need each other; specify both or neither";
+        return Err(Error::in_field("state_prefixes", message));
+    }
     Ok(Subscribe::new(filter)
         .messages(query.value("messages")?.unwrap_or(0))
         .presence(query.value("presence")?)
         .edits(query.value("edits")?)
-        .state(query.value("state")?)
+        .state(if prefixes.is_some() { Some(true) } else { query.value("state")? })
+        .state_prefixes(prefixes)
         .deletions(true))
 }
 

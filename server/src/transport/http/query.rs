@@ -44,6 +44,12 @@ impl Query<'_> {
         values.map(|value| parse(name, &json::text(&form_decoded(name, value)?))).collect()
     }
 
+    /// Like [`Self::names`], but also passes empty values to the parser.
+    pub(super) fn list<T: Json>(&self, name: &str) -> Result<Vec<T>, Error> {
+        let values = self.encoded(name);
+        values.map(|value| parse(name, &json::text(&form_decoded(name, value)?))).collect()
+    }
+
     fn encoded<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs =
             self.0.query().unwrap_or_default().split('&').filter_map(|it| it.split_once('='));

@@ -21,6 +21,7 @@ pub(super) fn describe_update(update: &StateUpdate) -> String {
             format!("state@{revision}{}", rooms.iter().map(room).collect::<String>())
         }
         StateUpdate::Commit(all) => format!("commit{}", all.iter().map(change).collect::<String>()),
+        StateUpdate::Progress(revision) => format!("progress {revision}"),
     }
 }
 
@@ -236,4 +237,19 @@ fn a_commit_above_the_message_limit_is_not_sent() {
     let change = format!(r#"{{"room":"a","key":"k","set":"{}"}}"#, "x".repeat(100_000));
     call(&mut rig, RequestKind::Commit, &format!(r#"{{"changes":[{change},{change},{change}]}}"#));
     rig.expect(&["done 1 too_large"]);
+}
+
+#[test]
+fn progress_moves_the_position_only_between_commits() {
+    let mut rig = subscribed();
+    let progress = |rig: &mut Rig, revision: u64| {
+        rig.push(1, "Progress", &format!(r#"{{"subscription":1,"revision":{revision}}}"#));
+    };
+    append(&mut rig, 1, "a", 11, true);
+    progress(&mut rig, 12);
+    append(&mut rig, 1, "a", 13, false);
+    progress(&mut rig, 13);
+    progress(&mut rig, 20);
+    append(&mut rig, 1, "a", 20, false);
+    assert_eq!(events(&mut rig), ["commit 11 13", "progress 20"]);
 }

@@ -4,6 +4,8 @@
 //! name, on the condition that the counter is unchanged since the writer read it. So exactly one writer must succeed
 //! for each value, and a conflict is valid only if another writer succeeded.
 
+pub mod prefix;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};

@@ -1,12 +1,11 @@
 //! One version of a state entry, for a reader that must keep it after the state has moved on.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use rollcall_shared::id::{Revision, RoomName, StateKey};
 use rollcall_shared::wire::{self, Encoding};
 
-use super::{Entry, RoomStates, entry_bytes};
+use super::{Entry, KeyPrefixes, RoomStates, entry_bytes};
 use crate::command::EntryId;
 
 /// An immutable version of a state entry. It shares its value with the state, and keeps nothing else alive.
@@ -47,19 +46,15 @@ impl RoomStates {
         self.entries.get(id).cloned().map(StateVersion)
     }
 
-    /// The current versions of a room's entries whose keys sort after `after`, in order.
+    /// The current versions of a room's entries whose keys are among `keys` and sort after `after`, in order. It
+    /// visits no other entries.
     pub fn versions<'a>(
         &'a self,
-        room: &RoomName,
-        after: Option<&StateKey>,
-    ) -> impl Iterator<Item = (&'a StateKey, StateVersion)> + use<'a> {
-        let room = room.clone();
-        let start = after.map_or_else(
-            || Included(EntryId::first_of(&room)),
-            |key| Excluded(EntryId { room: room.clone(), key: key.clone() }),
-        );
-        let entries =
-            self.entries.range((start, Unbounded)).take_while(move |(id, _)| id.room == room);
+        room: &'a RoomName,
+        keys: &'a KeyPrefixes,
+        after: Option<&'a StateKey>,
+    ) -> impl Iterator<Item = (&'a StateKey, StateVersion)> {
+        let entries = keys.iter().flat_map(move |prefix| self.select(room, prefix, after));
         entries.map(|(id, entry)| (&id.key, StateVersion(Arc::clone(entry))))
     }
 }

@@ -2,6 +2,7 @@
 
 use rollcall_replica::Format;
 use rollcall_replica::command::{Call, Commit, EntryId, Operation, Write};
+use rollcall_replica::directory::KeyPrefixes;
 use rollcall_shared::id::SubscriptionId;
 use rollcall_shared::meta::{Data, Meta};
 use rollcall_shared::wire::{Filter, Presence, Unsubscribe};
@@ -93,7 +94,7 @@ fn set() -> Operation {
 fn read(scene: &mut Scene, filter: &Filter, between: impl Fn(&mut Scene)) -> Vec<String> {
     let users = scene.backend.state().users.clone();
     let mut listing = Listing::subscribed(SubscriptionId(1), filter, None, &users, None);
-    listing.add_state(filter.rooms());
+    listing.add_state(filter.rooms(), &KeyPrefixes::default());
     scene.shard.hub.follow_snapshot(&scene.link, listing.follower());
     let mut items = Vec::new();
     loop {
