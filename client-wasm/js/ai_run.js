@@ -127,15 +127,18 @@ class Run {
    * @returns {Promise<Ending>}
    */
   async #read(reader) {
+    /** @type {Set<string>} */
+    const openParts = new Set();
     for (let isFirst = true; ; isFirst = false) {
       if (this.#unwritten > BUFFER_LENGTH) await this.#waiters.until(() => this.#unwritten <= BUFFER_LENGTH, { signal: this.signal });
       const { done, value: chunk } = await reader.read();
-      if (done) return { status: "done" };
+      if (done) return openParts.size > 0 ? failed(new Error("the model's stream ended inside a part of the answer")) : { status: "done" };
       if (typeof chunk?.type !== "string") throw invalid("stream", `yields ${describe(chunk)} without a type; pass the result of toUIMessageStream()`);
       if (chunk.type === "error") return failed(new Error(chunk.errorText), String(chunk.errorText));
       // This was no stop, which ends the writes first, but for example a timeout.
       if (chunk.type === "abort") return failed(new Error(`the model's stream was aborted: ${chunk.reason}`));
       if (chunk.type === "finish" && chunk.finishReason === "error") return failed(new Error('the model finished with the reason "error"'));
+      trackParts(openParts, chunk);
       if (isFirst) this.#log.add(this.#opening(chunk));
       if (!isFirst || chunk.type !== "start") this.#log.add(chunk);
       this.#waiters.notify();
@@ -179,6 +182,18 @@ class Run {
   get #unwritten() {
     return this.#log.text.length - this.#store.stored;
   }
+}
+
+/**
+ * Keeps the parts that have started and not ended. If a model's stream just closes, the AI SDK reports no error, but the
+ * finish reason "other".
+ * @param {Set<string>} open
+ * @param {Chunk} chunk
+ */
+function trackParts(open, { type, id, toolCallId, finishReason }) {
+  const [, kind, edge] = /^(text|reasoning|tool-input)-(start|end|available|error)$/.exec(type) ?? [];
+  if (kind) open[edge === "start" ? "add" : "delete"](`${kind} ${id ?? toolCallId}`);
+  else if (type === "start-step" || type === "reset-step" || (type === "finish" && finishReason !== "other")) open.clear();
 }
 
 /** @param {RunApi} api */

@@ -35,7 +35,7 @@ async function meter(t) {
 async function replay(t, chunks) {
   const app = new App(t);
   const [run, input] = [await startRun(api, app.room, { lease_s: 60 }), source()];
-  input.add(...chunks);
+  input.add(...chunks, { type: "finish" });
   input.close();
   let saved;
   assert.deepEqual(await run.pipe(input.stream, { onEnd: ({ message }) => (saved = message) }), { status: "done" });
@@ -247,6 +247,7 @@ describe("failures", { concurrency: 4 }, () => {
     "an error part": (model) => (model.add({ type: "error", error: new Error("secret") }), model.finish()),
     "a broken stream": (model) => model.fail(new Error("secret")),
     "the finish reason": (model) => model.finish("error"),
+    "a stream that just ends": (model) => model.close(),
   })) {
     test(`a model error through ${name} is an error on every device, also after a reload`, async (t) => {
       const app = new App(t);
@@ -338,6 +339,14 @@ describe("failures", { concurrency: 4 }, () => {
     const [run, input] = [await startRun(api, "ann/aborted", { lease_s: 60 }), source()];
     input.add({ type: "abort", reason: "timeout" });
     assert.equal((await run.pipe(input.stream)).status, "failed");
+  });
+
+  test("an answer with whole parts is finished for any other reason", async (t) => {
+    const app = new App(t);
+    const device = await app.open();
+    device.chat.sendMessage({ text: "question" });
+    (await app.model()).say("whole").finish("other");
+    assert.deepEqual(await app.runs[0].result, { status: "done" });
   });
 
   test("a room has one active run until it is saved, and a late stop spares the next", async (t) => {
