@@ -64,7 +64,7 @@ export async function runCases({ name: room, server, lossy, closed, silent, secr
   equal((await retried.commit({ changes: [{ room: once, key: "n", increment: 4 }] })).values, [7]);
   await fails(connect({ servers: lossy }).publish({ room: once, data: 4 }, { atMostOnce: true }), "outcome_unknown", undefined);
   equal(await history(once), [1, 2, 4]);
-  await fails(connect({ servers: silent, timeout: 200 }).publish({ room, data: 1 }), "timeout", undefined);
+  await fails(connect({ servers: silent, token, timeout: 200 }).publish({ room, data: 1 }), "timeout", undefined);
   // workerd reports a refused connection like a broken one.
   if (!room.startsWith("workerd")) await connect({ servers: [closed, closed, closed, server] }).publish({ room, data: 1 }, { atMostOnce: true });
 
