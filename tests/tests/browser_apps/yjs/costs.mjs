@@ -41,7 +41,8 @@ test("opening applies a document once, and typing neither encodes it nor sends o
   }
   assert.ok(calls.write < 2500, `${calls.write} items were encoded`);
   assert.ok(merges.every((bytes) => bytes < 3), `merges took ${merges} bytes for each keystroke`);
-  assert.ok(keys.slice(1).every((key) => key.length <= 13), keys.join());
+  // The first write has no revision to name its key after, and neither has the first one beside a merge.
+  assert.ok(keys.filter((key) => key.length > 13).length <= 2, keys.join());
   assert.equal(new Set(keys).size, keys.length);
 });
 

@@ -68,6 +68,16 @@ describe("the interface", { concurrency: true }, () => {
     await until(() => bob.provider.status === "disconnected");
   });
 
+  test("works with a handle that follows only its keys, and refuses one that misses some", async (t) => {
+    const handle = { statePrefixes: ["yjs/"] };
+    const [ann, bob] = [await open(t, "prefix", "ann", undefined, { handle }), await open(t, "prefix", undefined, undefined, { handle })];
+    await ann.room.state.set("title", "Plan");
+    ann.text.insert(0, "a".repeat(200_000));
+    await ann.provider.flush();
+    await until(() => bob.text.length === 200_000);
+    await assert.rejects(open(t, "prefix", "eve", undefined, { handle: { statePrefixes: ["yjs/a"] } }), { code: "invalid_argument", message: /statePrefixes/ });
+  });
+
   test("a read-only member has a caret, and neither writes nor reports its local changes", async (t) => {
     const ann = await open(t, "view", "ann");
     const vic = await open(t, "view", "vic", undefined, { readOnly: true });
