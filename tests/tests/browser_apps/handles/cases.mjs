@@ -69,7 +69,8 @@ for (const [name, wrap] of Object.entries(WRAPPERS)) {
     wrap(provider.awareness).setLocalStateField("color", "red");
     doc.getText().insert(0, "x");
     await provider.flush();
-    assert.deepEqual([provider.saved, room.state.size, provider.awareness.getLocalState()], [true, 2, { color: "red" }]);
+    const updates = room.state.entries("yjs/").filter(([key]) => !key.includes("awareness"));
+    assert.deepEqual([provider.saved, updates.length, provider.awareness.getLocalState()], [true, 1, { color: "red" }]);
     if (wrap !== deep) assert.equal(provider.doc, doc);
     provider.destroy();
     await Promise.all([room.leave(), watch.unsubscribe()]);
