@@ -29,7 +29,7 @@ export function findMissing(log, { doc, prefix }) {
 /**
  * Plans the write of everything that a document has and the room lacks.
  * @param {UpdateLog} log
- * @param {Document} document With `isFull`, every stored update must have been applied to it.
+ * @param {Document} document
  * @param {boolean} isFull Whether the room refuses growth, so that the write should also free space.
  * @returns {Write | undefined}
  */
@@ -41,8 +41,10 @@ export function planDifference(log, document, isFull) {
   const known = Y.encodeStateVector(new Map(clocks));
   const update = Y.encodeStateAsUpdate(doc, known);
   if (update.length <= PART_BYTES && !isFull) return { prefix, update };
+  // A subdocument that is no longer followed lacks later updates, which its write must not replace without their content.
+  const stored = isFull ? log.updates(prefix).map(concatenate) : [];
   // An undo manager retains deleted content, which another document discards.
-  const collected = build([Y.encodeStateAsUpdate(doc)], doc.gc);
+  const collected = build([...stored, Y.encodeStateAsUpdate(doc)], doc.gc);
   const whole = isFull ? Y.encodeStateAsUpdate(collected) : undefined;
   if (whole && whole.length <= log.commitBytes) return { prefix, update: whole, replaces: keysOf(log.updates(prefix)), dropsVersions: doc.gc };
   return { prefix, update: Y.encodeStateAsUpdate(collected, known) };

@@ -217,7 +217,7 @@ export class Writer {
     /** @type {Write[]} */
     const writes = this.#host.keepVersions && !log.keepsVersions ? [{ prefix: PREFIX, keepsVersions: true }] : [];
     for (const [document, queue] of updates) {
-      const isFull = this.#refusal?.code === "too_large" && !document.doc.isDestroyed;
+      const isFull = this.#refusal?.code === "too_large";
       const write = queue ? { prefix: document.prefix, update: mergeUpdates(queue) } : planDifference(log, document, isFull);
       if (write) writes.push(write);
       if (write?.update) updates.set(document, [write.update]);

@@ -127,6 +127,28 @@ describe("saving", { concurrency: true }, () => {
     }
   });
 
+  test("a write that frees space keeps the edits that its subdocument no longer received", async (t) => {
+    const [ann, page] = [await open(t, "stale", "ann"), new Y.Doc({ autoLoad: true })];
+    ann.doc.getMap("docs").set("page", page);
+    await ann.provider.flush();
+    const bob = await open(t, "stale", "bob");
+    let isFull = true;
+    intercept(ann, () => {
+      if (isFull) throw Object.assign(new Error("room_state_bytes"), { code: "too_large" });
+    });
+    page.getText("ann").insert(0, "a");
+    await assert.rejects(ann.provider.flush(), { code: "too_large" });
+    await open(t, "stale-page", "ann", page);
+    bob.doc.getMap("docs").get("page").getText("bob").insert(0, "b");
+    await bob.provider.flush();
+    bob.provider.destroy();
+    await until(() => ann.room.state.entries("yjs/sub/").length > 0);
+    isFull = false;
+    await ann.provider.flush();
+    const stored = (await open(t, "stale")).doc.getMap("docs").get("page");
+    assert.deepEqual(["ann", "bob"].map((name) => stored.getText(name).toString()), ["a", "b"]);
+  });
+
   test("saves hundreds of subdocuments in few commits", async (t) => {
     const ann = await open(t, "many", "ann");
     let commits = 0;
