@@ -7,7 +7,7 @@ import { codes, connect, erase, intercept, open, storedBytes, until } from "./su
 
 const read = async (t, name) => (await open(t, name)).text.toString();
 
-describe("saving", { concurrency: true }, () => {
+describe("saving", { concurrency: 4 }, () => {
   for (const [what, choose] of Object.entries({ all: (keys) => keys, one: (keys) => keys.slice(0, 1) })) {
     test(`stores the document again when a member deletes ${what} of its entries`, async (t) => {
       const name = `erased-${what}`;

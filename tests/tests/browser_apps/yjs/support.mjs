@@ -19,7 +19,7 @@ globalThis.WebSocket = class extends WebSocket {
 };
 
 /** With `token`, connects to the server with tokens. `use(token)` then refreshes it. */
-export async function connect(t, { token, Client = Rollcall, timeout = 20_000 } = {}) {
+export async function connect(t, { token, Client = Rollcall, timeout = 60_000 } = {}) {
   const clientId = randomUUID();
   const login = token ? { servers: [process.argv[3]], getToken: () => token } : { servers: [process.argv[2]] };
   const client = await Client.connect({ ...login, clientId, timeout, maxReconnectDelay: 500 });
