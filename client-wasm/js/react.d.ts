@@ -56,7 +56,7 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   keepOnReload?: boolean | undefined;
   /** Load and follow the room's state. */
   state?: boolean | undefined;
-  /** With `state`, follow only the keys that start with one of these prefixes. */
+  /** Follow only the keys that start with one of these prefixes. It implies `state`. */
   statePrefixes?: readonly string[] | undefined;
 }
 
@@ -100,12 +100,18 @@ export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedStat
   editMessage: Room<Data>["edit"];
   /** The room's entries by key. It is empty until connected, and without the option `state`. */
   state: StateObject<Value>;
+  /** `state` with this client's pending writes applied. Bind inputs to it: it changes during `setState`, and rolls back if that fails. */
+  optimisticState: StateObject<Value>;
+  /** The keys with a write that `state` does not show yet. */
+  pendingKeys: readonly string[];
   /** The revision of an entry in this render's `state`, or 0 if it is absent. Pass it as `ifRevision`. */
   revisionOf(key: StateKey<Value>): number;
   /** Like `room.state.set`. `undefined` deletes the entry. */
   setState<Key extends StateKey<Value>, Given = JsonLike>(key: Key, value: Writable<ValueAt<Value, Key>, Given> | undefined, options?: SetOptions): Promise<{ revision: number }>;
   /** Like `room.state.append`. */
   appendState: SharedState<Value>["append"];
+  /** Like `room.state.increment`. */
+  incrementState: SharedState<Value>["increment"];
   /** Like `room.state.commit`. */
   commit: SharedState<Value>["commit"];
 }

@@ -69,7 +69,7 @@ function readRoom(hook, room, options) {
   const meta = options?.meta;
   /** @type {RoomsOptions} */
   const { as, history = 0, device, keepOnReload = false, state = false, statePrefixes, onMessage } = readOptions(hook, meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
-  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state, ...(statePrefixes && { statePrefixes }) };
+  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state, ...(statePrefixes !== undefined && { state: true, statePrefixes }) };
   return { source, key: toKey(source), meta, onMessage };
 }
 

@@ -111,7 +111,8 @@ export class Connection {
 
   /** @param {Feed[]} feeds Two feeds. With different options, they can still share a registration. */
   #isSameMember(...feeds) {
-    const [a, b] = feeds.map(({ source }) => `${source.room} ${source.as} ${source.device ?? this.client?.device}`);
+    const client = /** @type {{ device?: string } | null} */ (this.client);
+    const [a, b] = feeds.map(({ source }) => `${source.room} ${source.as} ${source.device ?? client?.device}`);
     return a === b;
   }
 

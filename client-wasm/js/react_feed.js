@@ -6,12 +6,12 @@ import { findLoss } from "./values.js";
 /** @import { Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomEdit } from "rollcall-client" */
 /** @import { RoomMessage, RoomState } from "rollcall-client/react" */
 /** @typedef {{ room?: string, user?: string, as?: string, history: number, device?: string, keepOnReload?: boolean, state?: boolean, statePrefixes?: readonly string[] }} Source Without `room`: notifications. */
-/** @typedef {Pick<RoomState, "members" | "messages" | "status" | "error" | "state" | "truncated" | "handle">} Snapshot */
+/** @typedef {Pick<RoomState, "members" | "messages" | "status" | "error" | "state" | "truncated" | "handle"> & { pending: ReadonlyMap<string, any> }} Snapshot `pending` has the optimistic value of each key with pending writes. */
 /** @typedef {{ onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber */
 /** @typedef {Parameters<Room["update"]>[0]} Registration */
 
 /** @type {Snapshot} */
-export const IDLE = { members: [], messages: [], status: "idle", error: null, state: toObject([]), truncated: false, handle: null };
+export const IDLE = { members: [], messages: [], status: "idle", error: null, state: toObject([]), truncated: false, handle: null, pending: new Map() };
 /** @type {Snapshot} */
 export const CONNECTING = { ...IDLE, status: "connecting" };
 
@@ -53,6 +53,7 @@ export class Feed {
   #isOpening = false;
   #isClosed = false;
   #hasStateChanged = false;
+  #hasPendingChanged = false;
   /** @type {Partial<Record<"close" | "retry" | "publish", ReturnType<typeof setTimeout>>>} */
   #timers = {};
 
@@ -204,6 +205,7 @@ export class Feed {
     handle.on("evicted", ({ messages }) => this.#remove(messages));
     handle.on("state", this.#onStateChanged);
     this.#hasStateChanged = Boolean(this.#source.state);
+    if (this.#source.state) handle.state.optimistic.onChange(({ cause }) => handle === this.#handle && this.#onPendingChanged(cause));
     handle.on("error", (error) => (error.field === "sub" ? this.changeUser() : this.#fail(error)));
     this.#set({ status: "connected", error: null });
     if (registration !== this.#registration) this.#sendRegistration();
@@ -239,6 +241,14 @@ export class Feed {
     this.#hasStateChanged = true;
     this.#set({});
   };
+
+  /** @param {"write" | "server"} cause */
+  #onPendingChanged(cause) {
+    this.#hasPendingChanged = true;
+    // React resets a controlled input, and with it the caret, unless its value changes during the input event.
+    if (cause === "write") this.#publish();
+    else this.#set({});
+  }
 
   /** @param {RollcallEvents["state"]} event */
   #onState = ({ state, code = "closed" }) => {
@@ -288,7 +298,12 @@ export class Feed {
       this.#next = { ...this.#next, state: toObject(entries) };
       REVISIONS.set(this.#next.state, new Map(entries.map(([key]) => [key, state.revision(key)])));
     }
-    this.#hasStateChanged = false;
+    if (this.#hasPendingChanged || !this.#handle) {
+      const view = this.#handle?.state.optimistic;
+      const pending = new Map(view?.pendingKeys.map((key) => [key, view.get(key)]));
+      this.#next = { ...this.#next, pending: pending.size > 0 ? pending : IDLE.pending };
+    }
+    this.#hasStateChanged = this.#hasPendingChanged = false;
     this.snapshot = { ...this.#next, members: this.#handle?.members ?? IDLE.members, truncated: this.#handle?.truncated ?? false, handle: this.#handle ?? null };
     for (const { onChange } of [...this.#subscribers]) onChange();
   }

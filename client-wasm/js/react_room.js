@@ -1,7 +1,7 @@
 // What `useRoom` returns for one room: a feed's snapshot, and functions that keep their identity.
 
 import { failure } from "./arguments.js";
-import { revisionIn } from "./react_feed.js";
+import { revisionIn, toObject } from "./react_feed.js";
 
 /** @import { Room } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
@@ -9,7 +9,7 @@ import { revisionIn } from "./react_feed.js";
 
 export class RoomResults {
   #actions;
-  /** @type {{ snapshot: Snapshot, result: RoomState } | undefined} */
+  /** @type {{ snapshot: Snapshot, result: RoomState, overlay: () => RoomState["state"] } | undefined} */
   #last;
 
   /** @param {() => Feed | undefined} find */
@@ -21,18 +21,40 @@ export class RoomResults {
   of(snapshot) {
     const last = this.#last;
     if (last?.snapshot === snapshot) return last.result;
-    const { state } = snapshot;
+    const { pending, ...shown } = snapshot;
+    const { state } = shown;
     /** @type {RoomState["revisionOf"]} */
     const revisionOf = last?.snapshot.state === state ? last.result.revisionOf : (key) => revisionIn(state, key);
-    this.#last = { snapshot, result: { ...snapshot, ...this.#actions, revisionOf } };
-    return this.#last.result;
+    const pendingKeys = last?.snapshot.pending === pending ? last.result.pendingKeys : [...pending.keys()];
+    const overlay = last?.snapshot.pending === pending && last.snapshot.state === state ? last.overlay : createOverlay(state, pending);
+    const result = {
+      ...shown,
+      ...this.#actions,
+      revisionOf,
+      pendingKeys,
+      get optimisticState() {
+        return overlay();
+      },
+    };
+    this.#last = { snapshot, result, overlay };
+    return result;
   }
+}
+
+/**
+ * Copies the state only if a component reads the result.
+ * @param {Snapshot["state"]} state
+ * @param {Snapshot["pending"]} pending
+ */
+function createOverlay(state, pending) {
+  let merged = pending.size === 0 ? state : undefined;
+  return () => (merged ??= toObject([...new Map([...Object.entries(state), ...pending])].filter(([, value]) => value !== undefined)));
 }
 
 /**
  * All functions reach the handle by the same path, so that the server applies their writes in the order of the calls.
  * @param {() => Feed | undefined} find
- * @returns {Omit<RoomState, keyof Snapshot | "revisionOf">}
+ * @returns {Omit<RoomState, keyof Snapshot | "revisionOf" | "optimisticState" | "pendingKeys">}
  */
 function createActions(find) {
   /** @type {(work: (feed: Feed) => Promise<any>) => Promise<any>} */
@@ -61,6 +83,7 @@ function createActions(find) {
       return withHandle(({ state }) => state.delete(key, others));
     },
     appendState: (key, text, options) => withHandle(({ state }) => state.append(key, text, options)),
+    incrementState: (key, by, options) => withHandle(({ state }) => state.increment(key, by, options)),
     commit: (commit) => withHandle(({ state }) => state.commit(commit)),
   };
 }

@@ -3,8 +3,10 @@
 import { checkJson, describe, invalid, readStrictOptions, toName } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
 import { bindHandle } from "./handle.js";
+import { OptimisticState, PendingWrites } from "./optimistic.js";
 import { checkInteger, readCommit } from "./requests.js";
 import { FollowedKeys } from "./state_prefixes.js";
+import { compareCodePoints } from "./values.js";
 
 /** @import { Options } from "./arguments.js" */
 /** @typedef {{ value: unknown, revision: number }} Entry */
@@ -19,6 +21,8 @@ export class StateStore {
   /** @type {Map<string, SharedState>} */
   #views = new Map();
   #followed;
+  /** @type {Map<string, PendingWrites>} */
+  #pending = new Map();
   #revision = 0;
   /** @type {Set<{ revision: number, wake: () => void }>} */
   #waiting = new Set();
@@ -32,7 +36,9 @@ export class StateStore {
     for (const { room } of snapshot.rooms ?? []) {
       const entries = new Map();
       this.#rooms.set(room, entries);
-      this.#views.set(room, new SharedState(entries, this.#followed, (commit) => this.#commit(readCommit(commit, room), send)));
+      const pending = new PendingWrites(entries);
+      this.#pending.set(room, pending);
+      this.#views.set(room, new SharedState(entries, this.#followed, (commit) => this.#commit(readCommit(commit, room), send), new OptimisticState(pending, this.#followed)));
     }
     this.apply(snapshot);
   }
@@ -56,17 +62,21 @@ export class StateStore {
     const events = [...changed.values(), ...rooms.flatMap(({ room, entries }) => this.#replace(room, entries, revision))];
     for (const event of events.slice(0, -1)) event.more = true;
     this.#advance(revision);
+    // After a snapshot, no event of an earlier write follows, and revisions may have restarted.
+    this.#settle(rooms.length > 0 ? Infinity : revision, events);
     return events;
   }
 
   /** Records that no further update will arrive. */
   end() {
     this.#advance(Infinity);
+    this.#settle(Infinity);
   }
 
   /** Discards all entries, without events. */
   clear() {
     for (const entries of this.#rooms.values()) entries.clear();
+    for (const { queues } of this.#pending.values()) queues.clear();
   }
 
   /**
@@ -76,6 +86,8 @@ export class StateStore {
   remove(room) {
     this.#rooms.get(room)?.clear();
     this.#rooms.delete(room);
+    this.#pending.get(room)?.queues.clear();
+    this.#pending.delete(room);
   }
 
   /**
@@ -132,7 +144,7 @@ export class StateStore {
    * @param {(commit: Options) => Promise<{ revisions: number[] }>} send
    */
   async #commit(commit, send) {
-    const result = await send(commit);
+    const result = await this.#showPending(commit.changes ?? [], send(commit));
     const isFollowed = (commit.changes ?? []).map(({ room, key }) => this.#rooms.has(String(room)) && this.#followed.has(String(key)));
     const revision = result.revisions[isFollowed.lastIndexOf(true)] ?? 0;
     if (revision <= this.#revision) return result;
@@ -148,6 +160,39 @@ export class StateStore {
     return result;
   }
 
+  /**
+   * Shows a commit in the optimistic views until it fails or the local copy shows it.
+   * @template {{ revisions: number[] }} Result
+   * @param {Options[]} changes
+   * @param {Promise<Result>} sending
+   */
+  async #showPending(changes, sending) {
+    const writes = changes.flatMap((change, at) => {
+      const pending = this.#pending.get(String(change.room));
+      return pending && this.#followed.has(String(change.key)) ? [{ pending, at, write: pending.add(change) }] : [];
+    });
+    for (const { pending } of writes) pending.notify("write");
+    try {
+      const result = await sending;
+      for (const { write, at } of writes) write.revision = result.revisions[at];
+      return result;
+    } catch (error) {
+      for (const { pending, write } of writes) pending.rollBack(write);
+      throw error;
+    } finally {
+      this.#settle(this.#revision);
+    }
+  }
+
+  /**
+   * @param {number} shown
+   * @param {StateEvent[]} events
+   */
+  #settle(shown, events = []) {
+    for (const pending of this.#pending.values()) pending.settle(shown);
+    for (const [room, pending] of this.#pending) pending.notify("server", pending.listeners.size === 0 ? [] : events.filter((event) => event.room === room).map(({ key }) => key));
+  }
+
   /** @param {number} revision */
   #advance(revision) {
     if (this.#revision !== Infinity) this.#revision = revision;
@@ -160,17 +205,24 @@ class SharedState {
   #entries;
   #followed;
   #commit;
+  #optimistic;
 
   /**
    * @param {Map<string, Entry>} entries
    * @param {FollowedKeys} followed
    * @param {(commit: unknown) => Promise<{ revisions: number[], values?: number[] }>} commit
+   * @param {OptimisticState} optimistic
    */
-  constructor(entries, followed, commit) {
+  constructor(entries, followed, commit, optimistic) {
     this.#followed = followed;
+    this.#optimistic = optimistic;
     this.#entries = entries;
     this.#commit = commit;
-    bindHandle(this);
+    bindHandle(this, ["optimistic"]);
+  }
+
+  get optimistic() {
+    return this.#optimistic;
   }
 
   get size() {
@@ -264,17 +316,6 @@ class SharedState {
 function isSame(a, b) {
   if (a instanceof Uint8Array && b instanceof Uint8Array) return a.length === b.length && a.every((byte, at) => byte === b[at]);
   return a === b || JSON.stringify(a) === JSON.stringify(b);
-}
-
-/**
- * Orders strings as the server orders their UTF-8 bytes.
- * @param {string} a
- * @param {string} b
- */
-function compareCodePoints(a, b) {
-  let at = 0;
-  while (at < a.length && a[at] === b[at]) at++;
-  return (a.codePointAt(at) ?? -1) - (b.codePointAt(at) ?? -1);
 }
 
 /** A commit has succeeded even if the connection fails before its event arrives, so its caller waits only this long. */

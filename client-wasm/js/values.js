@@ -1,4 +1,4 @@
-// Finds the values that `JSON.stringify` would silently empty, drop or turn into null.
+// Finds the values that `JSON.stringify` would silently empty, drop or turn into null, and orders keys.
 
 /**
  * Describes the first part of a value that JSON cannot carry. `toJSON` methods apply, and `undefined` counts as absent.
@@ -68,6 +68,17 @@ function hasOnlyGetters(object) {
     if (Object.values(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(part))).some(({ get }) => get)) return true;
   }
   return false;
+}
+
+/**
+ * Orders strings as the server orders their UTF-8 bytes.
+ * @param {string} a
+ * @param {string} b
+ */
+export function compareCodePoints(a, b) {
+  let at = 0;
+  while (at < a.length && a[at] === b[at]) at++;
+  return (a.codePointAt(at) ?? -1) - (b.codePointAt(at) ?? -1);
 }
 
 const LONE_SURROGATE = new RegExp("\\p{Cs}", "u");

@@ -413,7 +413,7 @@ export type WelcomeIs = Holds<Equal<Welcome, {
     window: number; message_bytes: number; usernames: number; sequence_count: number; meta_bytes: number;
     subscriptions: number; devices: number;
   };
-  session_grace_ms: number; heartbeat_ms: number; standby_heartbeat_ms?: number;
+  session_grace_ms: number; heartbeat_ms: number; standby_heartbeat_ms?: number; session_messages_s?: number;
   rights?: {
     register: string[]; look_up: string[]; watch: string[]; numbers: boolean; admin: boolean;
     publish?: string[]; publish_users?: string[]; rooms?: string[]; revoke?: boolean;

@@ -113,6 +113,12 @@ impl Commit {
             })
         });
         let request = Request::Commit(commit).checked().map_err(|it| client.explain(it.into()))?;
+        let pending = match (&state, &request) {
+            (Some(state), Request::Commit(wire::Commit { changes: Some(changes), .. })) => {
+                Some(state.live.begin(changes))
+            }
+            _ => None,
+        };
         let member = state.as_ref().and_then(|it| it.member.as_ref());
         let command = |done| match member {
             Some(it) => Command::RoomCall { handle: Arc::clone(&it.membership), request, done },
@@ -126,8 +132,11 @@ impl Commit {
             _ => client.explain(error).into(),
         })?;
         let committed: Committed = parse(&payload)?;
+        if let Some(pending) = pending {
+            pending.confirm(&committed.revisions);
+        }
         if let Some((state, revision)) =
-            state.zip(last_followed.and_then(|at| committed.revisions.get(at)))
+            state.as_ref().zip(last_followed.and_then(|at| committed.revisions.get(at)))
         {
             state.live.reach(*revision).await;
         }

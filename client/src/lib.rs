@@ -57,12 +57,14 @@ mod inbox;
 mod listen;
 mod lossless;
 mod memberships;
+mod optimistic;
 #[deprecated(
     since = "0.2.0",
     note = "send messages through a `Room`, which delivers them in order"
 )]
 #[allow(deprecated, reason = "the module uses its own items")]
 pub mod order;
+mod pending;
 mod publish;
 mod refresh;
 mod registration;
@@ -83,6 +85,7 @@ pub use event::Event;
 pub use handle::Client;
 pub use history::{GetMessages, History};
 pub use listen::Listen;
+pub use optimistic::OptimisticState;
 pub use publish::{Outgoing, Publish};
 pub use registration::Registration;
 pub use rollcall_shared::id::{ClientId, Device, NodeId, Prefix, Revision, Username};

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::entries::Entries;
 use crate::inbox::Inbox;
+use crate::pending::PendingWrites;
 use crate::registration::parse_name;
 use crate::{
     Client, Code, Commit, CommitError, Error, ErrorCode, Revision, Speaker, StateChange,
@@ -123,9 +124,15 @@ impl SharedState {
 #[derive(Debug)]
 pub(crate) struct LiveState {
     inbox: Arc<Inbox>,
-    entries: watch::Sender<Entries>,
+    local: watch::Sender<Local>,
     /// The prefixes of the followed keys, or `None` for all keys.
     prefixes: Option<Vec<StateKey>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Local {
+    pub(crate) entries: Entries,
+    pub(crate) pending: PendingWrites,
 }
 
 impl LiveState {
@@ -136,7 +143,8 @@ impl LiveState {
         entries: Entries,
         prefixes: Option<Vec<StateKey>>,
     ) -> Arc<Self> {
-        let live = Arc::new(Self { inbox, entries: watch::Sender::new(entries), prefixes });
+        let local = watch::Sender::new(Local { entries, pending: PendingWrites::default() });
+        let live = Arc::new(Self { inbox, local, prefixes });
         let follower = Arc::clone(&live);
         client.runtime.spawn(poll_fn(move |cx| {
             follower.inbox.register(cx);
@@ -148,7 +156,7 @@ impl LiveState {
     }
 
     pub(crate) fn has_room(&self, room: &str) -> bool {
-        self.entries.borrow().has_room(room)
+        self.local.borrow().entries.has_room(room)
     }
 
     pub(crate) fn follows(&self, key: &str) -> bool {
@@ -162,28 +170,59 @@ impl LiveState {
     /// Waits until the local copy of the room's state includes `revision`. The wait has a timeout, because the commit
     /// has succeeded even if the connection fails before its event arrives.
     pub(crate) async fn reach(&self, revision: Revision) {
-        let mut entries = self.entries.subscribe();
-        let shown = entries.wait_for(|it| it.revision >= revision || self.inbox.ended().is_some());
+        let mut changes = self.changes();
+        let shown =
+            changes.wait_for(|it| it.entries.revision >= revision || self.inbox.ended().is_some());
         let _ = tokio::time::timeout(MAX_ECHO_WAIT, shown.map(drop)).await;
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.inbox.ended().is_some()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Local> {
+        self.local.subscribe()
+    }
+
+    /// Adds a commit's changes to the optimistic view.
+    pub(crate) fn begin(&self, changes: &[wire::StateChange]) -> PendingCommit<'_> {
+        self.catch_up();
+        let mut number = 0;
+        let followed = changes.iter().enumerate().filter(|(_, it)| self.follows(it.key.as_str()));
+        self.local.send_modify(|it| number = it.pending.add(&it.entries, followed));
+        PendingCommit { live: self, number, revisions: Vec::new() }
+    }
+
+    fn read<T: Default>(&self, read: impl FnOnce(&Entries) -> T) -> T {
+        self.read_local(|it| read(&it.entries))
     }
 
     /// Reads the local copy of the room's state. Applies pending events first, because the application may have seen an
     /// event that the background task has not applied yet.
-    fn read<T: Default>(&self, read: impl FnOnce(&Entries) -> T) -> T {
+    pub(crate) fn read_local<T: Default>(&self, read: impl FnOnce(&Local) -> T) -> T {
         self.catch_up();
-        if self.inbox.is_discarded() { T::default() } else { read(&self.entries.borrow()) }
+        if self.inbox.is_discarded() { T::default() } else { read(&self.local.borrow()) }
     }
 
     fn catch_up(&self) {
-        self.entries.send_if_modified(|entries| {
+        self.local.send_if_modified(|Local { entries, pending }| {
             let mut is_modified = false;
             while let Poll::Ready(next) = self.inbox.pop() {
-                match next {
-                    Some((WatchEvent::State(update), _)) => drop(entries.apply(&update)),
-                    Some((WatchEvent::Lost(lost), _)) => entries.lose(&lost),
+                match &next {
+                    Some((WatchEvent::State(update), _)) => drop(entries.apply(update)),
+                    Some((WatchEvent::Lost(lost), _)) => entries.lose(lost),
                     Some(_) => continue,
-                    None => return true,
+                    None => {
+                        pending.settle(entries, Revision(u64::MAX));
+                        return true;
+                    }
                 }
+                // After a snapshot, no event of an earlier write follows, and revisions may have restarted.
+                let is_snapshot = next.is_some_and(|(event, _)| event.is_state_snapshot());
+                pending.settle(
+                    entries,
+                    if is_snapshot { Revision(u64::MAX) } else { entries.revision },
+                );
                 is_modified = true;
             }
             is_modified
@@ -194,6 +233,30 @@ impl LiveState {
 pub(crate) fn parse_prefixes(prefixes: Option<&[String]>) -> Result<Option<Vec<StateKey>>, Error> {
     let parse = |prefix: &String| parse_name("state_prefixes", prefix);
     prefixes.map(|all| all.iter().map(parse).collect()).transpose()
+}
+
+/// A commit in the optimistic view. Dropping it without its revisions rolls it back.
+pub(crate) struct PendingCommit<'a> {
+    live: &'a LiveState,
+    number: u64,
+    revisions: Vec<Revision>,
+}
+
+impl PendingCommit<'_> {
+    /// Keeps the commit in the view until the local copy shows these revisions.
+    pub(crate) fn confirm(mut self, revisions: &[Revision]) {
+        self.revisions = revisions.to_vec();
+    }
+}
+
+impl Drop for PendingCommit<'_> {
+    fn drop(&mut self) {
+        let has_ended = self.live.has_ended();
+        self.live.local.send_modify(|Local { entries, pending }| {
+            pending.answer(self.number, &self.revisions);
+            pending.settle(entries, if has_ended { Revision(u64::MAX) } else { entries.revision });
+        });
+    }
 }
 
 impl Client {

@@ -30,6 +30,7 @@ mod requests;
 mod responses;
 mod round_trips;
 mod servers;
+mod sharing;
 mod sleep;
 mod standby;
 mod state;
@@ -59,6 +60,7 @@ use probes::Probes;
 use registrations::Registrations;
 use renewal::Refresh;
 use servers::Servers;
+use sharing::Pace;
 use sleep::Wakes;
 use tokens::Tokens;
 use watches::Watches;
@@ -155,6 +157,7 @@ pub struct Session {
     cluster_session: Option<ClusterSession>,
     next_request: u64,
     calls: Calls,
+    pace: Pace,
     in_flight: InFlight,
     registrations: Registrations,
     watches: Watches,
@@ -217,6 +220,7 @@ impl Session {
             cluster_session: None,
             next_request: unix_ms.saturating_mul(1024).clamp(1, limits::REQUEST_ID / 2),
             calls: Calls::default(),
+            pace: Pace::default(),
             in_flight: InFlight::default(),
             registrations: Registrations::default(),
             watches: Watches::default(),
@@ -239,7 +243,8 @@ impl Session {
     ///
     /// The session holds a registration made with `ConnectUser`: it registers it again whenever the server-side
     /// session restarts, until it is disconnected, replaced or lost. A `ConnectUser` call that is still queued when
-    /// the next one for the same device is made is skipped, and gets that call's result.
+    /// the next one for the same device is made is skipped, and gets that call's result. So is a `set` that waits
+    /// for the rate limit when the next `set` of its key is made.
     ///
     /// The session sends `Hello`, `Subscribe` and `Unsubscribe` itself, so passing them here is a bug in the
     /// driver. Use [`Session::subscribe`].
@@ -254,6 +259,7 @@ impl Session {
         } else if self.admit(call, requests::size_error(&request)) {
             let key = registrations::key(&request);
             self.calls.insert(call, now, self.config.timeout, Stage::Queued(request));
+            self.pace_call(call);
             if let Some(key) = &key {
                 self.registrations
                     .drop_last_waiting(key, |older| self.calls.supersede(older, call));
@@ -457,7 +463,9 @@ impl Session {
         let request = self.in_flight.next_due();
         let call = self.calls.first().map(|(_, deadline)| self.with_grace(deadline));
         let login = [self.token_deadline(), self.refresh.deadline(self.now), self.login.deadline()];
-        [self.next_open(), links, request, call, closing].into_iter().chain(login).flatten().min()
+        let others =
+            [self.next_open(), links, request, call, closing, self.pace.deadline(self.now)];
+        others.into_iter().chain(login).flatten().min()
     }
 
     /// Returns the next output for the driver to execute, or `None` if there is none.

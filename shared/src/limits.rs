@@ -21,6 +21,8 @@ pub const LARGE_META_BYTES: usize = 17 * 1024;
 pub const META_DEPTH: usize = 32;
 /// The default of the server setting `data_bytes`: the maximum size of a message's `data` as compact JSON, in bytes.
 pub const DATA_BYTES: usize = 16 * 1024;
+/// The default of the server setting `session_messages_s`, which `Welcome` omits.
+pub const SESSION_MESSAGES_S: u64 = 50;
 /// The highest value of the server setting `data_bytes`.
 pub const MAX_DATA_BYTES: usize = 128 * 1024;
 /// Maximum number of history messages that a subscription can start with.

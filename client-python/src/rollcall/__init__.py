@@ -6,6 +6,7 @@ Start with `Rollcall.connect` in asyncio programs, and with `SyncRollcall` elsew
 from ._client import Rollcall
 from ._commits import Committed, Condition, StateChange
 from ._listener import Listener, PartialListener
+from ._optimistic import OptimisticState
 from ._room import Room
 from ._signing import Rights, sign_token
 from ._state import SharedState
@@ -73,6 +74,7 @@ __all__ = [
     "Member",
     "MemberList",
     "Message",
+    "OptimisticState",
     "PartialListener",
     "Publication",
     "RegistrationLost",

@@ -36,6 +36,9 @@ class Backlog:
     def __contains__(self, call: int) -> bool:
         return call in self._all
 
+    def get(self, call: int) -> Request | None:
+        return self._all.get(call)
+
     def add(self, call: int, request: Request) -> None:
         """Appends a call to its lane, or prepends it if it is older than the lane's calls."""
         self._all[call] = request

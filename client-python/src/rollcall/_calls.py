@@ -11,8 +11,11 @@ from ._backlog import Backlog
 from ._feed import Feed
 from ._holds import Holds
 from ._requests import Key, Request, Requests
+from ._sharing import Batch, Pace, Write, is_plain_write
 from ._types import RollcallError
 from ._values import Default, encode_checked, value_field
+
+Result = dict[str, Any] | RollcallError
 
 MOST_CALLS = 1024
 """The limit on pending calls. Superseded updates do not count."""
@@ -31,11 +34,17 @@ class Calls:
         self._queue = Backlog()
         self._superseded: dict[int, dict[int, Request]] = {}
         """For each superseded call, the `Request.superseded` that lists it."""
+        self.pace = Pace()
+        self._batch_of: dict[int, Batch] = {}
+        self._open: Batch | None = None
+        """The batch that new writes join. It enters the queue when the allowance or a later call lets it."""
 
     def __iter__(self) -> Iterator[int]:
         return iter(list(self._all))
 
     def get(self, call: int) -> Request | Feed | None:
+        if call in self._batch_of and self._batch_of[call].call == call:
+            return self._batch_of[call]
         return self._all[call][1] if call in self._all else None
 
     def is_full(self, limit: int = MOST_CALLS) -> bool:
@@ -54,11 +63,18 @@ class Calls:
             return RollcallError("too_large", f"request is {size} bytes; the limit is {LARGEST_PAYLOAD}", argument)
         return text
 
-    def add(self, now: float, call: int, work: Request | Feed) -> None:
+    def add(self, now: float, call: int, work: Request | Feed, payload: dict[str, Any] | None = None) -> None:
         self._all[call] = (now + self._timeout_s, work)
         if isinstance(work, Request):
-            if work.type == "ConnectUser":
+            if payload is not None and is_plain_write(work, payload):
+                if self._open is not None or self.pace.ready_at > now:
+                    return self._share(call, Write(work, payload))
+                if "by" in payload:
+                    self.pace.charge(now, 1)
+            elif work.type == "ConnectUser":
                 self._supersede(work)
+            elif work.is_write and not work.is_transient:
+                self._close_batch()
             self._queue.add(call, work)
         elif "inbox" in work.wanted:
             work.registration = self._registering(work.wanted["inbox"])
@@ -80,13 +96,36 @@ class Calls:
     def remove(self, call: int) -> bool:
         """Returns whether the call was pending."""
         self.withdraw(call)
+        self._batch_of.pop(call, None)
         return self._all.pop(call, None) is not None
 
     def withdraw(self, call: int) -> bool:
         """Prevents a call from being sent. Returns false if it was sent already."""
         if call in self._superseded:
             return self._superseded.pop(call).pop(call, None) is not None
-        return self._queue.remove(call) is not None
+        if (batch := self._batch_of.get(call)) is None:
+            # A batch keeps its place in the queue after its first call has ended.
+            return not isinstance(self._queue.get(call), Batch) and self._queue.remove(call) is not None
+        if batch.shared_by:
+            return False
+        batch.writes.pop(call, None)
+        if not batch.writes:
+            self._queue.remove(batch.slot)
+            self._open = None if self._open is batch else self._open
+        return True
+
+    def results(self, request: Request, result: Result) -> list[tuple[int, Result]]:
+        """The calls that a request's outcome ends. The writes of a refused batch may be queued again instead."""
+        if request.call is None:
+            return []
+        if not isinstance(request, Batch):
+            return [(request.call, result)]
+        if not request.must_split(result):
+            return list(request.results(result))
+        for part in reversed(request.split([call for call in request.writes if call in self._all])):
+            self._batch_of.update(dict.fromkeys(part.writes, part))
+            self._queue.add(part.slot, part)
+        return []
 
     def reinstate(self, rejected: Request) -> None:
         """Queues the newest update that an invalid one superseded, so that only the invalid call fails."""
@@ -100,27 +139,59 @@ class Calls:
         """Restarts the timeout of the calls that wait for, or behind, a download on this connection."""
         for call, (_, work) in list(self._all.items()):
             is_waiting = work.asked_on == link if isinstance(work, Feed) else link in work.awaited_on
-            if is_waiting or call in self._queue or call in self._superseded:
+            if is_waiting or call in self._queue or call in self._superseded or call in self._batch_of:
                 del self._all[call]
                 self._all[call] = (now + self._timeout_s, work)
 
     def deadline(self) -> float:
         return next((at for at, _ in self._all.values()), inf)
 
+    def batch_deadline(self) -> float:
+        return inf if self._open is None or self._open.slot in self._queue else self.pace.ready_at
+
     def expired(self, now: float) -> int | None:
         return next(iter(self._all)) if self.deadline() <= now else None
 
-    def take_ready(self, holds: Holds, requests: Requests) -> Iterator[Request]:
-        return self._queue.take_ready(holds, requests)
+    def release_batch(self, now: float) -> None:
+        if self._open is not None and self.batch_deadline() <= now:
+            self._queue.add(self._open.slot, self._open)
+
+    def take_ready(self, now: float, holds: Holds, requests: Requests) -> Iterator[Request]:
+        for request in self._queue.take_ready(holds, requests):
+            if isinstance(request, Batch):
+                self._open = None if self._open is request else self._open
+                if cost := request.seal():
+                    self.pace.charge(now, cost)
+            yield request
 
     def wake(self, key: Key) -> None:
         """Reconsiders the calls that wait for a request of this registration."""
         self._queue.wake(key)
 
+    def _share(self, call: int, write: Write) -> None:
+        batch = self._open
+        replaced = batch.replaced_by(write) if batch is not None else None
+        if batch is None or not batch.fits(write, replaced):
+            self._close_batch()
+            self._batch_of[call] = self._open = Batch.of({call: write})
+            return
+        batch.writes[call], self._batch_of[call] = write, batch
+        if replaced is not None:
+            del self._batch_of[replaced]
+            self._replace(replaced, batch.writes.pop(replaced).request, write.request)
+
+    def _close_batch(self) -> None:
+        if self._open is not None and self._open.slot not in self._queue:
+            self._queue.add(self._open.slot, self._open)
+        self._open = None
+
     def _supersede(self, update: Request) -> None:
         """Replaces the device's last queued registration change, if that is an update too."""
         call = self._queue.last_update(update.key)
         if call is not None and (queued := self._queue.remove(call)) is not None:
-            update.superseded, queued.superseded = queued.superseded, {}
-            update.superseded[call] = queued
-            self._superseded[call] = update.superseded
+            self._replace(call, queued, update)
+
+    def _replace(self, call: int, older: Request, newer: Request) -> None:
+        newer.superseded, older.superseded = older.superseded, {}
+        newer.superseded[call] = older
+        self._superseded[call] = newer.superseded

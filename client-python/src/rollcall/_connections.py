@@ -262,6 +262,19 @@ class Connections(ABC):
                 link.activate(self._now, self._last_id + 1)
                 self._ping(link)
 
+    def _retry(self, request: Request, timeout_s: float) -> None:
+        """Sends a request again, unless its response may be queued behind data that is still arriving."""
+        links = [link for link in map(self._links.get, request.awaited_on) if link is not None]
+        for link in links:
+            behind = min(link.active_at + link.late_s, request.sent_at + timeout_s / 2)
+            if (until := max(behind, link.downloading_until)) > self._now:
+                return self._requests.look_after(request, min(until, self._now + link.late_s))
+        self._doubt(links[-1:])
+        self._requests.send(request)
+        for link in links:
+            if request.answer and request.answer[0] == link.id and self._links.has_alternative(link, self._now):
+                self._drop(link)  # The download has stalled.
+
     def _doubt(self, links: Iterable[Link]) -> None:
         for link in links:
             if self._links.doubt(link, self._now):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
+from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from . import _arguments as arguments
@@ -24,7 +25,7 @@ from ._feed import Arrival, Cursor, Feed, Here, read_message
 from ._requests import Key
 from ._roster import Roster
 from ._scope import Scope, read_history
-from ._state import SharedState, apply_update, state_events
+from ._state import SharedState, apply_update, shown_as_pending, state_events
 from ._state_updates import StateUpdate
 from ._streams import Subscription
 from ._types import (
@@ -279,7 +280,7 @@ class Listener:
         roster.remove_room(lost.room)
         self._lost[lost.room] = lost.error
         if lost.room in self._states:
-            self._states[lost.room]._entries.clear()
+            self._states[lost.room]._clear()
         return lost
 
     def _start(self: Self, subscription: Subscription) -> Self:
@@ -308,7 +309,7 @@ class Listener:
             self._stop_live_view(subscription._feed)
             subscription._close()
         for state in self._states.values():
-            state._entries.clear()
+            state._clear()
         self._state_changed.set()
 
     def _fail(self, why: RollcallError) -> None:
@@ -337,7 +338,10 @@ class Listener:
     async def _commit(self, payload: dict[str, Any]) -> Committed:
         author = self._author()
         by = {} if author is None else {"by": self._scope.split(author[0])[1]}
-        revisions = read_committed(await self._client._call("Commit", {**payload, **by}, author))
+        states = {room: it for room, it in self._states.items() if room not in self._lost and self._subscription}
+        with shown_as_pending(states, payload.get("changes", ()), lambda: self._state_revision) as confirmed:
+            revisions = read_committed(await self._client._call("Commit", {**payload, **by}, author))
+            confirmed += revisions
         changes = zip(payload.get("changes", ()), revisions, strict=False)
         rooms = {room: state._prefixes for room, state in self._states.items() if room not in self._lost}
         last = max((at for change, at in changes if change["key"].startswith(rooms.get(change["room"], ()))), default=0)
@@ -354,6 +358,9 @@ class Listener:
     def _update_state(self, update: StateUpdate) -> list[StateEvent]:
         changes = apply_update(self._states, update)
         self._state_revision = update.revision
+        # After a snapshot, no event of an earlier write follows, and revisions may have restarted.
+        for room in {it["room"] for it in changes} if update.snapshot is None else update.snapshot:
+            self._states[room].optimistic._settle(update.revision if update.snapshot is None else inf)
         self._state_changed.set()
         return state_events(self._states, changes) if self._handlers.get("state") else []
 

@@ -62,6 +62,8 @@ class Request:
     """The id of the previous unanswered message. Servers apply this message only after that one."""
     superseded: dict[int, Request] = field(default_factory=dict)
     """Earlier updates that were skipped in favor of this one and share its result, by call."""
+    shared_by: tuple[int, ...] = ()
+    """For a commit that calls share, the call of each change."""
     is_transient: bool = False
     """A message with `store: false`, which is sent at most once."""
     feature: str | None = None
@@ -135,7 +137,9 @@ class Requests:
         """The stored messages that a server has refused at least once."""
 
     def is_throttled(self) -> bool:
-        """Whether new messages wait because earlier ones are being retried."""
+        """Whether new messages wait because earlier ones are being retried, or may be sent again in parts."""
+        if self._messages and len(next(reversed(self._messages.values())).shared_by) > 1:
+            return True
         return len(self._messages) >= THROTTLED_WINDOW and bool(self._refused)
 
     def refuse(self, request: Request) -> None:

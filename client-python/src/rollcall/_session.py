@@ -76,8 +76,8 @@ class Session(Connections):
         if is_transient and self._must_drop(key):
             self.outputs.append(Done(call, DROPPED))
         elif (text := self._admit(call, payload, is_urgent=kind == "DisconnectUser")) is not None:
-            feature = required_feature(kind, payload)
-            self._calls.add(now, call, Request(kind, text, call, key, is_transient=is_transient, feature=feature))
+            request = Request(kind, text, call, key, is_transient=is_transient, feature=required_feature(kind, payload))
+            self._calls.add(now, call, request, payload)
         self._settle()
         return call
 
@@ -209,6 +209,7 @@ class Session(Connections):
             inf if self._switch_until is None else self._switch_until,
             self._requests.deadline(),
             max(self._calls.deadline(), self._excused_until),
+            self._calls.batch_deadline(),
             self._feeds.deadline(self._now),
             self._closes_at,
             self._refresh_until if self._refresh_until > self._now else inf,
@@ -235,21 +236,8 @@ class Session(Connections):
         while self._excused_until <= now and (call := self._calls.expired(now)) is not None:
             self._done(call, self._give_up(call))
         while (request := self._requests.take_due(now)) is not None:
-            self._retry(request)
+            self._retry(request, self.timeout_s)
         self._settle()
-
-    def _retry(self, request: Request) -> None:
-        """Sends a request again, unless its response may be queued behind data that is still arriving."""
-        links = [link for link in map(self._links.get, request.awaited_on) if link is not None]
-        for link in links:
-            behind = min(link.active_at + link.late_s, request.sent_at + self.timeout_s / 2)
-            if (until := max(behind, link.downloading_until)) > self._now:
-                return self._requests.look_after(request, min(until, self._now + link.late_s))
-        self._doubt(links[-1:])
-        self._requests.send(request)
-        for link in links:
-            if request.answer and request.answer[0] == link.id and self._links.has_alternative(link, self._now):
-                self._drop(link)  # The download has stalled.
 
     # What follows from it.
 
@@ -257,6 +245,7 @@ class Session(Connections):
         """Decides all that follows from what is known now. Every input ends here."""
         if self.ended is not None:
             return
+        self._calls.release_batch(self._now)
         home = self._links.best(self._now)
         if self._closes_at < inf:
             if home is None or not len(self._holds) or self._closes_at <= self._now:
@@ -298,7 +287,7 @@ class Session(Connections):
         for feed in self._feeds:
             if (query := feed.delivered.request()) is not None:
                 self._begin(Request.paging(feed, query))
-        for request in self._calls.take_ready(self._holds, self._requests):
+        for request in self._calls.take_ready(self._now, self._holds, self._requests):
             self._begin(request)
             if request.type == "ConnectUser":
                 self._start_subscriptions(home)
@@ -375,6 +364,7 @@ class Session(Connections):
     def _take_session(self, welcome: dict[str, Any]) -> None:
         """Where the session is another one than before, all that it held has ended."""
         self._last_id = max(self._last_id, min(welcome["next_id"], LARGEST_ID // 2))
+        self._calls.pace.messages_s = welcome.get("session_messages_s")
         cluster, session = welcome["cluster"], welcome["session"]
         is_unchanged = self._session is None or (self._cluster, self._session) == (cluster, session)
         self._cluster, self._session = cluster, session
@@ -452,6 +442,8 @@ class Session(Connections):
             if error.code == "no_quorum" and others is not None:
                 return self._requests.send(request)
             request.refusal = error
+            if error.code == "rate_limited" and payload.get("retry_after_ms") and request.is_stored_message:
+                self._calls.pace.hold(self._now + after_s)
             self._requests.look_after(request, self._now + after_s)
 
     # How requests and calls end.
@@ -477,8 +469,9 @@ class Session(Connections):
         elif request.page_for is not None and request.page_for in self._feeds:
             request.page_for.take_page(result, "retention" in self.welcome.get("features", ()))
             self.outputs.append(News(request.page_for))
-        elif request.call is not None:
-            self._done(request.call, result)
+        else:
+            for call, own in self._calls.results(request, result):
+                self._done(call, own)
 
     def _take_subscribed(self, request: Request, feed: Feed, result: dict[str, Any] | RollcallError) -> None:
         """A subscription was granted or refused."""
@@ -556,7 +549,8 @@ class Session(Connections):
         unknown = RollcallError("outcome_unknown", "the signed-in user changed; the request may have been applied")
         for request in self._requests.all():
             if request.is_write and (request.awaited_on or request.may_be_applied):
-                self._done(request.call or 0, unknown)
+                for call in request.shared_by or (request.call or 0,):
+                    self._done(call, unknown)
             request.call = None
             if request.type not in ("ConnectUser", "DisconnectUser"):
                 self._requests.remove(request)

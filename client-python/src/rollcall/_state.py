@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from copy import deepcopy
 from typing import Any
 
@@ -10,6 +11,7 @@ from . import _arguments as arguments
 from . import _commits as commits
 from ._arguments import Name
 from ._commits import Changes, Committed, Conditions, Messages, StateChange
+from ._optimistic import OptimisticState
 from ._state_updates import StateUpdate
 from ._types import StateEvent
 from ._values import Default, read_value
@@ -50,6 +52,8 @@ class SharedState(Mapping[str, Any]):
         self._json_default = default
         self._prefixes = tuple(prefixes)
         self._entries: dict[str, Entry] = {}
+        self.optimistic = OptimisticState(self, self.revision)
+        """The same entries with this handle's pending writes applied."""
 
     def __getitem__(self, key: Name) -> Any:
         return deepcopy(self._entries[self._followed("key", key)].value())
@@ -122,6 +126,11 @@ class SharedState(Mapping[str, Any]):
         revisions = () if if_revision is None else (arguments.revision("if_revision", if_revision),)
         return (await self.commit(conditions=[{"key": key, "revision": it} for it in revisions], changes=[change]))[0]
 
+    def _clear(self) -> None:
+        self._entries.clear()
+        self.optimistic._queues.clear()
+        self.optimistic._notify()
+
     def _replace(self, entries: Iterable[dict[str, Any]], revision: int) -> list[dict[str, Any]]:
         """Takes a snapshot. Returns its differences from the previous entries, in the form of pushes."""
         old = self._entries
@@ -144,6 +153,32 @@ class SharedState(Mapping[str, Any]):
                 entry.parts.append(change["append"])
         else:
             self._entries.pop(key, None)
+
+
+@contextmanager
+def shown_as_pending(
+    states: Mapping[str, SharedState], changes: Iterable[dict[str, Any]], shown: Callable[[], int]
+) -> Iterator[list[int]]:
+    """Shows changes in the optimistic views. They are rolled back unless the block adds their revisions to the list."""
+    writes = [
+        (at, state.optimistic, state.optimistic._add(change))
+        for at, change in enumerate(changes)
+        if (state := states.get(change["room"])) is not None and change["key"].startswith(state._prefixes)
+    ]
+    changed = {id(view): view for _, view, _ in writes}.values()
+    revisions: list[int] = []
+    for view in changed:
+        view._notify()
+    try:
+        yield revisions
+    finally:
+        for at, view, write in writes:
+            if revisions:
+                write.revision = revisions[at]
+            else:
+                view._roll_back(write)
+        for view in changed:
+            view._settle(shown())
 
 
 def apply_update(states: Mapping[str, SharedState], update: StateUpdate) -> list[dict[str, Any]]:

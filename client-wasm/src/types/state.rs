@@ -164,8 +164,19 @@ export interface StateEvent<Value = AppValue> {
   more?: true;
 }
 
+/** A view that shows a handle's writes at once, and rolls back those that fail. */
+export interface OptimisticState<Value = AppValue> extends Pick<SharedState<Value>, "size" | "get" | "has" | "entries"> {
+  /** The keys with a write that the confirmed copy does not show yet, sorted by their bytes. */
+  readonly pendingKeys: string[];
+  isPending(key: StateKey<Value>): boolean;
+  /** Calls `listener` when entries or their pending status may have changed: during a `write`, or later. Returns a function that stops it. */
+  onChange(listener: (change: { keys: string[]; cause: "write" | "server" }) => void): () => void;
+}
+
 /** The local copy of a room's state. Writes resolve once the copy shows them, and reject with a `CommitError`. */
 export interface SharedState<Value = AppValue> {
+  /** The same entries with this handle's pending writes applied. */
+  readonly optimistic: OptimisticState<Value>;
   readonly size: number;
   /** The entry's value. Do not modify it. */
   get<Key extends StateKey<Value>>(key: Key): ValueAt<Value, Key> | undefined;
@@ -182,6 +193,11 @@ export interface SharedState<Value = AppValue> {
   delete(key: StateKey<Value>, options?: WriteOptions): Promise<{ revision: number }>;
   /** `room` defaults to this room. */
   commit<Sets extends readonly unknown[] = JsonLike[], Sends extends readonly unknown[] = JsonLike[]>(commit: CheckedCommit<Value, { room?: string | undefined }, Sets, Sends>): Promise<Committed>;
+}
+
+export interface Welcome {
+  /** The limit on messages by which the client paces state writes. It is absent for the default of 50 a second. */
+  session_messages_s?: number;
 }
 
 export interface Rollcall {

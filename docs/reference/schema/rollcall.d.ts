@@ -539,6 +539,8 @@ export type ServerMessage = {
     session: SessionNumber;
     /** How long a session outlives its last connection, in milliseconds. */
     session_grace_ms: number;
+    /** This server's limit on a session's messages per second. It is absent for the default of 50, and from older servers. */
+    session_messages_s?: number;
     /** The heartbeat interval, in milliseconds, of a connection that the client has marked as an unused spare (standby). Older servers omit it. */
     standby_heartbeat_ms?: number;
     /** The subject of the client's token, if it has one. */

@@ -102,7 +102,8 @@ pub struct Tuning {
           value_parser = count(1..=10_000_000))]
     pub(crate) link_usernames: usize,
     /// Limit messages per second per client session, on each server (burst: 4 times this value)
-    #[arg(long, value_name = "COUNT", default_value_t = 50, value_parser = whole(RATE))]
+    #[arg(long, value_name = "COUNT", default_value_t = rollcall_shared::limits::SESSION_MESSAGES_S,
+          value_parser = whole(RATE))]
     pub(crate) session_messages_s: u64,
     /// Limit messages with `store: false` per second per client session, on each server (burst: 4 times this value)
     #[arg(long, value_name = "COUNT", default_value_t = 120, value_parser = whole(RATE))]

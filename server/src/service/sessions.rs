@@ -7,6 +7,7 @@ use rollcall_replica::command::Principal;
 use rollcall_replica::{ClientInput, LinkId, Users};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
+use rollcall_shared::limits::SESSION_MESSAGES_S;
 use rollcall_shared::wire::{
     Endpoint, Error, ErrorCode, Hello, Limits, RequestKind, VERSION, Welcome, feature,
 };
@@ -241,6 +242,7 @@ impl Sessions<'_> {
         .subject(subject)
         .rights(rights)
         .standby_heartbeat_ms(u64::try_from(standby_interval(tuning.heartbeat).as_millis()).ok())
+        .session_messages_s(Some(tuning.session_messages_s).filter(|it| *it != SESSION_MESSAGES_S))
         .token_expires_in_ms(left.map(|left| u64::try_from(left.as_millis()).unwrap_or(0)));
         self.service.respond(link, pending.ticket, Ok(Response::Welcome(Box::new(welcome))));
     }

@@ -30,8 +30,18 @@ pub(super) struct Call {
     /// Identifies the group of calls that share one request because each replaced the previous one before it was
     /// sent. It is the id of the group's oldest call.
     group: Option<CallId>,
+    share: Option<Share>,
     pub(super) deadline: Instant,
     pub(super) stage: Stage,
+}
+
+/// A state write's place in a commit that it shares with others; see [`super::sharing`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Share {
+    /// Identifies the writes that are sent together.
+    pub(super) batch: CallId,
+    /// The size of the write's change as JSON.
+    pub(super) bytes: usize,
 }
 
 /// The progress of a pending call.
@@ -43,7 +53,7 @@ pub(super) enum Stage {
     Sent(RequestId),
     /// The call waits for a subscription's first snapshot.
     Subscribing(WatchId),
-    /// A newer update of the same registration replaced this call, and supplies its result.
+    /// A newer update of the same registration or state entry replaced this call, and supplies its result.
     Superseded,
     /// The call waits until the connections have a new token.
     Refreshing,
@@ -60,23 +70,65 @@ impl Calls {
     }
 
     pub(super) fn insert(&mut self, id: CallId, now: Instant, timeout: Duration, stage: Stage) {
-        self.calls.insert(id, Call { started: now, group: None, deadline: now + timeout, stage });
+        let deadline = now + timeout;
+        self.calls.insert(id, Call { started: now, group: None, share: None, deadline, stage });
     }
 
     /// Skips `older` in favor of `newer` if both are queued `ConnectUser` calls. Returns whether it did.
     pub(super) fn supersede(&mut self, older: CallId, newer: CallId) -> bool {
         let is_update = |id| matches!(self.stage(id), Some(Stage::Queued(Request::ConnectUser(_))));
         let are_updates = is_update(older) && is_update(newer);
-        let Some(call) = self.calls.get_mut(&older).filter(|_| are_updates) else {
-            return false;
-        };
+        if are_updates {
+            self.replace(older, newer);
+        }
+        are_updates
+    }
+
+    /// Skips a queued call, which gets the result of `newer`.
+    pub(super) fn replace(&mut self, older: CallId, newer: CallId) {
+        self.writes.remove(&older);
+        let Some(call) = self.calls.get_mut(&older) else { return };
         call.stage = Stage::Superseded;
         self.superseded += 1;
         let group = *call.group.get_or_insert(older);
         if let Some(call) = self.calls.get_mut(&newer) {
             call.group = Some(group);
         }
-        true
+    }
+
+    pub(super) fn has_replaced(&self, id: CallId) -> bool {
+        self.calls.get(&id).is_some_and(|call| call.group.is_some())
+    }
+
+    pub(super) fn share(&self, id: CallId) -> Option<Share> {
+        self.calls.get(&id)?.share
+    }
+
+    pub(super) fn set_share(&mut self, id: CallId, share: Share) {
+        if let Some(call) = self.calls.get_mut(&id) {
+            call.share = Some(share);
+        }
+    }
+
+    /// The queued writes of a batch, oldest first.
+    pub(super) fn batch(&self, batch: CallId) -> Vec<(CallId, Share)> {
+        let mut found = Vec::new();
+        for (id, ()) in self.writes.iter().filter(|(id, ())| *id >= batch) {
+            found.extend(self.share(*id).filter(|it| it.batch == batch).map(|it| (*id, it)));
+        }
+        found
+    }
+
+    pub(super) fn has_batch(&self) -> bool {
+        self.writes.iter().any(|(id, ())| self.share(*id).is_some())
+    }
+
+    /// Queues a write of a refused commit again, in another batch, unless its call has ended.
+    pub(super) fn requeue(&mut self, id: CallId, request: Request, batch: CallId) {
+        if let Some(Call { stage, share: Some(share), .. }) = self.calls.get_mut(&id) {
+            (*stage, share.batch) = (Stage::Queued(request), batch);
+            self.make_ready(id);
+        }
     }
 
     /// The earlier calls that this call replaced before they were sent, oldest first. They get its result.

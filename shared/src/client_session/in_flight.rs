@@ -32,6 +32,8 @@ pub(super) struct InFlight {
 pub(super) struct Pending {
     pub(super) request: Request,
     pub(super) owner: Owner,
+    /// For a commit that several calls share, the call of each change.
+    pub(super) shared_by: Vec<CallId>,
     /// For a subscription request, the only connection on which it is valid.
     pub(super) link: Option<LinkId>,
     /// The server-side session has restarted since the request was first sent, so any registration that it made has
@@ -100,6 +102,7 @@ impl InFlight {
         let pending = Pending {
             request,
             owner,
+            shared_by: Vec::new(),
             link,
             outdated: false,
             awaited_on: Vec::new(),
@@ -168,9 +171,11 @@ impl InFlight {
         self.messages.iter().map(|(older, ())| *older).take_while(|older| *older < id).last()
     }
 
-    /// Whether a refused message is waiting for its retry.
-    pub(super) fn has_paused_message(&self) -> bool {
-        self.messages.iter().any(|(id, ())| self.is_paused(*id))
+    /// Whether new messages must wait: a refused one is waiting for its retry, or a shared commit may still be refused
+    /// and sent again in parts.
+    pub(super) fn blocks_messages(&self) -> bool {
+        let blocks = |it: &Pending| it.refusal.is_some() || !it.shared_by.is_empty();
+        self.messages.iter().any(|(id, ())| self.get(*id).is_some_and(blocks))
     }
 
     fn is_paused(&self, id: RequestId) -> bool {

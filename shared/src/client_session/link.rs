@@ -42,6 +42,8 @@ pub(super) struct Ready {
     /// The slower heartbeat interval that the server allows on a standby (unused backup) connection, if it supports
     /// that.
     pub(super) standby_heartbeat: Option<Duration>,
+    /// The server's limit on this session's messages per second, unless it is the default.
+    pub(super) messages_s: Option<u64>,
     /// The payload of the connection's latest `Welcome`.
     pub(super) welcome: Arc<str>,
     pub(super) features: Option<Vec<String>>,
@@ -76,6 +78,7 @@ impl Ready {
             liveness: Liveness::new(heartbeat, now),
             role: Role::Activating(RequestId(0)),
             standby_heartbeat: field_in(welcome, "standby_heartbeat_ms").map(Duration::from_millis),
+            messages_s: field_in(welcome, "session_messages_s"),
             welcome: Arc::from(welcome),
             features: features_in(welcome),
             round_trips: RoundTrips::default(),

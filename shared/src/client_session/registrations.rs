@@ -203,13 +203,15 @@ impl Registrations {
 
     /// Whether a request may be sent now. A member's write must wait until its registration has been restored.
     pub(super) fn allow(&self, request: &Request) -> bool {
-        for ((name, _), entry) in self.entries.iter() {
+        !self.is_restoring(&|name| acts_as(request, name))
+    }
+
+    /// Whether a matching username has yet to be registered again.
+    pub(super) fn is_restoring(&self, matches: &dyn Fn(&Username) -> bool) -> bool {
+        self.entries.iter().any(|((name, _), entry)| {
             let is_missing = entry.wanted.is_some() && entry.actual != Actual::Wanted;
-            if is_missing && (entry.restoring || !entry.busy) && acts_as(request, name) {
-                return false;
-            }
-        }
-        true
+            is_missing && (entry.restoring || !entry.busy) && matches(name)
+        })
     }
 
     /// Handles a `SessionReplaced` push, which reports that another session took over a registration. Each

@@ -74,13 +74,17 @@ impl Session {
             self.start_request(request, Owner::Session, None);
         }
         self.start_subscriptions(primary);
-        let paused = self.in_flight.has_paused_message() || self.doubts_primary();
+        let mut paused = self.in_flight.blocks_messages() || self.doubts_primary();
+        // A batch can span rooms, so it would overtake the messages of a room that is restored later.
+        paused |= self.calls.has_batch() && self.registrations.is_restoring(&|_| true);
         while let Some((call, request)) = self
             .calls
             .next_ready(self.in_flight.has_capacity(), |call, it| self.may_start(call, it, paused))
         {
             let is_registration = request.kind() == RequestKind::ConnectUser;
-            self.start_request(request, Owner::Call(call), None);
+            let is_shared = self.calls.share(call).is_some();
+            self.start_call(call, request);
+            paused |= is_shared && self.in_flight.blocks_messages();
             if is_registration {
                 self.start_subscriptions(primary);
             }
@@ -111,11 +115,13 @@ impl Session {
         }
     }
 
-    /// Whether a write can be sent without overtaking an earlier message. `paused` means that a refused message is
-    /// waiting for its retry, or that the connection may have died during a sleep.
+    /// Whether a write can be sent without overtaking an earlier message. `paused` means that an earlier one may
+    /// have to be sent again, or that the connection may have died during a sleep.
     fn may_start(&self, call: CallId, request: &Request, paused: bool) -> bool {
         match request {
-            _ if is_stored_message(request) => !paused && self.registrations.allow(request),
+            _ if is_stored_message(request) => {
+                !paused && !self.is_held(call) && self.registrations.allow(request)
+            }
             Request::DisconnectUser(leave) => !self.calls.before(call).any(|(_, older)| {
                 let request = self.request_of(&older.stage);
                 request.is_some_and(|it| registrations::acts_as(it, &leave.username))
@@ -290,10 +296,17 @@ impl Session {
         let Some(pending) = self.in_flight.get_mut(id) else {
             return;
         };
+        let is_limited = refusal.code == Code::Refused(ErrorCode::RateLimited)
+            && !at_least.is_zero()
+            && is_stored_message(&pending.request);
         pending.refusal = Some(refusal);
         pending.retries = pending.retries.saturating_add(u32::from(is_attempt));
         let delay = self.backoff.delay(pending.retries, &mut self.random);
-        self.in_flight.set_due(id, self.now + delay.max(at_least));
+        let retry_at = self.now + delay.max(at_least);
+        self.in_flight.set_due(id, retry_at);
+        if is_limited {
+            self.pace.hold(retry_at);
+        }
     }
 
     /// Completes a request, and passes the result to its owner.
@@ -307,6 +320,9 @@ impl Session {
             self.complete_write(&key, &pending, &result);
         }
         match (pending.owner, result) {
+            (Owner::Call(_), result) if !pending.shared_by.is_empty() => {
+                self.complete_shared(&pending, &result);
+            }
             (Owner::Call(call), result) => self.finish_call(call, result),
             (Owner::Watch(watch), Err(error)) => {
                 let continues = self.continue_without_room(watch, &pending, &error);
@@ -409,7 +425,7 @@ impl Session {
         match self.calls.stage(call) {
             Some(Stage::Sent(id)) => {
                 let id = *id;
-                return self.abandon(id);
+                return self.abandon(id, call);
             }
             Some(Stage::Queued(request)) => {
                 let leaves = request.kind() == RequestKind::DisconnectUser;
@@ -436,13 +452,17 @@ impl Session {
     }
 
     /// Detaches a request from its timed-out call. A write that may have been applied stays in flight.
-    fn abandon(&mut self, id: RequestId) -> Error {
+    fn abandon(&mut self, id: RequestId, call: CallId) -> Error {
         if self.in_flight.get(id).is_some_and(|pending| is_transient(&pending.request)) {
             self.drop_transient(id);
         }
         let Some(pending) = self.in_flight.get_mut(id) else {
             return Error::new(Code::Timeout, "request timed out");
         };
+        // A shared commit continues for its newer calls.
+        if pending.owner != Owner::Call(call) {
+            return Error::new(Code::Timeout, "request timed out; it may have been applied");
+        }
         pending.owner = Owner::Detached;
         let is_write = pending.request.kind().is_write();
         let refusal = pending.refusal.clone().filter(|_| !is_write || !pending.uncertain);

@@ -17,6 +17,7 @@ mod model;
 mod registrations;
 mod resume;
 mod servers;
+mod sharing;
 mod sleep;
 mod standby;
 mod state;

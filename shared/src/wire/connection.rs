@@ -60,6 +60,9 @@ objects! {
         /// The heartbeat interval, in milliseconds, of a connection that the client has marked as an unused spare
         /// (standby). Older servers omit it.
         pub standby_heartbeat_ms: Option<u64>,
+        /// This server's limit on a session's messages per second. It is absent for the default of 50, and from older
+        /// servers.
+        pub session_messages_s: Option<u64>,
     }
 
     /// A client's permissions, as username patterns: `*` matches any characters and `{sub}` matches the token's

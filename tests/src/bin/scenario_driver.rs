@@ -109,6 +109,13 @@ impl Driver {
                 let value = state().increment(key(), command["by"].as_i64().unwrap_or(1)).await?;
                 return Ok(json!({ "value": value }));
             }
+            "state_optimistic" => {
+                let view = state().optimistic();
+                let pair =
+                    |it: &StateEntry| json!([it.key, content_json(&it.value, it.bytes.as_ref())]);
+                let entries: Value = view.entries("").iter().map(|it| pair(it)).collect();
+                return Ok(json!({ "entries": entries, "pending": view.pending_keys() }));
+            }
             "state_set" => state().set(key(), content(&command["value"])),
             "state_append" => state().append(key(), text(&command["text"])),
             "state_delete" => state().delete(key()),

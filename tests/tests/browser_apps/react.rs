@@ -1,13 +1,14 @@
 //! `rollcall-client/react` in React's development build under StrictMode, served by Vite with
 //! server-side rendering and hot reload. The application is in `react/`.
 
-use std::{fs, io, net::SocketAddr};
+use std::{fs, io, net::SocketAddr, time::Duration};
 
 use rollcall_tests::{
     browser::Browser,
     http::Metrics,
     proxy::Network,
     server::Server,
+    slow_line::SlowLine,
     tokens::{self, Issuer},
     wire::Client,
 };
@@ -199,8 +200,48 @@ async fn hooks_cover_several_rooms_expose_handles_and_restore_meta() {
     let (_project, _vite, page) = open("react-rooms", &server.url()).await;
     page.value("hydrate()").await;
     shows(&page, "#a", "connected [ann] []").await;
-    page.value(&format!("{}; return run()", include_str!("react/rooms.js"))).await;
+    page.value("return import('/rooms.js').then(({ run }) => run())").await;
     assert_no_errors(&page, &[]).await;
+}
+
+#[tokio::test]
+async fn a_bound_input_keeps_every_character_and_its_caret_on_a_slow_line() {
+    let (line, network) = (SlowLine::new(Duration::from_millis(150), 1_000_000), Network::new());
+    let proxy = network.open();
+    let url = format!("ws://{}/ws", line.open(proxy.address()));
+    let server = Server::advertised(&url, &["--heartbeat-ms", "60000"]);
+    proxy.set_target(server.address());
+    let (_project, _vite, page) = open("react-typing", &url).await;
+    page.value("hydrate()").await;
+    shows(&page, "#a", "connected [ann] []").await;
+    page.value("setRooms({ title: {} })").await;
+    page.wait_true("the input", "return document.querySelector('input')?.disabled === false").await;
+    page.click("input").await;
+    type_keys(&page, "q plan").await;
+    page.value("document.querySelector('input').setSelectionRange(1, 1)").await;
+    type_keys(&page, "uarterly").await;
+    shows(&page, "#title", "quarterly plan []").await;
+    let input = "const it = document.querySelector('input'); return [it.value, it.selectionStart]";
+    assert_eq!(page.value(input).await, json!(["quarterly plan", 9]));
+    let lengths = "return [...new Set(titles)].length === 15 && titles.every((it, at) => it.length >= (titles[at - 1] ?? '').length)";
+    assert_eq!(page.value(lengths).await, true, "an event undid a keystroke");
+
+    // The server refuses a title that ends with `!`.
+    page.value("document.querySelector('input').setSelectionRange(14, 14)").await;
+    page.type_text("!").await;
+    let last = "return titles.slice(-2)";
+    page.wait_equal("the rollback", last, json!(["quarterly plan!", "quarterly plan"])).await;
+    shows(&page, "#title", "quarterly plan []").await;
+    assert_no_errors(&page, &[]).await;
+}
+
+/// Types at a pace at which the events of earlier keystrokes arrive between later ones.
+async fn type_keys(page: &Browser, text: &str) {
+    let mut pace = tokio::time::interval(Duration::from_millis(60));
+    for key in text.chars() {
+        pace.tick().await;
+        page.type_text(&key.to_string()).await;
+    }
 }
 
 #[tokio::test]

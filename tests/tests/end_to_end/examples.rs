@@ -192,8 +192,13 @@ async fn a_new_tab_shows_the_whole_list_after_more_than_1000_changes() {
     let page = Browser::open("list-late", &url).await;
     page.wait_equal("the join", &lines("#here"), "1 online").await;
     page.fill("[name=text]", "<b>milk\u{e007}").await;
-    page.wait_equal("the first item", &lines("#list label"), "<b>milk").await;
-    page.click("#list input").await;
+    let confirmed = lines("#list li[aria-busy=false] label");
+    page.wait_equal("the first item", &confirmed, "<b>milk").await;
+    // No response can arrive within this script.
+    let check = "list.querySelector('input').click(); \
+        return list.querySelectorAll('li[aria-busy=true]:has(:checked)').length";
+    assert_eq!(page.value(check).await, 1);
+    page.wait_equal("the checked item", &confirmed, "<b>milk").await;
     let mut client = Client::new(&server).await;
     let changes: Vec<_> = (0..600)
         .map(|n| json!({ "room": "list", "key": "items/0", "set": format!("{n} eggs") }))

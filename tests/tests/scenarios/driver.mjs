@@ -73,6 +73,10 @@ const operations = {
   get_state: (options) => client.getState(options),
   state_has: ({ handle, key }) => handles.get(handle).state.has(key),
   state_entries: ({ handle, prefix }) => handles.get(handle).state.entries(prefix),
+  state_optimistic({ handle }) {
+    const { optimistic } = handles.get(handle).state;
+    return { entries: optimistic.entries(), pending: optimistic.pendingKeys };
+  },
   state_set: ({ handle, key, value, if_revision: ifRevision, ...options }) => handles.get(handle).state.set(key, value, { ifRevision, ...options }),
   state_append: ({ handle, key, text, offset }) => handles.get(handle).state.append(key, text, { offset }),
   state_increment: ({ handle, key, by }) => handles.get(handle).state.increment(key, by),

@@ -123,6 +123,10 @@ class Driver:
     async def state_entries(self, handle, prefix=""):
         return self.rooms[handle].state.entries(prefix)
 
+    async def state_optimistic(self, handle):
+        view = self.rooms[handle].state.optimistic
+        return {"entries": view.entries(), "pending": view.pending_keys}
+
     async def state_set(self, handle, **options):
         return {"revision": await self.rooms[handle].state.set(**options)}
 

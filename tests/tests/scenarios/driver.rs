@@ -24,6 +24,7 @@
 //! | `commit`, `state_commit` | `handle` (only the latter), `conditions`, `changes`, `messages` | `revisions` |
 //! | `get_state` | `room`, `prefix`, `after`, `limit` | `entries`, `more`, `revision` |
 //! | `state_entries` | `handle`, `prefix` | a list of `[key, value]` |
+//! | `state_optimistic` | `handle` | `entries`, `pending` |
 //! | `state_set` | `handle`, `key`, `value`, `if_revision`, `ttl_s`, `ephemeral` | `revision` |
 //! | `state_append`, `state_delete` | `handle`, `key`; for the former `text`, `offset` | `revision` |
 //! | `state_increment` | `handle`, `key`, `by` | `value` |
@@ -87,6 +88,11 @@ impl Driver {
         let mut result = self.find(&format!("result {id}"), |line| line["id"] == id).await;
         assert!(result["error"].is_null(), "{result}");
         result["ok"].take()
+    }
+
+    /// Waits for a command's result, and returns its error or null.
+    pub(crate) async fn finish_with_error(&mut self, id: u64) -> Value {
+        self.find(&format!("result {id}"), |line| line["id"] == id).await["error"].take()
     }
 
     pub(crate) async fn call(&mut self, op: &str, fields: Value) -> Value {

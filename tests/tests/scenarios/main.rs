@@ -38,6 +38,7 @@ mod launch;
 mod load_balancer;
 mod older_servers;
 mod outages;
+mod pending_writes;
 mod private_rooms;
 mod publishing;
 mod reading;

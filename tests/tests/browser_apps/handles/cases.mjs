@@ -187,3 +187,25 @@ test("a partial feed discards unread events when the user changes", async () => 
   await Promise.all([new Promise((resolve) => feed.on("error", resolve)), reader.use("ab")]);
   await assert.rejects(feed.next(), { field: "sub" });
 });
+
+test("the optimistic view reports each step of a write, and never flickers", async () => {
+  const { state } = await (await connect()).join("optimistic", { as: "ann", state: true });
+  const { optimistic: view } = reactive(state);
+  const steps = [];
+  const stop = view.onChange(({ keys, cause }) => steps.push(`${cause} ${keys} ${JSON.stringify(view.entries())} ${view.size} ${view.isPending("k")}`));
+  const value = { at: new Date(0) };
+  const writing = state.set("k", value);
+  value.at = "modified";
+  const shown = '[["k",{"at":"1970-01-01T00:00:00.000Z"}]] 1';
+  assert.deepEqual([steps, state.has("k")], [[`write k ${shown} true`], false]);
+  await writing;
+  assert.equal(steps.at(-1), `server k ${shown} false`);
+  assert.ok(steps.every((step) => step.includes(shown)));
+
+  steps.length = 0;
+  await assert.rejects(state.commit({ changes: [{ key: "k", delete: true }], conditions: [{ key: "k", revision: 0 }] }), { code: "conflict" });
+  assert.deepEqual(steps, ["write k [] 0 true", `server k ${shown} false`]);
+  stop();
+  await state.delete("k");
+  assert.equal(steps.length, 2);
+});

@@ -1,6 +1,6 @@
 // One <output> per useRoom call. The test changes them with `setRooms`, and edits this file.
 
-import { useEffect, useLayoutEffect, useState } from "react";
+import { createElement, useEffect, useLayoutEffect, useState } from "react";
 import { RollcallProvider, useNotifications, useRollcall, useRoom, useRooms } from "rollcall-client/react";
 
 function getToken(request) {
@@ -15,7 +15,7 @@ export function App() {
   return (
     <RollcallProvider servers={[import.meta.env.SERVER]} getToken={getToken} maxReconnectDelay={200} {...provider}>
       <h1>version 1</h1>
-      {Object.entries(rooms).map(([id, props]) => (props.names ? <Rooms key={id} id={id} {...props} /> : <Room key={id} id={id} {...props} />))}
+      {Object.entries(rooms).map(([id, props]) => createElement(props.names ? Rooms : id === "title" ? Title : Room, { key: id, id, ...props }))}
       <Notifications />
     </RollcallProvider>
   );
@@ -35,6 +35,19 @@ function Rooms({ id, names, meta }) {
   const all = useRooms(names, (room) => ({ as: "ann", device: "default", history: 50, meta: meta?.[room], onMessage: ({ data }, from) => window.received.push(from + data) }));
   useEffect(() => void (window.hooks[id] = all));
   return <output id={id}>{Object.entries(all).map(([room, it]) => `${room} ${it.status} [${it.messages.map(({ data }) => data)}]`).join()}</output>;
+}
+
+function Title() {
+  const { state, optimisticState, pendingKeys, setState, handle } = useRoom("form", { as: "ann", state: true });
+  const title = optimisticState.title ?? "";
+  useLayoutEffect(() => void (window.titles ??= []).push(title), [title]);
+  const onChange = ({ target }) => setState("title", target.value, target.value.endsWith("!") ? { ifRevision: 0 } : {}).catch(() => {});
+  return (
+    <>
+      <input value={title} onChange={onChange} disabled={!handle} />
+      <output id="title">{`${state.title} [${pendingKeys}]`}</output>
+    </>
+  );
 }
 
 function Notifications() {

@@ -51,11 +51,24 @@ async function metaOfSeveralHooks({ setRooms }) {
 async function orderOfCalls({ hooks, setRooms }) {
   setRooms({ a: { room: "o", state: true } });
   await until("the room", () => hooks.a.handle !== null && hooks.a.members[0].meta?.mood, undefined);
-  const { setState, send } = hooks.a;
-  const revisions = (await Promise.all([setState("k", 1), send(1), setState("l", 2), send(2)])).map(({ revision }) => revision);
+  const { setState, incrementState, send } = hooks.a;
+  const calls = [setState("k", 1), send(1), incrementState("l", 2), send(2)];
+  // React renders in a microtask, before any response can arrive.
+  await undefined;
+  const { state, optimisticState, pendingKeys } = hooks.a;
+  await until("pending writes", () => JSON.stringify([state, optimisticState, pendingKeys]), '[{},{"k":1,"l":2},["k","l"]]');
+  const revisions = (await Promise.all(calls)).map(({ revision }) => revision);
   await until("the order", () => revisions.join(), [...revisions].sort((a, b) => a - b).join());
 }
 
-window.run = async () => {
-  for (const test of [severalRooms, metaOfSeveralHooks, orderOfCalls]) await test(window);
-};
+async function somePrefixes({ hooks, setRooms }) {
+  const some = { room: "o", statePrefixes: ["k"] };
+  setRooms({ a: some, b: { ...some, as: undefined } });
+  await until("the followed keys", () => JSON.stringify([hooks.a.state, hooks.b.state]), '[{"k":1},{"k":1}]');
+  await hooks.a.commit({ changes: [{ key: "k", set: 2 }, { key: "other", set: 1 }] });
+  await until("the view", () => JSON.stringify([hooks.a.optimisticState, hooks.a.pendingKeys]), '[{"k":2},[]]');
+}
+
+export async function run() {
+  for (const test of [severalRooms, metaOfSeveralHooks, orderOfCalls, somePrefixes]) await test(window);
+}

@@ -17,6 +17,7 @@ function Chat() {
 
 export function useChannels(names: string[]) {
   const rooms = useRooms<{ text: string }>(names, (room) => ({ as: "ann", meta: { room }, onMessage: ({ data }, from) => data.text + from }));
+  void [rooms.general.optimisticState.title, rooms.general.pendingKeys.length, rooms.general.handle?.state.optimistic.isPending("title")];
   // @ts-expect-error: the handle is null until the room is joined
   void rooms.general.handle.name;
   return rooms.general.handle?.send({ text: "hello" });
