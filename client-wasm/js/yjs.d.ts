@@ -2,6 +2,7 @@
 import type { Awareness as ProtocolsAwareness } from "y-protocols/awareness";
 import type { Doc } from "yjs";
 import type { CommitError, Feed, Room } from "./rollcall.js";
+import type { RollcallServer } from "./server.js";
 
 export type AwarenessState = Record<string, any>;
 
@@ -98,3 +99,15 @@ export class YjsProvider<A extends Awareness = ProviderAwareness> {
   /** Sends the remaining edits without waiting for the result, and stops synchronizing. The room and the document stay usable. */
   destroy(): void;
 }
+
+/** The client of `rollcall-client/server`. */
+export type DocumentApi = Pick<RollcallServer, "getState" | "commit">;
+
+/** Reads the room's document over HTTP, with the edits that were stored before the call. It does not follow later ones. */
+export function readDocument(api: DocumentApi, room: string): Promise<Doc>;
+
+/** Reads the document, awaits `change` once, and stores its edits, which merge with concurrent ones. */
+export function changeDocument(api: DocumentApi, room: string, change: (doc: Doc) => unknown): Promise<Doc>;
+
+/** Stores what `fill` puts into an empty document, unless the room has one. Resolves to whether it did. */
+export function seedDocument(api: DocumentApi, room: string, fill: (doc: Doc) => unknown): Promise<boolean>;

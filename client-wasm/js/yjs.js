@@ -12,6 +12,8 @@ import { Documents } from "./yjs_documents.js";
 import { PREFIX, UpdateLog, VERSIONS } from "./yjs_log.js";
 import { Writer } from "./yjs_writer.js";
 
+export { changeDocument, readDocument, seedDocument } from "./yjs_server.js";
+
 /** @import { Room, StateEvent } from "rollcall-client" */
 /** @import { Failure } from "./arguments.js" */
 /** @import { Session } from "./yjs_channel.js" */

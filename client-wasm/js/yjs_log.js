@@ -42,6 +42,12 @@ export class UpdateLog {
     return this.#state.has(LOCK);
   }
 
+  /** Whether the main document has a stored update. */
+  get exists() {
+    for (const { status } of this.#documents.get(PREFIX)?.values() ?? []) if (status === "complete") return true;
+    return false;
+  }
+
   get keepsVersions() {
     return this.#state.has(VERSIONS);
   }
@@ -192,7 +198,11 @@ export class UpdateLog {
   #toBatches(writes, ids) {
     const parts = writes.flatMap(({ prefix, update }, at) => (update ? split(ids[at], update, prefix) : []));
     if (writes.some((write) => write.keepsVersions)) parts.unshift({ key: VERSIONS, set: Uint8Array.from(EMPTY_UPDATE) });
-    return toBatches(parts, writes.flatMap(({ replaces = [] }) => replaces), this.#partsPerCommit);
+    const batches = toBatches(parts, writes.flatMap(({ replaces = [] }) => replaces), this.#partsPerCommit);
+    // The commit that creates the main document also ends the seeds in flight.
+    const last = this.exists ? undefined : parts.filter(({ key }) => parseKey(key)?.prefix === PREFIX).pop();
+    if (last) batches.find((batch) => batch.includes(last))?.push({ key: SEED, delete: true });
+    return batches;
   }
 
   /** @param {string} prefix */
@@ -294,6 +304,8 @@ function contentsOf(stored) {
 
 export const PREFIX = "yjs/";
 export const LOCK = "yjs/lock";
+/** A back end's seed requires this key, and a document's first write deletes it. */
+export const SEED = "yjs/seed";
 /**
  * Present if the document keeps deleted content. Programs that take every key but the lock for a part read it as an empty
  * update, and its hyphen hides it from the editors of version 0.3.

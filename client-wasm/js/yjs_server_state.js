@@ -1,0 +1,162 @@
+// A document's entries, read and written over HTTP. It offers as much of a handle's `state` as yjs_log.js uses.
+
+import { failure } from "./arguments.js";
+import { LOCK, PREFIX, parseKey } from "./yjs_log.js";
+
+/** @typedef {{ key: string, value: unknown, revision: number }} Entry */
+/** @typedef {{ key: string, revision: number }} Condition */
+/** @typedef {{ key: string, set?: unknown, delete?: true, ephemeral?: boolean }} Change */
+/**
+ * @typedef {object} Api
+ * @property {(query: { room: string, prefix: string, after?: string, limit: number }) => Promise<{ entries: Entry[], more: boolean }>} getState
+ * @property {(commit: object) => Promise<{ revisions: number[] }>} commit
+ */
+
+export class RemoteState {
+  /** @type {Condition[]} Added to every commit. */
+  conditions = [];
+  /** @type {(key: string, value: unknown) => void} Called for this object's own changes, the only ones that it sees. */
+  onChange = () => {};
+
+  #api;
+  #room;
+  #entries;
+
+  /**
+   * One page is a snapshot. Between two, a merge can move content from a later page to an earlier one. Such a merge
+   * deletes keys, so a listing counts once it has every part of the previous one.
+   * @param {Api} api
+   * @param {string} room
+   */
+  static async read(api, room) {
+    /** @type {Map<string, Entry> | undefined} */
+    let previous;
+    for (let count = 0; count < MAX_LISTINGS; count++) {
+      const { entries, pages } = await list(api, room, previous);
+      const isWhole = pages === 1 || (previous && [...previous.keys()].every((key) => entries.has(key) || !parseKey(key)));
+      // Compaction deletes incomplete updates, and only a snapshot without the lock proves them abandoned.
+      if (isWhole) return new RemoteState(api, room, pages === 1 && !entries.has(LOCK) ? entries : withoutIncomplete(entries));
+      previous = entries;
+    }
+    throw failure("conflict", `editors compacted the document in ${JSON.stringify(room)} during each of ${MAX_LISTINGS} reads; try again`);
+  }
+
+  /**
+   * @param {Api} api
+   * @param {string} room
+   * @param {Map<string, Entry>} entries
+   */
+  constructor(api, room, entries) {
+    this.#api = api;
+    this.#room = room;
+    this.#entries = entries;
+  }
+
+  entries() {
+    return [...this.#entries].map(([key, { value }]) => [key, value]);
+  }
+
+  /** @param {string} key */
+  has(key) {
+    return this.#entries.has(key);
+  }
+
+  /** @param {string} key */
+  get(key) {
+    return this.#entries.get(key)?.value;
+  }
+
+  /** @param {string} key */
+  revision(key) {
+    return this.#entries.get(key)?.revision ?? 0;
+  }
+
+  /** @param {{ conditions?: Condition[], changes: Change[] }} commit */
+  commit({ conditions = [], changes }) {
+    return this.#send([...conditions, ...this.conditions], changes);
+  }
+
+  /**
+   * @param {string} key
+   * @param {{ ifRevision: number }} options
+   */
+  delete(key, { ifRevision }) {
+    return this.#send([{ key, revision: ifRevision }], [{ key, delete: true }]);
+  }
+
+  /**
+   * @param {Condition[]} conditions
+   * @param {Change[]} changes
+   */
+  async #send(conditions, changes) {
+    const room = this.#room;
+    const result = await this.#api.commit({
+      conditions: conditions.map((condition) => ({ ...condition, room })),
+      // HTTP has no session for an entry to end with. The lock also has a time limit.
+      changes: changes.map((change) => ({ ...Object.fromEntries(Object.entries(change).filter(([name]) => name !== "ephemeral")), room })),
+    });
+    for (const [at, { key, set: value }] of changes.entries()) {
+      if (value === undefined) this.#entries.delete(key);
+      else this.#entries.set(key, { key, value, revision: result.revisions[at] });
+      this.onChange(key, value);
+    }
+    return result;
+  }
+}
+
+/**
+ * @param {Api} api
+ * @param {string} room
+ * @param {Map<string, Entry>} [previous] The last listing.
+ */
+async function list(api, room, previous = new Map()) {
+  /** @type {Map<string, Entry>} */
+  const entries = new Map();
+  const known = groupParts(previous);
+  /** @type {string | undefined} */
+  let after;
+  for (let pages = 1; ; pages++) {
+    const page = await api.getState({ room, prefix: PREFIX, limit: PAGE_ENTRIES, ...(after && { after }) });
+    for (const entry of page.entries) entries.set(entry.key, entry);
+    if (!page.more) return { entries, pages };
+    after = page.entries[page.entries.length - 1].key;
+    // Parts never change, so the rest of a large update is not fetched twice.
+    const parts = known.get(updateOf(after));
+    if (parts?.length !== parseKey(after)?.count) continue;
+    for (const entry of parts ?? []) entries.set((after = entry.key), entry);
+  }
+}
+
+/** @param {Map<string, Entry>} entries */
+function withoutIncomplete(entries) {
+  for (const parts of groupParts(entries).values()) {
+    if (parts.length !== parseKey(parts[0].key)?.count) for (const { key } of parts) entries.delete(key);
+  }
+  return entries;
+}
+
+/**
+ * The parts of each update, in the order of the listing.
+ * @param {Map<string, Entry>} entries
+ */
+function groupParts(entries) {
+  /** @type {Map<string, Entry[]>} */
+  const updates = new Map();
+  for (const entry of entries.values()) {
+    const update = updateOf(entry.key);
+    if (update) updates.set(update, [...(updates.get(update) ?? []), entry]);
+  }
+  return updates;
+}
+
+/**
+ * What the keys of one update share, or "" for another key.
+ * @param {string} key
+ */
+function updateOf(key) {
+  const part = parseKey(key);
+  return part ? part.prefix + part.id : "";
+}
+
+const MAX_LISTINGS = 20;
+const PAGE_ENTRIES = 1000;
