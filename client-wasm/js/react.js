@@ -3,17 +3,16 @@
 // happens on a server or in a render that React discards.
 "use client";
 
-import { createContext, createElement, useContext, useEffect, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
+import { createElement, useEffect, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
 import { readOptions, requestToken, toNames } from "./arguments.js";
 import { Connection } from "./react_connection.js";
+import { Context, toKey, useConnection } from "./react_context.js";
 import { CONNECTING, IDLE, metaKey, toObject } from "./react_feed.js";
 import { RoomResults } from "./react_room.js";
 
 /** @import { FeedState, NotificationOptions, RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
 /** @import { Source } from "./react_feed.js" */
 /** @typedef {{ source: Source | null, key: string, meta?: RoomOptions["meta"], onMessage?: ((message: RoomMessage, room?: any) => void) | undefined }} Wanted What a hook wants of one room. */
-
-const Context = createContext(/** @type {Connection | null} */ (null));
 
 /** @param {RollcallProviderProps} props */
 export function RollcallProvider({ children, client, getToken, ...options }) {
@@ -138,12 +137,6 @@ function useFeeds(wanted) {
   return useSyncExternalStore(store.subscribe, store.read, store.initial);
 }
 
-function useConnection() {
-  const connection = useContext(Context);
-  if (!connection) throw new Error("rollcall: this hook needs a provider; wrap the component in <RollcallProvider servers={[…]}>");
-  return connection;
-}
-
 /**
  * A ref to the value of the last committed render.
  * @template T
@@ -156,11 +149,5 @@ function useLatest(value) {
   });
   return ref;
 }
-
-/**
- * Makes options comparable by value, so that they can be written inline. Names may be bigints.
- * @param {unknown} options
- */
-const toKey = (options) => JSON.stringify(options, (_, value) => (typeof value === "bigint" ? String(value) : value));
 
 const ROOM_OPTIONS = ["as", "history", "meta", "device", "keepOnReload", "state", "statePrefixes", "onMessage"];

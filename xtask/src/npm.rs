@@ -35,8 +35,13 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
 }
 
 /// The npm package's additional entry points, each with the name of its `.js` and `.d.ts` files in `client-wasm/js`.
-const ENTRIES: [(&str, &str); 4] =
-    [("ai", "ai"), ("react", "react"), ("yjs", "yjs"), ("order.js", "order")];
+const ENTRIES: [(&str, &str); 5] = [
+    ("ai", "ai"),
+    ("react", "react"),
+    ("react-yjs", "react_yjs"),
+    ("yjs", "yjs"),
+    ("order.js", "order"),
+];
 
 /// The output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
 const OUTPUT: &str = "target/npm";

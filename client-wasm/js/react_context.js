@@ -1,0 +1,19 @@
+// What the hooks of every entry share: the provider's connection, and the keys of its feeds.
+
+import { createContext, useContext } from "react";
+
+/** @import { Connection } from "./react_connection.js" */
+
+export const Context = createContext(/** @type {Connection | null} */ (null));
+
+export function useConnection() {
+  const connection = useContext(Context);
+  if (!connection) throw new Error("rollcall: this hook needs a provider; wrap the component in <RollcallProvider servers={[…]}>");
+  return connection;
+}
+
+/**
+ * Makes options comparable by value, so that they can be written inline. Names may be bigints.
+ * @param {unknown} options
+ */
+export const toKey = (options) => JSON.stringify(options, (_, value) => (typeof value === "bigint" ? String(value) : value));

@@ -1,0 +1,28 @@
+import type { Doc } from "yjs";
+import type { FeedStatus } from "./react.js";
+import type { CommitError } from "./rollcall.js";
+import type { YjsOptions, YjsProvider } from "./yjs.js";
+
+/**
+ * Opens the room's Yjs document while the component is mounted, and afterwards until its edits are stored. `null` opens
+ * nothing. Another room, option or user gives a new document.
+ */
+export function useYjs(room: string | null | undefined, options?: YjsHookOptions): YjsState;
+
+export interface YjsHookOptions extends Omit<YjsOptions, "awareness"> {
+  /** The name in the room. Without it, the document is read-only and the user has no caret. */
+  as?: string | undefined;
+  /** Defaults to a per-tab device with a token, and to "default" without one. */
+  device?: string | undefined;
+}
+
+/** `doc` and `provider` are `null` until the room is joined. After `retry()`, the same `doc` has a new `provider`. */
+export type YjsState = ({ doc: Doc; provider: YjsProvider } | { doc: null; provider: null }) & {
+  status: FeedStatus;
+  /** Whether the cluster has stored every local edit. */
+  saved: boolean;
+  /** Why the room could not be joined, or else the provider's last error since it saved. */
+  error: CommitError | null;
+  /** Joins again if `status` is `error`. */
+  retry(): void;
+};
