@@ -5,7 +5,7 @@
 //! wherever Node.js does. The Node.js version is the first with a reliable built-in WebSocket.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
@@ -49,11 +49,23 @@ impl Runtime {
 
 /// Installs the tools in `xtask/package.json` from this machine's configured npm registry.
 pub(crate) fn install(workspace: &Workspace) -> Result {
-    let dir = install_dir(workspace);
-    fs::create_dir_all(&dir)?;
-    fs::write(dir.join("package.json"), include_str!("../package.json"))?;
+    install_into(&install_dir(workspace), include_str!("../package.json"), &[])
+}
+
+/// Installs the editors that the Yjs provider is tested with. They are large, and only one test needs them.
+pub(crate) fn install_editors(workspace: &Workspace) -> Result {
+    let manifest = include_str!("../../tests/tests/browser_apps/editors/package.json");
+    // npm cannot resolve BlockNote's optional peers, which are prereleases of Yjs 14.
+    install_into(&workspace.root.join("target/tools/editors"), manifest, &["--legacy-peer-deps"])
+}
+
+fn install_into(dir: &Path, manifest: &str, flags: &[&str]) -> Result {
+    fs::create_dir_all(dir)?;
+    fs::write(dir.join("package.json"), manifest)?;
     // The packages include their executables, so install scripts are not needed.
-    Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund").run(&dir)
+    Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund")
+        .args(flags.iter().copied())
+        .run(dir)
 }
 
 /// The path of a file in an installed package, such as `vite/bin/vite.js`.

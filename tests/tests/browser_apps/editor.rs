@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     assert_no_errors,
-    example::{Example, assert_quotes, check_layout},
+    example::{Example, check_layout},
     shows,
 };
 
@@ -67,11 +67,6 @@ async fn editors_converge_through_an_outage_a_large_paste_and_a_killed_leader() 
     dora.wait_true("compaction", &is_compact).await;
     assert_no_errors(&dora, &[]).await;
     app.stop().await;
-}
-
-#[test]
-fn the_guide_quotes_the_application() {
-    assert_quotes("editor", "editor", "run.py rollcall.toml src/main.js");
 }
 
 async fn open(app: &Example, name: &str) -> Browser {

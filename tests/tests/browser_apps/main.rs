@@ -5,6 +5,7 @@
 mod ai;
 mod answers;
 mod editor;
+mod editors;
 mod example;
 mod handles;
 mod outbox;

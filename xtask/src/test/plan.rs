@@ -144,6 +144,7 @@ fn installations() -> Vec<Step> {
             &["node"],
             javascript::install,
         ),
+        install("editors", "editors (in target/tools)", &["node"], javascript::install_editors),
         install(
             "virtualenv",
             "python3-venv (apt-get, as root); websockets and linters from PyPI (in target/tools)",
@@ -232,9 +233,10 @@ fn lints() -> Vec<Step> {
 
 fn integration(name: &str) -> Step {
     let (group, needs): (_, &[_]) = match name {
-        "browser_apps" => {
-            (Browser, &["chromium", "javascript", "examples", "virtualenv", "postgresql"])
-        }
+        "browser_apps" => (
+            Browser,
+            &["chromium", "javascript", "editors", "examples", "virtualenv", "postgresql"],
+        ),
         "end_to_end" => (Browser, &["chromium", "packaged", "nginx"]),
         "http_clients" => {
             (Browser, &["chromium", "nginx", "proxies", "schemathesis", "javascript", "generator"])

@@ -1,0 +1,261 @@
+// Reading, changing and seeding documents over HTTP. Further arguments: the port and secret of the server's webhook.
+
+import assert from "node:assert/strict";
+import { createServer } from "node:http";
+import { buffer } from "node:stream/consumers";
+import { after, test } from "node:test";
+import * as esbuild from "esbuild";
+import { Rollcall } from "rollcall-client";
+import { RollcallServer } from "rollcall-client/server";
+import { YjsProvider, changeDocument, readDocument, seedDocument } from "rollcall-client/yjs";
+import * as Y from "yjs";
+import { TIMEOUT_MS, api, eventually, server, tokenFor } from "./common.mjs";
+
+const clients = [];
+after(() => clients.forEach((client) => client.close()));
+
+async function edit(t, room, doc = new Y.Doc()) {
+  const client = await Rollcall.connect({ servers: [server], getToken: () => tokenFor("ann", [room]), timeout: TIMEOUT_MS });
+  clients.push(client);
+  const provider = new YjsProvider(await client.join(room, { state: true }), doc);
+  t.after(() => doc.destroy());
+  return { doc, provider, text: doc.getText() };
+}
+
+/** A client that awaits `before` with each call's method, number and argument. */
+function intercept(before) {
+  const counts = { getState: 0, commit: 0 };
+  const call = (method) => async (argument) => (await before(method, ++counts[method], argument), api[method](argument));
+  return { counts, getState: call("getState"), commit: call("commit") };
+}
+
+const insert = (text) => (doc) => doc.getText().insert(0, text);
+const stored = async (room) => (await readDocument(api, room)).getText().toString();
+const keys = async (room) => (await api.getState({ room, limit: 1000 })).entries.map(({ key }) => key);
+
+/** Stores an update as editors do, under a chosen id, and deletes other keys in the same commit. */
+async function store(room, id, update, replaces = []) {
+  const count = Math.ceil(update.length / 12_000);
+  const parts = Array.from({ length: count }, (_, at) => ({ room, key: `yjs/${id}/${at}/${count}`, set: update.subarray(at * 12_000, (at + 1) * 12_000) }));
+  while (parts.length > 8) await api.commit({ changes: parts.splice(0, 8) });
+  await api.commit({ changes: [...parts, ...replaces.map((key) => ({ room, key, delete: true }))] });
+}
+
+function updateOf(name, text) {
+  const doc = new Y.Doc();
+  doc.getText(name).insert(0, text);
+  return Y.encodeStateAsUpdate(doc);
+}
+
+test("a read returns what editors stored, in one request, and an empty document for an unknown room", async (t) => {
+  const ann = await edit(t, "docs/read");
+  ann.text.insert(0, "hello");
+  await ann.provider.flush();
+  await api.commit({ changes: [{ room: "docs/read", key: "title", set: "not part of it" }] });
+  const counted = intercept(() => {});
+  assert.equal((await readDocument(counted, "docs/read")).getText().toString(), "hello");
+  assert.equal(counted.counts.getState, 1);
+  assert.equal(await stored("docs/unknown"), "");
+});
+
+test("a read misses nothing when a merge moves an update to a page that was read already", async () => {
+  for (const moves of [[2], [3], [2, 4], [2, 5]]) {
+    const [room, update] = [`docs/move-${moves.join("-")}`, updateOf("", "moved")];
+    for (const id of ["m", "n", "o"]) await store(room, id, updateOf(id, "x".repeat(150_000)));
+    await store(room, "z", update);
+    let id = "z";
+    const reader = intercept(async (_, count) => {
+      if (!moves.includes(count)) return;
+      const replaced = `yjs/${id}/0/1`;
+      await store(room, (id = `a${count}`), update, [replaced]);
+    });
+    const doc = await readDocument(reader, room);
+    assert.deepEqual([id === "z", doc.getText().toString(), doc.getText("o").length], [false, "moved", 150_000]);
+  }
+});
+
+test("a read that merges keep overtaking fails instead of returning a part", async () => {
+  const [room, update] = ["docs/restless", updateOf("", "moved")];
+  await store(room, "m", updateOf("m", "x".repeat(250_000)));
+  await store(room, "a0", update);
+  const reader = intercept((_, count) => store(room, `a${count}`, update, [`yjs/a${count - 1}/0/1`]));
+  await assert.rejects(readDocument(reader, room), { code: "conflict" });
+});
+
+test("every read has each flushed edit while an editor merges and rewrites a large document", async (t) => {
+  const ann = await edit(t, "docs/busy");
+  ann.doc.getText("large").insert(0, "x".repeat(400_000));
+  await ann.provider.flush();
+  const [first] = await keys("docs/busy");
+  let [flushed, isDone] = [0, false];
+  const writing = (async () => {
+    // The deleted text makes a rewrite due, which replaces the first key.
+    while ((await keys("docs/busy")).includes(first) || flushed < 20) {
+      ann.doc.getText("scratch").insert(0, "y".repeat(30_000));
+      await ann.provider.flush();
+      ann.doc.getText("scratch").delete(0, 30_000);
+      ann.text.insert(0, "a");
+      await ann.provider.flush();
+      flushed++;
+    }
+  })().finally(() => (isDone = true));
+  while (!isDone) {
+    const [before, doc] = [flushed, await readDocument(api, "docs/busy")];
+    assert.equal(doc.getText("large").length, 400_000);
+    assert.ok(doc.getText().length >= before, `${doc.getText().length} of ${before} edits`);
+  }
+  await writing;
+});
+
+test("a change reaches open editors, and concurrent changes merge", async (t) => {
+  const ann = await edit(t, "docs/change");
+  ann.text.insert(0, "typed");
+  await ann.provider.flush();
+  await Promise.all(["1", "2", "3"].map((digit) => changeDocument(api, "docs/change", insert(digit))));
+  const doc = await changeDocument(api, "docs/change", async (doc) => (await null, doc.getText().delete(3, 1)));
+  assert.match(doc.getText().toString(), /^[123]{3}yped$/);
+  await eventually(() => ann.text.toString(), doc.getText().toString());
+  const idle = intercept(() => {});
+  await changeDocument(idle, "docs/change", () => {});
+  await assert.rejects(changeDocument(idle, "docs/change", (doc) => (insert("half")(doc), Promise.reject(new Error("mine")))), /mine/);
+  assert.equal(idle.counts.commit, 0);
+});
+
+test("changes that need several commits take turns with each other and with an editor", async (t) => {
+  const ann = await edit(t, "docs/large");
+  let calls = 0;
+  const paste = (letter) => changeDocument(api, "docs/large", (doc) => (calls++, insert(letter.repeat(250_000))(doc)));
+  ann.text.insert(0, "c".repeat(250_000));
+  await Promise.all([paste("a"), paste("b"), ann.provider.flush()]);
+  await eventually(() => ann.text.length, 750_000);
+  assert.deepEqual([calls, (await stored("docs/large")) === ann.text.toString()], [2, true]);
+});
+
+test("a change that loses its lock starts again, and one that is refused leaves nothing", async () => {
+  const text = "x".repeat(250_000);
+  const expire = (room) => api.commit({ changes: [{ room, key: "yjs/lock", delete: true }] });
+  await changeDocument(intercept((method, count) => method === "commit" && count === 2 && expire("docs/expired")), "docs/expired", insert(text));
+  assert.ok((await stored("docs/expired")) === text);
+
+  const refusing = intercept((method, count) => assert.ok(method !== "commit" || count !== 2, "refused"));
+  await assert.rejects(changeDocument(refusing, "docs/broken", insert(text)), /refused/);
+  assert.equal(await stored("docs/broken"), "");
+  assert.equal(await seedDocument(api, "docs/broken", insert("seed")), true);
+  await changeDocument(api, "docs/broken", insert("a "));
+  assert.equal((await keys("docs/broken")).length, 2);
+});
+
+test("subdocuments are read and changed, and a document that keeps versions does not lose them", async (t) => {
+  const room = "docs/parts";
+  const fill = (doc) => {
+    doc.getMap("notes").set("note", new Y.Doc()).getText().insert(0, "note");
+    doc.getMap("notes").set("large", new Y.Doc()).getText().insert(0, "x".repeat(250_000));
+  };
+  assert.equal(await seedDocument(api, room, fill), true);
+  assert.ok(!(await keys(room)).includes("yjs/seed"));
+  const note = (doc) => (doc.getMap("notes").get("note").load(), doc.getMap("notes").get("note").getText());
+  await changeDocument(api, room, (doc) => note(doc).insert(note(doc).length, "s"));
+  assert.equal(note(await readDocument(api, room)).toString(), "notes");
+  assert.equal(note((await edit(t, room)).doc).toString(), "notes");
+
+  const ann = await edit(t, "docs/versions", new Y.Doc({ gc: false }));
+  ann.text.insert(0, "x".repeat(150_000));
+  await ann.provider.flush();
+  const version = Y.snapshot(ann.doc);
+  ann.provider.destroy();
+  await changeDocument(api, "docs/versions", (doc) => doc.getText().delete(10, 149_990));
+  assert.equal(Y.createDocFromSnapshot(await readDocument(api, "docs/versions"), version).getText().length, 150_000);
+});
+
+test("compaction spares the parts of a write that was in progress during the read", async () => {
+  const [room, update] = ["docs/progress", updateOf("other", "x".repeat(20_000))];
+  await api.commit({ changes: [{ room, key: "yjs/lock", set: "other" }, { room, key: "yjs/a/0/2", set: update.subarray(0, 12_000) }] });
+  await changeDocument(api, room, async (doc) => {
+    await api.commit({ changes: [{ room, key: "yjs/lock", delete: true }, { room, key: "yjs/a/1/2", set: update.subarray(12_000) }] });
+    insert("y".repeat(150_000))(doc);
+  });
+  assert.equal((await readDocument(api, room)).getText("other").length, 20_000);
+});
+
+test("a document that only the back end changes is compacted", async () => {
+  for (let count = 0; count < 80; count++) await changeDocument(api, "docs/log", insert("a"));
+  assert.equal(await stored("docs/log"), "a".repeat(80));
+  assert.ok((await keys("docs/log")).length < 64);
+});
+
+for (const template of ["template", "x".repeat(250_000)]) {
+  const size = `${template.length} characters`;
+  test(`of concurrent seeds of ${size}, one is stored`, async () => {
+    const room = `docs/seeds-${template.length}`;
+    const results = await Promise.all(Array.from({ length: 6 }, () => seedDocument(api, room, insert(template))));
+    assert.deepEqual([results.filter(Boolean).length, (await stored(room)).length], [1, template.length]);
+    assert.equal(await seedDocument(api, room, () => assert.fail("the document is not empty")), false);
+    await api.clearState({ room });
+    assert.equal(await seedDocument(api, room, insert("again")), true);
+  });
+
+  test(`a seed of ${size} yields to an edit that is stored before any of its requests`, async (t) => {
+    for (let turn = 1; ; turn++) {
+      const room = `docs/race-${template.length}-${turn}`;
+      const ann = await edit(t, room);
+      let calls = 0;
+      const type = () => (turn % 2 ? (ann.text.insert(0, "typed"), ann.provider.flush()) : changeDocument(api, room, insert("typed")));
+      const isSeeded = await seedDocument(intercept(() => ++calls === Math.ceil(turn / 2) && type()), room, insert(template));
+      const hasRaced = calls >= Math.ceil(turn / 2);
+      assert.deepEqual([isSeeded, (await stored(room)).slice(0, 8)], hasRaced ? [false, "typed"] : [true, template.slice(0, 8)], `turn ${turn}`);
+      if (!hasRaced) return assert.ok(turn > 4);
+    }
+  });
+}
+
+test("a document whose text was deleted is not seeded again", async () => {
+  await seedDocument(api, "docs/emptied", insert("template"));
+  await changeDocument(api, "docs/emptied", (doc) => doc.getText().delete(0, 8));
+  assert.equal(await seedDocument(api, "docs/emptied", insert("template")), false);
+});
+
+test("wrong arguments, missing permissions and invalid updates are errors", async () => {
+  await assert.rejects(readDocument("docs/1"), { code: "invalid_argument", field: "api" });
+  await assert.rejects(readDocument(api), { code: "invalid_argument", field: "room" });
+  await assert.rejects(changeDocument(api, "docs/1", "text"), { code: "invalid_argument", field: "change" });
+  await assert.rejects(seedDocument(api, "docs/1", new Y.Doc()), { code: "invalid_argument", field: "fill" });
+  await assert.rejects(seedDocument(api, "docs/1", () => {}), { code: "invalid_argument", field: "fill" });
+  await assert.rejects(changeDocument(new RollcallServer({ servers: [server], token: await tokenFor("vera", ["docs/1"]) }), "docs/1", insert("a")), { code: "forbidden" });
+  await store("docs/invalid", "a", new Uint8Array([255, 255, 255]));
+  await store("docs/invalid", "b", updateOf("", "valid"));
+  await assert.rejects(readDocument(api, "docs/invalid"), { code: "malformed", message: /yjs\/a\/0\/1/ });
+});
+
+test("the manual's search index follows 200 keystrokes with one request every two seconds", async (t) => {
+  await esbuild.build({ entryPoints: ["back-end.ts"], outfile: "back-end.js" });
+  const { samples } = await import("./back-end.js");
+  const [port, secret] = process.argv.slice(4);
+  const [room, index] = ["docs/search/1", new Map()];
+  const { seed, approve, readText, POST } = samples(api, secret, index, () => assert.fail("no event is dropped"));
+  let requests = 0;
+  const receiver = createServer(async (request, response) => {
+    requests++;
+    const { status } = await POST(new Request("http://127.0.0.1/", { method: "POST", headers: request.headers, body: await buffer(request) }));
+    response.writeHead(status).end();
+  });
+  await new Promise((resolve) => receiver.listen(Number(port), "127.0.0.1", resolve));
+  t.after(() => receiver.close().closeAllConnections());
+
+  await store("docs/search/invalid", "a", new Uint8Array([255, 255, 255]));
+  assert.deepEqual([await seed(room), await seed(room)], [true, false]);
+  await approve(room);
+  assert.equal(await readText(room), "Agenda\nApproved");
+  await eventually(() => index.get(room), "Agenda\nApproved");
+  const ann = await edit(t, room);
+  const [text] = ann.doc.getXmlFragment("default").get(1).toArray();
+  const [start, before] = [Date.now(), requests];
+  for (let count = 0; count < 200; count++) {
+    text.insert(text.length, "!");
+    await ann.provider.flush();
+    if (count === 100) await eventually(() => index.get(room).includes("!"), true);
+  }
+  await eventually(() => index.get(room), `Agenda\nApproved${"!".repeat(200)}`);
+  t.diagnostic(`${requests - before} requests in ${Date.now() - start} ms`);
+  // A batch that is half full is answered at once. 200 keystrokes and their merges amount to fewer than five.
+  assert.ok(requests - before <= (Date.now() - start) / 2000 + 5, `${requests - before} requests`);
+});
