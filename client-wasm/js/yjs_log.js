@@ -129,7 +129,8 @@ export class UpdateLog {
    * @param {() => boolean} isStopped Checked before each further commit.
    */
   async write(writes, isStopped) {
-    const ids = writes.map(({ prefix }) => this.#nextId(prefix));
+    // A merge leaves the short ids to the keystrokes that are sent beside it.
+    const ids = writes.map(({ prefix, replaces }) => (replaces ? randomId() : this.#nextId(prefix)));
     const batches = this.#toBatches(writes, ids);
     // Of two clients that merge the same entries, only one succeeds.
     const first = writes.flatMap(({ replaces = [] }) => replaces.slice(0, 1)).map((key) => ({ key, revision: this.#state.revision(key) }));
