@@ -129,8 +129,7 @@ export class UpdateLog {
    * @param {() => boolean} isStopped Checked before each further commit.
    */
   async write(writes, isStopped) {
-    // A merge leaves the short ids to the keystrokes that are sent beside it.
-    const ids = writes.map(({ prefix, replaces }) => (replaces ? randomId() : this.#nextId(prefix)));
+    const ids = writes.map(({ prefix, replaces }) => (replaces ? this.#mergeId(replaces) : this.#nextId(prefix)));
     const batches = this.#toBatches(writes, ids);
     // Of two clients that merge the same entries, only one succeeds.
     const first = writes.flatMap(({ replaces = [] }) => replaces.slice(0, 1)).map((key) => ({ key, revision: this.#state.revision(key) }));
@@ -204,6 +203,16 @@ export class UpdateLog {
     const last = this.exists ? undefined : parts.filter(({ key }) => parseKey(key)?.prefix === PREFIX).pop();
     if (last) batches.find((batch) => batch.includes(last))?.push({ key: SEED, delete: true });
     return batches;
+  }
+
+  /**
+   * An id that sorts after those of the replaced keys, so that no content moves to a page that a reader has passed. A
+   * replaced merge has a lower revision in its id, and every other id sorts before all merges.
+   * @param {string[]} replaces
+   */
+  #mergeId(replaces) {
+    const revision = replaces.reduce((last, key) => Math.max(last, this.#state.revision(key)), 0);
+    return "z".repeat(SHORT_ID_DIGITS) + revision.toString(36).padStart(REVISION_DIGITS, "0") + randomId().slice(-SHORT_ID_DIGITS);
   }
 
   /** @param {string} prefix */
@@ -327,3 +336,5 @@ const MAX_CHECKED_PARTS = 600;
 const MAX_UNUSED_IDS = 8;
 /** Five digits repeat only after 60 million revisions, and an id that is still stored is skipped. */
 const SHORT_ID_DIGITS = 5;
+/** Enough for any safe integer. */
+const REVISION_DIGITS = 11;

@@ -23,8 +23,8 @@ export class RemoteState {
   #entries;
 
   /**
-   * One page is a snapshot. Between two, a merge can move content from a later page to an earlier one. Such a merge
-   * deletes keys, so a listing counts once it has every part of the previous one.
+   * One page is a snapshot. Between two, a merge moves content only to later keys, unless its editor is of version 0.3.
+   * To notice those merges, a listing counts only once it has every part of the previous one.
    * @param {Api} api
    * @param {string} room
    */

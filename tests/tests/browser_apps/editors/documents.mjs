@@ -74,6 +74,25 @@ test("a read misses nothing when a merge moves an update to a page that was read
   }
 });
 
+test("merges move an update only to later keys, so that every listing has it", async () => {
+  const room = "docs/order";
+  // These ids stand for the first and the last that a keystroke can have.
+  const ids = ["00000", "zzzzz", ...Array.from({ length: 62 }, (_, at) => `k${at}`)];
+  await api.commit({ changes: ids.map((id) => ({ room, key: `yjs/${id}/0/1`, set: updateOf(id, "a") })) });
+  const steps = [insert("merge"), ...Array(6).fill([insert("x".repeat(90_000)), (doc) => doc.getText().delete(0, 90_000)]).flat()];
+  let merges = 0;
+  for (const step of steps) {
+    const before = await keys(room);
+    await changeDocument(api, room, step);
+    const after = await keys(room);
+    const replaced = before.filter((key) => !after.includes(key));
+    if (replaced.length === 0) continue;
+    merges++;
+    assert.ok(!before.includes(after.at(-1)) && after.at(-1) > replaced.at(-1), `${after.at(-1)} replaced ${replaced.at(-1)}`);
+  }
+  assert.deepEqual([merges, await stored(room)], [7, "merge"]);
+});
+
 test("a read that merges keep overtaking fails instead of returning a part", async () => {
   const [room, update] = ["docs/restless", updateOf("", "moved")];
   await store(room, "m", updateOf("m", "x".repeat(250_000)));
