@@ -138,6 +138,14 @@ class Sharing(unittest.TestCase):
             [line.done[it] for it in increments], [{"revisions": [7], "values": [2]}, {"revisions": [8], "values": [5]}]
         )
 
+    def test_a_commit_has_at_most_100_increments(self):
+        for count, commits in ((100, 1), (101, 2)):
+            line = Line(hold=True)
+            calls = [line.change("n", increment=1) for _ in range(count)]
+            line.finish()
+            self.assertEqual(line.commits, commits)
+            self.assertEqual([line.done[it]["values"] for it in calls], [[it + 1] for it in range(count)])
+
     def test_a_refused_write_fails_alone_and_keeps_the_order(self):
         for count in (3, 100):
             line, refused = Line(hold=True), {}

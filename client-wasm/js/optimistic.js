@@ -32,8 +32,7 @@ export class PendingWrites {
   /** @param {Options} given A change as it is sent. */
   add(given) {
     const key = String(given.key);
-    // The caller may modify its value, and the view must show what other clients will read.
-    const write = { key, change: typeof given.set === "object" ? JSON.parse(JSON.stringify(given)) : decodeBytes({ ...given }, "set") };
+    const write = { key, change: copyOf(given) };
     const base = this.entries.get(key)?.value;
     const queue = this.queues.get(key) ?? { base, writes: [], value: base };
     this.queues.set(key, queue);
@@ -148,6 +147,20 @@ export class OptimisticState {
     return () => {
       this.#pending.listeners.delete(entry);
     };
+  }
+}
+
+/**
+ * The caller may modify its value, and the view must show what other clients will read.
+ * @param {Options} change
+ * @returns {Options}
+ */
+function copyOf(change) {
+  try {
+    return typeof change.set === "object" ? JSON.parse(JSON.stringify(change)) : decodeBytes({ ...change }, "set");
+  } catch {
+    // The request fails for the same reason, with an error that names the field.
+    return {};
   }
 }
 

@@ -209,3 +209,10 @@ test("the optimistic view reports each step of a write, and never flickers", asy
   await state.delete("k");
   assert.equal(steps.length, 2);
 });
+
+test("a change that cannot be serialized fails its commit, and leaves nothing pending", async () => {
+  const { state } = await (await connect()).join("unserializable", { as: "ann", state: true });
+  const changes = [{ key: "a", set: 1 }, { key: "b", set: {}, ttl_s: 5n }];
+  await assert.rejects(state.commit({ changes }), { code: "invalid_argument", field: "changes" });
+  assert.deepEqual([state.optimistic.pendingKeys, state.optimistic.size], [[], 0]);
+});
