@@ -80,16 +80,21 @@ export function planCompaction(log, document, mayRewrite) {
  */
 function planRewrite(document, all, bytes) {
   const { doc, prefix, size = { estimated: 1, encoded: 1 } } = document;
-  const estimated = ESTIMATE_SHARE * estimateBytes(doc) + 1;
+  const estimated = estimate(doc);
   // The last estimate's error is assumed to shrink with the document.
   const corrected = estimated + (size.encoded - size.estimated) * Math.min(1, estimated / size.estimated);
   if (bytes <= MAX_GROWTH * corrected + SLACK_BYTES) return undefined;
-  const update = Y.encodeStateAsUpdate(build(all.map(concatenate), doc.gc));
-  document.size = { estimated, encoded: update.length };
+  const stored = build(all.map(concatenate), doc.gc);
+  const update = Y.encodeStateAsUpdate(stored);
+  // A deletion that is not stored yet must not pass for an error of the estimate.
+  document.size = { estimated: Math.max(estimated, estimate(stored)), encoded: update.length };
   // The margin keeps a document that is just below the limit from being encoded after every keystroke.
   if (bytes <= MAX_GROWTH * update.length + SLACK_BYTES / 2) return undefined;
   return { prefix, update, replaces: keysOf(all), dropsVersions: doc.gc };
 }
+
+/** @param {Y.Doc} doc */
+const estimate = (doc) => ESTIMATE_SHARE * estimateBytes(doc) + 1;
 
 /**
  * @param {Uint8Array[]} updates

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
 import { contentsOfDocument, contentsOfUpdate, estimateBytes, mergeUpdates, subtract } from "./node_modules/rollcall-client/yjs_updates.js";
-import { intercept, open, randomFrom, sleep, until } from "./support.mjs";
+import { connect, intercept, open, randomFrom, sleep, storedBytes, until } from "./support.mjs";
 
 const calls = { integrate: 0, write: 0 };
 for (const name of Object.keys(calls)) {
@@ -44,6 +44,21 @@ test("opening applies a document once, and typing neither encodes it nor sends o
   // The first write has no revision to name its key after, and neither has the first one beside a merge.
   assert.ok(keys.filter((key) => key.length > 13).length <= 2, keys.join());
   assert.equal(new Set(keys).size, keys.length);
+});
+
+test("a large deletion frees its space, also if compaction looked at the document before it was stored", async (t) => {
+  const ann = await open(t, "early", "ann");
+  const eve = await (await connect(t)).join("early", { as: "eve", state: true });
+  ann.text.insert(0, "a".repeat(150_000));
+  await ann.provider.flush();
+  const held = Promise.withResolvers();
+  intercept(ann, () => held.promise);
+  ann.text.delete(10, 149_990);
+  calls.write = 0;
+  await eve.state.set("yjs/empty/0/1", new Uint8Array(2));
+  await until(() => calls.write > 0);
+  held.resolve();
+  await until(() => storedBytes(ann) < 20_000);
 });
 
 test("keystrokes wait neither for a timer nor for each other, until the burst is used up", async (t) => {
