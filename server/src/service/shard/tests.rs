@@ -5,7 +5,6 @@ mod pusher;
 mod reloads;
 mod revocations;
 mod rooms;
-mod sleep;
 mod snapshots;
 mod unordered;
 
