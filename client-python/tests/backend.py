@@ -105,7 +105,7 @@ class Backend(unittest.TestCase):
         with ThreadPoolExecutor(5) as pool:
             newest = max(pool.map(add, range(5)), key=lambda it: it.revision)
         self.assertEqual((sorted(newest.value), empty), ([0, 1, 2, 3, 4], []))
-        self.assertEqual(self.client.update("updated", "k", lambda _: None), newest)
+        self.assertEqual(self.client.update("updated", "k", lambda old: old.append("unsaved")), newest)
         with self.assertRaisesRegex(RollcallError, "conflict .* 2 attempts"):
             self.client.update("updated", "k", lambda _: add(5).value, attempts=2)
         self.assertEqual([self.client.clear_state("updated", prefix=it) for it in ("k2", None)], [1, 1])

@@ -87,7 +87,8 @@ export class RollcallServer {
       if (rounds.length > 0) await sleep(Math.random() * Math.min(10 * 2 ** rounds.length, LONGEST_UPDATE_DELAY_MS));
       const [first] = (await this.getState({ room: id.room, prefix: id.key, limit: 1 })).entries;
       const { value: old, revision } = first?.key === id.key ? first : { value: undefined, revision: 0 };
-      const value = await change(old);
+      // The result is `old` if nothing is written, so `change` must not be able to modify it.
+      const value = await change(structuredClone(old));
       if (value === undefined) return { value: old, revision };
       const changes = [readPayload("update", { ...id, set: value, ttl_s }, COMMIT_FIELDS.changes)];
       rounds.unshift({ value, payload: { conditions: [{ ...id, revision }], changes } });

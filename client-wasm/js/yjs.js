@@ -37,6 +37,8 @@ export class YjsProvider extends Y.AbstractConnector {
   #isReadOnly;
   #keepVersions;
   #hasReportedMismatch = false;
+  /** @type {Y.Snapshot | undefined} The content at `destroy`, after which no change is observed. */
+  #lastContent;
 
   /**
    * @param {Room<any, any>} handle
@@ -89,7 +91,7 @@ export class YjsProvider extends Y.AbstractConnector {
   }
 
   get saved() {
-    return this.#writer.isSaved;
+    return this.#writer.isSaved && (!this.#lastContent || Y.equalSnapshots(this.#lastContent, Y.snapshot(this.doc)));
   }
 
   get synced() {
@@ -138,6 +140,7 @@ export class YjsProvider extends Y.AbstractConnector {
     this.#stop(error);
     // A provider that has only stopped still follows edits, so that `saved` turns false.
     this.#documents.destroy();
+    this.#lastContent ??= Y.snapshot(this.doc);
     this.doc.off("destroy", this.destroy);
   };
 

@@ -231,8 +231,16 @@ export function parseKey(key) {
   return id ? { prefix, id, index: Number(index), count: Number(count) } : undefined;
 }
 
-/** @param {string} guid */
-export const subdocumentPrefix = (guid) => `${PREFIX}sub/${encodeURIComponent(guid)}/`;
+/**
+ * A key has at most 256 bytes, so a long GUID is cut, and gets the 64-bit FNV-1a hash of the whole.
+ * @param {string} guid
+ */
+export function subdocumentPrefix(guid) {
+  const name = encodeURIComponent(guid);
+  if (name.length <= 128) return `${PREFIX}sub/${name}/`;
+  const hash = [...name].reduce((sum, char) => BigInt.asUintN(64, (sum ^ BigInt(char.charCodeAt(0))) * 0x100000001b3n), 0xcbf29ce484222325n);
+  return `${PREFIX}sub/${name.slice(0, 128)}~${hash.toString(36)}/`;
+}
 
 /** An id of 96 random bits. It is longer than any that is made from a revision. */
 export function randomId() {

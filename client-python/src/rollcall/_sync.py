@@ -169,7 +169,7 @@ class SyncRollcall:
                 time.sleep(RANDOM.uniform(0, min(0.01 * 2 ** min(len(rounds), 10), LONGEST_UPDATE_DELAY_S)))
             found = self.get_state(room, prefix=key, limit=1).entries
             old = found[0] if found and found[0].key == entry["key"] else StateEntry(entry["key"], deepcopy(default), 0)
-            value = change(old.value)
+            value = change(deepcopy(old.value))
             if value is None:
                 return old
             conditions, changes = [{**entry, "revision": old.revision}], [{**entry, "set": value, "ttl_s": ttl_s}]

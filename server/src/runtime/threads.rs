@@ -200,12 +200,7 @@ async fn serve_shard(
     let mut inbox = links.spawn_local(async move { inbox.run_inbox(delivered).await });
     let unordered = Rc::clone(&shard);
     links.spawn_local(async move { unordered.run_unordered().await });
-    let draining = Rc::clone(&shard);
-    links.spawn_local(async move {
-        draining.context().drain_begins().await;
-        draining.hub.report_progress(&draining.links);
-        draining.links.drain_gradually().await;
-    });
+    links.spawn_local(drain_on_request(Rc::clone(&shard)));
     let members = Rc::clone(&shard);
     links.spawn_local(async move { members.links.notify_member_changes().await });
     if number == 0 {
@@ -260,6 +255,12 @@ async fn serve_shard(
     let _ = timeout(HAND_OVER_TIMEOUT, shard.stopped()).await;
     outbox.abort();
     inbox.abort();
+}
+
+async fn drain_on_request(shard: Rc<Shard>) {
+    shard.context().drain_begins().await;
+    shard.hub.report_progress(&shard.links);
+    shard.links.drain_gradually().await;
 }
 
 /// The nice value (scheduling priority) of the thread that runs replication. At 0, ten competing processes per CPU

@@ -98,6 +98,8 @@ test("update gives up within its bound, and passes on the function's error", asy
   const interfere = async () => (await api.commit({ changes: [{ room: "u", key: "k", set: ++calls }] }), "mine");
   await assert.rejects(api.update("u", "k", interfere, { attempts: 3 }), { code: "conflict", field: "key" });
   await assert.rejects(api.update("u", "k", () => Promise.reject(new RangeError("sold out"))), RangeError);
+  await api.update("u", "list", () => ["ann"]);
+  assert.deepEqual((await api.update("u", "list", (old) => void old.push("bob"))).value, ["ann"]);
   assert.deepEqual([calls, (await api.getState({ room: "u" })).entries[0].value], [3, 3]);
 });
 

@@ -115,6 +115,26 @@ describe("saving", { concurrency: 4 }, () => {
     assert.deepEqual([stored.getText().toString(), ann.errors, bob.errors], ["before and after.", [], []]);
   });
 
+  test("stores subdocuments whose long GUIDs differ only at the end", async (t) => {
+    const ann = await open(t, "long-guids", "ann");
+    for (const end of "ab") {
+      const page = new Y.Doc({ guid: "議".repeat(100) + end, autoLoad: true });
+      ann.doc.getMap("docs").set(end, page);
+      page.getText().insert(0, end);
+    }
+    await ann.provider.flush();
+    const docs = (await open(t, "long-guids", "bob")).doc.getMap("docs");
+    assert.deepEqual([..."ab"].map((end) => docs.get(end).getText().toString()), ["a", "b"]);
+  });
+
+  test("does not call an edit after destroy() saved", async (t) => {
+    const ann = await open(t, "after-destroy", "ann");
+    ann.provider.destroy();
+    assert.equal(ann.provider.saved, true);
+    ann.text.insert(0, "late");
+    assert.equal(ann.provider.saved, false);
+  });
+
   test("leaves a subdocument to a provider of its own", async (t) => {
     for (const subdocuments of [true, false]) {
       const [ann, secret] = [await open(t, `parent-${subdocuments}`, "ann", undefined, { subdocuments }), new Y.Doc()];
