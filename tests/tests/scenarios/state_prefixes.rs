@@ -71,8 +71,8 @@ async fn a_write_to_another_key_waits_for_no_event(language: Language) {
 
 async fn a_cursor_stays_in_the_history_while_only_other_keys_change(language: Language) {
     let server = Server::with(&["--history-changes", "100", "--heartbeat-ms", "10000"]);
-    let mut backend = Client::new(&server).await;
     let mut client = Driver::connect(language, &server.url()).await;
+    let mut backend = Client::new(&server).await;
     client.call("listen", following("feed")).await;
     let changes = vec![set("likes/1", 1); 300];
     let committed = backend.call("Commit", json!({ "changes": changes })).await;
