@@ -139,7 +139,7 @@ pub enum Fault {
     /// Injected bug: state changes are not recorded for their room, so a resuming subscription skips evicted ones
     /// without being told of a gap.
     StateGapUnreported,
-    /// Injected bug: a subscription to key prefixes is told to wait for a change that it will not receive.
+    /// Injected bug: a subscription to key prefixes receives `more` for a change that it will not receive.
     MoreOfOtherKeys,
     /// Injected bug: loading a snapshot drops the `ttl_s` of state entries.
     TtlLostInSnapshot,

@@ -1,7 +1,7 @@
 //! Keeps the resume position of a subscription with key prefixes inside the history while only other keys change.
 //!
 //! A client resumes after its last event, and the server cannot tell which keys its evicted changes had. So such a
-//! subscription is told its position long before the changes that it skipped are evicted.
+//! subscription receives its position long before the changes that it skipped are evicted.
 
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_shared::id::Revision;
