@@ -6,6 +6,7 @@
 
 mod announcement;
 mod calls;
+mod change_interest;
 pub(crate) mod cluster;
 pub(crate) mod folder;
 pub(crate) mod gateway;
@@ -18,7 +19,6 @@ mod shards;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -36,6 +36,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) use announcement::Announcement;
 use calls::CallPort;
 pub(crate) use calls::{Calls, WebhookView};
+pub(crate) use change_interest::ChangeInterest;
+#[cfg(test)]
+pub(crate) use change_interest::MAX_SLEPT_WEIGHT;
 use relay::Relay;
 pub(crate) use shards::{RoundOutput, Shards};
 
@@ -69,40 +72,16 @@ impl State {
         Self::new(Directory::new(Revision(0), Bounds::default()).users().clone(), config)
     }
 
-    /// Appends the state changes in `steps` to the history, and replaces the users with the resulting ones.
-    pub(crate) fn advance(&mut self, steps: &[Step], users: Users) {
+    /// The state after `steps`, which resulted in `users`.
+    pub(crate) fn after(&self, steps: &[Step], users: &Users) -> Self {
+        let mut history = self.history.clone();
         for step in steps {
             match step {
-                Step::Changed(announcement) => self.history.push(announcement.clone()),
-                Step::Installed(revision) => self.history.reset(*revision),
+                Step::Changed(announcement) => history.push(announcement.clone()),
+                Step::Installed(revision) => history.reset(*revision),
             }
         }
-        self.users = users;
-    }
-}
-
-/// A shared flag that says whether a shard (client thread) needs every state change as it happens. A shard without
-/// subscribers is not woken for changes.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ChangeInterest(Arc<AtomicBool>);
-
-impl ChangeInterest {
-    /// Asks the backend to start sending state changes to this shard (client thread). A state that the shard reads
-    /// after this call is followed by every later change. Returns true if changes were not being sent before.
-    pub(crate) fn enable(&self) -> bool {
-        let is_new = !self.0.swap(true, Ordering::SeqCst);
-        fence(Ordering::SeqCst);
-        is_new
-    }
-
-    pub(crate) fn disable(&self) {
-        self.0.store(false, Ordering::SeqCst);
-    }
-
-    /// Whether the shard must be sent the changes that the backend has just published.
-    pub(crate) fn is_on(&self) -> bool {
-        fence(Ordering::SeqCst);
-        self.0.load(Ordering::SeqCst)
+        Self { users: users.for_readers(), history }
     }
 }
 
@@ -119,7 +98,7 @@ pub(crate) struct Delivery {
     /// The replicated state after the changes in this update.
     pub(crate) state: Arc<State>,
     /// The changes that led to `state`, one slice per event loop iteration, shared by all shards (client threads).
-    /// Empty if the receiving shard has no subscribers.
+    /// Rounds without a listener on the receiving shard are left out.
     pub(crate) steps: Vec<Arc<[Step]>>,
     /// Responses for the shard's connections and reads, in order.
     pub(crate) outputs: Vec<ClientOutput>,

@@ -20,9 +20,11 @@ mod format;
 pub mod gateway;
 pub mod handshake;
 pub mod history;
+mod ranking;
 mod replica;
 mod requests;
 pub mod resume;
+mod series;
 pub mod sessions;
 #[cfg(test)]
 mod test_cluster;

@@ -127,7 +127,7 @@ impl InMemory {
         });
         let steps: Arc<[Step]> = steps.collect();
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        Arc::make_mut(state).advance(&steps, directory.users().clone());
+        *state = Arc::new(state.after(&steps, directory.users()));
         Delivery { state: Arc::clone(state), steps: vec![steps], outputs, stopped: false }
     }
 
@@ -135,7 +135,7 @@ impl InMemory {
         self.apply(Command::Format(Rules::SINCE));
         self.apply(Command::Rules(rules));
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        Arc::make_mut(state).advance(&[], directory.users().clone());
+        *state = Arc::new(state.after(&[], directory.users()));
     }
 
     pub(crate) fn reserve(&self, prefix: &str) {
@@ -157,7 +157,7 @@ impl InMemory {
             token: None,
         })));
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        Arc::make_mut(state).advance(&[], directory.users().clone());
+        *state = Arc::new(state.after(&[], directory.users()));
     }
 
     /// An update for a shard (client thread) that has the current state and no changes.

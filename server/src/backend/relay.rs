@@ -22,8 +22,9 @@ use crate::telemetry::metrics::{Metrics, UnorderedMetrics};
 pub(crate) use envelope::{Envelope, Letter, Malformed, Member};
 use fair_queue::FairQueue;
 pub(crate) use gate::Gate;
+pub(super) use interest::Interest;
 pub(crate) use interest::Scope;
-use interest::{Announced, Interest, MAX_SCOPES};
+use interest::{Announced, MAX_SCOPES};
 
 /// A server's exchange for unordered messages.
 pub(crate) struct Relay {

@@ -25,9 +25,8 @@ impl ShardQueue {
         Self { to: deliveries, interest, backlog: None, weight: 0 }
     }
 
-    /// Whether the shard must be sent the changes that were just published.
-    pub(in crate::backend) fn interest(&self) -> bool {
-        self.interest.is_on()
+    pub(in crate::backend) const fn interest(&self) -> &ChangeInterest {
+        &self.interest
     }
 
     /// Whether an update is waiting for space in the channel to the shard (client thread).

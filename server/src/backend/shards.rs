@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_replica::directory::Change;
+use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{ClientOutput, Users};
 use rollcall_shared::id::Revision;
 
+use super::change_interest::{Round, Share, audience};
 use super::shard_queue::{self, ShardQueue};
 use super::{Announcement, Delivery, State, Step, ToShard, shard_of, shard_of_read};
 
@@ -20,6 +22,8 @@ pub(crate) struct RoundOutput {
     pub(crate) steps: Vec<Step>,
     /// Whether the replicated state changed in this event loop iteration.
     pub(crate) has_changed: bool,
+    /// Whether every shard with subscribers needs the new state, whatever it listens to.
+    concerns_all: bool,
     /// Whether this server is partitioned, so that its clients must move to another.
     pub(crate) cut_off: bool,
     /// The responses for each shard.
@@ -34,7 +38,13 @@ impl Shards {
     /// Creates an empty buffer for the output that one event loop iteration sends to the shards (client threads).
     pub(crate) fn new_round(&self) -> RoundOutput {
         let to_shards = self.0.iter().map(|_| Vec::new()).collect();
-        RoundOutput { steps: Vec::new(), has_changed: false, cut_off: false, to_shards }
+        RoundOutput {
+            steps: Vec::new(),
+            has_changed: false,
+            concerns_all: false,
+            cut_off: false,
+            to_shards,
+        }
     }
 
     /// Whether any shard's channel is full.
@@ -44,7 +54,7 @@ impl Shards {
 
     /// How long other gateways' log entries may stay unread: briefly, unless a subscriber may be waiting for them.
     pub(crate) fn read_delay(&self) -> Duration {
-        Duration::from_millis(if self.0.iter().any(ShardQueue::interest) { 0 } else { 20 })
+        Duration::from_millis(if self.0.iter().any(|it| it.interest().is_on()) { 0 } else { 20 })
     }
 
     /// Waits until a shard (client thread) whose channel is full has space again or has exited.
@@ -52,17 +62,22 @@ impl Shards {
         shard_queue::wait_for_space(&self.0).await;
     }
 
-    /// Sends each shard its output together with the new state. The last argument tells the shards that the backend
-    /// has stopped.
+    /// Sends each shard its output, and the changes if it has a listener for one, together with the new state. The last
+    /// argument tells the shards that the backend has stopped.
     pub(crate) fn deliver(&mut self, state: &Arc<State>, round: RoundOutput, stopped: bool) {
         let steps: Arc<[Step]> = round.steps.into();
+        let changed = round.has_changed.then(|| describe(state, &steps, round.concerns_all));
         for (shard, outputs) in self.0.iter_mut().zip(round.to_shards) {
-            let needs_steps = round.has_changed && shard.interest();
-            if !needs_steps && outputs.is_empty() && !stopped {
-                shard.catch_up();
-                continue;
-            }
-            let steps = if needs_steps { vec![Arc::clone(&steps)] } else { Vec::new() };
+            let is_woken = stopped || !outputs.is_empty();
+            let share_of = |round| shard.interest().share_of(round, is_woken);
+            let steps = match changed.as_ref().map_or(Share::Nothing, share_of) {
+                Share::Nothing if !is_woken => {
+                    shard.catch_up();
+                    continue;
+                }
+                Share::Nothing | Share::State => Vec::new(),
+                Share::Changes => vec![Arc::clone(&steps)],
+            };
             shard.deliver(Delivery { state: Arc::clone(state), steps, outputs, stopped });
         }
     }
@@ -107,10 +122,25 @@ impl RoundOutput {
     /// Applies the collected state changes to `before`. Returns `None` if the state did not change.
     pub(crate) fn next_state(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
         self.has_changed = !self.steps.is_empty() || users.changed_silently(&before.users);
-        self.has_changed.then(|| {
-            let mut state = before.clone();
-            state.advance(&self.steps, users.clone());
-            Arc::new(state)
-        })
+        // Expiry causes no event, but a sleeping shard's state would keep the expired messages in memory.
+        self.concerns_all = users.changed_settings(&before.users)
+            || self.steps.is_empty() && users.messages().len() != before.users.messages().len();
+        self.has_changed.then(|| Arc::new(before.after(&self.steps, users)))
     }
 }
+
+fn describe<'a>(state: &'a Arc<State>, steps: &'a [Step], concerns_all: bool) -> Round<'a> {
+    if concerns_all || steps.len() > MATCHED_CHANGES {
+        return Round { state, audiences: None, weight: 1 };
+    }
+    let audiences = steps.iter().map(|step| match step {
+        Step::Changed(announcement) => Some(audience(announcement.change())),
+        Step::Installed(_) => None,
+    });
+    let weight = steps.iter().map(Step::weight).sum::<usize>().max(1);
+    Round { state, audiences: audiences.collect(), weight }
+}
+
+/// A round with more changes goes to every shard that has subscribers. Matching them against a shard's listeners would
+/// take the backend's thread longer than waking the shard.
+const MATCHED_CHANGES: usize = 32;

@@ -8,6 +8,7 @@ mod frames;
 mod index;
 mod live;
 mod progress;
+mod sleep;
 mod snapshots;
 mod state_events;
 mod unordered;
@@ -43,7 +44,7 @@ pub(crate) struct Hub {
     /// The replicated state as of the last batch of changes that this shard has sent to its subscribers. Empty
     /// while it has no subscribers.
     pub(super) applied: RefCell<State>,
-    /// Whether the backend sends changes to this shard. Off while there are no subscriptions.
+    /// The changes that the backend sends to this shard. Off while there are no subscriptions.
     pub(super) interest: ChangeInterest,
     /// The number of subscriptions on this shard.
     subscribed: Cell<usize>,
@@ -113,7 +114,7 @@ impl Hub {
 
     /// Begins a subscription as soon as this shard has applied the revision `read_point`.
     pub(super) fn begin_from(&self, read_point: Revision, request: SubscribeRequest) {
-        self.enable_changes();
+        let read_point = read_point.max(self.enable_changes());
         if self.applied.borrow().users.revision() < read_point {
             request.link.state().waiting += 1;
             request.link.state().waiting_names += size_of_filter(&request.subscribe.filter);
@@ -174,6 +175,7 @@ impl Hub {
             since.filter(|since| *since <= users.revision() && topic.can_resume(*since, &applied));
         self.report_old_client(&link, &topic);
         let number = account(&link, &topic, bytes);
+        self.listen(&topic, true);
         let mut follower = None;
         let feed = if let Some(since) = resume_from {
             let payload = Subscribed::new(number, since, Vec::new())
@@ -322,6 +324,7 @@ impl Hub {
         link.state().subscribed_names -= names_of(&subscription.topic.filter);
         link.state().further_rooms -= further_rooms(&subscription.topic.filter);
         link.state().subscribed_bytes -= subscription.bytes;
+        self.listen(&subscription.topic, false);
         if subscription.feed == Feed::Live {
             let mut index = self.subscriptions.borrow_mut();
             index.remove(&subscription.topic, number, link.id());
@@ -341,6 +344,7 @@ impl Hub {
         for Waiting { request, .. } in self.waiting.borrow_mut().extract_if(.., is_own) {
             request.stop_waiting();
         }
+        subscriptions.values().for_each(|it| self.listen(&it.topic, false));
         self.count_subscriptions(0, subscriptions.len());
         self.disable_changes_if_idle();
         let mut index = self.subscriptions.borrow_mut();
@@ -354,13 +358,6 @@ impl Hub {
     fn count_subscriptions(&self, started: usize, ended: usize) {
         self.service.context.metrics.subscribed(started, ended);
         self.subscribed.set(self.subscribed.get() + started - ended);
-    }
-
-    fn enable_changes(&self) {
-        if self.interest.enable() {
-            *self.applied.borrow_mut() = State::clone(&self.service.backend.state());
-            self.follow_rules(&self.applied.borrow().users, Vec::new);
-        }
     }
 
     /// Stops receiving changes if no subscription is active or waiting, and no snapshot is being sent.

@@ -90,8 +90,9 @@ impl Upgraded {
 
     /// Starts serving the connection on this shard (worker thread), or moves it to the server's first shard.
     pub(super) async fn place(self, shard: &Rc<Shard>, first: Option<&FirstShard>) {
+        let connections = shard.context().metrics.connections();
         match first {
-            Some(first) if first.is_next(shard) => first.send(self).await,
+            Some(first) if first.is_next(connections) => first.send(self).await,
             // Serving the socket in a new task lets the HTTP connection's larger task be freed.
             _ => drop(tokio::task::spawn_local(self.serve(Rc::clone(shard)))),
         }
@@ -160,11 +161,10 @@ impl FirstShard {
     }
 
     /// Whether the first shard (worker thread) should get the next connection, because it has less than its share.
-    /// Its share is smaller because its thread also runs the consensus node. It is still used, because with few
-    /// clients it gives the lowest latency.
-    fn is_next(&self, shard: &Shard) -> bool {
-        let links = shard.context().metrics.connections();
-        (self.links.load(Ordering::Relaxed) * (self.shards + 1)) as u64 <= links
+    /// Its share is smaller because its thread also runs the consensus node, and zero if there are many shards.
+    fn is_next(&self, connections: u64) -> bool {
+        self.shards < MANY_SHARDS
+            && (self.links.load(Ordering::Relaxed) * (self.shards + 1)) as u64 <= connections
     }
 
     /// Moves a connection to the server's first shard (worker thread).
@@ -183,9 +183,27 @@ impl Drop for FirstShardGuard {
     }
 }
 
+/// From this many shards on, the node's thread limits writes before the others limit sockets (decision 0027).
+const MANY_SHARDS: usize = 8;
 /// The most HTTP connections on the first shard. Further ones stay on the other shards, so that heavy HTTP traffic
 /// still uses all cores and leaves time for replication.
 const PUBLISHERS: usize = 8;
 /// Maximum unsent bytes in the kernel's socket buffer for a client that is subject to per-address limits. Further
 /// output waits in the connection's queue, which counts against `buffer_bytes`.
 const UNSENT_BYTES: u32 = 128 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_shard_gets_a_share_only_among_few_shards() {
+        for (shards, share) in [(2, 40), (7, 15), (8, 0), (32, 0)] {
+            let first = FirstShard::new(mpsc::channel(1).0, shards);
+            for _ in (0..120).filter(|connections| first.is_next(*connections)) {
+                first.links.fetch_add(1, Ordering::Relaxed);
+            }
+            assert_eq!(first.links.load(Ordering::Relaxed), share, "{shards} shards");
+        }
+    }
+}

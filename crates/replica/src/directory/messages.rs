@@ -9,13 +9,13 @@ mod retention;
 mod scope;
 
 use std::borrow::Cow;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use rollcall_shared::id::{Device, Revision, Username};
 use rollcall_shared::wire::{Encoding, Message};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use super::Rules;
 use super::pages::count_visit;
@@ -85,7 +85,7 @@ pub struct Messages {
     rooms: Rooms,
     /// The keys of the rooms whose bookkeeping records (last evictions and changes) may be dropped to save memory,
     /// oldest first.
-    droppable: OrdMap<u64, Arc<str>>,
+    droppable: OrdMap<u64, SmolStr>,
     len: usize,
     bytes: usize,
     /// The total size in bytes of all messages ever sent.
@@ -106,7 +106,7 @@ pub struct Messages {
     has_reserved: bool,
 }
 
-type Rooms = OrdMap<Arc<str>, Arc<Room>>;
+type Rooms = OrdMap<SmolStr, Arc<Room>>;
 
 impl StoredMessage {
     /// The size of a message without its strings.
@@ -171,6 +171,11 @@ impl Messages {
         self.is_fair
     }
 
+    /// Drops the budgets with their eviction order, which only applying a command needs.
+    pub(super) fn drop_budgets(&mut self) {
+        self.index.budgets.clear();
+    }
+
     /// The number of retained messages.
     #[must_use]
     pub const fn len(&self) -> usize {
@@ -229,8 +234,8 @@ impl Messages {
 
     /// The number of messages in a room's history, and the send time of its newest message, even a direct one.
     pub(super) fn summary(&self, room: &Room) -> (usize, Option<u64>) {
-        let newest = room.public.revisions.get_max().max(room.direct.revisions.get_max());
-        (room.public.revisions.len(), newest.map(|it| self.listed(*it).message.sent_at_ms))
+        let newest = room.public.revisions.newest().max(room.direct().revisions.newest());
+        (room.public.revisions.len(), newest.map(|it| self.listed(it).message.sent_at_ms))
     }
 
     /// The revisions of the messages after `since`, grouped by history. It covers the rooms that `scope` selects
@@ -242,10 +247,10 @@ impl Messages {
         inbox: Option<&Username>,
     ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Revision>> {
         let rooms = scope.select(&self.rooms, inbox);
-        let timelines = rooms.flat_map(|room| [&room.public.revisions, &room.direct.revisions]);
-        timelines.filter(|it| !it.is_empty()).map(move |it| {
-            it.range((Bound::Excluded(since), Bound::Unbounded)).inspect(count_visit).copied()
-        })
+        let timelines = rooms.flat_map(|room| [&room.public.revisions, &room.direct().revisions]);
+        timelines
+            .filter(|it| !it.is_empty())
+            .map(move |it| it.after(since).inspect(count_visit).map(|it| it.0))
     }
 
     /// The history of one room or token subject below revision `before`, newest first, without direct messages.
@@ -254,10 +259,9 @@ impl Messages {
         scope: S,
         before: Option<Revision>,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
-        let range = (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded));
         let timeline = self.timeline(scope.into()).into_iter();
-        let revisions = timeline.flat_map(move |it| it.revisions.range(range).rev());
-        revisions.inspect(count_visit).map(|revision| self.listed(*revision))
+        let revisions = timeline.flat_map(move |it| it.revisions.before(before).rev());
+        revisions.inspect(count_visit).map(|it| self.listed(it.0))
     }
 
     /// The history of one room or token subject above revision `after`, oldest first, without direct messages.
@@ -266,10 +270,9 @@ impl Messages {
         scope: S,
         after: Revision,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
-        let range = (Bound::Excluded(after), Bound::Unbounded);
         let timeline = self.timeline(scope.into()).into_iter();
-        let revisions = timeline.flat_map(move |it| it.revisions.range(range));
-        revisions.inspect(count_visit).map(|revision| self.listed(*revision))
+        let revisions = timeline.flat_map(move |it| it.revisions.after(after));
+        revisions.inspect(count_visit).map(|it| self.listed(it.0))
     }
 
     /// The message with this revision, if it appears in the history pages of the room or user ([`Messages::page`]).
@@ -278,7 +281,7 @@ impl Messages {
         scope: impl Into<Scope<'f>>,
         revision: Revision,
     ) -> Option<&Arc<StoredMessage>> {
-        self.timeline(scope.into())?.revisions.contains(&revision).then(|| self.listed(revision))
+        self.timeline(scope.into())?.revisions.get(revision).map(|()| self.listed(revision))
     }
 
     /// The newest `most` messages after `since` that the predicate accepts, oldest first. Only the rooms that

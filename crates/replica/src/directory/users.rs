@@ -161,11 +161,25 @@ impl Users {
     #[must_use]
     pub fn changed_silently(&self, earlier: &Self) -> bool {
         self.messages.len() != earlier.messages.len()
-            || !self.rules().is_clone_of(earlier.rules())
+            || !self.webhooks.is_clone_of(&earlier.webhooks)
+            || self.changed_settings(earlier)
+    }
+
+    /// Whether the rules, the format, the reserved prefixes or the revocations differ from those of the clone `earlier`.
+    #[must_use]
+    pub fn changed_settings(&self, earlier: &Self) -> bool {
+        !self.rules().is_clone_of(earlier.rules())
             || self.format != earlier.format
             || self.reserved.len() != earlier.reserved.len()
             || !self.revocations.is_clone_of(&earlier.revocations)
-            || !self.webhooks.is_clone_of(&earlier.webhooks)
+    }
+
+    /// A clone that answers every read. It does not share the eviction order, so later writes need not copy that.
+    #[must_use]
+    pub fn for_readers(&self) -> Self {
+        let mut users = self.clone();
+        users.messages.drop_budgets();
+        users
     }
 
     /// Sets the current revision, after a restore or a deletion.

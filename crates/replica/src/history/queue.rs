@@ -1,28 +1,26 @@
 //! A bounded queue of changes that is fair between rooms. It evicts like the message history: the newest changes, up to
 //! half of the capacity (the window), are protected, and the room with the most older data loses its oldest change.
 
-use std::cmp::Reverse;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use rollcall_shared::id::Revision;
+use smol_str::SmolStr;
 
 use super::HistoryItem;
 use crate::directory::{ChangeKind, Scope, Users, count_visit};
 use crate::fault::{Fault, planted};
+use crate::ranking::Ranking;
+use crate::series::Series;
 
 /// The retained changes of one kind. Each counts against the byte capacity with a *weight*: its size, but at least the
 /// capacity divided by the maximum number of changes.
 #[derive(Clone, Debug)]
 pub(crate) struct Queue<C: Clone> {
-    all: OrdMap<Revision, C>,
-    /// The revisions of all changes, by [`Room::id`]. One set serves all rooms, because most have few changes.
-    by_room: OrdSet<(Revision, Revision)>,
-    rooms: OrdMap<Arc<str>, Room>,
-    /// The rooms that have changes before the window, in eviction order: the most such data first, then the oldest
-    /// change.
-    order: OrdSet<(Reverse<usize>, Revision)>,
+    all: Series<C>,
+    /// The revisions of each room that has retained changes.
+    rooms: OrdMap<SmolStr, Arc<Series>>,
+    ranking: Ranking,
     capacity: usize,
     min_weight: usize,
     weight: usize,
@@ -33,25 +31,14 @@ pub(crate) struct Queue<C: Clone> {
     pub(super) floor: Revision,
 }
 
-/// A room that has retained changes.
-#[derive(Clone, Copy, Debug)]
-struct Room {
-    /// The revision of the change that created this record.
-    id: Revision,
-    oldest: Revision,
-    /// The total weight of the room's changes before the window.
-    outside: usize,
-}
-
 impl<C: HistoryItem> Queue<C> {
     pub(super) fn new(floor: Revision, max_changes: usize, max_bytes: usize) -> Self {
         // Cap the capacity, so that adding the size of one more change to a full queue cannot overflow.
         let capacity = if max_changes == 0 { 0 } else { max_bytes.min(usize::MAX / 2) };
         Self {
-            all: OrdMap::new(),
-            by_room: OrdSet::new(),
+            all: Series::default(),
             rooms: OrdMap::new(),
-            order: OrdSet::new(),
+            ranking: Ranking::default(),
             capacity,
             min_weight: capacity / max_changes.max(1),
             weight: 0,
@@ -65,11 +52,13 @@ impl<C: HistoryItem> Queue<C> {
     pub(super) fn push(&mut self, item: C, mut evicted: impl FnMut(&C)) {
         let (revision, weight) = (item.change().revision, self.weight_of(&item));
         let key = item.change().history_key();
-        let id = self.rooms.get(&*key).map(|room| room.id).unwrap_or_else(|| {
-            self.rooms.insert(key.into(), Room { id: revision, oldest: revision, outside: 0 });
-            revision
-        });
-        self.by_room.insert((id, revision));
+        if let Some(room) = self.rooms.get_mut(&*key) {
+            Arc::make_mut(room).insert(revision, ());
+        } else {
+            let mut room = Series::default();
+            room.insert(revision, ());
+            self.rooms.insert(SmolStr::new(key), Arc::new(room));
+        }
         self.all.insert(revision, item);
         (self.weight, self.window_weight) = (self.weight + weight, self.window_weight + weight);
         while self.window_weight > self.capacity / 2 && self.shrink_window().is_some() {}
@@ -81,12 +70,12 @@ impl<C: HistoryItem> Queue<C> {
     }
 
     pub(crate) fn get(&self, revision: Revision) -> Option<&C> {
-        self.all.get(&revision)
+        self.all.get(revision)
     }
 
     /// The changes after `revision`, oldest first.
     pub(crate) fn after(&self, revision: Revision) -> impl Iterator<Item = &C> {
-        self.all.range((Excluded(revision), Unbounded)).map(|(_, item)| item)
+        self.all.after(revision).map(|(_, item)| item)
     }
 
     /// The revisions of the changes after `since`, for each room in `scope`.
@@ -95,10 +84,8 @@ impl<C: HistoryItem> Queue<C> {
         since: Revision,
         scope: Scope<'_>,
     ) -> impl Iterator<Item = impl Iterator<Item = Revision>> {
-        scope.select(&self.rooms, None).map(move |room| {
-            let range = (Excluded((room.id, since)), Included((room.id, Revision(u64::MAX))));
-            self.by_room.range(range).inspect(count_visit).map(|(_, revision)| *revision)
-        })
+        let rooms = scope.select(&self.rooms, None);
+        rooms.map(move |room| room.after(since).inspect(count_visit).map(|it| it.0))
     }
 
     /// Whether a change after `since` in a room of `scope` may be missing. A room loses its oldest change first, so its
@@ -117,43 +104,37 @@ impl<C: HistoryItem> Queue<C> {
         let Some(mut rooms) = rooms.filter(|_| self.floor <= users.revision()) else { return true };
         rooms.any(|record| {
             let last = record.last_change(kind);
-            let previous = |room: &Room| self.all[&room.oldest].change().previous;
-            last > since && self.rooms.get(&record.key).map_or(last, previous) > since
+            let oldest = || self.get(self.rooms.get(&record.key)?.oldest()?);
+            last > since && oldest().map_or(last, |it| it.change().previous) > since
         })
     }
 
     /// Moves the oldest change out of the window, if the window has one.
     fn shrink_window(&mut self) -> Option<()> {
-        let (revision, item) = self.all.get_next(&self.boundary.next())?;
+        let (revision, item) = self.all.next_after(self.boundary)?;
         let weight = self.weight_of(item);
-        let room = self.rooms.get_mut(&*item.change().history_key()).expect(HAS_ROOM);
-        self.order.remove(&room.rank());
-        room.outside += weight;
-        self.order.insert(room.rank());
+        let oldest = self.rooms[&*item.change().history_key()].oldest().expect(HAS_ROOM);
+        self.ranking.update(oldest, oldest, |outside| outside + weight);
         (self.boundary, self.window_weight) = (*revision, self.window_weight - weight);
         Some(())
     }
 
     fn victim(&self) -> Option<Revision> {
         if planted(Fault::HistoryEvictsOldest) {
-            return self.order.iter().map(|(_, oldest)| *oldest).min();
+            return self.ranking.victims().min();
         }
-        self.order.get_min().map(|(_, oldest)| *oldest)
+        self.ranking.next_victim()
     }
 
     /// Removes a room's oldest change, which is before the window.
     fn evict(&mut self, revision: Revision) -> C {
-        let item = self.all.remove(&revision).expect("a room's oldest change is retained");
+        let item = self.all.remove(revision).expect("a room's oldest change is retained");
         let (key, weight) = (item.change().history_key(), self.weight_of(&item));
-        let room = self.rooms.get_mut(&*key).expect(HAS_ROOM);
-        self.order.remove(&room.rank());
-        self.by_room.remove(&(room.id, revision));
-        match self.by_room.get_next(&(room.id, revision)) {
-            Some(&(id, next)) if id == room.id => {
-                (room.oldest, room.outside) = (next, room.outside - weight);
-                self.order.extend((room.outside > 0).then(|| room.rank()));
-            }
-            _ => _ = self.rooms.remove(&*key),
+        let room = Arc::make_mut(self.rooms.get_mut(&*key).expect(HAS_ROOM));
+        room.remove(revision);
+        self.ranking.update(revision, room.oldest().unwrap_or(revision), |it| it - weight);
+        if room.is_empty() {
+            self.rooms.remove(&*key);
         }
         (self.weight, self.floor) = (self.weight - weight, self.floor.max(revision));
         item
@@ -161,12 +142,6 @@ impl<C: HistoryItem> Queue<C> {
 
     fn weight_of(&self, item: &C) -> usize {
         item.memory_bytes().max(self.min_weight)
-    }
-}
-
-impl Room {
-    const fn rank(&self) -> (Reverse<usize>, Revision) {
-        (Reverse(self.outside), self.oldest)
     }
 }
 

@@ -58,6 +58,11 @@ impl Gate {
         }
     }
 
+    /// Whether a message waits for a revision that subscribers have not reached.
+    pub(crate) const fn has_early(&self) -> bool {
+        self.awaited.is_some()
+    }
+
     /// Discards the waiting messages.
     pub(crate) fn clear(&mut self) {
         (self.early, self.awaited, self.due) = Default::default();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A set of unordered messages. The variant order is part of the peer protocol.
+/// A set of messages or changes. The variant order is part of the peer protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Scope {
     /// The messages of the names that start with this text and have no further slash. The text ends with a slash, or
@@ -30,7 +30,7 @@ impl Scope {
 
 /// The number of listeners in each scope.
 #[derive(Default)]
-pub(super) struct Interest {
+pub(in crate::backend) struct Interest {
     /// Every scope but the prefixes.
     exact: HashMap<Scope, usize>,
     /// The prefixes by length. A lookup tries only these lengths.
@@ -39,7 +39,7 @@ pub(super) struct Interest {
 
 impl Interest {
     /// Returns whether the listener is the scope's first.
-    pub(super) fn add(&mut self, scope: &Scope) -> bool {
+    pub(in crate::backend) fn add(&mut self, scope: &Scope) -> bool {
         let count = match scope {
             Scope::Prefix(text) => {
                 self.prefixes.entry(text.len()).or_default().entry(Arc::clone(text)).or_default()
@@ -51,7 +51,7 @@ impl Interest {
     }
 
     /// Returns whether the listener was the scope's last.
-    pub(super) fn remove(&mut self, scope: &Scope) -> bool {
+    pub(in crate::backend) fn remove(&mut self, scope: &Scope) -> bool {
         let Scope::Prefix(text) = scope else { return release(&mut self.exact, scope) };
         let Some(of_length) = self.prefixes.get_mut(&text.len()) else { return false };
         let was_last = release(of_length, text);
@@ -61,12 +61,12 @@ impl Interest {
         was_last
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::backend) fn len(&self) -> usize {
         self.exact.len() + self.prefixes.values().map(HashMap::len).sum::<usize>()
     }
 
     /// Whether a message has a listener. `scope` is its room or user, and `name` the username that prefixes match.
-    pub(super) fn matches(&self, scope: &Scope, name: Option<&str>) -> bool {
+    pub(in crate::backend) fn matches(&self, scope: &Scope, name: Option<&str>) -> bool {
         let has_prefix = |name: &str| {
             let mut candidates = self.prefixes.range(..=name.len());
             candidates

@@ -50,7 +50,7 @@ impl Hub {
         let (mut announced_bytes, mut is_flooded) = (0, false);
         while announced_bytes < ANNOUNCED_BYTES {
             let step = self.work.borrow_mut().pop_step();
-            let announced = self.applied.borrow().history.newest();
+            let announced = self.announced();
             match step {
                 // Skip a change that is already included in the shard's initial state.
                 Some(step) if step.revision() <= announced => {}
@@ -61,6 +61,7 @@ impl Hub {
                     if state.users.revision() < announced {
                         continue;
                     }
+                    let state = self.interest.take_unsent(state.users.revision()).unwrap_or(state);
                     let before = self.applied.replace(State::clone(&state));
                     self.advance_snapshots(&before.users, &state.users);
                     self.end_lost_inboxes();
@@ -74,6 +75,7 @@ impl Hub {
                     if self.snapshots.borrow().is_empty() {
                         self.disable_changes_if_idle();
                     }
+                    self.sleep_if_settled();
                 }
             }
         }
@@ -101,7 +103,6 @@ impl Hub {
             self.snapshots.borrow_mut().record(event);
             bytes += self.announce(InRun { previous, event, further: &further[at..] });
             self.add_lag(event);
-            self.applied.borrow_mut().history.push(event.clone());
             previous = Some(event);
         }
         bytes + (1 + further.len()) * CHANGE_BYTES
@@ -243,6 +244,7 @@ impl Hub {
     /// Replays missed events to a subscription until the send queue fills, the work limit is reached, or it is
     /// live. Returns the amount of work done.
     fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, max: usize) -> usize {
+        let has_gap = !self.record_announced();
         let applied = self.applied.borrow();
         let State { users, history } = &*applied;
         let mut missed = std::mem::take(&mut link.state().missed);
@@ -257,7 +259,7 @@ impl Hub {
         };
         let is_state_behind = history.newest() > users.revision();
         let needs_state = topic.wants_messages() || !topic.keys.is_all();
-        if is_state_behind && (needs_state || !topic.can_resume(after, &applied)) {
+        if has_gap || is_state_behind && (needs_state || !topic.can_resume(after, &applied)) {
             // The replay needs the stored messages and eviction records in the shard's copy of the state, which is
             // older than the changes now being sent to subscribers. Wait until that copy is updated. Key prefixes
             // need whole commits, which the history then has too.
@@ -267,7 +269,7 @@ impl Hub {
         if topic.inbox.as_ref().is_some_and(|inbox| !link.holds(inbox, users)) {
             topic.inbox = None;
             if let Some(subscription) = link.state().subscriptions.get_mut(&number) {
-                subscription.topic.inbox = None;
+                self.end_inbox(&mut subscription.topic);
             }
         }
         if !topic.can_resume(after, &self.applied.borrow()) {
@@ -398,7 +400,7 @@ impl Hub {
             for (link, number) in lost {
                 if let Some(subscription) = link.state().subscriptions.get_mut(&number) {
                     index.remove(&subscription.topic, number, link.id());
-                    subscription.topic.inbox = None;
+                    self.end_inbox(&mut subscription.topic);
                     index.insert(&subscription.topic, number, &link);
                 }
             }

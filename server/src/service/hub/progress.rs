@@ -48,7 +48,7 @@ impl Hub {
     /// next one may have just restarted with a short history.
     pub(crate) fn report_progress(&self, links: &Links) {
         if self.lag.take().is_some() {
-            let revision = self.applied.borrow().history.newest();
+            let revision = self.announced();
             links.all().iter().for_each(|link| report(link, revision));
         }
     }

@@ -39,6 +39,10 @@ impl Snapshots {
         self.announced.push(announcement.clone());
     }
 
+    pub(super) fn announced(&self) -> &[Announcement] {
+        &self.announced
+    }
+
     /// Forgets the snapshots that have ended, and returns whether any remain.
     pub(super) fn prune(&mut self) -> bool {
         self.links.retain(|_, link| {

@@ -41,9 +41,23 @@ impl Hub {
     /// Sends a bounded portion of the waiting messages, and returns whether more may remain. It does nothing while a
     /// batch of changes is partly announced, so it must be called again after each batch.
     pub(crate) fn deliver_unordered(&self) -> bool {
+        let has_more = self.deliver_due();
+        if has_more || !self.has_early_messages() {
+            return has_more;
+        }
+        // The awaited revision may be in a round that this shard skips.
+        self.enable_changes();
+        self.deliver_due()
+    }
+
+    pub(super) fn has_early_messages(&self) -> bool {
+        self.unordered.as_ref().is_some_and(|it| it.gate.borrow().has_early())
+    }
+
+    fn deliver_due(&self) -> bool {
         let Some(Unordered { mailbox, gate, .. }) = &self.unordered else { return false };
         let (applied, mut gate) = (self.applied.borrow(), gate.borrow_mut());
-        if applied.history.newest() > applied.users.revision() {
+        if self.announced() > applied.users.revision() {
             return false;
         }
         if applied.users.revision() == Revision(0) || self.subscriptions.borrow().mailbox.is_none()
@@ -174,11 +188,14 @@ impl Topic {
     }
 
     /// Counts the start or the end of a live subscription in each scope whose messages it receives.
-    #[warn(clippy::wildcard_enum_match_arm)]
     pub(super) fn listen(&self, mailbox: &Mailbox, is_start: bool) {
-        let count = |scope| mailbox.listen(&scope, is_start);
+        self.for_each_scope(self.senders(), |scope| mailbox.listen(&scope, is_start));
+    }
+
+    /// Calls `count` with the scope of the inbox and with those of `filter`.
+    #[warn(clippy::wildcard_enum_match_arm)]
+    pub(super) fn for_each_scope(&self, filter: &Filter, count: impl Fn(Scope)) {
         self.inbox.iter().for_each(|name| count(Scope::of_name(name.as_str())));
-        let filter = self.senders();
         match filter {
             Filter::All => count(Scope::Prefix("".into())),
             Filter::Prefix(prefix) => count(Scope::Prefix(prefix.as_str().into())),

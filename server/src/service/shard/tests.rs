@@ -5,6 +5,7 @@ mod pusher;
 mod reloads;
 mod revocations;
 mod rooms;
+mod sleep;
 mod snapshots;
 mod unordered;
 

@@ -53,7 +53,7 @@ impl Write {
             }
             _ => {}
         }
-        let bytes = write.min_format().max(SINCE).write(&write, Vec::new()).ok()?;
+        let bytes = write.min_format().max(SINCE).write(&write, Vec::with_capacity(256)).ok()?;
         let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         NonZeroU64::new(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
     }

@@ -4,17 +4,18 @@
 //! Everything here is derived from the messages and the room rules, so a snapshot does not store it.
 
 use std::cmp::Reverse;
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::Revision;
 use smallvec::{SmallVec, smallvec};
 
 use super::StoredMessage;
 use crate::directory::{Rule, Rules};
+use crate::ranking::Ranking;
+use crate::series::Series;
 
-type InOrder = OrdMap<Revision, Arc<StoredMessage>>;
+/// Shared as a whole, because a clone of the series would count a reference to each message at its ends.
+type InOrder = Arc<Series<Arc<StoredMessage>>>;
 
 /// The index of all retained messages. Each is in the queue for its retention limits or, after the limits have changed,
 /// waits to be sorted into one.
@@ -52,12 +53,8 @@ pub(super) struct Budget {
     /// The revision of the newest message outside the window (the newest messages that fit into half of the byte
     /// limit), or 0.
     boundary: Revision,
-    /// The bytes of each timeline (a room's public or direct messages) that are older than the window, which is the
-    /// newest data, up to half of the byte limit. A timeline is identified by its oldest revision, which keeps the
-    /// nodes of this map free of pointers and cheap to copy.
-    outside: OrdMap<Revision, usize>,
-    /// The rooms' message lists from `outside`, in eviction order: most bytes first, then the oldest message.
-    order: OrdSet<(Reverse<usize>, Revision)>,
+    /// The eviction order of the timelines (a room's public or direct messages).
+    pub(super) ranking: Ranking,
 }
 
 impl Default for Index {
@@ -82,7 +79,7 @@ impl Index {
             }
             if self.find_queue(rule).is_none() {
                 let (budget, age_ms) = (self.budget_of(rule), rule.message_age_ms);
-                self.queues.push(Queue { budget, age_ms, messages: InOrder::new() });
+                self.queues.push(Queue { budget, age_ms, messages: InOrder::default() });
             }
         }
     }
@@ -103,7 +100,7 @@ impl Index {
     pub(super) fn push(&mut self, stored: Arc<StoredMessage>, rule: &Rule) -> Option<usize> {
         let at = self.find_queue(rule).unwrap_or(0);
         let (queue, bytes) = (&mut self.queues[at], stored.bytes());
-        queue.messages.insert(stored.message.revision, stored);
+        Arc::make_mut(&mut queue.messages).insert(stored.message.revision, stored);
         let budget = self.budgets.get_mut(queue.budget)?;
         budget.bytes += bytes;
         budget.window_bytes += bytes;
@@ -118,16 +115,16 @@ impl Index {
         replacement: Option<Arc<StoredMessage>>,
     ) -> Option<(Arc<StoredMessage>, Option<usize>)> {
         let swap = |messages: &mut InOrder| match replacement {
-            Some(stored) => messages.insert(revision, stored),
-            None => messages.remove(&revision),
+            Some(stored) => Arc::make_mut(messages).insert(revision, stored),
+            None => Arc::make_mut(messages).remove(revision),
         };
-        if let Some(messages) = self.unsorted.0.iter_mut().find(|it| it.contains_key(&revision)) {
+        if let Some(messages) = self.unsorted.0.iter_mut().find(|it| it.get(revision).is_some()) {
             let stored = swap(messages);
             self.unsorted.0.retain(|messages| !messages.is_empty());
             return Some((stored?, None));
         }
         let is_only = self.queues.len() == 1;
-        let holds = |queue: &&mut Queue| is_only || queue.messages.contains_key(&revision);
+        let holds = |queue: &&mut Queue| is_only || queue.messages.get(revision).is_some();
         let queue = self.queues.iter_mut().find(holds)?;
         Some((swap(&mut queue.messages)?, (!self.budgets.is_empty()).then_some(queue.budget)))
     }
@@ -144,15 +141,15 @@ impl Index {
         let (budget, queues) = (&mut self.budgets[at], &self.queues);
         let queues = || queues.iter().filter(|it| it.budget == at).map(|it| &it.messages);
         while budget.window_bytes > budget.limit / 2 {
-            let first = queues().filter_map(|it| it.get_next(&budget.boundary.next()));
+            let first = queues().filter_map(|it| it.next_after(budget.boundary));
             let (revision, stored) = first.min_by_key(|it| it.0).expect("the window has bytes");
             let (oldest, bytes) = (timeline_of(stored), stored.bytes());
             budget.boundary = *revision;
             budget.window_bytes -= bytes;
-            budget.update(oldest, oldest, |outside| outside + bytes);
+            budget.ranking.update(oldest, oldest, |outside| outside + bytes);
         }
         while may_grow && budget.boundary > Revision(0) {
-            let last = queues().filter_map(|it| it.get_prev(&budget.boundary));
+            let last = queues().filter_map(|it| it.at_or_before(budget.boundary));
             let Some((revision, stored)) = last.max_by_key(|it| it.0) else {
                 budget.boundary = Revision(0);
                 return;
@@ -165,23 +162,23 @@ impl Index {
             let oldest = timeline_of(stored);
             budget.boundary = Revision(revision.0 - 1);
             budget.window_bytes += bytes;
-            budget.update(oldest, oldest, |outside| outside - bytes);
+            budget.ranking.update(oldest, oldest, |outside| outside - bytes);
         }
     }
 
     pub(super) fn get(&self, revision: Revision) -> Option<&Arc<StoredMessage>> {
-        self.maps().find_map(|messages| messages.get(&revision))
+        self.maps().find_map(|messages| messages.get(revision))
     }
 
     /// The messages after `revision`, oldest first.
     pub(super) fn after(&self, revision: Revision) -> impl Iterator<Item = &Arc<StoredMessage>> {
-        let ranges = self.maps().map(move |it| it.range((Excluded(revision), Unbounded)));
+        let ranges = self.maps().map(move |it| it.after(revision));
         merge(ranges, |revision| revision)
     }
 
     /// The messages after `revision`, newest first.
     pub(super) fn newest(&self, revision: Revision) -> impl Iterator<Item = &Arc<StoredMessage>> {
-        merge(self.maps().map(move |it| it.range((Excluded(revision), Unbounded)).rev()), Reverse)
+        merge(self.maps().map(move |it| it.after(revision).rev()), Reverse)
     }
 
     fn maps(&self) -> impl Iterator<Item = &InOrder> {
@@ -190,18 +187,6 @@ impl Index {
 }
 
 impl Budget {
-    /// The next message to evict: the oldest one of the room history that has the most bytes outside the window (the
-    /// newest data, up to half of the byte limit).
-    pub(super) fn next_victim(&self) -> Option<Revision> {
-        self.order.get_min().map(|(_, oldest)| *oldest)
-    }
-
-    /// The candidates for eviction, starting with [`Budget::next_victim`]: the oldest message of each room history that
-    /// has bytes outside the window (the newest data, up to half of the byte limit).
-    pub(super) fn victims(&self) -> impl Iterator<Item = Revision> {
-        self.order.iter().map(|(_, oldest)| *oldest)
-    }
-
     /// Accounts for a message whose size changed from `bytes.0` to `bytes.1`, which is 0 if it was removed. `oldest` is
     /// the oldest revision in the message's room history before and after the change. Returns whether the window (the
     /// newest data, up to half of the byte limit) may have to move.
@@ -216,22 +201,9 @@ impl Budget {
         if revision > self.boundary {
             self.window_bytes = resized(self.window_bytes);
         } else {
-            self.update(oldest.0, oldest.1, resized);
+            self.ranking.update(oldest.0, oldest.1, resized);
         }
         revision >= self.boundary
-    }
-
-    /// Updates how many bytes a room history has outside the window (the newest data, up to half of the byte limit).
-    /// The history is keyed by its oldest revision, which changes from `before` to `after`.
-    fn update(&mut self, before: Revision, after: Revision, change: impl FnOnce(usize) -> usize) {
-        let held = self.outside.remove(&before).unwrap_or(0);
-        if held > 0 {
-            self.order.remove(&(Reverse(held), before));
-        }
-        if let held @ 1.. = change(held) {
-            self.outside.insert(after, held);
-            self.order.insert((Reverse(held), after));
-        }
     }
 }
 
@@ -241,18 +213,19 @@ impl Unsorted {
     }
 
     pub(super) fn oldest(&self) -> Option<&Arc<StoredMessage>> {
-        self.0.iter().filter_map(InOrder::get_min).min_by_key(|it| it.0).map(|it| &it.1)
+        self.0.iter().filter_map(|it| it.first()).min_by_key(|it| it.0).map(|it| &it.1)
     }
 
     pub(super) fn push(&mut self, stored: Arc<StoredMessage>) {
-        match self.0.last_mut() {
-            Some(messages) => drop(messages.insert(stored.message.revision, stored)),
-            None => self.0.push(InOrder::unit(stored.message.revision, stored)),
+        if self.0.is_empty() {
+            self.0.push(InOrder::default());
         }
+        let last = self.0.len() - 1;
+        Arc::make_mut(&mut self.0[last]).insert(stored.message.revision, stored);
     }
 
     fn iter(&self) -> impl Iterator<Item = &Arc<StoredMessage>> {
-        merge(self.0.iter().map(InOrder::iter), |revision| revision)
+        merge(self.0.iter().map(|it| it.iter()), |revision| revision)
     }
 }
 
@@ -265,12 +238,12 @@ impl PartialEq for Unsorted {
 
 /// Merges sequences of messages that are each sorted by `key`.
 fn merge<'a, K: Ord>(
-    sources: impl Iterator<Item = impl Iterator<Item = (&'a Revision, &'a Arc<StoredMessage>)>>,
+    sources: impl Iterator<Item = impl Iterator<Item = &'a (Revision, Arc<StoredMessage>)>>,
     key: impl Fn(Revision) -> K,
 ) -> impl Iterator<Item = &'a Arc<StoredMessage>> {
     let mut sources: SmallVec<[_; 1]> = sources.map(Iterator::peekable).collect();
     std::iter::from_fn(move || {
-        let heads = sources.iter_mut().filter_map(|it| Some((key(*it.peek()?.0), it)));
+        let heads = sources.iter_mut().filter_map(|it| Some((key(it.peek()?.0), it)));
         heads.min_by(|a, b| a.0.cmp(&b.0))?.1.next().map(|(_, stored)| stored)
     })
 }

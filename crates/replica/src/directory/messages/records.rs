@@ -2,34 +2,36 @@
 //! whether they missed anything.
 
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use imbl::OrdSet;
 use rollcall_shared::id::{Prefix, Revision, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use super::{Messages, Scope, StoredMessage};
 use crate::directory::{Change, ChangeKind, Event};
 use crate::fault::{Fault, planted};
+use crate::series::Series;
 
 /// The bookkeeping record for the message history of one room, or of one user (token subject).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Room {
-    pub(crate) key: Arc<str>,
+    pub(crate) key: SmolStr,
     pub(super) public: Timeline,
-    /// Direct messages, kept separately so that a page of history never has to skip them.
-    pub(super) direct: Timeline,
+    /// Direct messages, kept separately so that a page of history never has to skip them. Most rooms have none,
+    /// which is always `None`.
+    pub(super) direct: Option<Box<Timeline>>,
     /// The revision of the room's last evicted message, not counting direct messages, or 0.
     pub(super) evicted: Revision,
     pub(super) marks: Marks,
 }
 
-/// The revisions of a room's messages. The set holds no `Arc`s to the messages: every write copies a tree node,
-/// which would update the reference count of each `Arc` in that node.
+/// The revisions of a room's messages. It holds no `Arc`s to the messages, because every write copies the room's record,
+/// which would update each reference count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timeline {
-    pub(super) revisions: OrdSet<Revision>,
+    pub(super) revisions: Series,
     pub(super) bytes: usize,
 }
 
@@ -65,20 +67,25 @@ pub(crate) struct Floors {
 }
 
 impl Room {
-    pub(super) const fn timeline(&self, is_direct: bool) -> &Timeline {
-        if is_direct { &self.direct } else { &self.public }
+    pub(super) fn direct(&self) -> &Timeline {
+        static EMPTY: LazyLock<Timeline> = LazyLock::new(Timeline::default);
+        self.direct.as_deref().unwrap_or_else(|| &EMPTY)
     }
 
-    pub(super) const fn timeline_mut(&mut self, is_direct: bool) -> &mut Timeline {
-        if is_direct { &mut self.direct } else { &mut self.public }
+    pub(super) fn timeline(&self, is_direct: bool) -> &Timeline {
+        if is_direct { self.direct() } else { &self.public }
+    }
+
+    pub(super) fn timeline_mut(&mut self, is_direct: bool) -> &mut Timeline {
+        if is_direct { self.direct.get_or_insert_default() } else { &mut self.public }
     }
 
     /// The bytes of the room's retained messages, including direct ones.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.public.bytes + self.direct.bytes
+    pub(crate) fn bytes(&self) -> usize {
+        self.public.bytes + self.direct().bytes
     }
 
-    pub(crate) const fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.bytes() == 0 && !self.marks.has_members && !self.marks.has_state
     }
 
@@ -90,7 +97,7 @@ impl Room {
     /// The revision of the room's last stored message or change.
     pub(crate) fn last_revision(&self) -> Revision {
         let Marks { changes, direct_evicted, .. } = self.marks;
-        let retained = [&self.public, &self.direct].map(|it| it.revisions.get_max().copied());
+        let retained = [&self.public, self.direct()].map(|it| it.revisions.newest());
         let all = retained.into_iter().flatten().chain(changes);
         all.fold(self.evicted.max(direct_evicted), Ord::max)
     }
@@ -98,7 +105,7 @@ impl Room {
 
 impl Timeline {
     pub(super) fn oldest(&self) -> Option<Revision> {
-        self.revisions.get_min().copied()
+        self.revisions.oldest()
     }
 }
 
@@ -230,7 +237,7 @@ impl Messages {
             return self.update_idle(&key);
         }
         self.last_lost = self.last_lost.max(revision);
-        let room = self.room_mut(&key);
+        let room = Arc::make_mut(self.rooms.get_mut(&*key).expect("every message is in a room"));
         // Take the maximum revision, because evictions can be out of order. A message that is too large to retain, or
         // that an edit enlarged, is evicted before older ones.
         if stored.is_direct() {
@@ -250,7 +257,7 @@ impl Messages {
     fn record_early_eviction(&mut self, key: &str, revision: Revision) {
         self.last_lost = self.last_lost.max(revision);
         let room = self.room_mut(key);
-        let (key, before) = (Arc::clone(&room.key), std::mem::replace(&mut room.evicted, revision));
+        let (key, before) = (room.key.clone(), std::mem::replace(&mut room.evicted, revision));
         self.droppable.remove(&before.0);
         self.droppable.insert(revision.0, key);
         if self.droppable.len() > MAX_TRACKED_EVICTIONS
@@ -274,7 +281,7 @@ impl Messages {
         }
         let next = self.droppable.get_max().map_or(1, |(last, _)| last + 1);
         let room = self.room_mut(key);
-        let (key, idle) = (Arc::clone(&room.key), if room.is_idle() { next } else { 0 });
+        let (key, idle) = (room.key.clone(), if room.is_idle() { next } else { 0 });
         let before = std::mem::replace(&mut room.marks.idle, idle);
         self.droppable.remove(&before);
         if idle > 0 {
@@ -295,7 +302,7 @@ impl Messages {
         if !self.rooms.contains_key(key) {
             let marks = Marks { unknown: self.floors.dropped, ..Marks::default() };
             let room = Room { key: key.into(), marks, ..Room::default() };
-            self.rooms.insert(Arc::clone(&room.key), Arc::new(room));
+            self.rooms.insert(room.key.clone(), Arc::new(room));
         }
         Arc::make_mut(self.rooms.get_mut(key).expect("the room was just inserted"))
     }
@@ -345,7 +352,7 @@ impl Messages {
         let room = self.room_mut(key);
         (room.evicted, room.marks) = (evicted, marks);
         if marks.idle > 0 {
-            let key = Arc::clone(&room.key);
+            let key = room.key.clone();
             self.droppable.insert(marks.idle, key);
         }
     }

@@ -126,7 +126,7 @@ impl Messages {
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let expiries = self.index.queues.iter().filter_map(|queue| {
             let age_ms = if self.is_fair { queue.age_ms } else { self.bounds.age_ms };
-            Some(queue.messages.get_min()?.1.message.sent_at_ms.saturating_add(age_ms))
+            Some(queue.messages.first()?.1.message.sent_at_ms.saturating_add(age_ms))
         });
         expiries.min()
     }
@@ -205,9 +205,13 @@ impl Messages {
         is_sorted: bool,
     ) -> (usize, Option<usize>) {
         let (key, bytes, is_fair) = (stored.history_key(), stored.bytes(), self.is_fair);
-        let room = self.room_mut(&key);
+        // Unlike `room_mut` alone, this searches for an existing room only once.
+        let room = match self.rooms.get_mut(&*key) {
+            Some(room) => Arc::make_mut(room),
+            None => self.room_mut(&key),
+        };
         let timeline = room.timeline_mut(stored.is_direct());
-        timeline.revisions.insert(stored.message.revision);
+        timeline.revisions.insert(stored.message.revision, ());
         timeline.bytes += bytes;
         let room_bytes = if is_fair { timeline.bytes } else { room.bytes() };
         if room.marks.is_droppable() {
@@ -252,7 +256,7 @@ impl Messages {
             && self.index.budgets[at].bytes > allowed
             && let Some(victim) = match edit_revision {
                 Some(_) => self.victim_except(at, revision),
-                None => self.index.budgets[at].next_victim(),
+                None => self.index.budgets[at].ranking.next_victim(),
             }
         {
             self.evict(victim);
@@ -261,10 +265,12 @@ impl Messages {
 
     /// The next message to evict under the shared byte limit (budget) with index `at`, other than `spared`.
     fn victim_except(&self, at: usize, spared: Revision) -> Option<Revision> {
-        let mut victims = self.index.budgets[at].victims();
+        let mut victims = self.index.budgets[at].ranking.victims();
         victims.find_map(|it| self.oldest_except(self.listed(it), spared)).or_else(|| {
             let queues = self.index.queues.iter().filter(|queue| queue.budget == at);
-            queues.filter_map(|queue| queue.messages.keys().copied().find(|it| *it != spared)).min()
+            queues
+                .filter_map(|queue| queue.messages.iter().map(|it| it.0).find(|it| *it != spared))
+                .min()
         })
     }
 
@@ -274,7 +280,7 @@ impl Messages {
         timeline
             .oldest()
             .filter(|oldest| *oldest != spared)
-            .or_else(|| timeline.revisions.iter().nth(1).copied())
+            .or_else(|| timeline.revisions.iter().nth(1).map(|it| it.0))
     }
 
     /// Sorts messages into the retention queues of the current room rules, oldest first, in at most `steps` steps.
@@ -297,14 +303,14 @@ impl Messages {
     /// A message that at `now_ms` exceeds the age limit of its room.
     fn expired(&self, now_ms: u64) -> Option<Revision> {
         self.index.queues.iter().filter(|_| self.is_fair).find_map(|queue| {
-            let (revision, stored) = queue.messages.get_min()?;
+            let (revision, stored) = queue.messages.first()?;
             (stored.message.sent_at_ms.saturating_add(queue.age_ms) < now_ms).then_some(*revision)
         })
     }
 
     /// The next message to evict because a shared byte limit (budget) is exceeded.
     fn excess(&self) -> Option<Revision> {
-        self.index.budgets.iter().find(|budget| budget.bytes > budget.limit)?.next_victim()
+        self.index.budgets.iter().find(|budget| budget.bytes > budget.limit)?.ranking.next_victim()
     }
 
     /// The oldest revision in the same room history (public or direct messages) as `stored`. That history must not be
@@ -323,7 +329,8 @@ impl Messages {
     fn trim_whole_room(&mut self, key: &str) {
         while let Some(room) =
             self.rooms.get(key).filter(|it| it.bytes() > self.bounds.room_limit())
-            && let Some(oldest) = room.public.oldest().into_iter().chain(room.direct.oldest()).min()
+            && let Some(oldest) =
+                room.public.oldest().into_iter().chain(room.direct().oldest()).min()
         {
             self.evict(oldest);
         }
@@ -337,7 +344,7 @@ impl Messages {
     }
 
     fn evict_oldest(&mut self) {
-        if let Some(&(oldest, _)) = self.index.queues[0].messages.get_min() {
+        if let Some(&(oldest, _)) = self.index.queues[0].messages.first() {
             self.evict(oldest);
         }
     }
@@ -360,15 +367,17 @@ impl Messages {
         let (stored, budget) = self.index.take(revision, replacement)?;
         let before = stored.bytes();
         let room = self.rooms.get_mut(&*stored.history_key()).expect("every message is in a room");
-        let timeline = Arc::make_mut(room).timeline_mut(stored.is_direct());
+        let room = Arc::make_mut(room);
+        let timeline = room.timeline_mut(stored.is_direct());
         let oldest = timeline.oldest().unwrap_or(revision);
         if after == 0 {
-            timeline.revisions.remove(&revision);
+            timeline.revisions.remove(revision);
             self.len -= 1;
         }
         timeline.bytes = timeline.bytes - before + after;
         self.bytes = self.bytes - before + after;
         let oldest = (oldest, timeline.oldest().unwrap_or(oldest));
+        room.direct.take_if(|it| it.revisions.is_empty());
         if let Some(at) = budget
             && self.index.budgets[at].resize(revision, (before, after), oldest)
         {

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use imbl::OrdMap;
 use rollcall_shared::id::{RoomName, Subject, Username};
 use rollcall_shared::wire::{Filter, RoomSet, Target};
+use smol_str::SmolStr;
 
 /// A borrowed subscription filter.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ impl<'a> Scope<'a> {
     /// `inbox` (the recipient of direct messages). No room is returned twice.
     pub(crate) fn select<'m, T: Clone>(
         self,
-        histories: &'m OrdMap<Arc<str>, T>,
+        histories: &'m OrdMap<SmolStr, T>,
         inbox: Option<&Username>,
     ) -> impl Iterator<Item = &'m T> {
         let mut keys: BTreeSet<Cow<'_, str>> = self.keys();
