@@ -58,11 +58,11 @@ async fn twenty_voters_need_twenty_commits() {
 }
 
 #[tokio::test]
-async fn subscribers_and_webhooks_receive_a_set_and_a_crash_keeps_the_result() {
+async fn subscribers_and_webhooks_receive_a_set() {
     let (receiver, config) = (Receiver::start(HEALTHY), new_directory());
     let file = config.path().join("webhooks.toml");
     std::fs::write(&file, receiver.table("app", &["state.changed"])).unwrap();
-    let mut server = Server::on_disk(&["--config", file.to_str().unwrap()]);
+    let server = Server::on_disk(&["--config", file.to_str().unwrap()]);
     let mut client = connect(&server).await;
     client.call("Subscribe", json!({ "room": "a", "state": true })).await;
     client.expect_push("StateEntries").await;
@@ -71,8 +71,7 @@ async fn subscribers_and_webhooks_receive_a_set_and_a_crash_keeps_the_result() {
     stream.expect("StateEntries").await;
 
     let body = commit([increment("n", 2), set("a", "n", 10), increment("n", -11)]);
-    let key = "Idempotency-Key: one\r\n";
-    let committed = post(&server, key, &body).await.expect(200);
+    let committed = post(&server, "", &body).await.expect(200);
     assert_eq!(committed["values"], json!([2, -1]));
     let hooked = receiver.events_through(committed["revisions"][2].as_u64().unwrap()).await;
     assert_eq!(hooked.len(), 3);
@@ -82,6 +81,15 @@ async fn subscribers_and_webhooks_receive_a_set_and_a_crash_keeps_the_result() {
             assert_eq!((&event["set"], event.get("increment")), (&json!(value), None), "{event}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_crash_keeps_the_result() {
+    let mut server = Server::on_disk(&[]);
+    connect(&server).await;
+    let (body, key) = (commit([increment("n", 2), increment("n", -3)]), "Idempotency-Key: one\r\n");
+    let committed = post(&server, key, &body).await.expect(200);
+    assert_eq!(committed["values"], json!([2, -1]));
     server.kill9();
     server.restart();
     connect(&server).await;
