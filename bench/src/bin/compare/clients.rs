@@ -15,7 +15,8 @@ pub(crate) fn new(plan: &Plan, urls: Vec<String>) -> Box<dyn Client> {
         System::Rollcall
         | System::RollcallDisk
         | System::RollcallUnordered
-        | System::RollcallThreads
+        | System::RollcallManyThreads
+        | System::RollcallTwoThreads
         | System::Baseline => Box::new(rollcall::Rollcall::new(urls)),
         System::RollcallPusher | System::Sockudo => Box::<pusher::Pusher>::default(),
         System::SocketIo => Box::<socket_io::SocketIo>::default(),

@@ -19,7 +19,8 @@ pub(crate) fn find(system: System) -> Result<PathBuf, String> {
         | System::RollcallDisk
         | System::RollcallUnordered
         | System::RollcallPusher
-        | System::RollcallThreads
+        | System::RollcallManyThreads
+        | System::RollcallTwoThreads
         | System::Baseline => ("ROLLCALL_BIN", "rollcall"),
         System::SocketIo | System::YWebsocket | System::Hocuspocus => return node(),
         System::Etcd => ("ETCD_BIN", "etcd"),

@@ -6,7 +6,8 @@ use crate::plan::{
     Operation,
     System::{
         self, Baseline, Etcd, Hocuspocus, Jetstream, Nats, NatsKv, Redis, Rollcall, RollcallDisk,
-        RollcallPusher, RollcallThreads, RollcallUnordered, SocketIo, Sockudo, YWebsocket,
+        RollcallManyThreads, RollcallPusher, RollcallTwoThreads, RollcallUnordered, SocketIo,
+        Sockudo, YWebsocket,
     },
     Workload,
 };
@@ -218,9 +219,18 @@ pub(crate) const ROWS: &[Row] = &[
     Row {
         name: "chat-paced-1",
         servers: 1,
-        systems: &[Rollcall, RollcallThreads, Baseline, SocketIo],
+        systems: CHAT_ON_ONE.systems,
         optional_systems: CHAT_ON_ONE.optional_systems,
-        aims: &[Aim(RollcallThreads, DeliveryCpu, 1.15, Some(Rollcall))],
+        aims: &[],
+        ..PACED
+    },
+    Row {
+        name: "threads",
+        description: "Chat at 1,000 messages/s with many threads",
+        servers: 1,
+        systems: &[RollcallManyThreads, RollcallTwoThreads],
+        metrics: &[DeliveryCpu, P50],
+        aims: &[Aim(RollcallManyThreads, DeliveryCpu, 1.15, Some(RollcallTwoThreads))],
         ..PACED
     },
     TYPING,

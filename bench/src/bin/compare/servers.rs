@@ -45,7 +45,8 @@ impl Servers {
             | System::RollcallDisk
             | System::RollcallUnordered
             | System::RollcallPusher
-            | System::RollcallThreads
+            | System::RollcallManyThreads
+            | System::RollcallTwoThreads
             | System::Baseline => servers.rollcall(plan)?,
             System::SocketIo => servers.socket_io(plan)?,
             System::Nats | System::Jetstream | System::NatsKv => servers.nats(plan)?,
@@ -107,9 +108,11 @@ impl Servers {
                 _ => &["SESSION_MESSAGES_S", "SESSION_TRANSIENT_S"],
             };
             command.envs(lifted.iter().map(|limit| (format!("ROLLCALL_{limit}"), UNLIMITED)));
-            command.envs(
-                (plan.system == System::RollcallThreads).then_some(("ROLLCALL_THREADS", "32")),
-            );
+            command.envs(match plan.system {
+                System::RollcallManyThreads => Some(("ROLLCALL_THREADS", "32")),
+                System::RollcallTwoThreads => Some(("ROLLCALL_THREADS", "2")),
+                _ => None,
+            });
             command.envs(slow_heartbeat(plan, "ROLLCALL_HEARTBEAT_MS"));
             self.spawn(port, &mut command)?;
         }

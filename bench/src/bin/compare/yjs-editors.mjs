@@ -104,13 +104,16 @@ async function typing(pause) {
     }
     await Promise.all(readers.map(({ text }) => reach(text, typed.length)));
   }));
-  // The documents get different lengths, so that every turn has its share of their periodic merges and saves.
+  // The documents get different lengths, so that every turn has its share of their periodic merges.
   await type((number) => (WARM_UP_MS * (number + 1)) / documents.length);
+  // A turn includes the bytes since the previous one, because a merge follows its keystrokes by a second or more.
+  let counted = received();
   return async (ms) => {
-    const before = received();
     times = [];
     await type(() => ms);
-    return { times, bytes: (received() - before) / times.length };
+    const bytes = received() - counted;
+    counted += bytes;
+    return { times, bytes: bytes / times.length };
   };
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Editors {
     servers: Servers,
     editing: Editing,
     duration: Duration,
+    /// Runs from the end of the previous turn, because merges and saves follow their keystrokes by seconds.
+    cpu: CpuMeter,
 }
 
 #[derive(Deserialize)]
@@ -51,9 +53,15 @@ impl Editors {
         let mut child =
             node.current_dir(directory).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
-        let mut editors = Self { child, output, servers, editing, duration: plan.duration };
+        let cpu = CpuMeter::start(&[]);
+        let mut editors = Self { child, output, servers, editing, duration: plan.duration, cpu };
         editors.read_line()?;
+        editors.take_cpu_micros();
         Ok(editors)
+    }
+
+    fn take_cpu_micros(&mut self) -> f64 {
+        std::mem::replace(&mut self.cpu, CpuMeter::start(&self.servers.pids())).micros()
     }
 
     fn read_line(&mut self) -> Result<String> {
@@ -67,13 +75,12 @@ impl Editors {
 
 impl Contestant for Editors {
     fn turn(&mut self) -> Result<Sample> {
-        let cpu = CpuMeter::start(&self.servers.pids());
         writeln!(self.child.stdin.as_ref().expect("it is piped"), "{}", self.duration.as_millis())?;
         let Turn { times, bytes } = serde_json::from_str(&self.read_line()?)?;
         if times.is_empty() {
             return Err("the turn was too short for a keystroke".into());
         }
-        let cpu = cpu.micros() / times.len() as f64;
+        let cpu = self.take_cpu_micros() / times.len() as f64;
         let mut times: Vec<_> = times.iter().map(|ms| Duration::from_secs_f64(ms / 1e3)).collect();
         let mut millis = |share| quantile(&mut times, share).as_secs_f64() * 1e3;
         let mut sample = Sample::from([(Metric::P50, millis(0.5)), (Metric::P99, millis(0.99))]);
