@@ -35,8 +35,10 @@ enum Mode {
     /// The shard has no subscriptions and holds no state.
     #[default]
     Off,
-    /// The shard needs the rounds that concern its scopes.
-    Listening,
+    /// The shard needs the rounds that concern its scopes, and optionally all that change the state of a room.
+    Listening {
+        all_state: bool,
+    },
     All,
 }
 
@@ -54,6 +56,8 @@ pub(super) struct Round<'a> {
     pub(super) state: &'a Arc<State>,
     /// The audience of each change, or `None` if the round concerns every shard.
     pub(super) audiences: Option<Vec<Audience<'a>>>,
+    /// Whether a change in `audiences` is to the state of a room.
+    pub(super) changes_state: bool,
     /// The total of [`super::Step::weight`], and at least 1.
     pub(super) weight: usize,
 }
@@ -69,11 +73,12 @@ impl ChangeInterest {
         (std::mem::replace(&mut inner.mode, Mode::All) != Mode::Off).then_some(inner.skipped)
     }
 
-    /// Asks only for the rounds that concern the scopes of [`ChangeInterest::listen`], unless the shard has no interest.
-    pub(crate) fn follow_listeners(&self) {
+    /// Asks only for the rounds that concern the scopes of [`ChangeInterest::listen`], and with `all_state` for those that
+    /// change the state of any room. Does nothing if the shard has no interest.
+    pub(crate) fn follow_listeners(&self, all_state: bool) {
         let mut inner = self.lock();
-        if inner.mode == Mode::All {
-            inner.mode = Mode::Listening;
+        if inner.mode != Mode::Off {
+            inner.mode = Mode::Listening { all_state };
         }
     }
 
@@ -107,7 +112,10 @@ impl ChangeInterest {
         let listens = |(scope, name): &Audience<'_>| inner.scopes.matches(scope, *name);
         let is_needed = match inner.mode {
             Mode::Off => return Share::Nothing,
-            Mode::Listening => round.audiences.as_ref().is_none_or(|it| it.iter().any(listens)),
+            Mode::Listening { all_state: true } if round.changes_state => true,
+            Mode::Listening { .. } => {
+                round.audiences.as_ref().is_none_or(|it| it.iter().any(listens))
+            }
             Mode::All => true,
         };
         *(if is_needed { &mut inner.sent } else { &mut inner.skipped }) = revision;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_replica::directory::Change;
+use rollcall_replica::directory::{Change, Event};
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{ClientOutput, Users};
 use rollcall_shared::id::Revision;
@@ -131,14 +131,20 @@ impl RoundOutput {
 
 fn describe<'a>(state: &'a Arc<State>, steps: &'a [Step], concerns_all: bool) -> Round<'a> {
     if concerns_all || steps.len() > MATCHED_CHANGES {
-        return Round { state, audiences: None, weight: 1 };
+        return Round { state, audiences: None, changes_state: false, weight: 1 };
     }
     let audiences = steps.iter().map(|step| match step {
         Step::Changed(announcement) => Some(audience(announcement.change())),
         Step::Installed(_) => None,
     });
     let weight = steps.iter().map(Step::weight).sum::<usize>().max(1);
-    Round { state, audiences: audiences.collect(), weight }
+    let is_state = |step: &Step| matches!(step, Step::Changed(it) if matches!(it.change().event, Event::State(_)));
+    Round {
+        state,
+        audiences: audiences.collect(),
+        changes_state: steps.iter().any(is_state),
+        weight,
+    }
 }
 
 /// A round with more changes goes to every shard that has subscribers. Matching them against a shard's listeners would

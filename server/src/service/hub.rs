@@ -43,7 +43,7 @@ pub(crate) struct Hub {
     service: Arc<Service>,
     /// The replicated state as of the last batch of changes that this shard has sent to its subscribers. Empty
     /// while it has no subscribers.
-    pub(super) applied: RefCell<State>,
+    pub(super) applied: RefCell<Arc<State>>,
     /// The changes that the backend sends to this shard. Off while there are no subscriptions.
     pub(super) interest: ChangeInterest,
     /// The number of subscriptions on this shard.
@@ -96,7 +96,7 @@ impl Hub {
         Self {
             unordered: service.backend.relay().map(|relay| Unordered::new(relay.attach())),
             service,
-            applied: RefCell::new(applied),
+            applied: RefCell::new(Arc::new(applied)),
             interest,
             subscribed: Cell::new(0),
             large_responses: Rc::new(Semaphore::new(LARGE_RESPONSES)),
@@ -371,7 +371,8 @@ impl Hub {
             // Drop the shard's old state snapshot. Keeping it would retain data that newer states have replaced.
             self.work.borrow_mut().clear();
             self.snapshots.take();
-            *self.applied.borrow_mut() = State::empty(&self.service.context.config);
+            self.lag.take();
+            *self.applied.borrow_mut() = Arc::new(State::empty(&self.service.context.config));
         }
     }
 }

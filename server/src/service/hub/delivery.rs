@@ -62,7 +62,7 @@ impl Hub {
                         continue;
                     }
                     let state = self.interest.take_unsent(state.users.revision()).unwrap_or(state);
-                    let before = self.applied.replace(State::clone(&state));
+                    let before = self.applied.replace(Arc::clone(&state));
                     self.advance_snapshots(&before.users, &state.users);
                     self.end_lost_inboxes();
                     self.limit_lag(links);
@@ -85,7 +85,7 @@ impl Hub {
     /// Subscribers have missed events, so their connections are closed. They then resume on another server or get a
     /// snapshot (R37).
     fn reset(&self, revision: Revision, links: &Links) {
-        self.applied.borrow_mut().history.reset(revision);
+        Arc::make_mut(&mut self.applied.borrow_mut()).history.reset(revision);
         self.snapshots.borrow_mut().prune();
         links.close_where(CloseCode::CutOff, |link| {
             let state = link.state();
@@ -246,7 +246,7 @@ impl Hub {
     fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, max: usize) -> usize {
         let has_gap = !self.record_announced();
         let applied = self.applied.borrow();
-        let State { users, history } = &*applied;
+        let State { users, history } = &**applied;
         let mut missed = std::mem::take(&mut link.state().missed);
         let (mut topic, mut after) = {
             let state = link.state();
@@ -319,7 +319,7 @@ impl Hub {
         revisions: &VecDeque<Revision>,
         max: usize,
     ) -> usize {
-        let State { users, history } = &*self.applied.borrow();
+        let State { users, history } = &**self.applied.borrow();
         let (mut pushed, mut read) = (0, 0);
         while let Some(revision) =
             revisions.get(read).filter(|_| read < max && link.state().is_low())

@@ -28,7 +28,7 @@ impl Hub {
     /// Runs the callback `step` once this shard has caught up with both `revision` and the backend's current state.
     /// No event is sent to subscribers while it runs.
     pub(crate) fn at(&self, revision: Revision, step: impl FnOnce(Position<'_>) + 'static) {
-        let revision = revision.max(self.enable_changes());
+        self.enable_changes();
         // The shard may be partway through a batch of changes, so its copy of the state can be older than the
         // events that it has sent. To avoid using that copy, also wait for the backend's current revision.
         let revision = revision.max(self.service.backend.state().users.revision());

@@ -1,13 +1,14 @@
 //! Lets the shard sleep through rounds that none of its subscriptions receives, and catches up with them on demand.
 //!
-//! The shard needs every round while a subscription starts, a snapshot is being sent, an unordered message waits for a
-//! revision or a position is unreported. Otherwise its changes may have gaps, which the next state covers.
+//! The shard needs every round while a subscription starts, a snapshot is being sent or an unordered message waits for a
+//! revision. Otherwise its changes may have gaps, which the next state covers.
+
+use std::sync::Arc;
 
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_shared::id::Revision;
 
 use super::Hub;
-use crate::backend::State;
 use crate::backend::relay::Scope;
 use crate::service::topic::Topic;
 
@@ -16,7 +17,7 @@ impl Hub {
     /// subscription, which would otherwise miss the changes of skipped rounds.
     pub(super) fn enable_changes(&self) -> Revision {
         let Some(skipped) = self.interest.follow_all() else {
-            *self.applied.borrow_mut() = State::clone(&self.service.backend.state());
+            *self.applied.borrow_mut() = self.service.backend.state();
             self.follow_rules(&self.applied.borrow().users, Vec::new);
             return Revision(0);
         };
@@ -24,22 +25,20 @@ impl Hub {
         // the end of the batch before it.
         let applied = self.applied.borrow().users.revision();
         if let Some(state) = self.interest.take_unsent(applied) {
-            *self.applied.borrow_mut() = State::clone(&state);
+            *self.applied.borrow_mut() = state;
         }
         skipped
     }
 
     /// Lets the backend skip the rounds without a listener, unless the shard needs all. Call it only between batches.
     pub(super) fn sleep_if_settled(&self) {
-        if self.lag.get().is_some() && self.interest.is_on() {
-            // The changes of all rooms age the position of a subscription that has skipped keys.
-            self.enable_changes();
-        } else if self.waiting.borrow().is_empty()
+        if self.waiting.borrow().is_empty()
             && self.deferred.borrow().is_empty()
             && self.snapshots.borrow().is_empty()
             && !self.has_early_messages()
         {
-            self.interest.follow_listeners();
+            // The state changes of all rooms age the position of a subscription that has skipped keys.
+            self.interest.follow_listeners(self.lag.get().is_some());
         }
     }
 
@@ -67,8 +66,8 @@ impl Hub {
         if self.announced() == self.applied.borrow().history.newest() {
             return true;
         }
-        let (snapshots, history) =
-            (self.snapshots.borrow(), &mut self.applied.borrow_mut().history);
+        let (snapshots, mut applied) = (self.snapshots.borrow(), self.applied.borrow_mut());
+        let history = &mut Arc::make_mut(&mut applied).history;
         let announced = snapshots.announced();
         let recorded = announced.partition_point(|it| it.change().revision <= history.newest());
         for announcement in &announced[recorded..] {

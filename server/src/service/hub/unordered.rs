@@ -74,7 +74,7 @@ impl Hub {
             };
             // The server may have acknowledged a revocation whose connections this shard has not closed yet.
             let published = self.service.backend.state();
-            let newer = Some(&published.users).filter(|it| it.changed_silently(&applied.users));
+            let newer = Some(&published.users).filter(|it| it.changed_settings(&applied.users));
             if newer.is_some_and(|users| envelope.is_revoked(users)) {
                 dropped(Dropped::Revoked, 1);
                 work += LISTENER_WORK;

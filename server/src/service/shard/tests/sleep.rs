@@ -184,7 +184,7 @@ fn a_sleeping_shard_gets_a_recent_state_and_every_new_setting() {
 }
 
 #[test]
-fn a_shard_that_owes_a_position_follows_the_changes_of_all_rooms() {
+fn a_shard_that_owes_a_position_follows_the_state_of_all_rooms() {
     let set = |backend: &InMemory, room: &str| {
         let id = EntryId { room: room.parse().unwrap(), key: "other".parse().unwrap() };
         let value = rollcall_shared::meta::Data::trusted("1");
@@ -195,6 +195,8 @@ fn a_shard_that_owes_a_position_follows_the_changes_of_all_rooms() {
     let subscribe = json!({ "room": "a", "state": true, "state_prefixes": ["own"] });
     let (mut scene, link) = Scene::asleep(Rule::default(), &subscribe);
     assert_eq!(["b", "a", "b"].map(|room| scene.wake_ups(|it| set(it, room))), [0, 1, 1]);
+    assert_eq!(scene.wake_ups(|backend| publish(backend, "b/x", None)), 0);
+    assert_eq!(scene.wake_ups(|backend| set(backend, "b")), 1);
     scene.shard.hub.report_progress(&scene.shard.links);
     assert_eq!(scene.received(&link), [("Progress".to_owned(), scene.revision())]);
     assert_eq!(["b", "b"].map(|room| scene.wake_ups(|it| set(it, room))), [1, 0]);
