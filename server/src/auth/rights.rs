@@ -92,7 +92,9 @@ impl Claimed {
             let mut fields = claim.as_object().into_iter().flatten();
             let invalid = fields.find_map(|(name, value)| {
                 let error = Self::deserialize(json!({ name: value })).err()?;
-                let error: String = error.to_string().chars().take(300).collect();
+                let error =
+                    if name == "write" { WRITE_FORMAT.to_owned() } else { error.to_string() };
+                let error: String = error.chars().take(300).collect();
                 let (name, value) = (quoted(Some(&json!(name))), quoted(Some(value)));
                 Some(format!("{name} is {value}: {}", error.replace(char::is_control, " ")))
             });
@@ -298,9 +300,23 @@ fn matches_pattern(pattern: &str, subject: &str, name: &str) -> bool {
 /// The placeholder that stands for the token subject in a permission's name pattern.
 const SUBJECT: &str = "{sub}";
 
+const WRITE_FORMAT: &str =
+    r#"expected a list of key patterns for each room pattern, such as {"docs/7": ["yjs/*"]}"#;
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_malformed_write_permission_is_refused_with_its_format() {
+        for write in [json!(true), json!(["docs/7"]), json!({ "docs/7": "*" })] {
+            let error = Claimed::from_json(&json!({ "rooms": ["a"], "write": write })).unwrap_err();
+            assert!(
+                error.starts_with(r#""write" is "#) && error.ends_with(WRITE_FORMAT),
+                "{error}"
+            );
+        }
+    }
 
     #[test]
     fn null_grants_nothing() {

@@ -2,7 +2,7 @@
 
 use rollcall_replica::{MembersWrite, Rule};
 use rollcall_shared::id::{RoomName, Subject, Username};
-use rollcall_shared::wire::{Commit, Error, ErrorCode, Request, StateChange};
+use rollcall_shared::wire::{Commit, Error, ErrorCode, Request, StateChange, StateOperation};
 
 use super::{forbidden, may, may_read_room, may_register};
 use crate::auth::{Grant, matches_any};
@@ -18,11 +18,8 @@ pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> R
         if let Some(by) = &commit.by {
             may_register(grant, "by", &member_name(&change.room, by)?)?;
         }
-        let (room, key) = (change.room.as_str(), change.key.as_str());
-        let is_granted = commit.by.is_some() && grant.rights.may_write(grant.name(), room, key);
-        if !is_granted && !is_publisher(grant, change) {
-            let rule = rules.of_room(&change.room);
-            may_write_as_member(rule, change, commit.by.as_ref())
+        if !is_publisher(grant, change) {
+            may_change(service, grant, rules.of_room(&change.room), change, commit.by.as_ref())
                 .map_err(|error| error.in_item("changes", index))?;
         }
     }
@@ -48,43 +45,54 @@ pub(in crate::service) fn member_name(room: &RoomName, by: &Username) -> Result<
         .map_err(|why| Error::in_field("by", format!("{room}/{by} {why}; shorten the room or by")))
 }
 
-/// Checks whether a caller without the permissions `publish` and `write` may make this state change as a room member.
-fn may_write_as_member(
+/// Checks whether a caller without the `publish` permission may make this state change as a room member.
+fn may_change(
+    service: &Service,
+    grant: &Grant,
     rule: &Rule,
     change: &StateChange,
     by: Option<&Username>,
 ) -> Result<(), Error> {
+    let (room, key) = (change.room.as_str(), change.key.as_str());
     let Some(by) = by else {
-        return Err(forbidden(
-            "room",
-            change.room.as_str(),
-            "`publish`, or write as a member with `by`",
-        ));
+        return Err(forbidden("room", room, "`publish`, or write as a member with `by`"));
     };
-    let is_own = change.key.as_str().split_once('/').is_some_and(|(it, _)| it == by.as_str());
-    let permission = || {
-        let (room, key) = (change.room.as_str(), change.key.as_str());
-        format!("use a token that grants `write` for {key:?} in {room:?}, or `publish`")
+    let rule_allows = match rule.members_write {
+        MembersWrite::All => true,
+        MembersWrite::Own => key.split_once('/').is_some_and(|(it, _)| it == by.as_str()),
+        MembersWrite::None => false,
     };
-    let (field, allowed) = match rule.members_write {
-        MembersWrite::All => return Ok(()),
-        MembersWrite::Own if is_own => return Ok(()),
-        MembersWrite::Own => ("key", format!("only keys that start with \"{by}/\"")),
-        MembersWrite::None if rule.prefix.is_none() => {
-            let message = format!(
-                "members may write no keys, because no [[rooms]] rule matches {:?}; add one with \
-                 members_write, or {}",
-                change.room.as_str(),
-                permission()
-            );
-            return Err(Error::in_field("room", message).code(ErrorCode::Forbidden));
+    if !rule_allows && !grant.rights.may_write(grant.name(), room, key) {
+        return Err(unwritable(rule, change, by));
+    }
+    // The result or refusal of these changes reveals the entry's value or length, as a condition reveals its revision.
+    let field = match change.operation {
+        StateOperation::Increment(_) => "increment",
+        // Version 0.3 lets members append under a rule without reading.
+        StateOperation::Append(_) if !rule_allows => "append",
+        _ => return Ok(()),
+    };
+    may_read_room(service, grant, &change.room, false).map_err(|error| {
+        let message = format!("{field} needs the permission to read the room: {}", error.message);
+        Error::in_field(field, message).code(ErrorCode::Forbidden)
+    })
+}
+
+fn unwritable(rule: &Rule, change: &StateChange, by: &Username) -> Error {
+    let (room, key) = (change.room.as_str(), change.key.as_str());
+    let setting = rule.setting("members_write");
+    let cause = match rule.members_write {
+        MembersWrite::Own => {
+            format!("{setting} is \"own\", which allows keys that start with \"{by}/\"")
         }
-        MembersWrite::None => ("room", "no keys".to_owned()),
+        _ if rule.prefix.is_none() => {
+            "no [[rooms]] rule matches the room to set members_write".to_owned()
+        }
+        _ => format!("{setting} is \"none\""),
     };
     let message = format!(
-        "{} lets this member write {allowed}; change that, or {}",
-        rule.setting("members_write"),
-        permission()
+        "this member may not write {key:?} in {room:?}: {cause}, and the token's `write` does not \
+         cover the key; allow it in either, or use a token that grants `publish`"
     );
-    Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
+    Error::in_field("key", message).code(ErrorCode::Forbidden)
 }

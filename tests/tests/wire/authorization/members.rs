@@ -107,7 +107,7 @@ async fn write_allows_the_listed_keys_beside_those_of_the_rule() {
     }
     let delete = |key| json!({ "room": "docs/7", "key": key, "delete": true });
     let mixed = json!({ "by": "a*n", "changes": [delete("yjs/1"), delete("title")] });
-    star.refused_field("Commit", mixed, "forbidden", "changes[1].room").await;
+    star.refused_field("Commit", mixed, "forbidden", "changes[1].key").await;
     let page = star.call("GetState", json!({ "room": "docs/7", "prefix": "yjs/" })).await;
     assert_eq!(page["entries"][0]["value"], 1);
 
@@ -139,6 +139,38 @@ async fn send_and_write_grant_neither_membership_nor_reading() {
     }
     ann.refused("Commit", set("ann", "docs/1", "k"), "not_owner").await;
     ann.refused("SendMessage", message("docs/1/ann"), "not_owner").await;
+}
+
+#[tokio::test]
+async fn a_member_who_may_not_read_learns_nothing_from_a_write() {
+    let server = start().await;
+    let mut app = log_in(&server, &token("app", &json!({ "publish": ["*"] }))).await;
+    let secret = json!({ "changes": [{ "room": "docs/7", "key": "n", "increment": 42 }] });
+    assert_eq!(app.call("Commit", secret).await["values"], json!([42]));
+    let mut rights = json!({ "register": ["*/ann"], "write": { "docs/7": ["*"] } });
+    let mut ann = log_in(&server, &token("ann", &rights)).await;
+    for name in ["docs/7/ann", "own/1/ann"] {
+        ann.register(name, 1).await;
+    }
+    let change = |room, key, field: &str, value: Value| json!({ "by": "ann", "changes": [{ "room": room, "key": key, field: value }] });
+    for (room, key, field, value) in [
+        ("docs/7", "n", "increment", json!(0)),
+        ("docs/7", "n", "append", json!("")),
+        ("docs/7", "absent", "append", json!("")),
+        ("own/1", "ann/n", "increment", json!(0)),
+    ] {
+        let path = format!("changes[0].{field}");
+        ann.refused_field("Commit", change(room, key, field, value), "forbidden", &path).await;
+    }
+    ann.call("Commit", set("ann", "docs/7", "ballot")).await;
+    ann.call("Commit", change("docs/7", "ballot", "delete", json!(true))).await;
+    ann.call("Commit", change("own/1", "ann/text", "append", json!("a"))).await;
+
+    rights["watch"] = json!(["docs/7/*"]);
+    ann.call("Hello", json!({ "token": token("ann", &rights) })).await;
+    let committed = ann.call("Commit", change("docs/7", "n", "increment", json!(0))).await;
+    assert_eq!(committed["values"], json!([42]));
+    ann.call("Commit", change("docs/7", "text", "append", json!("a"))).await;
 }
 
 #[tokio::test]
@@ -175,7 +207,7 @@ async fn the_limits_of_a_member_apply_to_granted_keys() {
 }
 
 #[tokio::test]
-async fn a_permission_of_another_shape_grants_nothing() {
+async fn a_permission_of_another_type_voids_the_token_but_an_invalid_pattern_does_not() {
     let server = start().await;
     for (name, value) in [
         ("send", json!(true)),

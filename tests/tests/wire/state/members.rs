@@ -36,7 +36,7 @@ async fn members_write_decides_which_keys_a_member_may_change() {
     let with = |field: &str, item: Value| json!({ "by": "ann", "changes": [set("all", "x", 2)], field: [item] });
     for (commit, code, field) in [
         (json!({ "changes": [set("all", "x", 2)] }), "forbidden", "changes[0].room"),
-        (by("ann", [set("all", "x", 2), set("none", "ann/x", 1)]), "forbidden", "changes[1].room"),
+        (by("ann", [set("all", "x", 2), set("none", "ann/x", 1)]), "forbidden", "changes[1].key"),
         (by("ann", [set("own", "anna/x", 1)]), "forbidden", "changes[0].key"),
         (by("ann", [set("own", "ann", 1)]), "forbidden", "changes[0].key"),
         (by("bob", [set("own", "bob/x", 1)]), "forbidden", "by"),
