@@ -9,6 +9,7 @@ use hyper::header::{AUTHORIZATION, CONTENT_LENGTH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 use rollcall_shared::client_session::Cursor;
+use rollcall_shared::id::StateKey;
 use rollcall_shared::wire::{Error, ErrorCode, Filter, Request, RoomSet, Subscribe};
 
 use super::error::ApiError;
@@ -99,12 +100,7 @@ fn subscription(query: &Query<'_>) -> Result<Subscribe, Error> {
         (1.., None, user) => Filter::Rooms(RoomSet::new(rooms).user(user)),
         _ => return Err(Error::in_field("room", "specify room, user, both, or only prefix")),
     };
-    // An older server would ignore `state_prefixes` and send all keys, but it refuses this value of `state`.
-    let prefixes = Some(query.list("state_prefixes")?).filter(|list| !list.is_empty());
-    if prefixes.is_some() != (query.text("state")?.as_deref() == Some("prefixes")) {
-        let message = "state_prefixes and state=prefixes need each other; specify both or neither";
-        return Err(Error::in_field("state_prefixes", message));
-    }
+    let prefixes = state_prefixes(query)?;
     Ok(Subscribe::new(filter)
         .messages(query.value("messages")?.unwrap_or(0))
         .presence(query.value("presence")?)
@@ -112,6 +108,24 @@ fn subscription(query: &Query<'_>) -> Result<Subscribe, Error> {
         .state(if prefixes.is_some() { Some(true) } else { query.value("state")? })
         .state_prefixes(prefixes)
         .deletions(true))
+}
+
+/// An older server would ignore `state_prefixes` and send all keys, so they come with `state=prefixes`, which it refuses.
+fn state_prefixes(query: &Query<'_>) -> Result<Option<Vec<StateKey>>, Error> {
+    // Ignoring a misspelling, as for other parameters, would send too many keys or too few.
+    query.refuse_misspelled("state_prefixes", "stateprefix")?;
+    let prefixes = Some(query.list("state_prefixes")?).filter(|list| !list.is_empty());
+    match (query.text("state")?.as_deref(), &prefixes) {
+        (Some("prefixes"), Some(_)) | (None | Some("true" | "false"), None) => Ok(prefixes),
+        (None | Some("prefixes" | "true" | "false"), _) => Err(Error::in_field(
+            "state_prefixes",
+            "state_prefixes and state=prefixes need each other; specify both or neither",
+        )),
+        (Some(other), _) => {
+            let message = format!("state must be true, false or prefixes, got {other:.80}");
+            Err(Error::in_field("state", message))
+        }
+    }
 }
 
 /// The cursor to resume from. `Last-Event-ID` takes precedence over the query, because `EventSource` reconnects

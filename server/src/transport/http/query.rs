@@ -38,6 +38,23 @@ impl Query<'_> {
         Err(Error::in_field(name, format!("{name} {problem}")))
     }
 
+    /// Refuses any parameter other than `name=` whose letters start with `stem`, in any case.
+    pub(super) fn refuse_misspelled(&self, name: &str, stem: &str) -> Result<(), Error> {
+        for pair in self.0.query().unwrap_or_default().split('&') {
+            let given = pair.split('=').next().unwrap_or_default();
+            let given = percent_decode_str(given).decode_utf8_lossy();
+            let letters = given.replace(|it: char| !it.is_ascii_alphabetic(), "");
+            if letters.to_ascii_lowercase().starts_with(stem)
+                && !(given == name && pair.contains('='))
+            {
+                let pair = &pair[..pair.floor_char_boundary(QUOTED_BYTES)];
+                let message = format!("{pair} is not a parameter; repeat {name}= for each value");
+                return Err(Error::in_field(name, message));
+            }
+        }
+        Ok(())
+    }
+
     /// Like [`Self::name`], for a parameter that may be repeated.
     pub(super) fn names<T: Json>(&self, name: &str) -> Result<Vec<T>, Error> {
         let values = self.encoded(name).filter(|value| !value.is_empty());

@@ -164,9 +164,21 @@ async fn invalid_prefixes_are_named() {
         "state_prefixes=a",
         "state=true&state_prefixes=a",
         "state=prefixes&state_prefixes=a&state_prefixes=",
+        "state=false&state_prefixes=a",
+        "state=true&state_prefix=a",
+        "state=true&statePrefixes=a",
+        "state=true&state_prefixes%5B%5D=a",
+        "state=true&state_prefixes",
+        "state=prefixes&state_prefixes=a&state-prefixes=b",
         &many,
     ] {
         let error = get(&server, &format!("/v1/events?room=a&{query}")).await.expect(400);
         assert_eq!(error["field"], "state_prefixes", "{query}");
+    }
+    for query in
+        ["room=a&state=prefix", "user=ann&state=prefixes", "room=a&state=prefixes&state=true"]
+    {
+        let error = get(&server, &format!("/v1/events?{query}&state_prefixes=a")).await.expect(400);
+        assert_eq!(error["field"], "state", "{query}");
     }
 }
