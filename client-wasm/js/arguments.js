@@ -64,6 +64,7 @@ export function invalid(field, problem) {
 export function describe(value) {
   if (Array.isArray(value)) return "an array";
   if (typeof value === "object" && value !== null) return "an object";
+  if (typeof value === "bigint") return `the BigInt ${value}n`;
   return ["string", "function"].includes(typeof value) ? `a ${typeof value}` : String(value);
 }
 

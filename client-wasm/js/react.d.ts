@@ -104,7 +104,7 @@ export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedStat
   optimisticState: StateObject<Value>;
   /** The keys with a write that `state` does not show yet. */
   pendingKeys: readonly string[];
-  /** The revision of an entry in this render's `state`, or 0 if it is absent. Pass it as `ifRevision`. */
+  /** The revision of an entry in this render's `state`, or 0 if it is absent. Pass it as `ifRevision`. Throws for a key outside `statePrefixes`. */
   revisionOf(key: StateKey<Value>): number;
   /** Like `room.state.set`. `undefined` deletes the entry. */
   setState<Key extends StateKey<Value>, Given = JsonLike>(key: Key, value: Writable<ValueAt<Value, Key>, Given> | undefined, options?: SetOptions): Promise<{ revision: number }>;

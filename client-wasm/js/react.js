@@ -88,8 +88,8 @@ function useRoomStates(wanted) {
   }, [known, keys, toKey(wanted.map(({ meta }) => metaKey(meta)))]);
   return useMemo(
     () =>
-      wanted.map(({ key }, at) => {
-        const results = known.get(key) ?? new RoomResults(() => connection.find(key));
+      wanted.map(({ key, source }, at) => {
+        const results = known.get(key) ?? new RoomResults(() => connection.find(key), source?.statePrefixes);
         known.set(key, results);
         return results.of(snapshots[at]);
       }),

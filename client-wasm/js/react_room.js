@@ -2,6 +2,7 @@
 
 import { failure } from "./arguments.js";
 import { revisionIn, toObject } from "./react_feed.js";
+import { FollowedKeys } from "./state_prefixes.js";
 
 /** @import { Room } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
@@ -9,11 +10,16 @@ import { revisionIn, toObject } from "./react_feed.js";
 
 export class RoomResults {
   #actions;
+  #followed;
   /** @type {{ snapshot: Snapshot, result: RoomState, overlay: () => RoomState["state"] } | undefined} */
   #last;
 
-  /** @param {() => Feed | undefined} find */
-  constructor(find) {
+  /**
+   * @param {() => Feed | undefined} find
+   * @param {unknown} prefixes The option `statePrefixes`. The feed reports an invalid one.
+   */
+  constructor(find, prefixes) {
+    this.#followed = Array.isArray(prefixes) && prefixes.length > 0 ? new FollowedKeys([...prefixes]) : undefined;
     this.#actions = createActions(find);
   }
 
@@ -24,7 +30,7 @@ export class RoomResults {
     const { pending, ...shown } = snapshot;
     const { state } = shown;
     /** @type {RoomState["revisionOf"]} */
-    const revisionOf = last?.snapshot.state === state ? last.result.revisionOf : (key) => revisionIn(state, key);
+    const revisionOf = last?.snapshot.state === state ? last.result.revisionOf : (key) => revisionIn(state, this.#followed?.toKey(key) ?? key);
     const pendingKeys = last?.snapshot.pending === pending ? last.result.pendingKeys : [...pending.keys()];
     const overlay = last?.snapshot.pending === pending && last.snapshot.state === state ? last.overlay : createOverlay(state, pending);
     const result = {

@@ -216,3 +216,8 @@ test("a change that cannot be serialized fails its commit, and leaves nothing pe
   await assert.rejects(state.commit({ changes }), { code: "invalid_argument", field: "changes" });
   assert.deepEqual([state.optimistic.pendingKeys, state.optimistic.size], [[], 0]);
 });
+
+test("an increment by a BigInt is refused as one", async () => {
+  const { state } = await (await connect()).join("bigint", { as: "ann", state: true });
+  await assert.rejects(state.increment("n", 2n), { field: "by", message: "by must be a safe integer, got the BigInt 2n" });
+});

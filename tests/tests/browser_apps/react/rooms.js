@@ -67,6 +67,8 @@ async function somePrefixes({ hooks, setRooms }) {
   await until("the followed keys", () => JSON.stringify([hooks.a.state, hooks.b.state]), '[{"k":1},{"k":1}]');
   await hooks.a.commit({ changes: [{ key: "k", set: 2 }, { key: "other", set: 1 }] });
   await until("the view", () => JSON.stringify([hooks.a.optimisticState, hooks.a.pendingKeys]), '[{"k":2},[]]');
+  const revisions = await Promise.allSettled(["k", "kk", "other"].map(async (key) => hooks.a.revisionOf(key) > 0));
+  await until("revisionOf", () => revisions.map(({ value, reason }) => value ?? reason.code).join(), "true,false,invalid_argument");
 }
 
 export async function run() {
