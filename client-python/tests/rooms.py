@@ -4,6 +4,7 @@ import asyncio
 import cProfile
 import sys
 import unittest
+from itertools import groupby
 
 import suite
 from rollcall import Deleted, Joined, Rollcall, RollcallError, RoomEvent, Said
@@ -27,6 +28,27 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(raised.exception.code, "invalid_argument")
         await feed.state.append("text", "Done 🎉")
         self.assertEqual(feed.state["text"], "Done 🎉")
+
+    async def test_the_optimistic_view_reports_writes_rollbacks_and_other_writers(self) -> None:
+        state = (await self.client.listen("optimistic", state_prefixes="k")).state
+        view, steps = state.optimistic, asyncio.Queue[tuple[int, list[str]]]()
+        stop = view.on_change(lambda: steps.put_nowait((view["k"], view.pending_keys)))
+
+        def take() -> list[tuple[int, list[str]]]:
+            return [step for step, _ in groupby(steps.get_nowait() for _ in range(steps.qsize()))]
+
+        await state.set("k", 1)
+        self.assertEqual(take(), [(1, ["k"]), (1, [])])
+        with self.assertRaisesRegex(RollcallError, "revision"):
+            await state.set("k", 2, if_revision=0)
+        self.assertEqual(take(), [(2, ["k"]), (1, [])])
+        await self.client.commit(changes=[{"room": "optimistic", "key": "k", "set": 3}])
+        self.assertEqual(await steps.get(), (3, []))
+        stop()
+        await state.set("k", 4)
+        self.assertEqual(take(), [])
+        with self.assertRaisesRegex(RollcallError, "state_prefixes"):
+            view.entries("other/")
 
     async def test_an_unread_iterator_neither_stalls_handlers_nor_loses_events(self) -> None:
         room = await self.client.join("unread", as_="ann")

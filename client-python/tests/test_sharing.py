@@ -1,5 +1,6 @@
 """Frequent state writes, against a simulated server with the rate limit and the ordering rule of a real one."""
 
+import json
 import unittest
 from collections import deque
 from math import ceil
@@ -12,11 +13,12 @@ STEP_S = 0.004
 
 
 class Line(Play):
-    """A session and a server with a round trip of 80 ms. The server refuses the key `secret`, and large values."""
+    """A session and a server with a round trip of 80 ms. The server refuses the key `secret`, and odd values."""
 
     def __init__(self, rate=50, hold=False, **welcome):
         super().__init__()
-        features = ["state", "increment", "message_options", "publish"]
+        features = ["state", "increment", "message_options", "publish", "delete"]
+        self.features = features
         self.link = self.welcome(1, members=MEMBERS[:1], features=features, **welcome)
         self.rate, self.refilled_at, self.limited, self.commits = rate, 0, 0, 0
         self.requests, self.responses, self.applied = deque(), deque(), set()
@@ -63,12 +65,17 @@ class Line(Play):
         changes = payload.get("changes", [])
         if request["type"] == "Ping":
             return "Pong", {}
+        if request["type"] == "DeleteMessage":
+            self.log.append("delete")
+            return "Deleted", {"revision": len(self.log)}
         if payload.get("store") is False:
             return "Sent", {"revision": 1}
         if any(it["key"] == "secret" for it in changes):
             return error("forbidden")
         if any(len(str(it.get("set"))) > 16384 for it in changes):
             return error("too_large")
+        if any(len(str(it.get("set"))) > 64 and not isinstance(it["set"], str) for it in changes):
+            return error("invalid_argument")
         refilled_at = max(self.refilled_at, self.now) + max(1, ceil(len(changes) / 10)) / self.rate
         if refilled_at > self.now + 4:
             self.limited += 1
@@ -159,6 +166,52 @@ class Sharing(unittest.TestCase):
             line.finish()
             self.assertEqual(line.failures(), refused)
             self.assertEqual(line.log, [*(f"k{at}={at}" for at in range(count)), "after", "k0=7"])
+
+    def test_an_invalid_value_is_neither_skipped_nor_replaces_a_valid_one(self):
+        deep = json.loads("[" * 33 + "]" * 33)
+        for value, code in (("x" * 20_000, "too_large"), (deep, "invalid_argument"), (10**400, "invalid_argument")):
+            line = Line(hold=True)
+            line.change("k", set=1)
+            invalid = {line.change("k", set=value): code for _ in range(2)}
+            line.change("k", set=2)
+            line.finish()
+            self.assertEqual((line.failures(), line.log), (invalid, ["k=1", "k=2"]))
+
+    def test_a_refusal_after_a_lost_attempt_leaves_the_outcome_unknown(self):
+        for code, count in (("too_large", 2), ("invalid_argument", 2), ("forbidden", 1), ("conflict", 2)):
+            line = Line(hold=True)
+            calls = [line.change("n", increment=1) for _ in range(count)]
+            line.wait(0.1)
+            line.session.lost(line.now, line.link, 1006, "")
+            line.wait(1)
+            link = line.welcome(1, members=MEMBERS[:1], features=line.features)
+            line.refuse(link, "Commit", code, retry=False)
+            # A conflict is the stored result of whichever attempt came first.
+            expected = ({}, 2) if code == "conflict" else (dict.fromkeys(calls, "outcome_unknown"), 0)
+            self.assertEqual((line.failures(), len(line.asked(link, "Commit"))), expected)
+
+    def test_a_refusal_waits_for_the_attempt_on_another_server(self):
+        play = Play()
+        first = play.welcome(1, features=["state"])
+        play.pong(first)
+        second = play.welcome(2, features=["state"])
+        call = play.call("Commit", {"changes": [{"room": "a", "key": "k", "set": 1}]})
+        while not play.asked(second, "Commit"):
+            play.wait(0.1)
+        play.refuse(second, "Commit", "too_large", retry=False)
+        play.answer(first, "Commit", "Committed", {"revisions": [7]})
+        self.assertEqual(play.done[call], {"revisions": [7]})
+
+    def test_a_deletion_keeps_its_place_among_writes_that_are_sent_again(self):
+        line = Line(hold=True)
+        refused = line.change("secret", set=1)
+        for value in (1, 2):
+            line.change("k", set=value)
+            line.start("DeleteMessage", {"room": "a", "revision": 1})
+        line.send("after")
+        line.finish()
+        self.assertEqual(line.log, ["k=1", "delete", "k=2", "delete", "after"])
+        self.assertEqual(line.failures(), {refused: "forbidden"})
 
     def test_a_limit_that_the_session_does_not_know_also_merges_writes(self):
         line = Line(20)

@@ -83,9 +83,10 @@ class Sync(unittest.TestCase):
         self.assertEqual((attempts.time_limit(0.0), attempts.response_limit(0.0)), (2.0, 10.0))
 
     def test_a_refusal_after_a_lost_response_is_an_unknown_outcome(self):
-        client = self.serve(refusal(403, "forbidden"), LOST, refusal(403, "forbidden"))
-        codes = [self.error(client.publish, 1, room="r").code for _ in range(2)]
-        self.assertEqual(codes, ["forbidden", "outcome_unknown"])
+        for refused in (refusal(403, "forbidden"), refusal(413, "too_large", field="messages[0].data")):
+            client = self.serve(refused, LOST, refused)
+            codes = [self.error(client.publish, 1, room="r").code for _ in range(2)]
+            self.assertEqual(codes, [refused[1]["code"], "outcome_unknown"])
 
     def test_the_page_of_another_program_is_no_success(self):
         client = self.serve((200, "<html>"), (404, "not here"))

@@ -105,7 +105,9 @@ export class Attempts {
   finalError(refusal) {
     if (!this.#mayBeApplied) return refusal ?? this.#error;
     if (!refusal) return failure(this.#error.code === "timeout" ? "timeout" : "outcome_unknown", `${this.#error.message}; the request may have been applied`);
-    return CONTENT_CODES.includes(refusal.code) ? refusal : failure("outcome_unknown", `${refusal.message}; an earlier attempt may have been applied`);
+    // Each attempt is checked against the room's `data_bytes`, which may have been lowered.
+    const isOfRule = refusal.code === "too_large" && /\b(?:set|data)$/.test(refusal.field ?? "");
+    return CONTENT_CODES.includes(refusal.code) && !isOfRule ? refusal : failure("outcome_unknown", `${refusal.message}; an earlier attempt may have been applied`);
   }
 
   /**

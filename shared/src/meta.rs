@@ -106,6 +106,11 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
 }
 
 impl Data {
+    /// Whether servers refuse the value because of its nesting.
+    pub(crate) fn is_too_deep(&self) -> bool {
+        self.0.len() > 2 * limits::META_DEPTH && compact(&self.0).1 > limits::META_DEPTH
+    }
+
     /// Validates and compacts a value of any size, and replaces needless escapes such as `\u0436` and `\/`. The
     /// caller then compares the size with the limit that applies.
     ///

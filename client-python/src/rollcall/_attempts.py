@@ -105,7 +105,9 @@ class Attempts:
         if error is None:
             code = "timeout" if self._error.code == "timeout" else "outcome_unknown"
             return RollcallError(code, f"{self._error.message}; the request may have been applied")
-        if error.code in ("unauthenticated", "forbidden", "unreachable", "unknown_type", "not_found"):
+        # Each attempt is checked against the room's `data_bytes`, which may have been lowered.
+        is_of_rule = error.code == "too_large" and (error.field or "").rpartition(".")[2] in ("set", "data")
+        if is_of_rule or error.code in ("unauthenticated", "forbidden", "unreachable", "unknown_type", "not_found"):
             return RollcallError("outcome_unknown", f"{error}; an earlier attempt may have been applied")
         return error
 

@@ -75,11 +75,14 @@ class Backlog:
         update, leave = (max_call(self._lanes.get((key, it))) for it in ("ConnectUser", "DisconnectUser"))
         return update if update > leave else None
 
-    def take_ready(self, holds: Holds, requests: Requests) -> Iterator[Request]:
-        """Yields the calls that can be sent. The caller inserts each into `requests` before taking the next."""
+    def take_ready(self, holds: Holds, requests: Requests, waits_from: float) -> Iterator[Request]:
+        """Yields the calls that can be sent, except for the writes from `waits_from` on.
+
+        The caller inserts each into `requests` before taking the next.
+        """
         for key in holds.take_changed():
             self.wake(key)
-        while self._all and (call := self._next_candidate(requests)) is not None:
+        while self._all and (call := self._next_candidate(requests, waits_from)) is not None:
             request = self._all[call]
             if request.key is None or self._may_begin(call, request.key, holds, requests):
                 self.remove(call)
@@ -87,13 +90,13 @@ class Backlog:
             else:
                 self._set_aside(call)
 
-    def _next_candidate(self, requests: Requests) -> int | None:
-        calls = self._candidates["read"][:1]
+    def _next_candidate(self, requests: Requests, waits_from: float) -> int | None:
+        calls: list[int] = []
         if requests.has_room():
             calls += self._candidates["write"][:1]
             if not requests.is_throttled():
                 calls += self._candidates["message"][:1]
-        return min(calls, default=None)
+        return min([it for it in calls if it < waits_from] + self._candidates["read"][:1], default=None)
 
     def _may_begin(self, call: int, key: Key, holds: Holds, requests: Requests) -> bool:
         _, kind = lane_of(self._all[call])

@@ -21,6 +21,8 @@ MOST_CALLS = 1024
 """The limit on pending calls. Superseded updates do not count."""
 LARGEST_PAYLOAD = 255 * 1024
 """In bytes. Servers close the connection on a message above 256 KiB."""
+FOLLOW_COMMITS = ("DeleteMessage", "EndSession", "GetSequenceNumber")
+"""These writes cannot name an earlier commit in `after`, so they wait for its result."""
 
 
 class Calls:
@@ -34,6 +36,9 @@ class Calls:
         self._queue = Backlog()
         self._superseded: dict[int, dict[int, Request]] = {}
         """For each superseded call, the `Request.superseded` that lists it."""
+        self._commits: OrderedDict[int, None] = OrderedDict()
+        self._followers: OrderedDict[int, None] = OrderedDict()
+        """The calls in `FOLLOW_COMMITS` that were made while a commit was pending."""
         self.pace = Pace()
         self._batch_of: dict[int, Batch] = {}
         self._open: Batch | None = None
@@ -66,6 +71,10 @@ class Calls:
     def add(self, now: float, call: int, work: Request | Feed, payload: dict[str, Any] | None = None) -> None:
         self._all[call] = (now + self._timeout_s, work)
         if isinstance(work, Request):
+            if work.type == "Commit":
+                self._commits[call] = None
+            elif work.type in FOLLOW_COMMITS and self._commits:
+                self._followers[call] = None
             if payload is not None and is_plain_write(work, payload):
                 if self._open is not None or self.pace.ready_at > now:
                     return self._share(call, Write(work, payload))
@@ -97,6 +106,8 @@ class Calls:
         """Returns whether the call was pending."""
         self.withdraw(call)
         self._batch_of.pop(call, None)
+        self._commits.pop(call, None)
+        self._followers.pop(call, None)
         return self._all.pop(call, None) is not None
 
     def withdraw(self, call: int) -> bool:
@@ -157,7 +168,9 @@ class Calls:
             self._queue.add(self._open.slot, self._open)
 
     def take_ready(self, now: float, holds: Holds, requests: Requests) -> Iterator[Request]:
-        for request in self._queue.take_ready(holds, requests):
+        oldest = next(iter(self._commits), inf)
+        waits_from = next((it for it in self._followers if it > oldest), inf) if self._commits else inf
+        for request in self._queue.take_ready(holds, requests, waits_from):
             if isinstance(request, Batch):
                 self._open = None if self._open is request else self._open
                 if cost := request.seal():

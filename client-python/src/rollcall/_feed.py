@@ -39,8 +39,8 @@ OVERLAP_S = 15
 """The longest that an unordered message waits in servers' queues. After it, an earlier send time means a slow clock."""
 
 FILTERS = frozenset(("usernames", "prefix", "all", "room", "rooms", "user"))
-SNAPSHOT_FIELDS = FILTERS | {"presence", "state", "state_prefixes"}
 """By what a subscription may choose names; one that has none of these is of an inbox alone."""
+SNAPSHOT_FIELDS = FILTERS | {"presence", "state", "state_prefixes"}
 
 FeedEvent = Change | Amendment | Lost
 

@@ -41,10 +41,13 @@ class Queue:
 class OptimisticState(Mapping[str, Any]):
     """A room's state with the handle's pending writes applied. A write that fails or is cancelled disappears."""
 
-    def __init__(self, confirmed: Mapping[str, Any], revision_of: Callable[[str], int]) -> None:
+    def __init__(
+        self, confirmed: Mapping[str, Any], revision_of: Callable[[str], int], to_prefix: Callable[[Name], str]
+    ) -> None:
         """Use `SharedState.optimistic`."""
         self._confirmed = confirmed
         self._revision_of = revision_of
+        self._to_prefix = to_prefix
         self._queues: dict[str, Queue] = {}
         self._listeners: dict[object, Callable[[], object]] = {}
 
@@ -65,7 +68,7 @@ class OptimisticState(Mapping[str, Any]):
 
     def entries(self, prefix: Name = "") -> list[tuple[str, Any]]:
         """The keys that start with `prefix`, and their values."""
-        start = arguments.name("prefix", prefix)
+        start = self._to_prefix(prefix)
         return [(key, self[key]) for key in self if key.startswith(start)]
 
     @property

@@ -99,6 +99,19 @@ class Request:
         """No answer is awaited on this link any more."""
         self.awaited_on = tuple(it for it in self.awaited_on if it != link)
 
+    def take_refusal(self, link: int, error: RollcallError) -> RollcallError | None:
+        """Returns the outcome after an error that a retry would not change, unless another attempt may still succeed.
+
+        A server checks a commit's permissions and sizes before it looks up the result of an earlier attempt, which
+        another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result.
+        """
+        if self.type != "Commit" or error.code in ("conflict", "not_owner"):
+            return error
+        self.forget(link)
+        if self.may_be_applied:
+            error = RollcallError("outcome_unknown", f"{error.message}; an earlier attempt may have been applied")
+        return None if self.awaited_on else error
+
     def take_part(self, link: int, kind: str, payload: dict[str, Any]) -> dict[str, Any] | None:
         """An answer or a part of one. Returns all that came of it, if it is told on this link."""
         if kind != "Users" and self.answer is None:

@@ -407,7 +407,8 @@ class Session(Connections):
             # During a renewal, the server may have checked the request against the previous token.
             if payload["retry"] or is_early or (payload["code"] == "forbidden" and link.is_renewing):
                 return self._refuse(link, request, payload)
-            return self._complete(request, read_error(payload))
+            error = request.take_refusal(link.id, read_error(payload))
+            return None if error is None else self._complete(request, error)
         link.refusing_until, self._may_replace = 0.0, True
         if request.is_write:
             link.active_at = self._now

@@ -10,6 +10,7 @@ them, so none starts while a commit of several changes is in flight.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from math import ceil, inf
@@ -28,11 +29,13 @@ EVENTS_PER_MESSAGE = 10
 BYTES_PER_MESSAGE = 10 * 1024
 """The ratio of the default limits on a user's bytes and on a session's messages."""
 DATA_BYTES = 16 * 1024
+MAX_DEPTH = 32
 MAX_CHANGES = 500
 MAX_INCREMENTS = 100
 MAX_BYTES = 254 * 1024
 SPLIT_CHANGES = 32
 """A refused batch is split into parts of this size, and those into single writes."""
+REFUSALS_OF_A_CHANGE = ("conflict", "too_large", "invalid_argument", "forbidden", "unknown_type")
 
 
 class Pace:
@@ -65,15 +68,17 @@ class Write:
         self.size = len(self.text.encode()) + 1
         self.is_increment = "increment" in change
         self.events = 2 if change.get("ttl_s") or change.get("ephemeral") else 1
-        # Only the server checks the other fields.
-        self._options = {name: it for name, it in change.items() if name not in ("set", "encoding")}
-        self._value_size = len(encode(change["set"]).encode()) if "set" in change else None
+        self._class = None
+        if "set" in change:
+            # Clients do not know a room's `data_bytes`, but its default and its maximum are multiples of this step.
+            size = ceil(len(encode(change["set"]).encode()) / DATA_BYTES)
+            # Only the server checks the other fields.
+            options = encode(sorted(it for it in change.items() if it[0] not in ("set", "encoding")))
+            self._class = (size, is_interoperable(change["set"]), options)
 
     def supersedes(self, older: Write) -> bool:
-        """A value that grows beyond the default size limit does not, because its likely refusal would fail both."""
-        if self._value_size is None or older._value_size is None or self._options != older._options:
-            return False
-        return self._value_size <= DATA_BYTES or older._value_size > DATA_BYTES
+        """Both get one result, so a server must be expected to accept both values or neither."""
+        return self._class is not None and self._class == older._class
 
 
 @dataclass(eq=False)
@@ -119,13 +124,8 @@ class Batch(Request):
         return 0 if by is None else max(ceil(events / EVENTS_PER_MESSAGE), ceil(size / BYTES_PER_MESSAGE))
 
     def must_split(self, result: dict[str, Any] | RollcallError) -> bool:
-        """Whether an error proves that the commit was not applied, and may be caused by only one of its changes."""
-        if not isinstance(result, RollcallError) or len(self.writes) == 1:
-            return False
-        # Another attempt may have been applied with an earlier token, or by a newer server.
-        if result.code in ("forbidden", "unknown_type"):
-            return not self.may_be_applied and len(self.awaited_on) <= 1
-        return result.code in ("conflict", "too_large", "invalid_argument")
+        """Whether the commit was refused, perhaps because of only one of its changes."""
+        return isinstance(result, RollcallError) and len(self.writes) > 1 and result.code in REFUSALS_OF_A_CHANGE
 
     def split(self, pending: list[int]) -> list[Batch]:
         size = SPLIT_CHANGES if len(pending) > SPLIT_CHANGES else 1
@@ -148,3 +148,11 @@ class Batch(Request):
 def is_plain_write(request: Request, payload: dict[str, Any]) -> bool:
     has_one_change = request.type == "Commit" and len(payload.get("changes", ())) == 1
     return has_one_change and not payload.get("conditions") and not payload.get("messages")
+
+
+def is_interoperable(value: object, depth: int = MAX_DEPTH) -> bool:
+    """Whether servers accept the nesting and the numbers of a serializable value."""
+    if isinstance(value, (dict, list, tuple)):
+        items = value.values() if isinstance(value, dict) else value
+        return depth > 0 and all(is_interoperable(it, depth - 1) for it in items)
+    return not isinstance(value, int) or abs(value) <= sys.float_info.max

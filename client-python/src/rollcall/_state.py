@@ -52,7 +52,7 @@ class SharedState(Mapping[str, Any]):
         self._json_default = default
         self._prefixes = tuple(prefixes)
         self._entries: dict[str, Entry] = {}
-        self.optimistic = OptimisticState(self, self.revision)
+        self.optimistic = OptimisticState(self, self.revision, self._followed_prefix)
         """The same entries with this handle's pending writes applied."""
 
     def __getitem__(self, key: Name) -> Any:
@@ -72,9 +72,7 @@ class SharedState(Mapping[str, Any]):
 
     def entries(self, prefix: Name = "") -> list[tuple[str, Any]]:
         """The keys that start with `prefix`, and their values."""
-        start = arguments.name("prefix", prefix)
-        if not any(it.startswith(start) for it in self._prefixes):
-            self._followed("prefix", start)
+        start = self._followed_prefix(prefix)
         return [(key, self[key]) for key in sorted(it for it in self._entries if it.startswith(start))]
 
     def revision(self, key: Name) -> int:
@@ -120,6 +118,10 @@ class SharedState(Mapping[str, Any]):
         if not key.startswith(self._prefixes):
             raise arguments.invalid(argument, "within this handle's state_prefixes; use get_state for others", key)
         return key
+
+    def _followed_prefix(self, prefix: Name) -> str:
+        start = arguments.name("prefix", prefix)
+        return start if any(it.startswith(start) for it in self._prefixes) else self._followed("prefix", start)
 
     async def _change(self, change: StateChange, if_revision: int | None) -> int:
         change["key"] = key = arguments.name("key", change["key"])

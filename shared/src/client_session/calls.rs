@@ -18,6 +18,10 @@ pub(super) struct Calls {
     /// The calls that are ready to be sent, split into writes and other requests.
     writes: Table<CallId, ()>,
     reads: Table<CallId, ()>,
+    /// The `Commit` calls.
+    commits: Table<CallId, ()>,
+    /// The calls that must [follow](follows_commits) a commit that was pending when they were made.
+    followers: Table<CallId, ()>,
     /// The number of calls that a newer call replaced before they were sent ([`Stage::Superseded`]).
     superseded: usize,
     last: u64,
@@ -70,8 +74,26 @@ impl Calls {
     }
 
     pub(super) fn insert(&mut self, id: CallId, now: Instant, timeout: Duration, stage: Stage) {
+        if let Stage::Queued(request) = &stage {
+            if matches!(request, Request::Commit(_)) {
+                self.commits.insert(id, ());
+            } else if follows_commits(request) && self.has_commit() {
+                self.followers.insert(id, ());
+            }
+        }
         let deadline = now + timeout;
         self.calls.insert(id, Call { started: now, group: None, share: None, deadline, stage });
+    }
+
+    pub(super) fn has_commit(&self) -> bool {
+        !self.commits.is_empty()
+    }
+
+    /// Whether this call or an earlier one waits for the result of a commit before it.
+    pub(super) fn awaits_commit(&self, id: CallId) -> bool {
+        self.commits.first().is_some_and(|(oldest, ())| {
+            self.followers.iter().find(|(it, ())| it > oldest).is_some_and(|(it, ())| *it <= id)
+        })
     }
 
     /// Skips `older` in favor of `newer` if both are queued `ConnectUser` calls. Returns whether it did.
@@ -232,6 +254,8 @@ impl Calls {
     pub(super) fn remove(&mut self, id: CallId) -> Option<Call> {
         self.writes.remove(&id);
         self.reads.remove(&id);
+        self.commits.remove(&id);
+        self.followers.remove(&id);
         let call = self.calls.remove(&id)?;
         self.superseded -= usize::from(matches!(call.stage, Stage::Superseded));
         Some(call)
@@ -242,6 +266,15 @@ impl Calls {
         let (id, call) = self.calls.first()?;
         Some((*id, call.deadline))
     }
+}
+
+/// Whether a write must wait for the results of earlier commits. It cannot name them in `after`, so it would overtake one
+/// that is held back or sent again.
+pub(super) const fn follows_commits(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::DeleteMessage(_) | Request::EndSession(_) | Request::GetSequenceNumber(_)
+    )
 }
 
 /// Maximum number of pending calls.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::calls::Stage;
+use super::calls::{Stage, follows_commits};
 use super::event::{CallId, Code, Error, Event, LinkId, Output, WatchId};
 use super::in_flight::{Owner, Pending, is_stored_message, is_transient};
 use super::link::Link;
@@ -76,7 +76,9 @@ impl Session {
         self.start_subscriptions(primary);
         let mut paused = self.in_flight.blocks_messages() || self.doubts_primary();
         // A batch can span rooms, so it would overtake the messages of a room that is restored later.
-        paused |= self.calls.has_batch() && self.registrations.is_restoring(&|_| true);
+        paused |= self.calls.has_commit()
+            && self.registrations.is_restoring(&|_| true)
+            && self.calls.has_batch();
         while let Some((call, request)) = self
             .calls
             .next_ready(self.in_flight.has_capacity(), |call, it| self.may_start(call, it, paused))
@@ -120,8 +122,12 @@ impl Session {
     fn may_start(&self, call: CallId, request: &Request, paused: bool) -> bool {
         match request {
             _ if is_stored_message(request) => {
-                !paused && !self.is_held(call) && self.registrations.allow(request)
+                !paused
+                    && !self.is_held(call)
+                    && !self.calls.awaits_commit(call)
+                    && self.registrations.allow(request)
             }
+            _ if follows_commits(request) && self.calls.awaits_commit(call) => false,
             Request::DisconnectUser(leave) => !self.calls.before(call).any(|(_, older)| {
                 let request = self.request_of(&older.stage);
                 request.is_some_and(|it| registrations::acts_as(it, &leave.username))
@@ -286,6 +292,28 @@ impl Session {
         } else {
             self.pause(id, error, after.min(MAX_RETRY_AFTER));
         }
+    }
+
+    /// Handles an error response that a retry would not change.
+    ///
+    /// A server checks a commit's permissions and sizes before it looks up the result of an earlier attempt, which
+    /// another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result.
+    pub(super) fn handle_final_refusal(&mut self, link: LinkId, id: RequestId, mut error: Error) {
+        let is_stored = matches!(error.code, Code::Refused(ErrorCode::Conflict) | NOT_OWNER);
+        if let Some(pending) = self.in_flight.get_mut(id)
+            && pending.request.kind() == RequestKind::Commit
+            && !is_stored
+        {
+            pending.forget_attempt(link);
+            if !pending.awaited_on.is_empty() {
+                return; // another attempt may still succeed
+            }
+            if pending.uncertain {
+                let message = [&error.message, "; an earlier attempt may have been applied"];
+                error = Error::new(Code::Refused(ErrorCode::OutcomeUnknown), &message.concat());
+            }
+        }
+        self.complete(id, Err(error));
     }
 
     /// Schedules a retry with backoff, after every eligible server has refused the request.

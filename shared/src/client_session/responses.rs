@@ -165,7 +165,7 @@ impl Session {
                 return self.handle_refusal(link, id, error, Duration::ZERO);
             }
             Some((error, Some(after))) => return self.handle_refusal(link, id, error, after),
-            Some((error, None)) => return self.complete(id, Err(error)),
+            Some((error, None)) => return self.handle_final_refusal(link, id, error),
             None => {}
         }
         let Some(pending) = self.in_flight.get_mut(id) else {

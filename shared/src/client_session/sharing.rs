@@ -16,6 +16,7 @@ use super::in_flight::{Owner, Pending, is_transient};
 use super::link::Link;
 use crate::json::{self, Json as _};
 use crate::limits;
+use crate::meta::Data;
 use crate::time::Instant;
 use crate::wire::{Commit, Committed, ErrorCode, Request, StateChange, StateOperation};
 
@@ -128,7 +129,7 @@ impl Session {
         let (Request::Commit(commit), calls) = (&pending.request, &pending.shared_by) else {
             return;
         };
-        let must_split = result.as_ref().is_err_and(|error| may_concern_one(error, pending));
+        let must_split = result.as_ref().is_err_and(may_concern_one);
         let committed = result.as_ref().ok().and_then(|text| Committed::read(text).ok());
         let mut values =
             committed.as_ref().and_then(|it| it.values.as_deref()).unwrap_or_default().iter();
@@ -174,32 +175,31 @@ fn plain_write(request: &Request) -> Option<(&Commit, &StateChange)> {
     is_plain.then_some((commit, change))
 }
 
-/// Whether a change makes the previous change of its key unnecessary. A value that grows beyond the default size limit
-/// does not, because its likely refusal would fail both.
+/// Whether a change makes the previous change of its key unnecessary. They get one result, so a server must be expected
+/// to accept both values or neither.
 fn supersedes(newer: &StateChange, older: &StateChange) -> bool {
     let (StateOperation::Set(new), StateOperation::Set(old)) = (&newer.operation, &older.operation)
     else {
         return false;
     };
-    (newer.ttl_s, newer.ephemeral) == (older.ttl_s, older.ephemeral)
-        && (new.as_str().len() <= limits::DATA_BYTES || old.as_str().len() > limits::DATA_BYTES)
+    // Clients do not know a room's `data_bytes`, but its default and its maximum are multiples of this step.
+    let class = |it: &Data| (it.as_str().len().div_ceil(limits::DATA_BYTES), it.is_too_deep());
+    (newer.ttl_s, newer.ephemeral) == (older.ttl_s, older.ephemeral) && class(new) == class(old)
 }
 
-/// Whether an error proves that a commit was not applied, and may be caused by only one of its changes.
-fn may_concern_one(error: &Error, pending: &Pending) -> bool {
-    match error.code {
+/// Whether the refusal of a commit may be caused by only one of its changes.
+const fn may_concern_one(error: &Error) -> bool {
+    matches!(
+        error.code,
         Code::Refused(
             ErrorCode::Conflict
-            | ErrorCode::NotOwner
-            | ErrorCode::TooLarge
-            | ErrorCode::InvalidArgument,
-        ) => true,
-        // Another attempt may have been applied with an earlier token, or by a newer server.
-        Code::Refused(ErrorCode::Forbidden | ErrorCode::UnknownType) => {
-            !pending.uncertain && pending.awaited_on.len() <= 1
-        }
-        _ => false,
-    }
+                | ErrorCode::NotOwner
+                | ErrorCode::TooLarge
+                | ErrorCode::InvalidArgument
+                | ErrorCode::Forbidden
+                | ErrorCode::UnknownType
+        )
+    )
 }
 
 const fn is_increment(change: &StateChange) -> bool {

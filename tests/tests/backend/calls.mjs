@@ -50,7 +50,7 @@ test("a rate limit is waited out on the same server, unless it outlasts the call
 
 test("a refusal after an unknown outcome is not reported as one", async () => {
   for (const doubt of [lost, refusal(503, "outcome_unknown"), refusal(500, "internal")]) {
-    for (const last of [refusal(401, "unauthenticated"), refusal(403, "forbidden"), refusal(429, "rate_limited", { retry_after_ms: 60_000 })]) {
+    for (const last of [refusal(401, "unauthenticated"), refusal(403, "forbidden"), refusal(413, "too_large", { field: "data" }), refusal(429, "rate_limited", { retry_after_ms: 60_000 })]) {
       await assert.rejects(scripted([doubt, last]).client.publish(MESSAGE), { code: "outcome_unknown" });
     }
   }

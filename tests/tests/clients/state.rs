@@ -1,8 +1,8 @@
 //! Tests of features that only the Rust client's API has: the `edits` option, the state of several rooms, and typed
 //! errors.
 
-use futures::StreamExt as _;
-use rollcall_client::{Client, CommitError, RoomEventKind, StateChange};
+use futures::{FutureExt as _, StreamExt as _};
+use rollcall_client::{Client, CommitError, OptimisticState, Revision, RoomEventKind, StateChange};
 use rollcall_tests::{server::Server, wire::within};
 
 #[tokio::test]
@@ -80,4 +80,30 @@ async fn an_invalid_change_is_named_and_applies_nothing() {
         assert_eq!(error.field.as_deref(), Some(field));
     }
     assert_eq!(client.get_state("a").await.unwrap().entries, []);
+}
+
+#[tokio::test]
+async fn the_optimistic_view_reports_writes_rollbacks_other_writers_and_its_end() {
+    let server = Server::with_long_timeouts();
+    let client = Client::connect([server.url()]).await.unwrap();
+    let feed = client.listen("hall").state(true).await.unwrap();
+    let state = feed.state().unwrap();
+    let mut view = state.optimistic();
+    let shown = |view: &OptimisticState| {
+        (view.get("k").and_then(|it| it.value.as_i64()), view.pending_keys().len())
+    };
+    for (value, is_applied) in [(1, true), (2, false)] {
+        assert_eq!(view.changed().now_or_never(), None);
+        let mut write = state.set("k", value).if_revision(Revision(0)).into_future();
+        assert!((&mut write).now_or_never().is_none());
+        assert_eq!((view.changed().now_or_never(), shown(&view)), (Some(true), (Some(value), 1)));
+        assert_eq!(write.await.is_ok(), is_applied);
+        assert_eq!((view.changed().now_or_never(), shown(&view)), (Some(true), (Some(1), 0)));
+    }
+    let other = client.commit().change(StateChange::set("k", 3).room("hall")).into_future();
+    let (has_changed, committed) = tokio::join!(within("the change", view.changed()), other);
+    assert_eq!((has_changed, committed.is_ok(), shown(&view)), (true, true, (Some(3), 0)));
+    let until_end = async { while view.changed().await {} };
+    tokio::join!(biased; within("the end", until_end), async { drop(feed) });
+    assert_eq!(state.ended().map(|it| it.code.as_str()), Some("closed"));
 }

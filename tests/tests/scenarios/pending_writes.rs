@@ -16,14 +16,17 @@ use crate::{
     relay::{self, Frame},
 };
 
-// Hermes needs more CPU time for these 625 calls a second than a core has, so its calls time out.
-scenarios!(on [served, standalone, javascript, python, rust]: dragging_stays_within_the_default_limits);
+scenarios!(on [served, standalone, javascript, python, rust]:
+    dragging_stays_within_the_default_limits = drags(5, 200));
+// Hermes needs milliseconds of CPU time for each call, so it drags one shape.
+scenarios!(on [hermes]: dragging_one_shape_stays_within_the_default_limits = drags(1, 500));
 scenarios!(
     the_view_applies_a_write_once_if_its_event_is_first = shows_pending_writes("Committed"),
     the_view_applies_a_write_once_if_its_response_is_first = shows_pending_writes("StateChanged"),
 );
 
-async fn dragging_stays_within_the_default_limits(language: Language) {
+/// Moves each shape 125 times a second. All calls must fit the limit of 1,024 pending ones, however slow the client is.
+async fn drags(language: Language, shapes: usize, frames: usize) {
     let line = SlowLine::new(Duration::from_millis(80), 1_000_000);
     // The proxy provides an address to advertise before the server has started.
     let network = Network::new();
@@ -36,13 +39,13 @@ async fn dragging_stays_within_the_default_limits(language: Language) {
     let set = |key: &str, value: Value| json!({ "handle": "room", "key": key, "value": value });
     let (mut calls, mut refused) = (Vec::new(), 0);
     let mut pace = tokio::time::interval(Duration::from_millis(8));
-    // One by one, these writes would be rate limited, and take 16 s.
-    for frame in 0..FRAMES {
+    // One by one, these writes would be rate limited.
+    for frame in 0..frames {
         pace.tick().await;
-        for shape in 0..SHAPES {
+        for shape in 0..shapes {
             calls.push(client.start("state_set", set(&format!("s/{shape}"), json!(frame))).await);
         }
-        if frame == FRAMES - 2 {
+        if frame == frames - 2 {
             let append = json!({ "handle": "room", "key": "s/0", "text": "not a number" });
             refused = client.start("state_append", append).await;
         }
@@ -63,9 +66,9 @@ async fn dragging_stays_within_the_default_limits(language: Language) {
         revisions.push(client.finish(call).await["revision"].clone());
     }
     let stored = Client::new(&server).await.call("GetState", json!({ "room": "hall" })).await;
-    for (shape, revision) in revisions[revisions.len() - SHAPES..].iter().enumerate() {
+    for (shape, revision) in revisions[revisions.len() - shapes..].iter().enumerate() {
         let key = format!("s/{shape}");
-        let entry = json!({ "key": key, "value": FRAMES - 1, "revision": revision });
+        let entry = json!({ "key": key, "value": frames - 1, "revision": revision });
         assert_eq!(stored["entries"][shape], entry);
         assert!(revision.as_u64() < message.as_u64(), "the message overtook {key}");
     }
@@ -145,7 +148,3 @@ async fn shows_pending_writes(language: Language, late: &'static str) {
     client.fails("state_set", stale, "conflict").await;
     assert_eq!(client.call("state_optimistic", room).await, settled);
 }
-
-const SHAPES: usize = 5;
-/// All calls fit the limit of 1,024 pending ones, however slow the client is.
-const FRAMES: usize = 200;

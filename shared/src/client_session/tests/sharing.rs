@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::registrations::reconnect;
 use super::*;
 use crate::json::Json as _;
-use crate::wire::{Commit, SendMessage};
+use crate::wire::{Commit, DeleteMessage, SendMessage};
 
 #[test]
 fn a_minute_of_dragging_stays_within_the_limit_and_ends_with_the_last_values() {
@@ -184,8 +184,76 @@ fn a_write_that_times_out_does_not_fail_the_newer_ones_of_its_commit() {
     assert_eq!(line.results[&newer], Ok(r#"{"revisions":[2]}"#.to_owned()));
 }
 
-/// A session and a server with a round trip of 80 ms. The server refuses the key `secret`, and values above 16 KiB.
-/// It answers an increment with its amount.
+#[test]
+fn an_invalid_value_is_neither_skipped_nor_replaces_a_valid_one() {
+    let deep = (0..=limits::META_DEPTH).fold(json!(1), |inner, _| json!([inner]));
+    for (value, code) in [(json!("x".repeat(20_000)), "too_large"), (deep, "invalid_argument")] {
+        let mut line = Line::exhausted();
+        line.set("k", 1);
+        let invalid = [(); 2].map(|()| (line.change(json!({ "key": "k", "set": value })), code));
+        line.set("k", 2);
+        line.settle();
+        assert_eq!((line.failures(), line.log.join(" ")), (invalid.into(), "k=1 k=2".to_owned()));
+    }
+}
+
+#[test]
+fn a_refusal_after_a_lost_attempt_leaves_the_outcome_unknown() {
+    for (code, count_of_writes, unknown, resent) in [
+        ("too_large", 2, 2, 0),
+        ("invalid_argument", 2, 2, 0),
+        ("forbidden", 2, 2, 0),
+        ("too_large", 1, 1, 0),
+        // This is the stored result of whichever attempt came first.
+        ("conflict", 2, 0, 2),
+    ] {
+        let mut line = Line::exhausted();
+        for _ in 0..count_of_writes {
+            line.change(json!({ "key": "n", "increment": 1 }));
+        }
+        line.rig.advance(100);
+        assert_eq!(count(&mut line.rig, ["Commit#2"]), [1]);
+        reconnect(&mut line.rig, 1, r#","features":["state","increment"],"resumed":true"#);
+        assert_eq!(count(&mut line.rig, ["Commit#2"]), [1]);
+        line.rig.refuse(2, 2, code, false);
+        assert_eq!(count(&mut line.rig, ["outcome_unknown", "Commit"]), [unknown, resent]);
+    }
+}
+
+#[test]
+fn a_refusal_waits_for_the_attempt_on_another_server() {
+    let mut rig = Rig::cluster(2);
+    for link in [1, 2] {
+        rig.session.ready_mut(LinkId(link)).unwrap().features = Some(vec!["state".to_owned()]);
+    }
+    let commit = Commit::read(&json!({ "changes": [change("k", 1)] }).to_string()).unwrap();
+    let call = rig.session.call(rig.now(), Request::Commit(commit));
+    let id = rig.session.in_flight.select(|it| it.request.kind() == RequestKind::Commit)[0];
+    rig.session.in_flight.send_awaited();
+    rig.session.reconcile();
+    assert_eq!(count(&mut rig, ["Commit"]), [2]);
+    rig.reply_to(2, id.0, "Error", r#"{"code":"too_large","message":"m","retry":false}"#);
+    rig.reply_to(1, id.0, "Committed", r#"{"revisions":[7]}"#);
+    rig.expect(&[&format!(r#"done {} ok {{"revisions":[7]}}"#, call.0)]);
+}
+
+#[test]
+fn a_deletion_keeps_its_place_among_writes_that_are_sent_again() {
+    let mut line = Line::exhausted();
+    let refused = line.set("secret", 1);
+    for value in 1..=2 {
+        line.set("k", value);
+        let delete = DeleteMessage::read(r#"{"room":"a","revision":1}"#).unwrap();
+        line.rig.session.call(line.rig.now(), Request::DeleteMessage(delete));
+    }
+    line.send("after");
+    line.settle();
+    assert_eq!(line.log, ["k=1", "delete", "k=2", "delete", r#""after""#]);
+    assert_eq!(line.failures(), [(refused, "forbidden")]);
+}
+
+/// A session and a server with a round trip of 80 ms. The server refuses the key `secret`, values above 16 KiB and deep
+/// ones. It answers an increment with its amount.
 struct Line {
     rig: Rig,
     requests: VecDeque<(u64, Value)>,
@@ -206,7 +274,10 @@ impl Line {
     fn new(rate: u64, welcome: &str) -> Self {
         let mut rig = Rig::new("ws://a ws://b");
         rig.open(1);
-        rig.welcome(1, &format!(r#","features":["state","increment","message_options"]{welcome}"#));
+        rig.welcome(
+            1,
+            &format!(r#","features":["state","increment","message_options","delete"]{welcome}"#),
+        );
         rig.drain();
         let (requests, responses, applied, log, state, results) = Default::default();
         let (refilled_at, limited, commits) = (0, 0, 0);
@@ -321,12 +392,17 @@ impl Line {
         } else if request["type"] == "DisconnectUser" {
             self.log.push("leave".to_owned());
             return ("Disconnected", json!({}));
+        } else if request["type"] == "DeleteMessage" {
+            self.log.push("delete".to_owned());
+            return ("Deleted", json!({}));
         } else if payload["store"] == false {
             return ("Sent", json!({}));
         } else if changes.iter().any(|it| it["key"] == "secret") {
             return error("forbidden", None);
         } else if changes.iter().any(|it| it["set"].to_string().len() > limits::DATA_BYTES) {
             return error("too_large", None);
+        } else if changes.iter().any(|it| it["set"][0].is_array()) {
+            return error("invalid_argument", None);
         }
         let now = 1000 * self.rig.now_ms;
         let cost = changes.len().div_ceil(10).max(1) as u64 * 1_000_000 / self.rate;
