@@ -31,12 +31,31 @@ export function encodeBytes(payload, field) {
  */
 export function decodeBytes(payload, field) {
   if (payload.encoding !== "base64") return payload;
-  const binary = atob(payload[field]);
-  const bytes = new Uint8Array(binary.length);
-  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  const bytes = fromBase64(payload[field]);
   delete payload.encoding;
   return Object.assign(payload, { [field]: bytes });
 }
 
+/**
+ * Prefers the runtime's own decoder, because the loop was the largest cost of opening a document outside Yjs.
+ * @param {string} text
+ * @returns {Uint8Array}
+ */
+function fromBase64(text) {
+  const { Buffer, Uint8Array: Bytes } = /** @type {any} */ (globalThis);
+  if (Bytes.fromBase64) return Bytes.fromBase64(text);
+  if (Buffer && text.length >= MIN_BUFFER_CHARS) {
+    const buffer = Buffer.from(text, "base64");
+    // `Buffer` skips the invalid characters that `atob` refuses, and can share its memory with other values.
+    if (buffer.length === Buffer.byteLength(text, "base64")) return new Uint8Array(buffer);
+  }
+  const binary = atob(text);
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
+
+/** Below this, the loop is faster. */
+const MIN_BUFFER_CHARS = 256;
 /** Keeps calls far below the engines' limits on the number of arguments. */
 const CHUNK_BYTES = 8192;

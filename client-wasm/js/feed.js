@@ -208,9 +208,9 @@ export class Feed {
     return this.#leaving.signal;
   }
 
-  /** Also for the Yjs provider, which follows the connection and its own device. */
+  /** Also for the Yjs provider, which follows the connection and its own device, and reads the room after a leave. */
   get [Symbol.for("rollcall.session")]() {
-    return { client: this.#client, device: this.#membership?.device };
+    return { client: this.#client, device: this.#membership?.device, ...this.#target };
   }
 
   next() {

@@ -5,7 +5,7 @@ import type { YjsOptions, YjsProvider } from "./yjs.js";
 
 /**
  * Opens the room's Yjs document while the component is mounted, and afterwards until its edits are stored. `null` opens
- * nothing. Another room, option or user gives a new document.
+ * nothing. Another room, user or option gives a new document, except that `readOnly` changes the existing provider.
  */
 export function useYjs(room: string | null | undefined, options?: YjsHookOptions): YjsState;
 

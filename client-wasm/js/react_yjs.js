@@ -2,7 +2,7 @@
 // Entry `rollcall-client/react-yjs`. It is separate so that `react` needs no Yjs, and `yjs` no React.
 "use client";
 
-import { useMemo, useSyncExternalStore } from "react";
+import { useEffect, useMemo, useSyncExternalStore } from "react";
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
 import { readOptions } from "./arguments.js";
@@ -21,10 +21,11 @@ import { toKey, useConnection } from "./react_context.js";
 export function useYjs(room, options) {
   const connection = useConnection();
   /** @type {YjsHookOptions} */
-  const { as, device, ...providerOptions } = readOptions("useYjs", options, ["as", "device", "readOnly", "connect", "keepVersions", "subdocuments"]);
+  const { as, device, readOnly = false, ...providerOptions } = readOptions("useYjs", options, ["as", "device", "readOnly", "connect", "keepVersions", "subdocuments"]);
   // This equals the source of `useRoom(room, { as, device, state: true })`, so both hooks share a handle.
   const source = room === null || room === undefined ? null : { room, as, history: 0, device, keepOnReload: false, state: true };
-  const store = useMemo(() => new DocumentStore(connection, source, providerOptions), [connection, toKey([source, providerOptions])]);
+  const store = useMemo(() => new DocumentStore(connection, source, { ...providerOptions, readOnly }), [connection, toKey([source, providerOptions])]);
+  useEffect(() => void store.setReadOnly(readOnly), [store, readOnly]);
   return useSyncExternalStore(store.subscribe, () => store.snapshot, () => store.initial);
 }
 
@@ -74,6 +75,15 @@ class DocumentStore {
       setTimeout(() => this.#closeWhenSaved());
     };
   };
+
+  /** @param {boolean} readOnly */
+  async setReadOnly(readOnly) {
+    this.#options.readOnly = readOnly;
+    const provider = this.#provider;
+    // A read-only provider would no longer save the earlier edits. A refusal reaches `error`.
+    if (readOnly && provider?.readOnly === false && !provider.saved) await provider.flush().catch(() => {});
+    if (provider && readOnly === this.#options.readOnly) provider.readOnly = readOnly;
+  }
 
   /** @param {Source} source */
   #open(source) {

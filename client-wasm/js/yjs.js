@@ -10,6 +10,7 @@ import { AwarenessChannel } from "./yjs_channel.js";
 import { Compactor } from "./yjs_compactor.js";
 import { Documents } from "./yjs_documents.js";
 import { PREFIX, UpdateLog, VERSIONS } from "./yjs_log.js";
+import { RemoteState } from "./yjs_server_state.js";
 import { Writer } from "./yjs_writer.js";
 
 export { changeDocument, readDocument, seedDocument } from "./yjs_server.js";
@@ -36,9 +37,8 @@ export class YjsProvider extends Y.AbstractConnector {
   /** Whether the application said so. A `listen` handle cannot write either. */
   #isReadOnly;
   #keepVersions;
-  #hasReportedMismatch = false;
-  /** @type {Y.Snapshot | undefined} The content at `destroy`, after which no change is observed. */
-  #lastContent;
+  /** @type {Set<string>} Each is reported once. */
+  #mismatches = new Set();
 
   /**
    * @param {Room<any, any>} handle
@@ -73,7 +73,7 @@ export class YjsProvider extends Y.AbstractConnector {
       onRefused: (error) => this.#handleRefusal(error),
     });
     this.#documents = new Documents(this, this.#writer, this.#report, subdocuments);
-    if (keepVersions) this.#documents.keepVersions();
+    if (keepVersions) this.#documents.keepVersions(() => this.#reportMismatch(LOST_VERSIONS));
 
     /** @type {AbortSignal | undefined} */
     const leaving = Reflect.get(room, Symbol.for("rollcall.leaving"));
@@ -91,7 +91,7 @@ export class YjsProvider extends Y.AbstractConnector {
   }
 
   get saved() {
-    return this.#writer.isSaved && (!this.#lastContent || Y.equalSnapshots(this.#lastContent, Y.snapshot(this.doc)));
+    return this.#writer.isSaved && !this.#documents.hasUnobservedChanges;
   }
 
   get synced() {
@@ -111,17 +111,22 @@ export class YjsProvider extends Y.AbstractConnector {
     this.#writer.resume();
     this.#checkVersions();
     this.#connection?.compactor.schedule();
-    this.#connection?.channel.store();
+    this.#connection?.channel.updateRole();
   }
 
   /** @returns {Promise<void>} */
   async flush() {
-    if (this.#end) throw this.#end;
     // The caller may be an observer, which Yjs runs before it emits the transaction's update.
     await undefined;
-    if (this.#writer.isSaved) return;
-    if (this.#end) throw this.#end;
-    await this.#writer.flush();
+    this.#documents.queueUnemitted();
+    if (this.saved) return;
+    try {
+      if (!this.#end) return await this.#writer.flush();
+    } catch (error) {
+      if (error !== this.#end) throw error;
+    }
+    await this.#confirmLastAttempt().catch(() => {});
+    if (!this.saved) throw this.#end;
   }
 
   connect() {
@@ -140,7 +145,6 @@ export class YjsProvider extends Y.AbstractConnector {
     this.#stop(error);
     // A provider that has only stopped still follows edits, so that `saved` turns false.
     this.#documents.destroy();
-    this.#lastContent ??= Y.snapshot(this.doc);
     this.doc.off("destroy", this.destroy);
   };
 
@@ -168,7 +172,8 @@ export class YjsProvider extends Y.AbstractConnector {
   }
 
   /** Resolves to whether the cluster took the remaining edits. They are sent before this returns. */
-  #disconnect() {
+  async #disconnect() {
+    this.#documents.queueUnemitted();
     const sending = this.#writer.stop();
     const connection = this.#connection;
     this.#connection = undefined;
@@ -177,7 +182,26 @@ export class YjsProvider extends Y.AbstractConnector {
     connection?.compactor.stop();
     connection?.channel.close();
     this.#updateStatus();
-    return sending;
+    if (!(await sending)) return false;
+    if (connection) this.#confirm(this.#room.state);
+    return true;
+  }
+
+  /** A handle that has left no longer shows the room, so this reads it again. */
+  async #confirmLastAttempt() {
+    const { client, room } = this.#session;
+    // An attempt that failed, for example with `outcome_unknown`, may have been stored all the same.
+    const isSent = await this.#disconnect().catch(() => false);
+    if (this.#writer.isSaved || !client || room === undefined || !(isSent || client.state === "connected")) return;
+    this.#confirm(await RemoteState.read(/** @type {any} */ (client), room));
+  }
+
+  /**
+   * An accepted write proves too little, because a disconnected provider misses the deletion of what the write depends on.
+   * @param {any} state The room's entries.
+   */
+  #confirm(state) {
+    if (!this.#connection && !this.#writer.isSaved && this.#documents.areStoredIn(new UpdateLog(state))) this.#writer.markSaved();
   }
 
   #onLeave = () => {
@@ -234,11 +258,17 @@ export class YjsProvider extends Y.AbstractConnector {
     if (isRecorded) this.#documents.keepVersions();
     if (!isRecorded && this.#mayWrite) return this.#documents.restoreMain();
     // A viewer that collects garbage harms nobody.
-    if (this.#hasReportedMismatch || (isRecorded && !this.#mayWrite)) return;
-    this.#hasReportedMismatch = true;
+    if (isRecorded && !this.#mayWrite) return;
     const problem = isRecorded
       ? `is false, but the document keeps versions (state key "${VERSIONS}"), so garbage collection was turned off; pass keepVersions: true`
       : "is true, but the document keeps no versions, and a read-only provider cannot change that; pass it to an editor's provider";
+    this.#reportMismatch(problem);
+  }
+
+  /** @param {string} problem */
+  #reportMismatch(problem) {
+    if (this.#mismatches.has(problem)) return;
+    this.#mismatches.add(problem);
     this.#report(Object.assign(failure("conflict", `keepVersions ${problem}`), { field: "keepVersions" }));
   }
 
@@ -291,3 +321,5 @@ function toBoolean(field, value) {
   if (typeof value !== "boolean") throw invalid(field, `must be true or false, got ${describe(value)}`);
   return value;
 }
+
+const LOST_VERSIONS = "is true, but another editor stored the document without its deleted content, so newcomers cannot restore earlier versions; give editors of version 0.3 a Y.Doc with gc: false";

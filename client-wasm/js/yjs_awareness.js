@@ -6,8 +6,9 @@ import { bindHandle } from "./handle.js";
 /** @typedef {Record<string, any>} State */
 
 /**
- * Stands in for `Awareness` of y-protocols, and works with that package's functions. Importing the original would break
- * the bundles of programs that have not installed it. The base class is the event emitter that Yjs exports.
+ * Stands in for `Awareness` of y-protocols, and works with that package's functions. A static import of the original
+ * breaks programs that have not installed it, and a dynamic one is too late for the provider's constructor. The base class is
+ * the event emitter that Yjs exports.
  */
 export class Awareness extends Y.AbstractConnector {
   /** @type {Map<number, State>} */
@@ -64,7 +65,8 @@ export class Awareness extends Y.AbstractConnector {
 export function setState(awareness, client, state, clock, origin) {
   const { states, meta } = awareness;
   const before = states.get(client);
-  if (!state && !before) return;
+  // y-protocols repeats the removal of the local state.
+  if (!state && !before && origin !== "local") return;
   if (state) states.set(client, state);
   else states.delete(client);
   // Other providers encode a removal from its entry in `meta`, so only old ones are evicted.
@@ -72,7 +74,7 @@ export function setState(awareness, client, state, clock, origin) {
   // y-protocols removes a remote state 30 s after `lastUpdated`, but here presence decides.
   const remote = { clock, get lastUpdated() { return Date.now(); } };
   meta.set(client, client === awareness.clientID ? { ...remote } : remote);
-  const clients = { added: before ? [] : [client], updated: before && state ? [client] : [], removed: state ? [] : [client] };
+  const clients = { added: state && !before ? [client] : [], updated: before && state ? [client] : [], removed: state ? [] : [client] };
   if (JSON.stringify(before) !== JSON.stringify(state)) awareness.emit("change", [clients, origin]);
   awareness.emit("update", [clients, origin]);
 }

@@ -1,15 +1,16 @@
 // Shares awareness with the room. Changes travel as transient messages, and a state lasts as long as its owner's device
-// is present. A `listen` handle cannot ask for the states, so editors also keep a resting one in an ephemeral entry.
+// is present. A `listen` handle cannot ask for the states, so editors also keep a resting one in an ephemeral entry,
+// and those of the viewers in another.
 
 import { setState } from "./yjs_awareness.js";
-import { EMPTY_UPDATE, PREFIX } from "./yjs_log.js";
+import { AWARENESS_PREFIX, VIEWERS, ViewerList, decodeEntry, encodeEntry } from "./yjs_viewers.js";
 
 /** @import { Rollcall, Room, RoomMessage, StateEvent } from "rollcall-client" */
 /** @import { Awareness, State } from "./yjs_awareness.js" */
-/** @typedef {{ client?: Rollcall, device?: string }} Session */
+/** @typedef {{ client?: Rollcall, device?: string, room?: string }} Session */
 /**
- * One client's state. Editors of version 0.3 send neither `clock` nor `page`.
- * @typedef {{ client: number, state: State | null, name: string, device: string, clock?: number, page?: number }} Report
+ * One client's state. Editors of version 0.3 send neither `clock` nor `page`. A `viewer` cannot write an entry.
+ * @typedef {{ client: number, state: State | null, name: string, device: string, clock?: number, page?: number, viewer?: boolean }} Report
  */
 /** @typedef {Report & { seenAt: number, isPresent: boolean }} Peer `isPresent`: whether a presence event will tell of its leaving. */
 /**
@@ -27,6 +28,9 @@ export class AwarenessChannel {
   #host;
   /** @type {Map<number, Peer>} */
   #peers = new Map();
+  #viewers;
+  /** @type {Set<number>} The clients in the last list of viewers that a `listen` handle has read. */
+  #listed = new Set();
   #unsubscribe;
   #heartbeat;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -41,7 +45,7 @@ export class AwarenessChannel {
   #isAsking = true;
   /** @type {string | undefined} The JSON of the state that was last given to the room's entry. */
   #stored;
-  /** The time before which the entry is not written. */
+  /** The time before which the entry is not written. It is 0 unless the last write was forbidden. */
   #storeAt = 0;
   #hasFailed = false;
   #isClosed = false;
@@ -57,6 +61,11 @@ export class AwarenessChannel {
     this.#session = session;
     this.#awareness = awareness;
     this.#host = host;
+    this.#viewers = new ViewerList(room.state, {
+      viewers: () => [...this.#peers.values()].filter(isShownViewer),
+      rank: () => this.#rank,
+      onRefused: (error) => this.#handleRefusal(error),
+    });
     NEWEST.set(awareness.doc, this);
     this.#unsubscribe = [
       room.on("message", (message) => this.#onMessage(message)),
@@ -69,15 +78,16 @@ export class AwarenessChannel {
     ];
     for (const type of RECONNECTS) session.client?.on(type, this.#onReconnect);
     awareness.on("update", this.#onUpdate);
-    // Editors of version 0.3 remove a state after 30 s without a message.
+    // Editors of version 0.3 remove a state after 30 s without a message, as do the peers of a y-websocket provider.
     this.#heartbeat = setInterval(() => {
       this.#drop((peer) => this.#hasExpired(peer));
+      const { client, state, clock = 0 } = this.#own;
+      setState(awareness, client, state, clock + 1, this);
       this.#announce();
     }, HEARTBEAT_MS);
     // Like a message, these must arrive after the application has added its handlers.
-    queueMicrotask(() => room.state.entries(KEY_PREFIX).forEach(([key, value]) => this.#readEntry(key, value)));
-    this.#announce();
-    this.store();
+    queueMicrotask(() => room.state.entries(AWARENESS_PREFIX).forEach(([key, value]) => this.#readEntry(key, value)));
+    this.updateRole();
   }
 
   close() {
@@ -88,10 +98,19 @@ export class AwarenessChannel {
     this.#send();
     this.#writeEntry();
     this.#drop(() => true);
+    this.#viewers.handleRole();
+  }
+
+  /** Tells the room that `mayWrite` may have changed. */
+  updateRole() {
+    this.#storeAt = 0;
+    this.#announce();
+    this.#store();
+    this.#viewers.handleRole();
   }
 
   /** Updates the room's entry once the local state rests. Until then, a new reader gets it with the next message. */
-  store() {
+  #store() {
     clearTimeout(this.#storeTimer);
     this.#storeTimer = setTimeout(() => this.#writeEntry(), REST_MS);
   }
@@ -99,7 +118,17 @@ export class AwarenessChannel {
   /** @returns {Omit<Report, "name" | "device">} */
   get #own() {
     const { clientID: client, meta } = this.#awareness;
-    return { client, state: this.#isClosed ? null : this.#awareness.getLocalState(), clock: meta?.get(client)?.clock, page: PAGE };
+    return { client, state: this.#isClosed ? null : this.#awareness.getLocalState(), clock: meta?.get(client)?.clock, page: PAGE, ...(this.#isViewer && { viewer: true }) };
+  }
+
+  get #isViewer() {
+    return !this.#host.mayWrite() || this.#storeAt > 0;
+  }
+
+  /** This client's place among the editors that can write the list of viewers. */
+  get #rank() {
+    if (this.#isViewer || this.#isClosed) return undefined;
+    return [...this.#peers.values()].filter(({ client, page, viewer }) => page !== undefined && !viewer && client < this.#awareness.clientID).length;
   }
 
   /**
@@ -110,7 +139,7 @@ export class AwarenessChannel {
     if (origin === this) return;
     if ([...added, ...updated, ...removed].includes(this.#awareness.clientID)) {
       this.#announce();
-      this.store();
+      this.#store();
     }
     // A y-websocket provider that shares the awareness removes all remote states when it disconnects.
     for (const client of removed) queueMicrotask(() => this.#peers.has(client) && this.#show(/** @type {Peer} */ (this.#peers.get(client))));
@@ -125,7 +154,7 @@ export class AwarenessChannel {
     this.#retryMs = RETRY_MS;
     if (!this.#room.send) this.#host.onCaughtUp();
     this.#announce();
-    this.store();
+    this.#store();
   };
 
   /** Sends the local state now, or after the current pause. A hidden tab's timers are late, so the clock decides. */
@@ -163,48 +192,57 @@ export class AwarenessChannel {
   }
 
   async #writeEntry() {
-    const own = this.#own;
+    const own = { ...this.#own, viewer: undefined };
     const json = this.#host.mayWrite() && Object.keys(own.state ?? {}).length > 0 ? JSON.stringify(own.state) : undefined;
     if (json === this.#stored || performance.now() < this.#storeAt) return;
     this.#stored = json;
     const key = keyOf(own.client);
     try {
       if (json === undefined) return void (await this.#room.state.commit({ changes: [{ key, delete: true }] }));
-      const text = new TextEncoder().encode(JSON.stringify({ ...own, name: this.#room.name, device: this.#session.device }));
-      await this.#room.state.commit({ changes: [{ key, set: Uint8Array.from([...EMPTY_UPDATE, ...text]), ephemeral: true }] });
+      const set = encodeEntry({ ...own, name: this.#room.name, device: this.#session.device });
+      await this.#room.state.commit({ changes: [{ key, set, ephemeral: true }] });
+      this.#storeAt = 0;
     } catch (error) {
       // Readers still get the heartbeat.
       if (json === undefined) return;
       this.#stored = "";
-      if (/** @type {{ code: string }} */ (error).code === "forbidden") this.#storeAt = performance.now() + FORBIDDEN_PAUSE_MS;
+      this.#handleRefusal(error);
     }
+  }
+
+  /** @param {unknown} error Why an entry was not written. */
+  #handleRefusal(error) {
+    if (/** @type {{ code: string }} */ (error).code !== "forbidden" || this.#isClosed) return;
+    this.#storeAt = performance.now() + FORBIDDEN_PAUSE_MS;
+    this.#announce();
   }
 
   /** @param {RoomMessage<any>} message */
   #onMessage({ event, name, device, data }) {
     if (event !== EVENT || !isReport(data)) return;
-    const { client, state, clock, page, ask } = data;
+    const { client, state, clock, page, viewer, ask } = data;
     if (client === this.#awareness.clientID) {
       if (!ask || name !== this.#room.name) return;
       this.#isAsking = false;
       return this.#host.onCaughtUp();
     }
-    if (!this.#accept({ client, state, clock, page, name, device })) return;
+    if (!this.#accept({ client, state, clock, page, viewer, name, device })) return;
     // In a hidden tab, the heartbeats of others stand in for the late timer.
     if (ask || performance.now() - this.#sentAt > HEARTBEAT_MS * 1.5) this.#announce();
   }
 
   /** @param {StateEvent<unknown>} event */
   #onState({ key, value, deleted }) {
-    if (!key.startsWith(KEY_PREFIX)) return;
+    if (!key.startsWith(AWARENESS_PREFIX)) return;
+    if (key === VIEWERS) this.#viewers.handleChange(Boolean(deleted));
     if (!deleted) return this.#readEntry(key, value);
     // The entry also ends with a membership that is then restored, and when the room is cleared.
     if (key === keyOf(this.#awareness.clientID)) {
       this.#stored &&= "";
-      this.store();
+      this.#store();
     }
     // If the owner is still here, it stores its state again.
-    this.#drop((peer) => keyOf(peer.client) === key && !peer.isPresent);
+    this.#drop((peer) => keyOf(peer.client) === key && !peer.isPresent && !this.#listed.has(peer.client));
   }
 
   /**
@@ -213,12 +251,26 @@ export class AwarenessChannel {
    */
   #readEntry(key, value) {
     const report = this.#isClosed ? undefined : decodeEntry(value);
-    if (!report || key !== keyOf(report.client) || report.client === this.#awareness.clientID) return;
+    if (key === VIEWERS && Array.isArray(report) && !this.#room.send) return this.#readViewers(report.filter(isStoredReport));
+    if (!isStoredReport(report) || key !== keyOf(report.client) || report.client === this.#awareness.clientID) return;
     if (report.name === this.#room.name && report.device === this.#session.device && report.page !== PAGE) {
       // With `keepOnReload`, the membership outlives the page that wrote this.
       if (this.#host.mayWrite()) this.#room.state.commit({ changes: [{ key, delete: true }] }).catch(() => {});
       return;
     }
+    this.#acceptStored(report);
+  }
+
+  /** @param {Report[]} reports */
+  #readViewers(reports) {
+    const before = this.#listed;
+    this.#listed = new Set(reports.map(({ client }) => client));
+    this.#drop(({ client, viewer }) => Boolean(viewer) && before.has(client) && !this.#listed.has(client));
+    for (const report of reports) if (report.client !== this.#awareness.clientID) this.#acceptStored({ ...report, viewer: true });
+  }
+
+  /** @param {Report} report It may be older than the last message. */
+  #acceptStored(report) {
     const known = this.#peers.get(report.client);
     if (!known || Number(report.clock) > Number(known.clock)) this.#accept(report);
   }
@@ -235,6 +287,7 @@ export class AwarenessChannel {
     const isPresent = (known?.isPresent && known.device === device) || this.#room.members.some((member) => member.name === name && member.addresses.some((it) => it.device === device));
     if (state) this.#peers.set(client, { ...report, seenAt: Date.now(), isPresent });
     else this.#peers.delete(client);
+    if (report.viewer || known?.viewer) this.#viewers.schedule();
     this.#show(report);
     return true;
   }
@@ -251,7 +304,7 @@ export class AwarenessChannel {
    */
   #hasExpired({ client, page, isPresent, seenAt }) {
     if (page !== undefined && (isPresent || this.#room.state.has(keyOf(client)))) return false;
-    return Date.now() - seenAt > (isPresent ? RELEASED_EXPIRY_MS : EXPIRY_MS);
+    return Date.now() - seenAt > (isPresent || this.#listed.has(client) ? LONG_EXPIRY_MS : EXPIRY_MS);
   }
 
   /** @param {(peer: Peer) => boolean} isGone */
@@ -259,6 +312,7 @@ export class AwarenessChannel {
     for (const peer of this.#peers.values()) {
       if (!isGone(peer)) continue;
       this.#peers.delete(peer.client);
+      if (peer.viewer) this.#viewers.schedule();
       this.#show({ ...peer, state: null });
     }
   }
@@ -272,23 +326,20 @@ function isReport(data) {
   return Number.isSafeInteger(data?.client) && typeof data.state === "object" && Number.isSafeInteger(data.clock ?? 0);
 }
 
-/** @param {unknown} value */
-function decodeEntry(value) {
-  try {
-    const report = JSON.parse(new TextDecoder().decode(/** @type {Uint8Array} */ (value).subarray(EMPTY_UPDATE.length)));
-    return isReport(report) && typeof report.name === "string" ? report : undefined;
-  } catch {
-    return undefined;
-  }
+/**
+ * @param {unknown} data
+ * @returns {data is Report}
+ */
+function isStoredReport(data) {
+  return isReport(data) && typeof data.name === "string";
 }
 
-/**
- * Like `VERSIONS` in yjs_log.js, an entry passes for a part with an empty update. The JSON follows that update.
- * @param {number} client
- */
-const keyOf = (client) => `${KEY_PREFIX}${client}/0/1`;
+/** @param {Report} report */
+const isShownViewer = ({ viewer, state }) => Boolean(viewer) && Object.keys(state ?? {}).length > 0;
 
-const KEY_PREFIX = `${PREFIX}awareness-`;
+/** @param {number} client */
+const keyOf = (client) => `${AWARENESS_PREFIX}${client}/0/1`;
+
 const EVENT = "yjs-awareness";
 /** Tells this page from an earlier one with the same device, whose states it replaces. */
 const PAGE = Math.floor(Math.random() * 1e6);
@@ -302,7 +353,10 @@ const FORBIDDEN_PAUSE_MS = 60_000;
 const HEARTBEAT_MS = 10_000;
 /** The timeout of y-protocols. */
 const EXPIRY_MS = 30_000;
-/** An editor of version 0.3 can reload without a presence event. In a hidden tab, its heartbeat comes once a minute. */
-const RELEASED_EXPIRY_MS = 90_000;
+/**
+ * An editor of version 0.3 can reload without a presence event, and a frozen editor's list of viewers grows stale. A hidden
+ * tab's heartbeat comes once a minute.
+ */
+const LONG_EXPIRY_MS = 90_000;
 const MAX_CLIENTS_PER_MEMBER = 32;
 const PERMANENT = ["forbidden", "too_large", "invalid_argument"];

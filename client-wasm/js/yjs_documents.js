@@ -4,13 +4,16 @@ import * as Y from "yjs";
 import { failure } from "./arguments.js";
 import { PREFIX, concatenate, subdocumentPrefix } from "./yjs_log.js";
 import { findMissing } from "./yjs_plan.js";
-import { isFormattingCleanup } from "./yjs_updates.js";
+import { isFormattingCleanup, lacksDeletedContent } from "./yjs_updates.js";
 
 /** @import { Compactor } from "./yjs_compactor.js" */
 /** @import { Stored, UpdateLog } from "./yjs_log.js" */
 /** @import { Document } from "./yjs_plan.js" */
 /** @import { Writer } from "./yjs_writer.js" */
-/** @typedef {Document & { isOpen: boolean, isApplying: boolean, unobserve: () => void }} Followed A subdocument opens with its `load()`. */
+/**
+ * A subdocument opens with its `load()`. `last` is the content at `destroy`, after which no change is observed.
+ * @typedef {Document & { isOpen: boolean, isApplying: boolean, unobserve: () => void, last?: Y.Snapshot }} Followed
+ */
 
 export class Documents {
   #origin;
@@ -23,7 +26,13 @@ export class Documents {
   #connection;
   /** @type {Map<string, Stored[]>} The updates of the commit that is arriving, by the prefixes that it changes. */
   #arrived = new Map();
+  /** @type {Set<string>} The main document's entry in `CLIENT_IDS`. */
+  #clientIds = new Set();
+  /** @type {WeakSet<Y.Transaction>} Those whose changes the writer has. */
+  #queued = new WeakSet();
   #keepsVersions = false;
+  /** @type {(() => void) | undefined} */
+  #onVersionsLost;
   #isSynced = false;
 
   /**
@@ -39,11 +48,34 @@ export class Documents {
     this.#onError = onError;
   }
 
+  get hasUnobservedChanges() {
+    return [...this.#followed.values()].some(({ doc, last, isApplying }) => {
+      if (last) return !Y.equalSnapshots(last, Y.snapshot(doc));
+      // While stored updates are applied, a transaction may be only a cleanup of formatting.
+      return !isApplying && this.#unemitted(doc).length > 0;
+    });
+  }
+
+  /**
+   * Passes on the changes that Yjs has not emitted. It emits a transaction only after its observers, which may stop the
+   * provider, and emits none at all once an `update` handler has thrown.
+   */
+  queueUnemitted() {
+    for (const followed of this.#followed.values()) this.#queueUnemitted(followed);
+  }
+
+  /** @param {UpdateLog} log */
+  areStoredIn(log) {
+    return [...new Set([...this.#writer.unsaved, ...this.#opened()])].every((document) => findMissing(log, document).size === 0);
+  }
+
   /**
    * @param {Y.Doc} doc
    * @param {string} prefix
    */
   follow(doc, prefix = PREFIX) {
+    if (prefix === PREFIX) CLIENT_IDS.set(doc, (this.#clientIds = CLIENT_IDS.get(doc) ?? this.#clientIds));
+    else this.#reserveClientId(doc);
     if (prefix === PREFIX) claim(doc);
     else if (!this.#hasSubdocuments || OWNERS.get(doc) === null || this.#followed.has(doc)) return;
     else OWNERS.set(doc, this);
@@ -51,10 +83,7 @@ export class Documents {
     /** @type {(transaction: Y.Transaction) => unknown} */
     const classify = (transaction) => followed.isApplying && isFormattingCleanup(transaction) && cleanups.add(transaction);
     /** @type {(update: Uint8Array, origin: unknown, doc: Y.Doc, transaction: Y.Transaction) => void} */
-    const onUpdate = (update, _origin, _doc, transaction) => {
-      if (followed.isOpen) this.#writer.add(followed, update, !cleanups.has(transaction));
-      else this.#open(followed);
-    };
+    const onUpdate = (update, _origin, _doc, transaction) => this.#queue(followed, transaction, update, !cleanups.has(transaction));
     // Yjs next encodes the transaction if anyone listens, which for a load is the whole document.
     /** @type {(transaction: Y.Transaction) => unknown} */
     const listen = ({ origin }) => doc[origin === this.#origin ? "off" : "on"]("update", onUpdate);
@@ -93,13 +122,19 @@ export class Documents {
   }
 
   destroy() {
-    for (const { unobserve } of this.#followed.values()) unobserve();
-    this.#followed.clear();
+    for (const followed of this.#followed.values()) {
+      followed.unobserve();
+      followed.last ??= Y.snapshot(followed.doc);
+    }
   }
 
-  /** Turns garbage collection off, so that whatever these documents write has its deleted content. */
-  keepVersions() {
+  /**
+   * Turns garbage collection off, so that whatever these documents write has its deleted content.
+   * @param {() => void} [onLost] Called when another editor has stored a document without that content.
+   */
+  keepVersions(onLost) {
     if (this.#keepsVersions) return;
+    this.#onVersionsLost = onLost;
     this.#keepsVersions = true;
     for (const doc of this.#followed.keys()) doc.gc = false;
   }
@@ -139,6 +174,7 @@ export class Documents {
 
   /** @param {{ added: Set<Y.Doc>, removed: Set<Y.Doc>, loaded: Set<Y.Doc> }} change */
   #onSubdocs = ({ added, removed, loaded }) => {
+    for (const doc of removed) if (RESERVED.delete(doc) && !doc.store.clients.has(doc.clientID)) this.#clientIds.delete(instanceKey(doc));
     for (const doc of added) this.follow(doc, subdocumentPrefix(doc.guid));
     for (const doc of loaded) this.#open(this.#followed.get(doc));
     // The writer still saves their remaining edits.
@@ -147,9 +183,57 @@ export class Documents {
 
   /** @param {Y.Doc} doc */
   unfollow(doc) {
-    this.#followed.get(doc)?.unobserve();
+    const followed = this.#followed.get(doc);
+    if (followed) this.#queueUnemitted(followed);
+    followed?.unobserve();
     this.#followed.delete(doc);
     for (const subdoc of doc.subdocs) this.unfollow(subdoc);
+  }
+
+  /**
+   * Yjs gives each instance of a subdocument its parent's client id. Two that edit under one id would reuse clocks, and
+   * the later edits would be lost.
+   * @param {Y.Doc} doc
+   */
+  #reserveClientId(doc) {
+    if (RESERVED.has(doc)) return;
+    RESERVED.add(doc);
+    if (this.#clientIds.has(instanceKey(doc))) doc.clientID = new Y.Doc().clientID;
+    else this.#clientIds.add(instanceKey(doc));
+  }
+
+  /** @param {Y.Doc} doc */
+  #unemitted(doc) {
+    return doc._transactionCleanups.filter((it) => it.origin !== this.#origin && it.changed.size + it.deleteSet.clients.size > 0 && !this.#queued.has(it));
+  }
+
+  /** @param {Followed} followed */
+  #queueUnemitted(followed) {
+    for (const transaction of this.#unemitted(followed.doc)) {
+      for (const doc of transaction.subdocsAdded) this.#queueSubdocument(doc);
+      this.#queue(followed, transaction, undefined, true);
+    }
+  }
+
+  /**
+   * @param {Followed} followed
+   * @param {Y.Transaction} transaction
+   * @param {Uint8Array | undefined} update
+   * @param {boolean} isEdit
+   */
+  #queue(followed, transaction, update, isEdit) {
+    if (this.#queued.has(transaction)) return;
+    // The current transaction may still grow.
+    if (transaction !== followed.doc._transaction) this.#queued.add(transaction);
+    if (followed.isOpen) this.#writer.add(followed, update, isEdit);
+    else this.#open(followed);
+  }
+
+  /** @param {Y.Doc} doc It cannot be followed yet, because Yjs has not given it its client id. */
+  #queueSubdocument(doc) {
+    if (!this.#hasSubdocuments || OWNERS.get(doc) === null || isEmpty(doc)) return;
+    this.#writer.add({ doc, prefix: subdocumentPrefix(doc.guid) }, undefined, true);
+    for (const subdoc of doc.subdocs) this.#queueSubdocument(subdoc);
   }
 
   /** @param {string} [prefix] */
@@ -163,7 +247,7 @@ export class Documents {
     followed.isOpen = true;
     const { doc, prefix } = followed;
     const log = this.#connection?.log;
-    // A subdocument that is loaded again has the client id of its previous instance, and must continue after its edits.
+    // A subdocument that is loaded again must show the edits of its previous instance.
     const previous = this.#writer.unsaved.filter((other) => other.prefix === prefix);
     if (!isEmpty(doc) && (!log || findMissing(log, followed).size > 0)) this.#writer.add(followed, undefined, true);
     for (const other of previous) this.#guard(() => Y.applyUpdate(doc, Y.encodeStateAsUpdate(other.doc), this.#origin));
@@ -183,8 +267,9 @@ export class Documents {
   #apply(followed, updates) {
     const { doc } = followed;
     const held = heldBack(doc);
+    const onVersionsLost = isEmpty(doc) ? undefined : this.#onVersionsLost;
     followed.isApplying = true;
-    if (updates.length > 0) this.#guard(() => doc.transact(() => updates.forEach((stored) => this.#applyOne(doc, stored)), this.#origin));
+    if (updates.length > 0) this.#guard(() => doc.transact(() => updates.forEach((stored) => this.#applyOne(doc, stored, onVersionsLost)), this.#origin));
     followed.isApplying = false;
     if (!this.#connection) return;
     // What Yjs held back for lack of these updates may be from another provider, but now has this one's origin.
@@ -195,10 +280,13 @@ export class Documents {
   /**
    * @param {Y.Doc} doc
    * @param {Stored} stored
+   * @param {(() => void) | undefined} onVersionsLost
    */
-  #applyOne(doc, stored) {
+  #applyOne(doc, stored, onVersionsLost) {
     try {
-      Y.applyUpdate(doc, concatenate(stored), this.#origin);
+      const update = concatenate(stored);
+      if (onVersionsLost && lacksDeletedContent(update, doc)) onVersionsLost();
+      Y.applyUpdate(doc, update, this.#origin);
     } catch (cause) {
       stored.status = "invalid";
       this.#onError(failure("malformed", `cannot apply the update in the state key "${[...stored.parts.keys()][0]}": ${cause}`, cause));
@@ -226,6 +314,13 @@ function claim(doc) {
 
 /** @type {WeakMap<Y.Doc, Documents | null>} What follows each subdocument, or `null` if it has its own provider. */
 const OWNERS = new WeakMap();
+/** @type {WeakMap<Y.Doc, Set<string>>} The `instanceKey`s in use below each main document, which outlives its providers. */
+const CLIENT_IDS = new WeakMap();
+/** @type {WeakSet<Y.Doc>} The subdocuments whose client id is known to be their own. */
+const RESERVED = new WeakSet();
+
+/** @param {Y.Doc} doc */
+const instanceKey = ({ clientID, guid }) => `${clientID} ${guid}`;
 
 /** @param {Y.Doc} doc */
 const isEmpty = (doc) => doc.store.clients.size === 0;

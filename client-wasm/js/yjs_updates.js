@@ -157,6 +157,23 @@ export function isFormattingCleanup(transaction) {
   return isCleanup;
 }
 
+/**
+ * Whether an update has only a placeholder for content that a document still holds.
+ * @param {Uint8Array} update
+ * @param {Y.Doc} doc
+ */
+export function lacksDeletedContent(update, { store }) {
+  return Y.decodeUpdate(update).structs.filter(isCollected).some(({ id: { client, clock }, length }) => {
+    if (clock >= Y.getState(store, client)) return false;
+    const own = store.clients.get(client) ?? [];
+    for (let at = Y.findIndexSS(own, clock); own[at]?.id.clock < clock + length; at++) if (!isCollected(own[at])) return true;
+    return false;
+  });
+}
+
+/** @param {Struct} struct */
+const isCollected = (struct) => struct instanceof Y.GC || (struct instanceof Y.Item && struct.content instanceof Y.ContentDeleted);
+
 const ID_BYTES = 7;
 /** @type {WeakMap<object, { length: number, bytes: number }>} */
 const CONTENT_BYTES = new WeakMap();

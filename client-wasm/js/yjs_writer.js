@@ -127,6 +127,12 @@ export class Writer {
     for (const { reject } of this.#waiters.splice(0)) reject(error);
   }
 
+  /** Records that the room has every change. Call it only after `stop`. */
+  markSaved() {
+    this.#queued = emptyBatch();
+    this.#advance();
+  }
+
   /** Ends any wait for a retry. */
   resume() {
     clearTimeout(this.#pause?.timer);

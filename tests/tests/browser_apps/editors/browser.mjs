@@ -301,6 +301,19 @@ test("useYjs drops a viewer's local changes without an error", async (t) => {
   assertNoErrors(vera);
 });
 
+test("useYjs keeps the document and its edits when readOnly changes", async (t) => {
+  const ann = await open(t, "hook.tsx", "role", "ann");
+  const show = (readOnly) => `show({ room: "docs/role", readOnly: ${readOnly} })`;
+  await ann.evaluate(show(true));
+  await ann.waitForFunction("state.provider");
+  await ann.evaluate(`window.first = state.provider; state.doc.getText().insert(0, "draft"); ${show(false)}`);
+  await eventually(() => stored("role"), "draft");
+  await ann.evaluate(`state.doc.getText().insert(5, " and more"); ${show(true)}`);
+  await ann.waitForFunction("state.provider.readOnly && state.saved");
+  assert.deepEqual([await stored("role"), await ann.evaluate("[state.provider === first, seen.docs.size]")], ["draft and more", [true, 1]]);
+  assertNoErrors(ann);
+});
+
 test("useYjs reports a room that it may not join", async (t) => {
   const ann = await open(t, "hook.tsx", "other", "ann");
   await ann.evaluate("show({ room: 'private' })");

@@ -18,7 +18,7 @@ function Editor({ provider, user }: { provider: YjsProvider; user: User }) {
     Collaboration.configure({ document: provider.doc }),
     CollaborationCaret.configure({ provider, user }),
   ];
-  const editor = useEditor({ extensions, editable: user.canEdit }, [provider]);
+  const editor = useEditor({ extensions, editable: user.canEdit }, [provider, user.canEdit]);
   expose(provider);
   return <EditorContent editor={editor} />;
 }

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { YjsProvider } from "rollcall-client/yjs";
 import { Awareness, applyAwarenessUpdate, encodeAwarenessUpdate, removeAwarenessStates } from "y-protocols/awareness";
 import * as Y from "yjs";
-import { open, released, until, users } from "./support.mjs";
+import { intercept, open, randomFrom, released, until, users } from "./support.mjs";
 
 const intervals = new Set();
 globalThis.setInterval = (callback) => (intervals.add(callback), callback);
@@ -59,6 +59,76 @@ test("a new reader sees the editors at once, and their leaving", async (t) => {
   late.provider.connect();
   bob.client.close();
   await until(() => [...readers, late].every((reader) => users(reader) === "anna"));
+});
+
+const isListed = ({ room }, user) => Buffer.from(room.state.get("yjs/awareness-viewers/0/1") ?? []).includes(`"user":"${user}"`);
+
+test("a new reader sees idle viewers at once, also after the editor that listed them has left", async (t) => {
+  const [name, viewer] = ["guarded/idle", { token: "viewer" }];
+  const editors = [await member(t, name, "ann", { token: "writer" }), await member(t, name, "ann", { token: "writer", handle: { device: "second" } })];
+  // Val learns from a refusal that she is a viewer.
+  const [vic] = [await member(t, name, "vic", { ...viewer, readOnly: true }), await member(t, name, "val", viewer)];
+  await until(() => editors.every(isStored) && isListed(vic, "vic") && isListed(vic, "val"));
+  const reader = await open(t, name, undefined, undefined, viewer);
+  assert.equal(users(reader), "ann,ann,val,vic");
+  wake(65_000);
+  assert.equal(users(reader), "ann,ann,val,vic");
+
+  const [first, second] = editors.sort((a, b) => a.doc.clientID - b.doc.clientID);
+  await first.client.close();
+  vic.provider.awareness.setLocalStateField("user", "vicky");
+  await until(() => isListed(second, "vicky"));
+  assert.equal(users(await open(t, name, undefined, undefined, viewer)), "ann,val,vicky");
+  // Without presence or a last message, only the list tells the reader of this leave.
+  vic.room.send = async () => ({ revision: 0 });
+  await vic.room.leave();
+  await until(() => users(reader) === "ann,val");
+  second.provider.destroy();
+  await until(() => !isListed(reader, "val"));
+});
+
+test("viewers cannot make an editor store much, and a stalled editor is replaced", async (t) => {
+  const editors = [await member(t, "bounded", "ann"), await member(t, "bounded", "bob")].sort((a, b) => a.doc.clientID - b.doc.clientID);
+  intercept(editors[0], () => new Promise(() => {}));
+  const eve = await open(t, "bounded", "eve", undefined, { connect: false });
+  for (let client = 1; client <= 30; client++) {
+    const state = { user: `eve${client}`, padding: "x".repeat(client === 1 ? 5000 : 800) };
+    await eve.room.send({ client, state, page: 1, viewer: true }, { event: "yjs-awareness", store: false });
+  }
+  await until(() => isListed(eve, "eve12"));
+  assert.ok(!isListed(eve, "eve1") && eve.room.state.get("yjs/awareness-viewers/0/1").length <= 12_000);
+});
+
+test("the default awareness emits the events of y-protocols, and renews its state for other providers", async (t) => {
+  const { provider, doc } = await open(t, "parity", "ann");
+  const [both, random] = [[provider.awareness, new Awareness(doc)], randomFrom(1)];
+  const events = both.map((awareness) => {
+    const list = [];
+    for (const type of ["change", "update"]) awareness.on(type, (...args) => list.push([type, ...args, structuredClone(awareness.getStates())]));
+    return list;
+  });
+  const peer = new Awareness(new Y.Doc());
+  for (let step = 0; step < 200; step++) {
+    const [action, value] = [random(5), random(2)];
+    peer.setLocalState(random(4) ? { value } : null);
+    for (const awareness of both) {
+      [
+        () => awareness.setLocalState({ value }),
+        () => awareness.setLocalStateField("cursor", { value }),
+        () => awareness.setLocalState(null),
+        () => applyAwarenessUpdate(awareness, encodeAwarenessUpdate(peer, [peer.clientID]), "socket"),
+        () => removeAwarenessStates(awareness, [peer.clientID], "socket"),
+      ][action]();
+    }
+  }
+  assert.deepEqual(events[0], events[1]);
+
+  provider.awareness.setLocalState({ user: "ann" });
+  const relay = () => applyAwarenessUpdate(peer, encodeAwarenessUpdate(provider.awareness, [doc.clientID]), "socket");
+  relay();
+  provider.awareness.on("update", relay);
+  for (let seconds = 0; seconds < 60; seconds += 10) wake(10_000);
+  assert.equal(peer.getStates().get(doc.clientID)?.user, "ann");
 });
 
 test("both sides are right after an outage", async (t) => {

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
+import { decodeBytes } from "./node_modules/rollcall-client/bytes.js";
 import { contentsOfDocument, contentsOfUpdate, estimateBytes, mergeUpdates, subtract } from "./node_modules/rollcall-client/yjs_updates.js";
 import { connect, intercept, open, randomFrom, sleep, storedBytes, until } from "./support.mjs";
 
@@ -44,6 +45,18 @@ test("opening applies a document once, and typing neither encodes it nor sends o
   // The first write has no revision to name its key after, and neither has the first one beside a merge.
   assert.ok(keys.filter((key) => key.length > 13).length <= 2, keys.join());
   assert.equal(new Set(keys).size, keys.length);
+});
+
+test("a stored part is decoded natively, into a plain array with memory of its own", (t) => {
+  const [atob, random] = [t.mock.method(globalThis, "atob"), randomFrom(1)];
+  const decode = (value) => decodeBytes({ value, encoding: "base64" }, "value").value;
+  for (const length of [0, 1, 2, 3, 1000, 1001, 1002, 12_000]) {
+    const bytes = Uint8Array.from({ length }, () => random(256));
+    const decoded = decode(Buffer.from(bytes).toString("base64"));
+    assert.deepEqual([decoded, decoded.buffer.byteLength], [bytes, length]);
+  }
+  assert.ok(atob.mock.calls.every((call) => call.arguments[0].length < 1000));
+  assert.throws(() => decode("AAA!".repeat(500)));
 });
 
 test("a large deletion frees its space, also if compaction looked at the document before it was stored", async (t) => {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import * as Y from "yjs";
-import { open, released, storedBytes, until } from "./support.mjs";
+import { codes, open, released, storedBytes, until } from "./support.mjs";
 
 describe("editors of two releases", { concurrency: true }, () => {
   for (const merger of ["old", "new"]) {
@@ -45,6 +45,25 @@ describe("editors of two releases", { concurrency: true }, () => {
       const stored = newcomers[1].doc.getMap("docs").get("sub");
       stored.load();
       assert.equal(stored.getText().toString(), "only in the subdocument");
+    });
+  }
+
+  for (const gc of [true, false]) {
+    test(`an old editor's rewrite with gc: ${gc} is ${gc ? "" : "not "}reported as a loss of versions`, async (t) => {
+      const name = `mixed-versions-${gc}`;
+      const ann = await open(t, name, "ann", undefined, { keepVersions: true });
+      ann.text.insert(0, "v".repeat(150_000));
+      ann.text.delete(10, 149_990);
+      await ann.provider.flush();
+      // Only the old editor may rewrite, and a second copy of the document makes it do so.
+      ann.provider.readOnly = true;
+      const copy = Y.encodeStateAsUpdate(ann.doc);
+      const parts = Array.from({ length: 13 }, (_, at) => ({ key: `yjs/copy/${at}/13`, set: copy.subarray(at * 12_000, (at + 1) * 12_000) }));
+      await ann.room.state.commit({ changes: parts });
+      await open(t, name, "old", new Y.Doc({ gc }), await released());
+      await until(() => !ann.room.state.has(parts[0].key));
+      assert.deepEqual(codes(ann), gc ? ["conflict"] : []);
+      if (gc) assert.match(ann.errors[0].message, /^keepVersions .* gc: false/);
     });
   }
 

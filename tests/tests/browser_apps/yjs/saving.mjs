@@ -133,6 +133,50 @@ describe("saving", { concurrency: 4 }, () => {
     assert.equal(ann.provider.saved, true);
     ann.text.insert(0, "late");
     assert.equal(ann.provider.saved, false);
+    await assert.rejects(ann.provider.flush(), { code: "closed" });
+
+    const [bob, page] = [await open(t, "after-destroy", "bob"), new Y.Doc()];
+    bob.doc.getMap("docs").set("page", page);
+    bob.provider.destroy();
+    await bob.provider.flush();
+    page.getText().insert(0, "late");
+    assert.equal(bob.provider.saved, false);
+  });
+
+  for (const leaves of [false, true]) {
+    test(`flush() after destroy() rejects if the edit's context was erased first, ${leaves ? "after a" : "without a"} leave`, async (t) => {
+      const name = `erased-first-${leaves}`;
+      const ann = await open(t, name, "ann");
+      const eve = await ann.client.join(name, { as: "eve", state: true });
+      ann.text.insert(0, "a");
+      await ann.provider.flush();
+      const erasing = erase(eve, ann.room.state.entries().map(([key]) => key));
+      ann.text.insert(1, "b");
+      ann.provider.destroy();
+      await Promise.all([erasing, leaves && ann.room.leave()]);
+      await assert.rejects(ann.provider.flush(), { code: "closed" });
+      assert.deepEqual([ann.provider.saved, await read(t, name)], [false, ""]);
+    });
+  }
+
+  test("a subdocument that is loaded again keeps its edits, and Yjs finds no duplicate client id", async (t) => {
+    const log = t.mock.method(console, "log", () => {});
+    const ann = await open(t, "reloaded", "ann");
+    const docs = ann.doc.getMap("docs");
+    docs.set("page", new Y.Doc());
+    // Bindings that use the parent's awareness recognize their own cursor by this id.
+    docs.get("page").destroy();
+    assert.equal(docs.get("page").clientID, ann.doc.clientID);
+    for (const name of ["first", "loaded", "unloaded", "unsaved"]) {
+      if (name !== "unloaded") docs.get("page").load();
+      docs.get("page").getText(name).insert(0, name);
+      if (name !== "unloaded") await ann.provider.flush();
+      docs.get("page").destroy();
+    }
+    const stored = (await open(t, "reloaded")).doc.getMap("docs").get("page");
+    stored.load();
+    for (const name of ["first", "loaded", "unloaded", "unsaved"]) assert.equal(stored.getText(name).toString(), name);
+    assert.equal(log.mock.callCount(), 0);
   });
 
   test("leaves a subdocument to a provider of its own", async (t) => {
@@ -226,6 +270,8 @@ describe("saving", { concurrency: 4 }, () => {
     "leave and destroy": ({ provider, room }) => [room.leave(), provider.destroy()][0],
     "the document's destroy and leave": ({ doc, room }) => (doc.destroy(), room.leave()),
     "disconnect and leave": ({ provider, room }) => (provider.disconnect(), room.leave()),
+    "destroy alone": ({ provider }) => (provider.destroy(), provider.flush()),
+    "disconnect alone": ({ provider }) => (provider.disconnect(), provider.flush()),
     "leave and close": ({ client, room }) => room.leave().then(() => client.close()),
   };
   for (const [index, [what, cleanUp]] of Object.entries(cleanups).entries()) {
@@ -237,12 +283,59 @@ describe("saving", { concurrency: 4 }, () => {
         ann.text.insert(0, "a".repeat(length));
         await sent;
         ann.text.insert(length, "b".repeat(length));
+        const flushed = ann.provider.flush().then(() => true, () => false);
         await cleanUp(ann);
+        // A closed client cannot check the result.
+        if (what !== "leave and close") assert.deepEqual([await flushed, await ann.provider.flush(), ann.provider.saved], [true, undefined, true]);
         assert.ok((await read(t, name)) === ann.text.toString());
         assert.deepEqual(ann.errors, []);
       });
     }
   }
+
+  for (const [index, [what, cleanUp]] of Object.entries(cleanups).slice(0, -1).entries()) {
+    test(`sends the edit whose observer calls ${what}`, async (t) => {
+      const [ann, page] = [await open(t, `observer-${index}`, "ann"), new Y.Doc({ autoLoad: true })];
+      page.getText().insert(0, "page");
+      const cleaned = new Promise((resolve) => ann.text.observe(() => resolve(Promise.all([ann.provider.saved, cleanUp(ann)]))));
+      ann.doc.transact(() => (ann.text.insert(0, "last"), ann.doc.getMap("docs").set("page", page)));
+      assert.equal((await cleaned)[0], false);
+      await ann.provider.flush();
+      const { doc, text } = await open(t, `observer-${index}`);
+      assert.deepEqual([text.toString(), doc.getMap("docs").get("page").getText().toString(), ann.errors], ["last", "page", []]);
+    });
+  }
+
+  test("stores the edit whose observer unloads its subdocument", async (t) => {
+    const [ann, page] = [await open(t, "observer-sub", "ann"), new Y.Doc({ autoLoad: true })];
+    ann.doc.getMap("docs").set("page", page);
+    await ann.provider.flush();
+    page.getText().observe(() => page.destroy());
+    page.getText().insert(0, "last");
+    await ann.provider.flush();
+    assert.equal((await open(t, "observer-sub")).doc.getMap("docs").get("page").getText().toString(), "last");
+  });
+
+  test("flush() after a leave resolves if the last attempt was stored but its reply was lost", async (t) => {
+    const ann = await open(t, "lost-reply", "ann");
+    const { commit } = ann.room.state;
+    ann.room.state.commit = (payload) => commit(payload).then(() => Promise.reject(Object.assign(new Error("lost"), { code: "outcome_unknown" })));
+    ann.text.insert(0, "a");
+    await Promise.all([ann.room.leave(), ann.provider.flush()]);
+    assert.deepEqual([ann.provider.saved, await read(t, "lost-reply")], [true, "a"]);
+  });
+
+  test("does not call edits saved after another update handler has thrown", async (t) => {
+    const ann = await open(t, "thrown", "ann");
+    ann.doc.once("update", () => assert.fail("the local database is closed"));
+    assert.throws(() => ann.text.insert(0, "a"), /local database/);
+    for (const expected of ["ab", "abb"]) {
+      ann.text.insert(1, "b");
+      assert.equal(ann.provider.saved, false);
+      await ann.provider.flush();
+      assert.deepEqual([ann.provider.saved, await read(t, "thrown")], [true, expected]);
+    }
+  });
 
   test("reports the edits that destroy() could not send", async (t) => {
     const ann = await open(t, "small/destroyed", "ann");
@@ -250,6 +343,7 @@ describe("saving", { concurrency: 4 }, () => {
     ann.provider.destroy();
     await until(() => ann.errors.length > 0);
     assert.deepEqual([codes(ann), ann.errors[0].cause.code, ann.provider.saved], [["closed"], "too_large", false]);
+    await assert.rejects(ann.provider.flush(), { code: "closed" });
     const bob = await open(t, "small/destroyed", "bob", undefined, { connect: false });
     bob.text.insert(0, "never connected");
     bob.provider.destroy();
