@@ -91,7 +91,10 @@ export class YjsProvider<A extends Awareness = ProviderAwareness> {
   connect(): void;
   /** Sends the remaining edits, and pauses synchronizing and awareness. The member stays in the room. */
   disconnect(): void;
-  /** Resolves once the edits made so far are stored. It waits during an outage, and rejects if a write is refused or the provider stopped without storing them. */
+  /**
+   * Resolves once the edits made so far are stored, also after `destroy()`. It waits during an outage. It rejects if a write is
+   * refused, if the provider stops without storing them, or if the room was left before the call and the provider is not destroyed.
+   */
   flush(): Promise<void>;
   on<Type extends keyof YjsProviderEvents>(type: Type, handler: YjsProviderEvents[Type]): void;
   once<Type extends keyof YjsProviderEvents>(type: Type, handler: YjsProviderEvents[Type]): void;

@@ -31,6 +31,7 @@ export class YjsProvider extends Y.AbstractConnector {
   #unsubscribe;
   /** @type {Failure | undefined} Why the provider has stopped for good. */
   #end;
+  #isDestroyed = false;
   /** @type {"connected" | "connecting" | "disconnected"} */
   #status = "disconnected";
   #isSynced = false;
@@ -116,6 +117,8 @@ export class YjsProvider extends Y.AbstractConnector {
 
   /** @returns {Promise<void>} */
   async flush() {
+    // Version 0.3 promised this rejection, even if every edit is stored.
+    if (this.#end && !this.#isDestroyed) throw this.#end;
     // The caller may be an observer, which Yjs runs before it emits the transaction's update.
     await undefined;
     this.#documents.queueUnemitted();
@@ -141,6 +144,7 @@ export class YjsProvider extends Y.AbstractConnector {
   /** @override */
   destroy = () => {
     const error = failure("closed", "the provider was destroyed; a new one for the same document saves any remaining edits");
+    this.#isDestroyed = true;
     this.#sendRemaining(error);
     this.#stop(error);
     // A provider that has only stopped still follows edits, so that `saved` turns false.

@@ -156,10 +156,9 @@ describe("YjsProvider", { concurrency: true }, () => {
     assert.deepEqual([ann, bob, reader].map(({ errors }) => errors.map(({ code }) => code)), [["not_owner"], [], []]);
     await rejected;
     for (const { provider, text } of [ann, bob, reader]) {
-      if (provider !== ann.provider) await provider.flush();
+      await assert.rejects(provider.flush(), { code: "not_owner" });
       text.insert(0, "late ");
       assert.equal(provider.saved, false);
-      await assert.rejects(provider.flush(), { code: "not_owner" });
     }
     const late = new YjsProvider(ann.room, ann.doc);
     late.on("error", () => {});

@@ -285,6 +285,7 @@ describe("saving", { concurrency: 4 }, () => {
         ann.text.insert(length, "b".repeat(length));
         const flushed = ann.provider.flush().then(() => true, () => false);
         await cleanUp(ann);
+        ann.provider.destroy();
         // A closed client cannot check the result.
         if (what !== "leave and close") assert.deepEqual([await flushed, await ann.provider.flush(), ann.provider.saved], [true, undefined, true]);
         assert.ok((await read(t, name)) === ann.text.toString());
@@ -300,6 +301,7 @@ describe("saving", { concurrency: 4 }, () => {
       const cleaned = new Promise((resolve) => ann.text.observe(() => resolve(Promise.all([ann.provider.saved, cleanUp(ann)]))));
       ann.doc.transact(() => (ann.text.insert(0, "last"), ann.doc.getMap("docs").set("page", page)));
       assert.equal((await cleaned)[0], false);
+      ann.provider.destroy();
       await ann.provider.flush();
       const { doc, text } = await open(t, `observer-${index}`);
       assert.deepEqual([text.toString(), doc.getMap("docs").get("page").getText().toString(), ann.errors], ["last", "page", []]);
