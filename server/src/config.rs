@@ -8,11 +8,13 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 pub use ipnet::IpNet;
+pub use rollcall_archive::Location as ArchiveLocation;
 pub use rollcall_log_store::Address;
 pub use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
 use tokio_tungstenite::tungstenite::http::Uri;
 
+pub(crate) mod archive;
 mod broker;
 mod origins;
 pub(crate) mod pusher;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rollcall_archive::Store;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 use tokio::sync::watch;
 
 use crate::access::Access;
-use crate::config::Config;
+use crate::config::{Config, archive};
 use crate::error::{StartError, first};
 use crate::net::cluster_secret::ClusterSecret;
 use crate::protocol::pusher::activity::{Activity, SWEEP_INTERVAL};
@@ -25,6 +26,8 @@ pub(crate) struct Context {
     pub(crate) config: Config,
     /// The secret that peers must prove, if one is configured.
     pub(crate) cluster_secret: Option<ClusterSecret>,
+    /// The storage of archived rooms. `None` on a cluster or gateway without the `archive` setting.
+    pub(crate) archive: Option<Store>,
     access: watch::Sender<Arc<Access>>,
     /// This server's name as the origin of messages: `server/<node id>`.
     pub(crate) origin: String,
@@ -56,6 +59,7 @@ impl Context {
             access: watch::Sender::new(Arc::new(access)),
             origin: format!("server/{}", config.id),
             webhooks: Arc::new(Webhooks::new(endpoints)),
+            archive: archive::open(&config).map_err(StartError::Config)?,
             config,
             cluster_secret,
             urls,

@@ -19,7 +19,7 @@ use crate::access::Access;
 use crate::backend::Source;
 use crate::backend::cluster::{self, Member};
 use crate::backend::gateway::{self, Gateway};
-use crate::config::Config;
+use crate::config::{Config, archive};
 use crate::context::Context;
 use crate::error::{RunError, StartError, first};
 use crate::limits::connections::{self, ConnectionSlots};
@@ -96,7 +96,7 @@ impl Server {
         let secret = secret.err().map(StartError::Secret);
         let log = gateway::check(config).err().map(StartError::Log);
         let errors = config.faults().into_iter().chain(gateway::broker::check(config).err());
-        let errors = errors.map(StartError::Config);
+        let errors = errors.chain(archive::open(config).err()).map(StartError::Config);
         let webhooks = webhooks::load(config, &apps).err().into_iter().flatten();
         errors.chain(access).chain(webhooks).chain(secret).chain(log).collect()
     }

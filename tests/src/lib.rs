@@ -31,6 +31,7 @@ pub mod released;
 pub mod rng;
 pub mod roaming;
 pub mod schema;
+pub mod seaweed;
 pub mod server;
 pub mod site;
 pub mod slow_line;

@@ -450,7 +450,7 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// A command that runs the binary under test in `directory`, without `ROLLCALL_*` and `PG*` environment variables.
+/// A command that runs the binary under test in `directory`, without inherited settings and credentials.
 pub fn bare_command(directory: &Path) -> Command {
     wrapped_command(&binary(), directory, &[])
 }
@@ -466,7 +466,8 @@ pub fn wrapped_command(binary: &Path, directory: &Path, wrapper: &[String]) -> C
         }
     };
     for (name, _) in std::env::vars_os() {
-        if ["ROLLCALL_", "PG"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        let prefixes = ["ROLLCALL_", "PG", "AWS_", "GOOGLE_", "AZURE_"];
+        if prefixes.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }
@@ -529,9 +530,14 @@ fn spawn(plan: &Plan, log: &mut Log) -> (Child, mpsc::Receiver<String>) {
         Some(folder) => command.arg("--data-dir").arg(folder),
         None => command.arg("--in-memory"),
     };
+    command.args(["--listen", &format!("{ip}:{port}")]);
+    for flag in &plan.flags {
+        match flag.strip_prefix(VARIABLE_FLAG).and_then(|it| it.split_once('=')) {
+            Some((name, value)) => command.env(name, value),
+            None => command.arg(flag),
+        };
+    }
     let mut child = command
-        .args(["--listen", &format!("{ip}:{port}")])
-        .args(&plan.flags)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -556,6 +562,8 @@ pub(crate) fn log_flag() -> Option<String> {
 }
 
 const LOG_FLAG: &str = "--log=";
+/// Among a test server's flags, `--env=NAME=VALUE` sets an environment variable.
+pub const VARIABLE_FLAG: &str = "--env=";
 
 /// The name of a test server's configuration file.
 pub const CONFIG: &str = "rollcall.toml";

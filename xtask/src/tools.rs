@@ -142,6 +142,26 @@ pub(crate) fn actionlint(workspace: &Workspace) -> Result<Task> {
     Ok(Task::new(program.display().to_string()))
 }
 
+/// Installs the S3 server SeaweedFS. Debian has no package, so without micromamba its tests are skipped.
+pub(crate) fn seaweedfs(workspace: &Workspace) -> Result {
+    if has_seaweedfs(workspace) {
+        return Ok(());
+    }
+    if on_path("micromamba") {
+        return from_conda_forge(workspace, "seaweedfs=4.18", &workspace.root.join(SEAWEEDFS));
+    }
+    eprintln!(
+        "note: skipping the tests on S3; put `micromamba` or SeaweedFS's `weed` on the PATH to run them"
+    );
+    Ok(())
+}
+
+pub(crate) fn has_seaweedfs(workspace: &Workspace) -> bool {
+    workspace.root.join(SEAWEEDFS).join("bin/weed").is_file() || on_path("weed")
+}
+
+const SEAWEEDFS: &str = "target/tools/seaweedfs";
+
 fn from_conda_forge(workspace: &Workspace, package: &str, prefix: &Path) -> Result {
     Task::words(
         "micromamba create --quiet --yes --override-channels --channel conda-forge --prefix",

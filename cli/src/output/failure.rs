@@ -39,7 +39,10 @@ pub(crate) fn redact(value: &str) -> String {
     let is_service =
         ["postgres", "etcd", "nats:", "tls:"].iter().any(|scheme| lowercase.contains(scheme));
     let has_credentials = value.contains(':') && (is_service || value.contains('@'));
-    let has_parameter = value.contains('=') && lowercase.contains("password");
+    let is_bucket = ["s3:", "gs:", "az:"].iter().any(|scheme| lowercase.starts_with(scheme));
+    let is_signed = ["sig=", "signature=", "key="].iter().any(|name| lowercase.contains(name));
+    let has_parameter = value.contains('=')
+        && (lowercase.contains("password") || is_bucket || (is_signed && value.contains("://")));
     if !has_credentials && !has_parameter {
         return value.to_owned();
     }

@@ -37,8 +37,8 @@ pub(crate) fn set_filter(filter: &str) {
     }
 }
 
-/// The log target of the NATS client.
-const NATS: &str = "async_nats";
+/// The log targets of libraries that log every retry, whose result the server already reports.
+const QUIET: [&str; 2] = ["async_nats", "object_store"];
 
 static SET_FILTER: OnceLock<SetFilter> = OnceLock::new();
 
@@ -57,8 +57,8 @@ where
     // The filter was validated when the settings were read.
     let parse = |filter: &str| {
         let targets = filter.parse::<Targets>().unwrap_or_default();
-        // The NATS client logs every connection attempt, whose result the gateway already reports.
-        if filter.contains(NATS) { targets } else { targets.with_target(NATS, LevelFilter::OFF) }
+        let unnamed = QUIET.into_iter().filter(|target| !filter.contains(target));
+        targets.with_targets(unnamed.map(|target| (target, LevelFilter::OFF)))
     };
     let (filter, handle) = reload::Layer::new(parse(filter));
     // Do not report errors from writing logs. If standard error is closed, the tracing layer would try to report

@@ -271,6 +271,7 @@ fn sample(key: &str) -> &'static str {
     match key {
         "advertise" => "ws://rollcall.example:7101/ws",
         "allow_origins" => "https://app.example",
+        "archive" => "s3://bucket/path",
         "broker" => "nats://127.0.0.1:4222",
         "cluster_secret" => "cluster.secret",
         "data_dir" => "rollcall-data",
@@ -299,7 +300,8 @@ const AUTH: &str = "auth";
 /// file with those tables.
 const WEBHOOKS: &str = "webhooks";
 /// The keys of a `[[rooms]]` rule that have no top-level setting.
-const RULE_KEYS: [&str; 4] = ["members_send", "members_edit", "members_write", "state_age_s"];
+const RULE_KEYS: [&str; 5] =
+    ["members_send", "members_edit", "members_write", "state_age_s", "archive_bytes"];
 
 #[cfg(test)]
 mod tests {

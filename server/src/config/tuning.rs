@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
+use rollcall_archive::Location;
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::{MessageBounds, Rule, erasure};
 use rollcall_shared::limits;
@@ -34,6 +35,11 @@ pub struct Tuning {
     /// it has such tables]
     #[arg(long, value_name = "FILE")]
     pub(crate) rooms: Option<PathBuf>,
+    /// Store the rooms of `[[rooms]]` rules with `archive_bytes` in this directory or bucket (`s3://bucket/path`,
+    /// `gs://…` or `az://…`); use the same on every server. Credentials come from the provider's environment
+    /// variables [default: for a single server and dev, `archive` in the data directory]
+    #[arg(long, value_name = "LOCATION")]
+    pub(crate) archive: Option<Location>,
     /// Keep a session's registrations for this many milliseconds after its last connection closes. Allow enough
     /// time for failover, or each reconnect appears as a leave and a join. The leader's value applies
     #[arg(id = "session_grace_ms", long = "session-grace-ms", value_name = "MS",

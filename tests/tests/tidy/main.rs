@@ -16,7 +16,7 @@ use project::{File, dependencies, manifest, project_files, root};
 const LINES_LIMIT: usize = 600;
 
 /// The workspace crates that each crate may depend on.
-const EDGES: [(&str, &[&str]); 16] = [
+const EDGES: [(&str, &[&str]); 17] = [
     ("shared", &[]),
     ("crates/replica", &["rollcall-shared"]),
     ("client", &["rollcall-shared", "rollcall-config-files"]),
@@ -30,8 +30,10 @@ const EDGES: [(&str, &[&str]); 16] = [
             "rollcall-replica",
             "rollcall-storage",
             "rollcall-log-store",
+            "rollcall-archive",
         ],
     ),
+    ("crates/archive", &[]),
     ("crates/config-files", &[]),
     ("crates/loadgen", &[]),
     ("crates/log-store", &["rollcall-shared", "rollcall-config-files"]),
@@ -54,6 +56,7 @@ const EDGES: [(&str, &[&str]); 16] = [
             "rollcall-client-wasm",
             "rollcall-loadgen",
             "rollcall-log-store",
+            "rollcall-archive",
             "rollcall-server",
         ],
     ),

@@ -42,7 +42,7 @@ pub(crate) fn files(workspace: &Workspace) -> Result {
     let packaging = workspace.root.join("packaging");
     for line in [
         "hadolint docker/Dockerfile",
-        "check-jsonschema --builtin-schema vendor.compose-spec docker/compose.yaml docker/compose-gateways.yaml",
+        "check-jsonschema --builtin-schema vendor.compose-spec docker/compose.yaml docker/compose-gateways.yaml docker/compose-archive.yaml",
         "kubernetes-validate --strict kubernetes/rollcall.yaml kubernetes/restore.yaml",
     ] {
         let programs = workspace.root.join("target/tools/python/bin");

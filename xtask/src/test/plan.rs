@@ -126,6 +126,7 @@ fn installations() -> Vec<Step> {
         install("postgresql", "postgresql (apt-get, as root)", &[], tools::postgresql),
         install("pgbouncer", "pgbouncer, openssl (apt-get, as root)", &[], tools::pgbouncer),
         install("nats", "nats-server (apt-get, as root)", &[], tools::nats),
+        install("seaweedfs", "SeaweedFS (micromamba, in target/tools)", &[], tools::seaweedfs),
         install("nginx", "nginx (apt-get, as root)", &[], tools::nginx),
         install("proxies", "caddy, haproxy (apt-get, as root)", &[], tools::proxies),
         install(
@@ -256,12 +257,17 @@ fn integration(name: &str) -> Step {
         "gateways" | "log" => (Storage, &["etcd", "postgresql", "pgbouncer", "nats"]),
         "prometheus" => (Storage, &["etcd", "prometheus", "strace"]),
         "pods" => (Storage, &["namespaces", "postgresql", "nats"]),
+        "archive" => (Storage, &["etcd", "seaweedfs"]),
         "durability" => (Storage, &["strace"]),
         _ => (Quick, &[]),
     };
     let target = name.to_owned();
     call(group, &format!("test {name}"), &[&["build"], needs].concat(), move |workspace| {
-        integration_test(workspace, &target).run(&workspace.root)
+        let lacks_s3 = target == "archive" && !tools::has_seaweedfs(workspace);
+        let skipped = lacks_s3.then_some(["--", "--skip", "s3::"]);
+        integration_test(workspace, &target)
+            .args(skipped.into_iter().flatten())
+            .run(&workspace.root)
     })
 }
 

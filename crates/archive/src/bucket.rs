@@ -1,0 +1,106 @@
+//! Builds the client of a cloud provider, and runs its requests on a thread of their own.
+//!
+//! TLS and request signing would otherwise delay the caller's thread, and a pooled connection would depend on the
+//! thread that happened to open it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::prefix::PrefixStore;
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use crate::error::{OpenError, describe};
+use crate::location::{BucketUrl, Provider};
+use crate::variables::Variables;
+
+pub(crate) struct Bucket {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) secrets: Vec<String>,
+    runtime: Handle,
+    /// Dropping this ends the thread.
+    _stop: oneshot::Sender<()>,
+}
+
+impl Bucket {
+    /// Sends no request.
+    pub(crate) fn open(url: &BucketUrl, variables: &Variables) -> Result<Self, OpenError> {
+        // The HTTP client uses the process's default provider. An error means that one is already installed.
+        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let secrets = variables.secrets();
+        let failed = |cause: &dyn std::error::Error| {
+            OpenError(format!("cannot be opened: {}", describe(cause, &secrets)))
+        };
+        let client = client(url, variables).map_err(|error| match url.provider {
+            // The library's error can quote parts of the key.
+            Provider::Google => OpenError(
+                "cannot be opened: the GOOGLE_ variables must name one readable JSON key of a service account or \
+                 user, and the system needs CA certificates"
+                    .to_owned(),
+            ),
+            Provider::S3 | Provider::Azure => failed(&error),
+        })?;
+        let (stop, stopped) = oneshot::channel();
+        let runtime = start_thread(stopped).map_err(|error| failed(&error))?;
+        let objects = Arc::new(PrefixStore::new(client, url.path.as_str()));
+        Ok(Self { objects, secrets, runtime, _stop: stop })
+    }
+
+    /// Runs a request on the bucket's thread. Dropping the future cancels it.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        let (task, result) = request.remote_handle();
+        self.runtime.spawn(task);
+        result.await
+    }
+}
+
+fn client(url: &BucketUrl, variables: &Variables) -> object_store::Result<Box<dyn ObjectStore>> {
+    let options = ClientOptions::new().with_allow_http(variables.has_plain_endpoint());
+    // The library retries for three minutes by default. Callers have their own retries, and must learn of an outage.
+    let backoff = BackoffConfig { max_backoff: Duration::from_secs(1), ..BackoffConfig::default() };
+    let retry = RetryConfig { backoff, max_retries: 3, retry_timeout: Duration::from_secs(3) };
+    Ok(match url.provider {
+        Provider::S3 => {
+            // Objects are deleted one at a time, and some compatible servers lack the bulk request.
+            let builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
+            let builder = builder.with_client_options(options).with_retry(retry);
+            let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
+            Box::new(builder.with_bucket_name(&url.bucket).build()?)
+        }
+        Provider::Google => {
+            let builder = GoogleCloudStorageBuilder::new();
+            let builder = builder.with_client_options(options).with_retry(retry);
+            let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
+            Box::new(builder.with_bucket_name(&url.bucket).build()?)
+        }
+        Provider::Azure => {
+            let builder = MicrosoftAzureBuilder::new();
+            let builder = builder.with_client_options(options).with_retry(retry);
+            let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
+            Box::new(builder.with_container_name(&url.bucket).build()?)
+        }
+    })
+}
+
+fn start_thread(stopped: oneshot::Receiver<()>) -> std::io::Result<Handle> {
+    let (send, started) = std::sync::mpsc::sync_channel(1);
+    // The thread creates the runtime, because dropping one in the caller's async context would panic.
+    std::thread::Builder::new().name("archive".to_owned()).spawn(move || {
+        match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = send.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(stopped);
+            }
+            Err(error) => drop(send.send(Err(error))),
+        }
+    })?;
+    started.recv().map_err(std::io::Error::other)?
+}

@@ -1,0 +1,14 @@
+//! Named, immutable objects in a directory or a cloud bucket, on top of the `object_store` crate.
+//!
+//! This crate knows nothing of rooms. It does not limit concurrency, cache objects or verify their content.
+
+mod bucket;
+mod directory;
+mod error;
+mod location;
+mod store;
+mod variables;
+
+pub use error::{Error, OpenError};
+pub use location::Location;
+pub use store::Store;

@@ -1,0 +1,35 @@
+# Adds an archive in SeaweedFS, an S3 server, to the three servers of compose.yaml:
+#   for name in cluster archive; do openssl rand -hex 32 > packaging/docker/$name.secret; done
+#   export ARCHIVE_SECRET=$(cat packaging/docker/archive.secret)
+#   docker compose -f packaging/docker/compose.yaml -f packaging/docker/compose-archive.yaml up --build
+# This SeaweedFS keeps one copy of each object, and trusts the other containers. It is for trying the archive.
+x-credentials: &credentials
+  AWS_ACCESS_KEY_ID: rollcall
+  AWS_SECRET_ACCESS_KEY: ${ARCHIVE_SECRET:?set it as shown in compose-archive.yaml}
+
+x-server: &server
+  depends_on: [seaweedfs]
+  environment:
+    <<: *credentials
+    AWS_ENDPOINT_URL: http://seaweedfs:8333
+    ROLLCALL_ARCHIVE: s3://rollcall/archive
+    ROLLCALL_ROOMS: |
+      [[rooms]]
+      prefix = ""
+      archive_bytes = 17179869184
+      message_age_s = 31536000
+
+services:
+  server-1: *server
+  server-2: *server
+  server-3: *server
+  seaweedfs:
+    image: chrislusf/seaweedfs:4.18
+    restart: unless-stopped
+    # The first upload creates the bucket.
+    command: [server, -s3, -dir=/data, -master.telemetry=false, -master.volumeSizeLimitMB=1024, -volume.max=64]
+    environment: *credentials
+    volumes: ["archive:/data"]
+
+volumes:
+  archive:

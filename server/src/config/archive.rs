@@ -1,0 +1,99 @@
+//! Chooses the archive's location, and checks that every server of the cluster can reach it.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use rollcall_archive::{Location, Store};
+use tokio_tungstenite::tungstenite::http::Uri;
+
+use super::{Config, InvalidConfig, leads_here};
+
+/// Opens the configured location or the default one. Creates nothing and sends no request.
+pub(crate) fn open(config: &Config) -> Result<Option<Store>, InvalidConfig> {
+    match location(config) {
+        Some(location) => Store::open(&location).map(Some).map_err(invalid),
+        None => Ok(is_single(config).then(Store::in_memory)),
+    }
+}
+
+/// Checks the location for a cluster that archives rooms, and whose other servers have these peer URLs.
+pub(crate) fn check<'a>(
+    config: &Config,
+    peers: impl IntoIterator<Item = &'a str>,
+) -> Result<(), InvalidConfig> {
+    let location = location(config);
+    if location.as_ref().is_some_and(|it| it.as_directory().is_none()) {
+        return Ok(());
+    }
+    if config.log.is_some() {
+        return Err(invalid(format!("must be a bucket if gateways archive rooms; {USE_BUCKET}")));
+    }
+    // Another machine's directory of the same name has other objects.
+    let mut peers = peers.into_iter().peekable();
+    let has_peers = peers.peek().is_some();
+    if let Some(url) = peers.find(|url| !is_on_this_machine(url, config.listen.ip())) {
+        return Err(invalid(format!(
+            "must be a bucket if rooms are archived and a server is on another machine ({url}); {USE_BUCKET}"
+        )));
+    }
+    if location.is_none() && (has_peers || !is_single(config)) {
+        return Err(invalid(
+            "must be given if a cluster archives rooms; pass the same --archive to every server",
+        ));
+    }
+    Ok(())
+}
+
+/// The archive of a single server that has no `archive` setting.
+pub(crate) fn default_in(data_dir: &Path) -> Location {
+    Location::directory(data_dir.join("archive"))
+}
+
+fn location(config: &Config) -> Option<Location> {
+    let default = || {
+        let location = default_in(config.data_dir.as_ref().filter(|_| config.log.is_none())?);
+        // A server that has grown into a cluster keeps its objects.
+        (is_single(config) || location.as_directory()?.is_dir()).then_some(location)
+    };
+    config.tuning.archive.clone().or_else(default)
+}
+
+const fn is_single(config: &Config) -> bool {
+    config.members.is_empty() && config.log.is_none()
+}
+
+fn is_on_this_machine(url: &str, listen: IpAddr) -> bool {
+    let is_own = |host: &str| host.trim_matches(['[', ']']).parse() == Ok(listen);
+    url.parse().is_ok_and(|url: Uri| leads_here(&url) || url.host().is_some_and(is_own))
+}
+
+fn invalid(reason: impl ToString) -> InvalidConfig {
+    InvalidConfig { key: "archive", reason: reason.to_string() }
+}
+
+const USE_BUCKET: &str = "set it to the same URL on every server, such as s3://bucket/path";
+
+#[cfg(test)]
+mod tests {
+    use rollcall_shared::id::NodeId;
+
+    use super::*;
+
+    fn error(archive: Option<&str>, peers: &[&str]) -> String {
+        let mut config = Config { data_dir: Some("no-such-directory".into()), ..Config::default() };
+        config.members = peers.iter().map(|url| (NodeId(2), (*url).to_owned())).collect();
+        config.tuning.archive = archive.map(|it| it.parse().unwrap());
+        check(&config, peers.iter().copied()).err().map(|it| it.reason).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_directory_needs_all_servers_on_one_machine() {
+        let (here, there) = ("ws://localhost:2/peer", "ws://b.example:2/peer");
+        assert_eq!(error(None, &[]), "");
+        assert_eq!(error(Some("dir"), &[here]), "");
+        assert_eq!(error(Some("s3://bucket"), &[here, there]), "");
+        assert!(error(None, &[here]).starts_with("must be given"));
+        assert!(error(None, &[there]).starts_with("must be a bucket"));
+        assert!(error(Some("dir"), &[here, there]).contains(there));
+    }
+}

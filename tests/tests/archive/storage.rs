@@ -1,0 +1,88 @@
+//! The object store behaves the same in a directory and on an S3 server.
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use rollcall_archive::{Error, Location, Store};
+use rollcall_tests::server::new_directory;
+
+/// Stores `count` objects, and checks every operation on them.
+async fn check(store: &Store, count: usize) {
+    assert_eq!(store.get("f/00/0").await, Err(Error::Missing));
+    let mut names: Vec<_> = (0..count).map(|it| format!("f/{:02x}/{it}", it % 16)).collect();
+    let put = |name: &String| {
+        let name = name.clone();
+        async move { store.put(&name, name.clone().into()).await }
+    };
+    stream::iter(&names).map(Ok).try_for_each_concurrent(16, put).await.unwrap();
+    let large: Vec<_> = (0..3 << 20).map(|it: u32| (it % 251) as u8).collect();
+    store.put("f2/large", large.clone().into()).await.unwrap();
+    assert!(store.get("f2/large").await.unwrap() == large);
+    assert_eq!(store.get("f/01/1").await.unwrap(), "f/01/1");
+
+    let deleted = names.swap_remove(0);
+    for _ in 0..2 {
+        store.delete(&deleted).await.unwrap();
+        assert_eq!(store.get(&deleted).await, Err(Error::Missing));
+    }
+    let mut listed: Vec<_> = store.list("f").try_collect().await.unwrap();
+    listed.sort();
+    names.sort();
+    assert_eq!(listed, names);
+    assert_eq!(store.list("other").count().await, 0);
+}
+
+#[tokio::test]
+async fn a_directory_stores_lists_and_deletes_objects() {
+    let root = new_directory();
+    check(&Store::open(&Location::directory(root.path().join("archive"))).unwrap(), 40).await;
+}
+
+mod s3 {
+    use std::fs;
+
+    use rollcall_tests::seaweed::Seaweed;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_bucket_stores_objects_and_tells_failures_from_missing_objects() {
+        let mut server = Seaweed::start().await;
+        let store = server.store();
+        // A listing has at most 1,000 names per page.
+        check(&store, 1010).await;
+        assert_eq!(external_sockets(server.process.pid()), [""; 0]);
+
+        let mut variables = server.variables();
+        let secret = variables.iter_mut().find(|it| it.1 == Seaweed::SECRET).unwrap();
+        secret.1 = "a-wrong-secret".to_owned();
+        let refused = Store::open_with(store.location().unwrap(), variables).unwrap();
+        let Err(Error::Unreachable(cause)) = refused.get("f/01/1").await else {
+            panic!("a wrong secret is accepted")
+        };
+        assert!(cause.contains("403") && !cause.contains("a-wrong-secret"), "{cause}");
+
+        server.process.kill();
+        let (read, written, deleted, listed) = tokio::join!(
+            store.get("f/01/1"),
+            store.put("f/new", "x".into()),
+            store.delete("f/01/1"),
+            store.list("f").try_collect::<Vec<_>>(),
+        );
+        for result in [read.map(drop), written, deleted, listed.map(drop)] {
+            assert!(matches!(result, Err(Error::Unreachable(_))), "{result:?}");
+        }
+    }
+
+    /// The TCP and UDP sockets of a process that are not bound to loopback.
+    fn external_sockets(pid: u32) -> Vec<String> {
+        let files = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
+        let own: Vec<_> = files.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+        let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
+        let tables = ["tcp", "tcp6", "udp", "udp6"].map(read);
+        let rows = tables.iter().flat_map(|it| it.lines().skip(1));
+        let rows = rows.map(|it| it.split_whitespace().collect::<Vec<_>>());
+        let rows: Vec<_> =
+            rows.filter(|it| own.contains(&format!("socket:[{}]", it[9]).into())).collect();
+        assert!(!rows.is_empty(), "the server listens");
+        rows.iter().filter(|it| !it[1].contains("0100007F:")).map(|it| it[1].to_owned()).collect()
+    }
+}
