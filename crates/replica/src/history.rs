@@ -120,7 +120,7 @@ impl<C: HistoryItem> History<C> {
         kinds: &[ChangeKind],
     ) -> bool {
         // Even without any of these kinds, a subscription cannot resume from an earlier cluster incarnation.
-        since < self.start && users.messages().records_since(since, None).is_none()
+        since < self.start && !users.messages().is_tracked_since(since, None)
             || kinds.iter().any(|kind| self.queue(*kind).has_gap_after(since, users, scope, *kind))
     }
 

@@ -56,12 +56,19 @@ impl<C: HistoryItem> History<C> {
                 _ => queue.revisions_by_room(after, scope).for_each(|it| merge.add(it)),
             }
         }
-        if is_near || is_all(interest.messages) {
-            merge.add(messages.after(after).map(|it| it.message.revision));
-        } else {
-            messages
-                .revisions_by_room(after, interest.messages, interest.inbox)
-                .for_each(|it| merge.add(it));
+        let is_prefix = matches!(interest.messages, Scope::Prefix(_));
+        let rooms = (!is_near && !is_all(interest.messages)).then(|| {
+            let rooms = messages.revisions_by_room(after, interest.messages, interest.inbox);
+            rooms.take(if is_prefix { MERGED_ROOMS + 1 } else { usize::MAX }).collect::<Vec<_>>()
+        });
+        match rooms {
+            Some(rooms) if !is_prefix || rooms.len() <= MERGED_ROOMS => {
+                rooms.into_iter().for_each(|it| merge.add(it));
+            }
+            abandoned => {
+                merge.visited += abandoned.map_or(0, |it| it.len());
+                merge.add(messages.after(after).map(|it| it.message.revision));
+            }
         }
         // Return about one revision per room visited, so that the amortized search cost per event stays constant. A
         // subscription to several rooms gets as many revisions as separate subscriptions would, so that it needs no
@@ -130,6 +137,9 @@ impl Iterator for Merge<'_> {
 
 /// A resuming subscription that missed at most this many events scans them instead of using the room index.
 const SCANNED: usize = 16;
+/// If more rooms under a prefix have missed messages, a resuming subscription scans all messages, which it can do a few
+/// at a time.
+const MERGED_ROOMS: usize = 2048;
 /// The maximum number of revisions that one search returns to a resuming subscription that covers few rooms.
 const MIN_LISTED: usize = 512;
 /// The maximum number of revisions that one search returns to a resuming subscription that covers many rooms. They

@@ -7,8 +7,10 @@ mod index;
 mod records;
 mod retention;
 mod scope;
+mod tree;
 
 use std::borrow::Cow;
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -33,6 +35,7 @@ pub use scope::Scope;
 pub(super) use scope::is_subject_key;
 pub(super) use scope::room_of;
 pub(super) use scope::subject_key;
+use tree::{Date, Dated as _, Tree};
 
 /// A message with its delivery restrictions, as retained in a room's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +109,7 @@ pub struct Messages {
     has_reserved: bool,
 }
 
-type Rooms = OrdMap<SmolStr, Arc<Room>>;
+type Rooms = Tree<Room>;
 
 impl StoredMessage {
     /// The size of a message without its strings.
@@ -229,7 +232,7 @@ impl Messages {
 
     /// The messages of one room or token subject, without direct messages.
     fn timeline(&self, scope: Scope<'_>) -> Option<&Timeline> {
-        scope.select(&self.rooms, None).next().map(|room| &room.public)
+        scope.named(&self.rooms, None).next().map(|room| &room.public)
     }
 
     /// The number of messages in a room's history, and the send time of its newest message, even a direct one.
@@ -245,12 +248,22 @@ impl Messages {
         since: Revision,
         scope: Scope<'_>,
         inbox: Option<&Username>,
-    ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Revision>> {
-        let rooms = scope.select(&self.rooms, inbox);
-        let timelines = rooms.flat_map(|room| [&room.public.revisions, &room.direct().revisions]);
-        timelines
-            .filter(|it| !it.is_empty())
-            .map(move |it| it.after(since).inspect(count_visit).map(|it| it.0))
+    ) -> impl Iterator<Item = impl Iterator<Item = Revision>> {
+        let nested = scope.nested(&self.rooms, Date::Message, since, false).map(|it| &it.public);
+        let timelines = self.named_timelines(scope, inbox).chain(nested);
+        timelines.map(move |it| it.revisions.after(since).inspect(count_visit).map(|it| it.0))
+    }
+
+    /// The non-empty timelines that a subscription reads, except the public ones of the rooms nested under a prefix.
+    fn named_timelines(
+        &self,
+        scope: Scope<'_>,
+        inbox: Option<&Username>,
+    ) -> impl Iterator<Item = &Timeline> {
+        let timelines = scope.named(&self.rooms, inbox).flat_map(move |room| {
+            (!scope.nests(&room.key)).then_some(&room.public).into_iter().chain([room.direct()])
+        });
+        timelines.filter(|it| !it.revisions.is_empty())
     }
 
     /// The history of one room or token subject below revision `before`, newest first, without direct messages.
@@ -300,15 +313,38 @@ impl Messages {
             Scope::Prefix("") => {
                 self.index.newest(since).filter(accepts).take(most).cloned().collect()
             }
-            scope => self
-                .revisions_by_room(since, scope, inbox)
-                .flat_map(|room| room.rev().map(|it| self.listed(it)).filter(accepts).take(most))
-                .cloned()
-                .collect(),
+            scope => {
+                let messages = self.newest_revisions(scope, inbox, since).map(|it| self.listed(it));
+                messages.filter(accepts).take(most).cloned().collect()
+            }
         };
-        found.sort_unstable_by_key(|stored| stored.message.revision);
-        found.drain(..found.len().saturating_sub(most));
+        found.reverse();
         found
+    }
+
+    /// The revisions after `since` that a subscription reads, newest first. A room under a prefix is visited only when
+    /// its newest message is due.
+    fn newest_revisions(
+        &self,
+        scope: Scope<'_>,
+        inbox: Option<&Username>,
+        since: Revision,
+    ) -> impl Iterator<Item = Revision> {
+        let mut nested = scope.nested(&self.rooms, Date::Message, since, false).peekable();
+        let mut timelines: Vec<_> = self.named_timelines(scope, inbox).collect();
+        let newest = timelines.iter().map(|it| it.revisions.newest().unwrap_or_default());
+        let mut heads: BinaryHeap<_> = newest.zip(0..).collect();
+        std::iter::from_fn(move || {
+            let head = heads.peek().map_or(since, |it| it.0);
+            if let Some(room) = nested.next_if(|it| it.date(Date::Message) > head) {
+                heads.push((room.date(Date::Message), timelines.len()));
+                timelines.push(&room.public);
+            }
+            let (revision, at) = heads.pop().filter(|it| it.0 > since).inspect(count_visit)?;
+            let older = timelines[at].revisions.at_or_before(Revision(revision.0 - 1));
+            heads.extend(older.map(|it| (it.0, at)));
+            Some(revision)
+        })
     }
 }
 

@@ -1,12 +1,13 @@
 //! The operators' listing of rooms with their retained messages, last activity and rule.
 
+use std::iter::from_fn;
 use std::ops::Bound::{Excluded, Included};
 
 use rollcall_shared::id::{Prefix, RoomName, Username};
 use rollcall_shared::{limits, wire};
 
 use super::Users;
-use super::messages::{Room, is_subject_key};
+use super::messages::Room;
 use super::pages::take_page;
 
 impl Users {
@@ -16,11 +17,17 @@ impl Users {
     pub fn usage_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> wire::Rooms {
         let (messages, after) = (self.messages(), after.map(RoomName::prefix));
         let after = after.as_ref().map(Prefix::as_str).filter(|after| *after >= prefix);
-        let rooms = messages.rooms_from(after.map_or(Included(prefix), Excluded));
+        let mut rooms = messages.rooms_in_use(after.map_or(Included(prefix), Excluded));
         let omits_reserved = messages.omits_reserved(prefix);
-        let rooms = rooms.take_while(|room| room.key.starts_with(prefix)).filter(|room| {
-            let is_hidden = omits_reserved && room.key.starts_with(limits::RESERVED_PREFIX);
-            !(room.is_idle() || is_hidden || is_subject_key(&room.key))
+        let rooms = from_fn(|| {
+            loop {
+                let room = rooms.next().filter(|room| room.key.starts_with(prefix))?;
+                if !(omits_reserved && room.key.starts_with(limits::RESERVED_PREFIX)) {
+                    return Some(room);
+                }
+                let end = format!("{}{}", limits::RESERVED_PREFIX, char::MAX);
+                rooms = messages.rooms_in_use(Excluded(end.as_str().max(&room.key)));
+            }
         });
         let (rooms, more) = take_page(rooms.filter_map(|room| self.usage(room)), limit);
         wire::Rooms::new(rooms, more)

@@ -84,7 +84,7 @@ impl<C: HistoryItem> Queue<C> {
         since: Revision,
         scope: Scope<'_>,
     ) -> impl Iterator<Item = impl Iterator<Item = Revision>> {
-        let rooms = scope.select(&self.rooms, None);
+        let rooms = scope.select(&self.rooms);
         rooms.map(move |room| room.after(since).inspect(count_visit).map(|it| it.0))
     }
 
@@ -100,12 +100,14 @@ impl<C: HistoryItem> Queue<C> {
         if since >= self.floor {
             return false;
         }
-        let rooms = users.messages().records_since(since, Some(scope));
-        let Some(mut rooms) = rooms.filter(|_| self.floor <= users.revision()) else { return true };
-        rooms.any(|record| {
+        let messages = users.messages();
+        if !messages.is_tracked_since(since, Some(scope)) || self.floor > users.revision() {
+            return true;
+        }
+        messages.changed_since(since, scope, kind).any(|record| {
             let last = record.last_change(kind);
             let oldest = || self.get(self.rooms.get(&record.key)?.oldest()?);
-            last > since && oldest().map_or(last, |it| it.change().previous) > since
+            oldest().map_or(last, |it| it.change().previous) > since
         })
     }
 

@@ -9,6 +9,8 @@ use rollcall_shared::limits::RESERVED_PREFIX;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::scope::AFTER_SUBJECTS;
+use super::tree::{Date, Dated};
 use super::{Messages, Scope, StoredMessage};
 use crate::directory::{Change, ChangeKind, Event};
 use crate::fault::{Fault, planted};
@@ -103,6 +105,18 @@ impl Room {
     }
 }
 
+impl Dated for Room {
+    fn date(&self, date: Date) -> Revision {
+        match date {
+            Date::Message => self.public.revisions.newest().unwrap_or_default(),
+            Date::Archived => Revision(0),
+            Date::Evicted => self.evicted,
+            Date::InUse => Revision(u64::from(!self.is_idle())),
+            Date::Change(kind) => self.last_change(kind),
+        }
+    }
+}
+
 impl Timeline {
     pub(super) fn oldest(&self) -> Option<Revision> {
         self.revisions.oldest()
@@ -130,8 +144,8 @@ impl Messages {
             || planted(Fault::GapOfOtherRoom)
             || self.is_unknown_after(since, scope)
             || self.is_unknown_after(since, inbox)
-            || self.covered(scope).any(|room| room.evicted > since)
-            || self.covered(inbox).any(|room| direct(room) > since)
+            || self.covered(scope, Date::Evicted, since).next().is_some()
+            || inbox.named(&self.rooms, None).any(|room| direct(room) > since)
     }
 
     /// Whether eviction or expiry removed a message after revision `after` from a room or user history that `scope`
@@ -150,8 +164,10 @@ impl Messages {
         after: Revision,
         count: usize,
     ) -> bool {
-        let is_short = |room: &Room| room.evicted > after && room.public.revisions.len() < count;
-        count > 0 && self.last_lost > after && self.covered(scope.into()).any(is_short)
+        let is_short = |room: &Room| room.public.revisions.len() < count;
+        count > 0
+            && self.last_lost > after
+            && self.covered(scope.into(), Date::Evicted, after).any(is_short)
     }
 
     /// Whether eviction or expiry removed a message before revision `before` from a room or user history that `scope`
@@ -162,22 +178,24 @@ impl Messages {
         scope: impl Into<Scope<'f>>,
         before: Option<Revision>,
     ) -> bool {
-        self.covered(scope.into()).any(|room| {
-            room.evicted > Revision(0) && before.is_none_or(|it| room.marks.first_evicted < it)
-        })
+        self.covered(scope.into(), Date::Evicted, Revision(0))
+            .any(|room| before.is_none_or(|it| room.marks.first_evicted < it))
     }
 
-    /// The bookkeeping records of the rooms that `scope` selects, or `None` if a change after revision `since` may have
-    /// gone untracked.
-    pub(crate) fn records_since<'a>(
+    /// Whether every change after revision `since` in the rooms that `scope` selects is reflected in their records.
+    pub(crate) fn is_tracked_since(&self, since: Revision, scope: Option<Scope<'_>>) -> bool {
+        let scope = scope.unwrap_or(Scope::Usernames(&[]));
+        self.is_fair && self.floors.start <= since && !self.is_unknown_after(since, scope)
+    }
+
+    /// The records of the rooms that `scope` selects and that had a change of this kind after revision `since`.
+    pub(crate) fn changed_since<'a>(
         &'a self,
         since: Revision,
-        scope: Option<Scope<'a>>,
-    ) -> Option<impl Iterator<Item = &'a Room>> {
-        let scope = scope.unwrap_or(Scope::Usernames(&[]));
-        let is_known =
-            self.is_fair && self.floors.start <= since && !self.is_unknown_after(since, scope);
-        is_known.then(|| self.covered(scope))
+        scope: Scope<'a>,
+        kind: ChangeKind,
+    ) -> impl Iterator<Item = &'a Room> {
+        self.covered(scope, Date::Change(kind), since)
     }
 
     /// Whether a room that `scope` selects may have had an event after revision `since` that is unknown because the
@@ -188,11 +206,18 @@ impl Messages {
             && (matches!(scope, Scope::Prefix(_)) || scope.keys().iter().any(|it| is_unknown(it)))
     }
 
-    /// The bookkeeping records of the rooms whose events a subscription to `scope` receives.
-    fn covered<'a>(&'a self, scope: Scope<'a>) -> impl Iterator<Item = &'a Room> {
+    /// The bookkeeping records of the rooms whose events a subscription to `scope` receives, and whose `date` is after
+    /// `since`.
+    fn covered<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        date: Date,
+        since: Revision,
+    ) -> impl Iterator<Item = &'a Room> {
         let omits = matches!(scope, Scope::Prefix(prefix) if self.omits_reserved(prefix));
-        let rooms = scope.select(&self.rooms, None).map(|room| &**room);
-        rooms.filter(move |room| !(omits && room.key.starts_with(RESERVED_PREFIX)))
+        let named = scope.named(&self.rooms, None);
+        let named = named.filter(move |room| !scope.nests(&room.key) && room.date(date) > since);
+        named.chain(scope.nested(&self.rooms, date, since, omits))
     }
 
     /// Whether a subscription or listing with this prefix omits Pusher channels.
@@ -330,7 +355,16 @@ impl Messages {
 
     /// The rooms from `start` on, in key order.
     pub(crate) fn rooms_from(&self, start: Bound<&str>) -> impl Iterator<Item = &Room> + use<'_> {
-        self.rooms.range::<_, str>((start, Bound::Unbounded)).map(|(_, room)| &**room)
+        self.rooms.iter_from(start, None).map(|(_, room)| room)
+    }
+
+    /// The rooms from `start` on that have members, messages or state, in key order.
+    pub(crate) fn rooms_in_use(&self, start: Bound<&str>) -> impl Iterator<Item = &Room> + use<'_> {
+        let start = match start {
+            Bound::Included(key) | Bound::Excluded(key) if key >= AFTER_SUBJECTS => start,
+            _ => Bound::Included(AFTER_SUBJECTS),
+        };
+        self.rooms.iter_from(start, Some(Date::InUse)).map(|(_, room)| room)
     }
 
     /// The room records that a snapshot stores, from the key `start` on: each room's key, its last evicted revision,

@@ -4,6 +4,7 @@
 //! protected up to half of the limit, and the room with the most older bytes loses a message. Until the log has room
 //! rules, the oldest message of all is evicted, as in releases without them.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use rollcall_shared::id::Revision;
@@ -160,7 +161,7 @@ impl Messages {
             return;
         }
         self.bounds = bounds;
-        for key in self.rooms.clone().keys() {
+        for (key, _) in self.rooms.clone().iter_from(Bound::Unbounded, None) {
             self.trim_whole_room(key);
         }
         self.trim_oldest();

@@ -1,13 +1,18 @@
 //! The keys of message histories, and which of them a subscription covers.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use imbl::OrdMap;
-use rollcall_shared::id::{RoomName, Subject, Username};
+use rollcall_shared::id::{Revision, RoomName, Subject, Username};
+use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::wire::{Filter, RoomSet, Target};
+use smallvec::SmallVec;
 use smol_str::SmolStr;
+
+use super::tree::{Date, Dated, Place, Tree};
 
 /// A borrowed subscription filter.
 #[derive(Clone, Copy, Debug)]
@@ -42,25 +47,68 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Returns the value in `histories` of each room that this subscription scope covers, and of the room of
-    /// `inbox` (the recipient of direct messages). No room is returned twice.
-    pub(crate) fn select<'m, T: Clone>(
+    /// Whether this is a prefix, and the key of a room starts with it.
+    pub(super) fn nests(self, key: &str) -> bool {
+        matches!(self, Self::Prefix(prefix) if key >= AFTER_SUBJECTS && key.starts_with(prefix))
+    }
+
+    /// The records of [`Scope::keys`], and of the room of `inbox` (the recipient of direct messages).
+    pub(crate) fn named<'m, T: Dated>(
         self,
-        histories: &'m OrdMap<SmolStr, T>,
+        rooms: &'m Tree<T>,
         inbox: Option<&Username>,
-    ) -> impl Iterator<Item = &'m T> {
+    ) -> impl Iterator<Item = &'m T> + use<'m, T> {
         let mut keys: BTreeSet<Cow<'_, str>> = self.keys();
         keys.extend(inbox.map(|name| room_of(name.as_str()).into()));
-        let mut nested = None;
-        if let Self::Prefix(prefix) = self {
-            let first = prefix.max(AFTER_SUBJECTS);
-            keys.retain(|key| key.is_empty() || !key.starts_with(prefix));
-            let rest = histories.range::<_, str>((Bound::Included(first), Bound::Unbounded));
-            nested = Some(rest.take_while(move |(key, _)| key.starts_with(prefix)));
-        }
-        let exact: Vec<_> = keys.iter().filter_map(|key| histories.get(&**key)).collect();
-        exact.into_iter().chain(nested.into_iter().flatten().map(|(_, entry)| entry))
+        let found: SmallVec<[_; 2]> = keys.iter().filter_map(|key| rooms.get(key)).collect();
+        found.into_iter().map(|it| &**it)
     }
+
+    /// The records that this scope [nests](Scope::nests) and whose `date` is after `since`, newest first.
+    pub(crate) fn nested<'m, T: Dated>(
+        self,
+        rooms: &'m Tree<T>,
+        date: Date,
+        since: Revision,
+        omits_reserved: bool,
+    ) -> impl Iterator<Item = &'m T> + use<'m, T> {
+        let Self::Prefix(prefix) = self else { return None.into_iter().flatten() };
+        let all = |key: &str| match key {
+            _ if key < AFTER_SUBJECTS => Ordering::Less,
+            _ => place(key, prefix),
+        };
+        let below = |key: &str| match place(key, RESERVED_PREFIX) {
+            Ordering::Less => all(key),
+            _ => Ordering::Greater,
+        };
+        let above = |key: &str| match place(key, RESERVED_PREFIX) {
+            Ordering::Greater => all(key),
+            _ => Ordering::Less,
+        };
+        let ranges: &[Place<'_>] = if omits_reserved { &[&below, &above] } else { &[&all] };
+        Some(rooms.newest(ranges, date, since)).into_iter().flatten()
+    }
+
+    /// The value in `histories` of each room that this scope covers.
+    pub(crate) fn select<T: Clone>(
+        self,
+        histories: &OrdMap<SmolStr, T>,
+    ) -> impl Iterator<Item = &T> {
+        let keys = self.keys().into_iter().filter(move |key| !self.nests(key));
+        let nested = if let Self::Prefix(prefix) = self {
+            let first = Bound::Included(prefix.max(AFTER_SUBJECTS));
+            let rest = histories.range::<_, str>((first, Bound::Unbounded));
+            Some(rest.take_while(move |(key, _)| key.starts_with(prefix)).map(|it| it.1))
+        } else {
+            None
+        };
+        keys.filter_map(|key| histories.get(&*key)).chain(nested.into_iter().flatten())
+    }
+}
+
+/// Whether `key` is before, among or after the keys that start with `prefix`.
+fn place(key: &str, prefix: &str) -> Ordering {
+    if key.starts_with(prefix) { Ordering::Equal } else { key.cmp(prefix) }
 }
 
 impl<'a> From<&'a Filter> for Scope<'a> {
@@ -113,4 +161,4 @@ pub(crate) fn is_subject_key(key: &str) -> bool {
 
 /// A key that separates the two kinds of entry in the sorted map of message histories. The histories of token
 /// subjects (users) sort before it, and those of rooms do not.
-const AFTER_SUBJECTS: &str = "!";
+pub(crate) const AFTER_SUBJECTS: &str = "!";

@@ -10,7 +10,7 @@ use super::app::{App, message};
 use crate::directory::pages::VISITS;
 use crate::directory::{Change, Effect};
 use crate::resume::Interest;
-use crate::{History, Past};
+use crate::{History, Past, Scope};
 
 struct Shard {
     app: App,
@@ -73,8 +73,22 @@ fn a_resume_costs_the_same_with_a_hundred_times_the_unrelated_events() {
         rooms.for_each(|room| shard.join_and_publish(&format!("other/{room}/x")));
         filters.each_ref().map(|filter| shard.resume(Revision(0), filter))
     });
-    assert_eq!(few, many);
+    // The search by prefix also visits the tree nodes at the ends of its range.
+    assert!(few[..2] == many[..2] && few[2].abs_diff(many[2]) < 100, "{few:?} {many:?}");
     assert!(few[0] < 10 && few[2] < 10 * 1100, "{few:?}");
+}
+
+#[test]
+fn a_resume_by_prefix_lists_the_messages_of_many_rooms_in_bounded_steps() {
+    let mut shard = Shard::new(0);
+    (0..6000).for_each(|room| shard.app.publish(message(&format!("own/{room}/x"))));
+    shard.history.reset(shard.app.users().revision());
+    let messages = Scope::Prefix("own/");
+    let interest = Interest { changes: None, messages, inbox: None, state: None };
+    let (revisions, visited) =
+        shard.history.next_revisions(shard.app.users().messages(), Revision(0), interest);
+    assert!(visited < 2100, "{visited}");
+    assert!(revisions.into_iter().eq((1..=visited as u64).map(Revision)));
 }
 
 #[test]

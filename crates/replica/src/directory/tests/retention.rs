@@ -12,6 +12,7 @@ use rollcall_shared::meta::Data;
 use super::app::{App, message};
 use crate::command::{Call, Command, Edit, Publication, Write};
 use crate::directory::messages::{IDLE_RECORDS, TRIMMED_AT_ONCE};
+use crate::directory::pages::VISITS;
 use crate::directory::{Effect, Messages, StoredMessage};
 use crate::{ChangeKind, Format, History, Rule, Rules, Scope};
 
@@ -55,6 +56,56 @@ fn the_longest_prefix_wins_and_users_and_pusher_channels_follow_the_top_level() 
     app.publish(message("a/x"));
     app.publish(Publication { user: "ann".parse().ok(), ..message("x") });
     assert_eq!((retained(&app, "a"), app.users().messages().len()), (0, 1));
+}
+
+#[test]
+fn a_subscription_by_prefix_visits_few_of_many_rooms() {
+    let lost = Rule { room_message_bytes: 0, ..rule("lost/") };
+    let mut app = ruled(Rule::default(), vec![lost]);
+    app.join("ann", "docs/ann");
+    for n in 0..2_000 {
+        app.publish(message(&format!("docs/{}/x", n * 7 % 2_000)));
+        app.publish(message(&format!("lost/{n}/x")));
+    }
+    app.join("bob", "other/bob");
+    let mut history = History::new(Revision(0), 0, 0);
+    for effect in app.effects.drain(..) {
+        if let Effect::Changed(change) = effect {
+            history.push(Arc::new(change));
+        }
+    }
+    let (users, since) = (app.users(), Revision(app.users().revision().0 - 10));
+    let messages = users.messages();
+    let check = |name: &str, read: &dyn Fn() -> bool| {
+        VISITS.set(0);
+        assert!(read(), "{name}");
+        assert!(VISITS.get() < 600, "{name} took {} visits", VISITS.get());
+    };
+    let (docs, lost) = (Scope::Prefix("docs/"), Scope::Prefix("lost/"));
+    check("newest", &|| messages.newest(docs, None, Revision(0), 5, |_| true).len() == 5);
+    check("none", &|| messages.newest(lost, None, Revision(0), 5, |_| true).is_empty());
+    check("fewer", &|| !messages.has_fewer(docs, Revision(0), 5));
+    check("gap", &|| !messages.has_gap_after(Revision(0), docs, None));
+    check("changes", &|| !history.has_gap_after(since, users, docs, &[ChangeKind::Presence]));
+    check("resume", &|| messages.revisions_by_room(since, docs, None).count() == 4);
+    check("usage", &|| users.usage_page("", Some(&room("docs/999")), 5).rooms.len() == 1);
+}
+
+#[test]
+fn a_subscription_to_all_users_learns_of_no_gap_in_a_pusher_channel() {
+    let mut messages = Messages::default();
+    messages.reserve(&rollcall_shared::id::Prefix::reserved("$pusher/").unwrap());
+    messages.set_bounds(crate::MessageBounds { bytes: 0, age_ms: 1, room_bytes: None });
+    let mut evict = |name: &str, revision| {
+        let publication = message(name);
+        messages.push(Arc::new(StoredMessage::new(publication, Revision(revision), 0)));
+        let has_gap =
+            |prefix| messages.has_gap_after(Revision(revision - 1), Scope::Prefix(prefix), None);
+        ["", "$", "$pusher/"].map(has_gap)
+    };
+    assert_eq!(evict("$pusher/1/news/x", 1), [false, false, true]);
+    assert_eq!(evict("$a/x", 2), [true, true, false]);
+    assert_eq!(evict("$z/x", 3), [true, true, false]);
 }
 
 #[test]
