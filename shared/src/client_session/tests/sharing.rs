@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::registrations::reconnect;
 use super::*;
 use crate::json::Json as _;
-use crate::wire::{Commit, DeleteMessage, SendMessage};
+use crate::wire::{Commit, DeleteMessage, RequestKind, SendMessage};
 
 #[test]
 fn a_minute_of_dragging_stays_within_the_limit_and_ends_with_the_last_values() {

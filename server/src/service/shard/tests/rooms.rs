@@ -96,7 +96,8 @@ async fn a_batch_that_overflows_the_history_does_not_close_a_reader_of_another_r
     let (backend, shard, link) = shard(true);
     backend.set_rules(Rules::default());
     shard.handle_text(&link, r#"{"type":"Subscribe","id":3,"payload":{"room":"quiet"}}"#, 1);
-    shard.hub.applied.borrow_mut().history = History::new(Revision(0), 2, usize::MAX);
+    Arc::make_mut(&mut shard.hub.applied.borrow_mut()).history =
+        History::new(Revision(0), 2, usize::MAX);
     let steps = (0..1100).flat_map(|number| backend.connect(&format!("busy/{number}")).steps);
     let steps = steps.collect();
     shard.apply_delivery(Delivery { steps, ..backend.delivery() });
