@@ -4,6 +4,7 @@
 //! changes on every server. It has no clock (expiry is a command) and does not track connections (see
 //! `sessions::attached`).
 
+pub mod archive;
 mod call_results;
 mod calls;
 mod change;
@@ -45,12 +46,14 @@ use call_results::CallResults;
 pub use change::{Change, ChangeKind, Edges, Event};
 use command::{CallId, Called, Command, Generation, Opened, Principal, Write, Written};
 use keys::Keys;
+use messages::room_of;
 pub use messages::{MessageBounds, Messages, Scope, StoredMessage};
 pub(crate) use pages::count_visit;
 pub use revocations::Revocations;
 pub use rules::{MembersSend, MembersWrite, Rule, Rules};
 use session::{Lookup, Session};
-use snapshot::{Builder, Cursor, Piece};
+use snapshot::{Builder, Cursor, MessageItem, Piece};
+use state::{Failure, Movable, StoredEntry};
 pub use state::{KeyPrefixes, RoomStates, StateEvent, StateVersion};
 pub use users::{Holder, Registration, User, Users};
 
@@ -407,6 +410,7 @@ impl Directory {
         users.set_revision(self.first);
         users.messages_mut().restart_records(self.first);
         users.format = self.format();
+        users.archive.restart();
         let Self { first, bounds, grace, .. } = *self;
         let (applied, members) = (Index(0), None);
         *self = Self { users, applied, first, earlier_entries, bounds, grace, members, ..loaded };
@@ -499,8 +503,9 @@ impl Directory {
             return Written::Revoked;
         }
         let holder = session.holder.clone();
-        let Some(result) = self.apply_new_write(holder, write, effects) else {
-            return Written::Full;
+        let result = match self.apply_new_write(holder, write, effects) {
+            Ok(result) => result,
+            Err(refusal) => return refusal,
         };
         if let Some(session) = self.session_mut(client) {
             let before = session.results.len();

@@ -61,6 +61,9 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
     match command {
         Command::Write { write: Write::Commit { .. }, .. } => true,
         Command::Call(it) if matches!(it.call, Call::Commit { .. }) => true,
+        Command::Call(it) if matches!(&it.call, Call::Archive(step) if step.needs_erasure()) => {
+            true
+        }
         // If state entries have limited lifetimes, almost any command can delete one. Likewise, almost any command can
         // remove a state value from a webhook backlog.
         _ if users.state().has_lifetimes() => true,

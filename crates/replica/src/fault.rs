@@ -151,11 +151,37 @@ pub enum Fault {
     IncrementDropsLifetime,
     /// Injected bug: a commit that repeats an idempotency key gets no values for its increments.
     KeyForgetsValues,
+    /// Injected bug: a read of archived state fetches no object, and finds an empty room.
+    StubReadsAsEmpty,
+    /// Injected bug: a commit's conditions are checked without loading their rooms.
+    ConditionIgnoresStub,
+    /// Injected bug: a subscription resumes although it missed archived messages.
+    ArchivedGapUnreported,
+    /// Injected bug: a full budget evicts messages although its rule has `archive_bytes`.
+    ArchiveBudgetEvicts,
+    /// Injected bug: the archiver logs a stub without waiting for its upload.
+    StubBeforeUpload,
+    /// Injected bug: a stub applies although its data changed after it was copied.
+    StaleCopyArchived,
+    /// Injected bug: a stub may name an object of an earlier round.
+    ClosedRoundAccepted,
+    /// Injected bug: a restored cluster keeps, and so sweeps, the earlier incarnation's folder.
+    ForeignFolderSwept,
+    /// Injected bug: a part of a load applies although the stub names another object.
+    PartOfOtherObject,
+    /// Injected bug: a read of state that is being loaded does not use the object.
+    PartialLoadVisible,
+    /// Injected bug: the archiver does not finish abandoned loads.
+    LoadAbandoned,
+    /// Injected bug: sweeps never delete.
+    OrphanKept,
+    /// Injected bug: sweeps continue during a backup.
+    SweepDuringBackup,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 79] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -222,6 +248,19 @@ impl Fault {
         Self::NoStateShares,
         Self::IncrementDropsLifetime,
         Self::KeyForgetsValues,
+        Self::StubReadsAsEmpty,
+        Self::ConditionIgnoresStub,
+        Self::ArchivedGapUnreported,
+        Self::ArchiveBudgetEvicts,
+        Self::StubBeforeUpload,
+        Self::StaleCopyArchived,
+        Self::ClosedRoundAccepted,
+        Self::ForeignFolderSwept,
+        Self::PartOfOtherObject,
+        Self::PartialLoadVisible,
+        Self::LoadAbandoned,
+        Self::OrphanKept,
+        Self::SweepDuringBackup,
     ];
 }
 

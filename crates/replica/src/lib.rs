@@ -36,7 +36,7 @@ pub use consensus::{MemberChange, Unchanged};
 pub use directory::{
     Change, ChangeKind, Directory, Edges, Event, MembersSend, MembersWrite, MessageBounds,
     Messages, Registration, Revocations, RoomStates, Rule, Rules, Scope, StateEvent, StoredMessage,
-    User, Users, command, webhooks,
+    User, Users, archive, command, webhooks,
 };
 pub use format::{Format, OptionalSince, Since};
 pub use history::{History, Past};

@@ -105,6 +105,7 @@ pub(crate) fn written_text(written: &Written) -> String {
         Written::Full => "full".to_owned(),
         Written::Revoked => "revoked".to_owned(),
         Written::Early => "early".to_owned(),
+        Written::Blocked(blocked) => format!("blocked by {:?}", blocked.by),
     }
 }
 

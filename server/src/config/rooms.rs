@@ -128,6 +128,7 @@ fn rule(
         state_bytes,
         state_age_ms,
         unordered_transient: unordered_transient.unwrap_or(top.unordered_transient),
+        archive_bytes: None,
     })
 }
 

@@ -4,7 +4,7 @@ use rollcall_shared::id::{NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::ids::{Boot, ClusterId, Epoch};
-use crate::command::{Call, Command, Edit, Publication, Write};
+use crate::command::{Command, Edit, Publication, Write};
 use crate::directory::{Bounds, Directory, LOAD_BYTES};
 use crate::format::encoded_bytes;
 use crate::{Format, Since};
@@ -88,7 +88,7 @@ impl Entry {
 /// The log backlog at which `command` is rejected, in bytes awaiting commit or the leader's disk. Chat messages
 /// have a lower limit, so that a flood of them cannot delay or block presence registrations. Even tiny messages
 /// reach that limit before the limit on the number of entries.
-pub(super) const fn max_backlog_bytes(command: &Command) -> u64 {
+pub(super) fn max_backlog_bytes(command: &Command) -> u64 {
     match command {
         Command::Write {
             write:
@@ -98,14 +98,7 @@ pub(super) const fn max_backlog_bytes(command: &Command) -> u64 {
                 | Write::Commit { .. },
             ..
         } => 12 << 20,
-        Command::Call(submitted)
-            if matches!(
-                submitted.call,
-                Call::Publish { .. } | Call::Edit(_) | Call::Commit { .. }
-            ) =>
-        {
-            12 << 20
-        }
+        Command::Call(submitted) if submitted.call.is_bulk() => 12 << 20,
         _ => 256 << 20,
     }
 }

@@ -1,15 +1,17 @@
 //! Applies calls (writes outside a session), and expires the idempotency keys, token revocations and webhook
 //! endpoints that they create.
 
-use rollcall_shared::id::{ClientId, Subject, Username};
+use rollcall_shared::id::{ClientId, Prefix, Subject, Username};
 use rollcall_shared::limits;
 use rollcall_shared::wire::{Reason, Target};
 
 use super::keys::{Key, KeyRecord};
 use super::revocations::Revocation;
 use super::session::Session;
-use super::{Directory, Effect, MessageBounds};
-use crate::command::{Call, Called, Command, Generation, Idempotency, Principal, Submitted, Write};
+use super::{Directory, Effect, Failure, MessageBounds};
+use crate::command::{
+    Call, Called, Command, Commit, Generation, Idempotency, Principal, Submitted, Write,
+};
 use crate::fault::{Fault, planted};
 
 impl Directory {
@@ -66,8 +68,7 @@ impl Directory {
         date_ms: Option<u64>,
     ) -> impl Iterator<Item = Command> + use<> {
         let messages = self.users.messages().retention_command(bounds, self.format(), date_ms);
-        let step =
-            self.users.state().transition.as_ref().map(|_| Command::Trim(date_ms.unwrap_or(0)));
+        let step = self.users.state().is_trim_behind().then(|| Command::Trim(date_ms.unwrap_or(0)));
         let due = date_ms.filter(|now| self.next_expiry_ms().is_some_and(|at| at <= *now));
         messages.or(step).into_iter().chain(due.map(Command::ExpireRecords))
     }
@@ -116,22 +117,24 @@ impl Directory {
     }
 
     fn execute(&mut self, call: Call, at_ms: u64, effects: &mut Vec<Effect>) -> Called {
+        if matches!(call, Call::Edit(_) | Call::Delete { .. })
+            && let Err(blocked) = self.users.check_messages(&call)
+        {
+            return Called::Blocked(blocked);
+        }
         match call {
             Call::Publish { messages, key } => self.once(key, at_ms, |this| {
+                if let Err(blocked) = this.users.check_messages(&messages[..]) {
+                    return Called::Blocked(blocked);
+                }
                 let (first, count) = (this.revision().next(), messages.len() as u32);
                 messages.into_iter().for_each(|it| _ = this.publish(it, at_ms, effects));
                 Called::Published { first, count }
             }),
-            Call::Commit { commit, key } => self.once(key, at_ms, |this| {
-                let count = commit.revisions() as u32;
-                match this.commit(&commit, None, at_ms, effects) {
-                    Ok((first, values)) if values.is_empty() => Called::Published { first, count },
-                    Ok((first, values)) => {
-                        Called::Incremented { first, count, values: values.into() }
-                    }
-                    Err(why) => Called::Uncommitted(why),
-                }
-            }),
+            Call::Commit { commit, key } => {
+                self.once(key, at_ms, |this| this.call_commit(&commit, at_ms, effects))
+            }
+            Call::Archive(step) => self.users.apply_archive(&step, at_ms),
             Call::Sequence { count } => Called::Numbers { first: self.allocate(count), count },
             Call::Delete { room, revision } => {
                 let deletion = self.delete(room.into(), revision, effects);
@@ -174,16 +177,28 @@ impl Directory {
                 Called::Done
             }
             Call::SkipWebhook { name, revision } => self.users.webhooks.skip(&name, revision),
-            Call::Reserve(prefix) => {
-                let reserved = &mut self.users.reserved;
-                if reserved.len() >= RESERVED_PREFIXES && !reserved.contains(&prefix) {
-                    return Called::Full;
-                }
-                reserved.insert(prefix.clone());
-                self.users.messages_mut().reserve(&prefix);
-                Called::Done
-            }
+            Call::Reserve(prefix) => self.reserve(&prefix),
         }
+    }
+
+    fn call_commit(&mut self, commit: &Commit, at_ms: u64, effects: &mut Vec<Effect>) -> Called {
+        let count = commit.revisions() as u32;
+        match self.commit(commit, None, at_ms, effects) {
+            Ok((first, values)) if values.is_empty() => Called::Published { first, count },
+            Ok((first, values)) => Called::Incremented { first, count, values: values.into() },
+            Err(Failure::Refused(why)) => Called::Uncommitted(why),
+            Err(Failure::Blocked(blocked)) => Called::Blocked(blocked),
+        }
+    }
+
+    fn reserve(&mut self, prefix: &Prefix) -> Called {
+        let reserved = &mut self.users.reserved;
+        if reserved.len() >= RESERVED_PREFIXES && !reserved.contains(prefix) {
+            return Called::Full;
+        }
+        reserved.insert(prefix.clone());
+        self.users.messages_mut().reserve(prefix);
+        Called::Done
     }
 
     /// Runs `apply` unless the idempotency key already has a result. The key is used up only if `apply` succeeds.

@@ -16,6 +16,7 @@ use rollcall_shared::meta::{Data, Meta};
 use rollcall_shared::wire::{Presence, RequestKind};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::archive::Blocked;
 use crate::consensus::member_list::Members;
 use crate::directory::snapshot::Piece;
 use crate::directory::{Bounds, MessageBounds, Rules};
@@ -374,6 +375,8 @@ pub enum Written {
     /// The token was revoked before the write reached the log. The write was not applied and its result is not
     /// stored.
     Revoked,
+    /// The write needs archived data, or space that the archive limits. It is not applied and no result is stored.
+    Blocked(Blocked),
 }
 
 /// The result of a write, stored to answer retries.

@@ -7,6 +7,7 @@ mod index;
 mod records;
 mod retention;
 mod scope;
+mod stubs;
 mod tree;
 
 use std::borrow::Cow;
@@ -23,6 +24,7 @@ use super::Rules;
 use super::pages::count_visit;
 use crate::Since;
 use crate::command::{MessageOptions, Principal, Publication};
+use crate::ranking::Ranking;
 use index::Index;
 use records::{Floors, Timeline};
 #[cfg(test)]
@@ -35,6 +37,7 @@ pub use scope::Scope;
 pub(super) use scope::is_subject_key;
 pub(super) use scope::room_of;
 pub(super) use scope::subject_key;
+use stubs::Stubs;
 use tree::{Date, Dated as _, Tree};
 
 /// A message with its delivery restrictions, as retained in a room's history.
@@ -107,6 +110,7 @@ pub struct Messages {
     is_fair: bool,
     /// Whether the username prefix for Pusher channels has been reserved.
     has_reserved: bool,
+    stubs: Stubs,
 }
 
 type Rooms = Tree<Room>;
@@ -130,7 +134,7 @@ impl StoredMessage {
         Self { message, recipients: Vec::new(), transient, except, is_locked: false }
     }
 
-    const fn is_direct(&self) -> bool {
+    pub(super) const fn is_direct(&self) -> bool {
         self.message.to.is_some()
     }
 
@@ -174,9 +178,13 @@ impl Messages {
         self.is_fair
     }
 
-    /// Drops the budgets with their eviction order, which only applying a command needs.
+    /// Drops the budgets with their eviction order, except what the archiver reads.
     pub(super) fn drop_budgets(&mut self) {
-        self.index.budgets.clear();
+        if !self.has_stubs() && !self.rules.has_archive() {
+            return self.index.budgets.clear();
+        }
+        let evicting = self.index.budgets.iter_mut().filter(|budget| budget.evicts);
+        evicting.for_each(|budget| budget.ranking = Ranking::default());
     }
 
     /// The number of retained messages.
@@ -238,7 +246,9 @@ impl Messages {
     /// The number of messages in a room's history, and the send time of its newest message, even a direct one.
     pub(super) fn summary(&self, room: &Room) -> (usize, Option<u64>) {
         let newest = room.public.revisions.newest().max(room.direct().revisions.newest());
-        (room.public.revisions.len(), newest.map(|it| self.listed(it).message.sent_at_ms))
+        let newest_ms = newest.map(|it| self.listed(it).message.sent_at_ms);
+        let archived_ms = room.stub.as_ref().map(|stub| stub.latest_ms);
+        (room.public.revisions.len() + room.span(false).items, newest_ms.max(archived_ms))
     }
 
     /// The revisions of the messages after `since`, grouped by history. It covers the rooms that `scope` selects
@@ -272,9 +282,15 @@ impl Messages {
         scope: S,
         before: Option<Revision>,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
-        let timeline = self.timeline(scope.into()).into_iter();
+        let scope = scope.into();
+        let (timeline, archived) = (self.timeline(scope).into_iter(), self.attached_page(scope));
+        let end =
+            archived.partition_point(|it| before.is_none_or(|before| it.message.revision < before));
         let revisions = timeline.flat_map(move |it| it.revisions.before(before).rev());
-        revisions.inspect(count_visit).map(|it| self.listed(it.0))
+        revisions
+            .inspect(count_visit)
+            .map(|it| self.listed(it.0))
+            .chain(archived[..end].iter().rev())
     }
 
     /// The history of one room or token subject above revision `after`, oldest first, without direct messages.
@@ -283,9 +299,11 @@ impl Messages {
         scope: S,
         after: Revision,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
-        let timeline = self.timeline(scope.into()).into_iter();
+        let scope = scope.into();
+        let (timeline, archived) = (self.timeline(scope).into_iter(), self.attached_page(scope));
+        let first = archived.partition_point(|it| it.message.revision <= after);
         let revisions = timeline.flat_map(move |it| it.revisions.after(after));
-        revisions.inspect(count_visit).map(|it| self.listed(it.0))
+        archived[first..].iter().chain(revisions.inspect(count_visit).map(|it| self.listed(it.0)))
     }
 
     /// The message with this revision, if it appears in the history pages of the room or user ([`Messages::page`]).
@@ -294,7 +312,12 @@ impl Messages {
         scope: impl Into<Scope<'f>>,
         revision: Revision,
     ) -> Option<&Arc<StoredMessage>> {
-        self.timeline(scope.into())?.revisions.get(revision).map(|()| self.listed(revision))
+        let scope = scope.into();
+        let archived = self.attached_page(scope);
+        match archived.binary_search_by_key(&revision, |it| it.message.revision) {
+            Ok(at) => Some(&archived[at]),
+            Err(_) => self.timeline(scope)?.revisions.get(revision).map(|()| self.listed(revision)),
+        }
     }
 
     /// The newest `most` messages after `since` that the predicate accepts, oldest first. Only the rooms that
@@ -308,7 +331,8 @@ impl Messages {
         accepts: impl Fn(&StoredMessage) -> bool,
     ) -> Vec<Arc<StoredMessage>> {
         let accepts = |stored: &&Arc<StoredMessage>| accepts(stored);
-        let mut found: Vec<_> = match filter.into() {
+        let scope = filter.into();
+        let mut found: Vec<_> = match scope {
             _ if most == 0 => Vec::new(),
             Scope::Prefix("") => {
                 self.index.newest(since).filter(accepts).take(most).cloned().collect()
@@ -319,6 +343,7 @@ impl Messages {
             }
         };
         found.reverse();
+        self.add_attached(&mut found, (scope, inbox), (since, most), accepts);
         found
     }
 

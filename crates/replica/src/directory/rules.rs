@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::messages::{is_subject_key, room_of};
 use super::{Directory, MessageBounds, Users};
-use crate::Format;
+use crate::{Format, Since, archive};
 
 /// The top-level settings and the `[[rooms]]` rules. Cloning copies one pointer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -44,6 +44,10 @@ pub struct Rule {
     pub state_age_ms: Option<u64>,
     /// Whether messages with `store: false` bypass the log.
     pub unordered_transient: bool,
+    /// The byte limit for the archived data of all rooms under this rule, or `None` if they are not archived. The
+    /// top-level settings have none.
+    #[serde(with = "Since::<6>")]
+    pub archive_bytes: Option<usize>,
 }
 
 /// The messages that a room's members may send with `SendMessage`.
@@ -74,9 +78,14 @@ impl Rules {
     /// The maximum number of `[[rooms]]` rules.
     pub const MAX: usize = 64;
 
-    /// Combines the top-level settings with room rules, which must have different prefixes.
+    /// Combines the top-level settings with room rules, which must have different prefixes. A rule with
+    /// `archive_bytes` gets budgets of its own, by default as large as the top-level ones.
     #[must_use]
     pub fn new(top: Rule, mut rules: Vec<Rule>) -> Self {
+        for rule in rules.iter_mut().filter(|rule| rule.is_archived()) {
+            rule.message_bytes.get_or_insert_with(|| top.message_bounds().bytes);
+            rule.state_bytes.get_or_insert_with(|| top.state_bytes.unwrap_or(Rule::STATE_BYTES));
+        }
         rules.sort_by(|a, b| a.prefix.cmp(&b.prefix));
         Self(Arc::new((top, rules)))
     }
@@ -96,6 +105,22 @@ impl Rules {
     #[must_use]
     pub fn has_unordered(&self) -> bool {
         self.top().unordered_transient || self.iter().any(|rule| rule.unordered_transient)
+    }
+
+    /// Whether any rule has `archive_bytes`.
+    #[must_use]
+    pub fn has_archive(&self) -> bool {
+        self.iter().any(Rule::is_archived)
+    }
+
+    /// These rules without the settings that a log in `format` cannot store.
+    fn in_format(&self, format: Format) -> Self {
+        let all = || std::iter::once(self.top()).chain(self.iter());
+        if format >= archive::SINCE || all().all(|rule| rule.archive_bytes.is_none()) {
+            return self.clone();
+        }
+        let limited = |rule: &Rule| Rule { archive_bytes: None, ..rule.clone() };
+        Self::new(limited(self.top()), self.iter().map(limited).collect())
     }
 
     /// The rule that applies to a room: the one with the longest prefix that matches `<room>/`, or else the top-level
@@ -143,9 +168,13 @@ impl Rules {
 
     /// Whether both sets of room rules retain the same messages.
     pub(super) fn retains_like(&self, other: &Self) -> bool {
-        fn limits(rules: &Rules) -> impl Iterator<Item = (&Option<String>, MessageBounds, bool)> {
+        fn limits(
+            rules: &Rules,
+        ) -> impl Iterator<Item = (&Option<String>, MessageBounds, [bool; 2])> {
             let all = std::iter::once(rules.top()).chain(rules.iter());
-            all.map(|it| (&it.prefix, it.message_bounds(), it.message_bytes.is_some()))
+            all.map(|it| {
+                (&it.prefix, it.message_bounds(), [it.message_bytes.is_some(), it.is_archived()])
+            })
         }
         limits(self).eq(limits(other))
     }
@@ -172,6 +201,18 @@ impl Rule {
     pub const ROOM_STATE_BYTES: usize = 8 << 20;
     /// The default budget for the state of all rooms, in bytes.
     pub const STATE_BYTES: usize = 256 << 20;
+    /// The least that a room with archived data counts against `archive_bytes`, because its stub takes memory.
+    pub const ARCHIVED_ROOM_BYTES: usize = 64 << 10;
+
+    /// Whether the rule's excess moves to the archive, so that its budgets never evict.
+    #[must_use]
+    pub const fn is_archived(&self) -> bool {
+        self.archive_limit().is_some()
+    }
+
+    pub(super) const fn archive_limit(&self) -> Option<usize> {
+        if self.prefix.is_some() { self.archive_bytes } else { None }
+    }
 
     /// Formats the name of one of this room rule's configuration keys for an error message.
     #[must_use]
@@ -209,6 +250,7 @@ impl From<MessageBounds> for Rule {
             state_bytes: Some(Self::STATE_BYTES),
             state_age_ms: None,
             unordered_transient: false,
+            archive_bytes: None,
         }
     }
 }
@@ -241,7 +283,7 @@ impl Users {
     /// Whether applying the room rules to messages or room state has a backlog at `now_ms`, so that
     /// [`Command::Trim`](crate::command::Command::Trim) steps should follow each other quickly.
     pub(crate) fn is_trim_behind(&self, now_ms: u64) -> bool {
-        self.messages().is_trim_behind(now_ms) || self.state().transition.is_some()
+        self.messages().is_trim_behind(now_ms) || self.state().is_trim_behind()
     }
 }
 
@@ -262,12 +304,15 @@ impl Directory {
     pub(super) fn trim(&mut self, now_ms: u64) {
         let (state, rules) = self.users.state_mut();
         state.continue_transition(rules);
+        if let Some(room) = state.next_leaving().cloned() {
+            state.remove_hidden(&room);
+        }
         self.users.messages_mut().trim(now_ms);
     }
 
-    /// Whether these room rules still need replicating: the log's format can store them, and they are not in effect
-    /// yet.
-    pub(crate) fn lacks_rules(&self, rules: &Rules) -> bool {
-        self.users.supports_rules() && !(self.users.has_rules() && self.users.rules() == rules)
+    /// As much of these room rules as the log's format can store, unless that is in effect already.
+    pub(crate) fn missing_rules(&self, rules: &Rules) -> Option<Rules> {
+        let (users, rules) = (&self.users, rules.in_format(self.format()));
+        (users.supports_rules() && !(users.has_rules() && *users.rules() == rules)).then_some(rules)
     }
 }

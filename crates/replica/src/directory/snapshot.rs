@@ -145,7 +145,7 @@ struct RegistrationItem {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct MessageItem {
+pub(super) struct MessageItem {
     username: Username,
     device: Device,
     to: Option<Username>,
@@ -295,7 +295,7 @@ impl RegistrationItem {
 }
 
 impl MessageItem {
-    fn new(stored: &StoredMessage) -> Self {
+    pub(super) fn new(stored: &StoredMessage) -> Self {
         let StoredMessage { message, recipients, except, is_locked, .. } = stored.clone();
         let Message {
             username,
@@ -317,7 +317,7 @@ impl MessageItem {
         Self { username, device, to, data, revision, sent_at_ms, recipients, extras }
     }
 
-    fn into_stored(self) -> StoredMessage {
+    pub(super) fn into_stored(self) -> StoredMessage {
         let Self { username, device, to, data, revision, sent_at_ms, recipients, extras } = self;
         let MessageExtras { is_base64, edit_revision, event, published, user, except, is_locked } =
             extras;

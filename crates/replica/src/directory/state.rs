@@ -7,6 +7,7 @@ mod commit;
 mod expiry;
 mod prefixes;
 mod shares;
+mod stubs;
 mod transition;
 mod usage;
 mod value;
@@ -25,9 +26,12 @@ use super::{Rule, Rules, count_visit};
 use crate::Since;
 use crate::command::{EntryId, Operation};
 use crate::fault::{Fault, planted};
+pub(super) use commit::Failure;
 pub use prefixes::KeyPrefixes;
 pub(super) use shares::Holding;
 use shares::Shares;
+pub(super) use stubs::Movable;
+use stubs::Stubs;
 pub(super) use transition::Transition;
 use value::Value;
 pub use version::StateVersion;
@@ -36,7 +40,7 @@ pub use version::StateVersion;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoomStates {
     entries: OrdMap<EntryId, Arc<Entry>>,
-    /// The rooms that have state entries.
+    /// The rooms that have state entries and are not archived.
     rooms: OrdMap<RoomName, Room>,
     bytes: usize,
     /// The bytes of room state under each room rule that sets its own `state_bytes` limit, by the rule's prefix. All
@@ -45,14 +49,17 @@ pub struct RoomStates {
     /// The bytes of each room member's own state entries (keys that start with `<member>/`), by room and member.
     members: OrdMap<EntryId, usize>,
     shares: Shares,
-    /// The state entries that have a time to live (`ttl_s`), by their expiry in Unix milliseconds.
-    by_expiry: OrdSet<(u64, EntryId)>,
+    /// The state entries that have a time to live (`ttl_s`), by room and by their expiry in Unix milliseconds.
+    ttls: OrdSet<(RoomName, u64, StateKey)>,
+    /// The first of `ttls` for each room that is not archived.
+    by_expiry: OrdSet<(u64, RoomName)>,
     /// The rooms whose state expires when idle (`state_age_s`), by their expiry in Unix milliseconds.
     by_age: OrdSet<(u64, RoomName)>,
     /// The ephemeral state entries of each session, each with the room member name, if any, whose loss also deletes it.
     by_owner: OrdMap<ClientId, OrdSet<(Option<Username>, EntryId)>>,
     /// The change of room rules that is still being applied to the rooms' state, if any.
     pub(super) transition: Option<Arc<Transition>>,
+    stubs: Stubs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +87,7 @@ struct Room {
     bytes: usize,
     /// When a client last changed the room's state, in Unix milliseconds.
     changed_at_ms: u64,
+    ephemeral: usize,
 }
 
 /// A state entry as a snapshot stores it.
@@ -110,19 +118,24 @@ pub struct StateEvent {
 }
 
 impl RoomStates {
-    /// The number of state entries in all rooms.
+    /// The number of state entries in all rooms that are not archived.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() - self.stubs.hidden
+    }
+
+    /// The number of entries in memory that a stub hides.
+    pub(super) const fn hidden(&self) -> usize {
+        self.stubs.hidden
     }
 
     /// Whether no room has a state entry.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.len() == 0
     }
 
-    /// The number of rooms that have state entries.
+    /// The number of rooms that have state entries and are not archived.
     #[must_use]
     pub fn rooms(&self) -> usize {
         self.rooms.len()
@@ -131,7 +144,8 @@ impl RoomStates {
     /// The size of a room's state in bytes, as counted against the limit `room_state_bytes`.
     #[must_use]
     pub fn room_bytes(&self, room: &RoomName) -> usize {
-        self.rooms.get(room).map_or(0, |room| room.bytes)
+        let archived = || self.stub(room.as_str()).map_or(0, |stub| stub.bytes());
+        self.rooms.get(room).map_or_else(archived, |room| room.bytes)
     }
 
     /// The total bytes of state in the rooms under `rule`, which must set its own `state_bytes` limit.
@@ -178,8 +192,32 @@ impl RoomStates {
             _ => Included(EntryId::first_of(room)),
         };
         let prefix = prefix.map_or("", StateKey::as_str);
-        let entries = self.entries.range((start, Unbounded)).inspect(count_visit);
+        let attached = self.attached(room, &start);
+        let in_memory = (!self.is_archived(room)).then(|| self.entries.range((start, Unbounded)));
+        let entries = attached.chain(in_memory.into_iter().flatten()).inspect(count_visit);
         entries.take_while(move |(id, _)| id.room == *room && id.key.as_str().starts_with(prefix))
+    }
+
+    /// The ids of a room's entries in memory, including hidden ones.
+    fn ids<'a>(&'a self, room: &'a RoomName) -> impl Iterator<Item = &'a EntryId> {
+        let ids = self.entries.range(EntryId::first_of(room)..).map(|(id, _)| id);
+        ids.take_while(move |id| id.room == *room)
+    }
+
+    /// The entry of a room that expires first, with its time.
+    fn first_ttl(&self, room: &RoomName) -> Option<&(RoomName, u64, StateKey)> {
+        let EntryId { room, key } = EntryId::first_of(room);
+        let first = (room, 0, key);
+        self.ttls.get_next(&first).filter(|it| it.0 == first.0)
+    }
+
+    fn first_ttl_ms(&self, room: &RoomName) -> Option<u64> {
+        self.first_ttl(room).map(|it| it.1)
+    }
+
+    /// Whether `Trim` commands have work to do here.
+    pub(super) fn is_trim_behind(&self) -> bool {
+        self.transition.is_some() || self.next_leaving().is_some()
     }
 
     /// Whether any state entry has a limited lifetime, and so can disappear without a client's write.
@@ -216,13 +254,12 @@ impl RoomStates {
         at_ms: u64,
         rules: &Rules,
     ) -> Option<Arc<Entry>> {
-        let previous = match new {
-            Some(entry) => self.entries.insert(id.clone(), Arc::clone(entry)),
-            None => self.entries.remove(id),
-        };
+        let has_ttls = !self.ttls.is_empty() || new.is_some_and(|it| it.expires_at_ms.is_some());
+        let first_ttl_ms = |this: &Self| has_ttls.then(|| this.first_ttl_ms(&id.room)).flatten();
+        let (first_before, previous) = (first_ttl_ms(self), self.swap(id, new));
+        let first_after = first_ttl_ms(self);
+        reindex(&mut self.by_expiry, &id.room, first_before, first_after);
         let (old, new) = (previous.as_deref(), new.map(Arc::as_ref));
-        let expiry = |entry: Option<&Entry>| entry?.expires_at_ms;
-        reindex(&mut self.by_expiry, id, expiry(old), expiry(new));
         self.change_owner(id, old.and_then(Entry::owner), new.and_then(Entry::owner));
         let (before, after) = (entry_bytes(id, old), entry_bytes(id, new));
         let rules = self.rules_of(&id.room, rules).clone();
@@ -230,15 +267,36 @@ impl RoomStates {
         if before != after {
             self.bytes = self.bytes + after - before;
             self.resize_budget(rule, before, after);
-            if let Some(member) = member_of(id) {
-                resize(&mut self.members, &member, before, after);
-            }
         }
+        let ephemeral = |entry: Option<&Entry>| usize::from(entry.and_then(Entry::owner).is_some());
         self.update_room(&id.room, rule, |room| {
             room.entries = room.entries + usize::from(new.is_some()) - usize::from(old.is_some());
             room.bytes = room.bytes + after - before;
             room.changed_at_ms = room.changed_at_ms.max(at_ms);
+            room.ephemeral = room.ephemeral + ephemeral(new) - ephemeral(old);
         });
+        previous
+    }
+
+    /// Inserts, replaces or removes an entry, and updates only the indexes that also cover hidden entries.
+    fn swap(&mut self, id: &EntryId, new: Option<&Arc<Entry>>) -> Option<Arc<Entry>> {
+        let previous = match new {
+            Some(entry) => self.entries.insert(id.clone(), Arc::clone(entry)),
+            None => self.entries.remove(id),
+        };
+        let entries = [previous.as_deref(), new.map(Arc::as_ref)];
+        let [old, new] = entries.map(|entry| entry?.expires_at_ms);
+        if old != new {
+            let ttl = |at_ms| (id.room.clone(), at_ms, id.key.clone());
+            old.into_iter().for_each(|at_ms| _ = self.ttls.remove(&ttl(at_ms)));
+            self.ttls.extend(new.map(ttl));
+        }
+        let [before, after] = entries.map(|entry| entry_bytes(id, entry));
+        if before != after
+            && let Some(member) = member_of(id)
+        {
+            resize(&mut self.members, &member, before, after);
+        }
         previous
     }
 
@@ -280,17 +338,13 @@ impl RoomStates {
         &self,
         start: Bound<&EntryId>,
     ) -> impl Iterator<Item = (EntryId, StoredEntry)> {
-        self.entries.range((start.cloned(), Unbounded)).map(|(id, entry)| {
-            let stored = StoredEntry {
-                value: entry.value.to_data(),
-                is_bytes: entry.value.is_bytes(),
-                revision: entry.revision,
-                expires_at_ms: entry.expires_at_ms,
-                owner: entry.owner().cloned(),
-                subject: entry.subject.clone(),
-            };
-            (id.clone(), stored)
-        })
+        let entries = self.entries.range((start.cloned(), Unbounded));
+        entries.map(|(id, entry)| (id.clone(), entry.to_stored()))
+    }
+
+    /// A room's entries, for an object.
+    pub(super) fn stored_room(&self, room: &RoomName) -> Vec<(StateKey, StoredEntry)> {
+        self.select(room, None, None).map(|(id, it)| (id.key.clone(), it.to_stored())).collect()
     }
 
     /// The bytes of each subject in each room from `start` on, for a snapshot.
@@ -311,14 +365,9 @@ impl RoomStates {
     }
 
     pub(super) fn restore_entry(&mut self, id: &EntryId, stored: StoredEntry, rules: &Rules) {
-        let StoredEntry { value, is_bytes, revision, expires_at_ms, owner, subject } = stored;
-        let expires_at_ms = expires_at_ms.filter(|_| !planted(Fault::TtlLostInSnapshot));
-        let (value, owner) = (Value::new(value, is_bytes), owner.map(Arc::new));
-        // Neighboring entries mostly have the same subject, and then share its memory as they did before the snapshot.
-        let neighbor = self.entries.get_max().and_then(|(_, entry)| entry.subject.as_ref());
-        let subject = neighbor.filter(|it| subject.as_ref() == Some(it)).cloned().or(subject);
-        let entry = Arc::new(Entry { value, revision, expires_at_ms, owner, subject });
-        self.replace(id, Some(&entry), 0, rules);
+        let mut entry = Entry::from_stored(stored, self.entries.get_max().map(|it| &*it.1));
+        entry.expires_at_ms.take_if(|_| planted(Fault::TtlLostInSnapshot));
+        self.replace(id, Some(&Arc::new(entry)), 0, rules);
     }
 
     pub(super) fn restore_holding(&mut self, holding: &Holding, bytes: usize, rules: &Rules) {
@@ -336,6 +385,26 @@ impl RoomStates {
 impl Entry {
     fn owner(&self) -> Option<&Owner> {
         self.owner.as_deref()
+    }
+
+    fn to_stored(&self) -> StoredEntry {
+        StoredEntry {
+            value: self.value.to_data(),
+            is_bytes: self.value.is_bytes(),
+            revision: self.revision,
+            expires_at_ms: self.expires_at_ms,
+            owner: self.owner().cloned(),
+            subject: self.subject.clone(),
+        }
+    }
+
+    /// Neighboring entries mostly have the same subject, and then share its memory as they did before they were stored.
+    fn from_stored(stored: StoredEntry, neighbor: Option<&Self>) -> Self {
+        let StoredEntry { value, is_bytes, revision, expires_at_ms, owner, subject } = stored;
+        let (value, owner) = (Value::new(value, is_bytes), owner.map(Arc::new));
+        let neighbor = neighbor.and_then(|entry| entry.subject.as_ref());
+        let subject = neighbor.filter(|it| subject.as_ref() == Some(it)).cloned().or(subject);
+        Self { value, revision, expires_at_ms, owner, subject }
     }
 }
 

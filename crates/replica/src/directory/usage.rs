@@ -36,10 +36,10 @@ impl Users {
     fn usage(&self, record: &Room) -> Option<wire::Room> {
         let room = RoomName::of(&Username::reserved(&record.key).ok()?)?;
         let (messages, last_message_ms) = self.messages().summary(record);
-        let usage =
-            wire::RoomUsage::new(messages as u64, record.bytes() as u64, record.last_revision())
-                .last_message_ms(last_message_ms)
-                .rule(self.rules().of_room(&room).prefix.clone());
+        let bytes = record.bytes() + record.span(false).bytes + record.span(true).bytes;
+        let usage = wire::RoomUsage::new(messages as u64, bytes as u64, record.last_revision())
+            .last_message_ms(last_message_ms)
+            .rule(self.rules().of_room(&room).prefix.clone());
         let members = self.room_size(&room) as u64;
         Some(wire::Room::new(room, members).usage(usage))
     }

@@ -9,6 +9,7 @@ use rollcall_shared::id::{ClientId, Device, Prefix, Revision, Subject, Username}
 use rollcall_shared::wire::Presence;
 use smallvec::{SmallVec, smallvec};
 
+use super::archive::Archive;
 use super::messages::{Messages, StoredMessage};
 use super::rooms::Rooms;
 use super::webhooks::Webhooks;
@@ -30,6 +31,7 @@ pub struct Users {
     pub(super) revocations: Revocations,
     pub(super) webhooks: Webhooks,
     pub(super) reserved: OrdSet<Prefix>,
+    pub(super) archive: Archive,
     /// The format of the log.
     pub(super) format: Format,
 }
@@ -109,6 +111,7 @@ impl Users {
             revocations: Revocations::default(),
             webhooks: Webhooks::default(),
             reserved: OrdSet::new(),
+            archive: Archive::default(),
             format: Format::FIRST,
         }
     }
@@ -163,6 +166,20 @@ impl Users {
         self.messages.len() != earlier.messages.len()
             || !self.webhooks.is_clone_of(&earlier.webhooks)
             || self.changed_settings(earlier)
+            || self.changed_archive(earlier)
+    }
+
+    /// Whether the stubs, or the data that the archiver reads, changed since the clone `earlier` without a revision.
+    #[must_use]
+    pub fn changed_archive(&self, earlier: &Self) -> bool {
+        self.archive.head.steps != earlier.archive.head.steps
+            || self.state.hidden() != earlier.state.hidden()
+            // The archiver reads the budgets, which are incomplete until new rules have been applied.
+            || self.uses_archive() && self.is_applying_rules() != earlier.is_applying_rules()
+    }
+
+    const fn is_applying_rules(&self) -> [bool; 2] {
+        [self.state.transition.is_some(), self.messages.is_applying_rules()]
     }
 
     /// Whether the rules, the format, the reserved prefixes or the revocations differ from those of the clone `earlier`.
@@ -174,7 +191,8 @@ impl Users {
             || !self.revocations.is_clone_of(&earlier.revocations)
     }
 
-    /// A clone that answers every read. It does not share the eviction order, so later writes need not copy that.
+    /// A clone that answers every read. It shares only the eviction order that the archiver reads, so later writes need not
+    /// copy the rest.
     #[must_use]
     pub fn for_readers(&self) -> Self {
         let mut users = self.clone();

@@ -6,72 +6,72 @@ use rollcall_shared::id::{ClientId, Device, Revision, Username};
 use rollcall_shared::limits;
 use rollcall_shared::wire::{Reason, RequestKind, Target};
 
-use super::{Change, Directory, Effect, Event, Holder, Registration, StoredMessage};
+use super::{Change, Directory, Effect, Event, Failure, Holder, Registration, StoredMessage};
 use crate::Format;
-use crate::command::{Applied, Editor, Publication, Refusal, Write};
+use crate::command::{Applied, Editor, Publication, Refusal, Write, Written};
 
 impl Directory {
-    /// Applies a live session's write that is not a retry. Returns `None` if it would exceed a limit.
+    /// Applies a live session's write that is not a retry. The error is a refusal that is not stored.
     pub(super) fn apply_new_write(
         &mut self,
         holder: Holder,
         write: Write,
         effects: &mut Vec<Effect>,
-    ) -> Option<Applied> {
-        match write {
+    ) -> Result<Applied, Written> {
+        if !matches!(write, Write::Commit { .. }) {
+            self.users.check_messages(&write).map_err(Written::Blocked)?;
+        }
+        Ok(match write {
             Write::Connect { username, device, presence, .. } => {
                 let fresh = Registration { presence, revision: Revision(0), holder };
-                self.connect(username, device, fresh, effects)
+                self.connect(username, device, fresh, effects).ok_or(Written::Full)?
             }
             Write::Disconnect { username, device } => {
-                Some(self.disconnect(holder.client(), username, device, effects))
+                self.disconnect(holder.client(), username, device, effects)
             }
-            Write::Sequence { count } => {
-                Some(Applied::Numbers { first: self.allocate(count), count })
-            }
-            Write::EndSession { username, device } => {
-                Some(self.end_sessions(username, device, effects))
-            }
+            Write::Sequence { count } => Applied::Numbers { first: self.allocate(count), count },
+            Write::EndSession { username, device } => self.end_sessions(username, device, effects),
             Write::SendMessage { username, device, to, data, sent_at_ms, options, .. } => {
                 let publication = Publication { username, user: None, data, options };
                 let mut stored =
                     StoredMessage::new(publication, self.revision().next(), sent_at_ms);
                 (stored.message.device, stored.message.to) = (device, to);
-                Some(self.send_message(holder.client(), stored, effects))
+                self.send_message(holder.client(), stored, effects)
             }
-            Write::Publish { publication, sent_at_ms, .. } => Some(Applied::Published {
-                revision: self.publish(publication, sent_at_ms, effects),
-            }),
+            Write::Publish { publication, sent_at_ms, .. } => {
+                Applied::Published { revision: self.publish(publication, sent_at_ms, effects) }
+            }
             Write::Delete { room, revision } => {
-                Some(deleted(Ok(self.delete(room.into(), revision, effects))))
+                deleted(Ok(self.delete(room.into(), revision, effects)))
             }
             Write::DeleteOwn { room, revision, author } => {
                 let allowed =
                     self.check_editor(holder.client(), &Editor::Author(author), &room, revision);
-                Some(deleted(allowed.map(|()| self.delete(room.into(), revision, effects))))
+                deleted(allowed.map(|()| self.delete(room.into(), revision, effects)))
             }
             Write::DeleteForUser { user, revision } => {
-                Some(deleted(Ok(self.delete(Target::User(user), revision, effects))))
+                deleted(Ok(self.delete(Target::User(user), revision, effects)))
             }
             Write::Edit { edit, editor, .. } => {
-                Some(match self.edit_as(holder.client(), &editor, edit, effects) {
+                match self.edit_as(holder.client(), &editor, edit, effects) {
                     Ok(revision) => Applied::Edited { revision },
                     Err(refusal) => Applied::refused(RequestKind::EditMessage, refusal),
-                })
+                }
             }
             Write::Commit { commit, at_ms, .. } => {
                 let count = commit.revisions() as u32;
-                Some(match self.commit(&commit, Some(holder.client()), at_ms, effects) {
+                match self.commit(&commit, Some(holder.client()), at_ms, effects) {
                     Ok((first, values)) => Applied::Committed { first, count, values },
-                    Err(why) => Applied::Uncommitted(why),
-                })
+                    Err(Failure::Refused(why)) => Applied::Uncommitted(why),
+                    Err(Failure::Blocked(blocked)) => return Err(Written::Blocked(blocked)),
+                }
             }
             Write::Close => {
-                let (generation, _) = self.live_session(holder.client())?;
+                let (generation, _) = self.live_session(holder.client()).ok_or(Written::Full)?;
                 self.expire(holder.client(), generation, Reason::Left, effects);
-                Some(Applied::Closed)
+                Applied::Closed
             }
-        }
+        })
     }
 
     /// Allocates sequence numbers and returns the first.

@@ -175,7 +175,7 @@ impl Gateway {
             (directory.format() < format).then_some(Command::Format(format)),
             (directory.grace() != grace).then_some(Command::Grace(grace)),
             (directory.bounds() != bounds).then_some(Command::Bounds(bounds)),
-            self.rules.clone().filter(|it| directory.lacks_rules(it)).map(Command::Rules),
+            self.rules.as_ref().and_then(|it| directory.missing_rules(it)).map(Command::Rules),
         ];
         let housekeeping = directory.housekeeping(self.config.messages, self.date_ms);
         due.into_iter()

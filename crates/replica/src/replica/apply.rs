@@ -126,7 +126,10 @@ impl Replica {
     ) {
         // These refusals are not stored for retries, so a duplicate of the write later in the log may still be
         // applied.
-        let is_temporary = matches!(written, Written::Full | Written::Early | Written::Revoked);
+        let is_temporary = matches!(
+            written,
+            Written::Full | Written::Early | Written::Revoked | Written::Blocked(_)
+        );
         let is_known = !is_temporary || self.writes.attempts(client, request) <= 1;
         let of_session = is_temporary || *written == Written::NotCurrent;
         let is_match = |pending: &PendingWrite| {

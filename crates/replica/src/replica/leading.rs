@@ -108,12 +108,12 @@ impl Replica {
     }
 
     /// This server's room rules, if they differ from the replicated ones and the log's format can store them.
-    fn unreplicated_rules(&self) -> Option<&Rules> {
-        self.rules.as_ref().filter(|rules| self.directory.lacks_rules(rules))
+    fn unreplicated_rules(&self) -> Option<Rules> {
+        self.directory.missing_rules(self.rules.as_ref()?)
     }
 
     fn propose_rules(&mut self) {
-        if let Some(rules) = self.unreplicated_rules().cloned() {
+        if let Some(rules) = self.unreplicated_rules() {
             let _ = self.consensus.propose(self.now, Command::Rules(rules));
         }
     }

@@ -50,6 +50,7 @@ pub(in crate::service) fn complete(
              this registration; use increasing ids",
         )),
         Written::Early => Err(early()),
+        Written::Blocked(_) => Err(error_texts::unexpected()),
         Written::Revoked => Err(revoked_meanwhile()),
         Written::Reused => Err(reused()),
         Written::NotCurrent => Err(Error::new(

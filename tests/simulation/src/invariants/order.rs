@@ -41,7 +41,11 @@ impl Invariant for Order {
                     && let Some(Outcome::Written(written)) = truth.outcome(*index)
                     && matches!(
                         written,
-                        Written::Applied(_) | Written::Full | Written::Early | Written::Revoked
+                        Written::Applied(_)
+                            | Written::Full
+                            | Written::Early
+                            | Written::Revoked
+                            | Written::Blocked(_)
                     )
                     && let Some(position) = self.positions.get_mut(&(client.clone(), *request))
                     && let Some((link, position)) = position.take()

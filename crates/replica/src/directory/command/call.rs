@@ -8,6 +8,7 @@ use rollcall_shared::id::{ClientId, Prefix, Revision, RoomName, Subject, Usernam
 use serde::{Deserialize, Serialize};
 
 use super::{Commit, Edit, Generation, Publication, Uncommitted};
+use crate::archive::{self, Blocked, Step};
 use crate::consensus::ids::Index;
 use crate::format::{OnlySince, encoded_bytes};
 use crate::webhooks::Endpoint;
@@ -97,6 +98,8 @@ pub enum Call {
         /// The revision of the webhook events to skip.
         revision: Revision,
     },
+    /// Changes the archive.
+    Archive(#[serde(with = "OnlySince::<6>")] Step),
 }
 
 /// A client's idempotency key and the request that it covers.
@@ -161,6 +164,8 @@ pub enum Called {
         #[serde(with = "OnlySince::<6>")]
         values: Arc<[i64]>,
     },
+    /// The call needs archived data, or space that the archive limits. Its idempotency key remains unused.
+    Blocked(#[serde(with = "OnlySince::<6>")] Blocked),
 }
 
 /// Identifies a call (a write outside a session) across its retries.
@@ -218,7 +223,16 @@ impl Call {
             }
             Self::Commit { commit, .. } => commit.min_format(),
             Self::SkipWebhook { .. } => Format(5),
+            Self::Archive(_) => archive::SINCE,
             _ => Format(4),
+        }
+    }
+
+    /// Whether clients can cause floods of this call, so that it must leave space in queues for the other kinds.
+    pub(crate) fn is_bulk(&self) -> bool {
+        match self {
+            Self::Archive(step) => step.is_load(),
+            _ => matches!(self, Self::Publish { .. } | Self::Edit(_) | Self::Commit { .. }),
         }
     }
 

@@ -11,6 +11,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::StoredMessage;
 use crate::directory::{Rule, Rules};
+use crate::fault::{Fault, planted};
 use crate::ranking::Ranking;
 use crate::series::Series;
 
@@ -49,10 +50,12 @@ pub(super) struct Budget {
     owner: Option<Arc<str>>,
     pub(super) limit: usize,
     pub(super) bytes: usize,
+    /// False if the archiver makes space instead.
+    pub(super) evicts: bool,
     window_bytes: usize,
     /// The revision of the newest message outside the window (the newest messages that fit into half of the byte
     /// limit), or 0.
-    boundary: Revision,
+    pub(super) boundary: Revision,
     /// The eviction order of the timelines (a room's public or direct messages).
     pub(super) ranking: Ranking,
 }
@@ -75,7 +78,8 @@ impl Index {
             if self.budgets.is_empty() || rule.message_bytes.is_some() {
                 let owner = rule.prefix.as_deref().map(Arc::from);
                 let limit = rule.message_bounds().bytes;
-                self.budgets.push(Budget { owner, limit, ..Budget::default() });
+                let evicts = !rule.is_archived() || planted(Fault::ArchiveBudgetEvicts);
+                self.budgets.push(Budget { owner, limit, evicts, ..Budget::default() });
             }
             if self.find_queue(rule).is_none() {
                 let (budget, age_ms) = (self.budget_of(rule), rule.message_age_ms);
@@ -105,6 +109,22 @@ impl Index {
         budget.bytes += bytes;
         budget.window_bytes += bytes;
         Some(queue.budget)
+    }
+
+    /// Queues a message that is older than all others of its timeline, whose oldest revision was `oldest`. Returns the
+    /// index of its budget, on which the caller must then run `balance`.
+    pub(super) fn insert(
+        &mut self,
+        stored: Arc<StoredMessage>,
+        rule: &Rule,
+        oldest: Revision,
+    ) -> usize {
+        let at = self.find_queue(rule).unwrap_or(0);
+        let (queue, revision, bytes) =
+            (&mut self.queues[at], stored.message.revision, stored.bytes());
+        Arc::make_mut(&mut queue.messages).insert(revision, stored);
+        self.budgets[queue.budget].resize(revision, (0, bytes), (oldest, revision));
+        queue.budget
     }
 
     /// Removes a message, or swaps it for `replacement`. Returns the old message and the index of the shared byte limit

@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use super::scope::AFTER_SUBJECTS;
 use super::tree::{Date, Dated};
 use super::{Messages, Scope, StoredMessage};
+use crate::directory::archive::Stub;
 use crate::directory::{Change, ChangeKind, Event};
 use crate::fault::{Fault, planted};
 use crate::series::Series;
@@ -27,6 +28,10 @@ pub(crate) struct Room {
     /// The revision of the room's last evicted message, not counting direct messages, or 0.
     pub(super) evicted: Revision,
     pub(super) marks: Marks,
+    /// The stub of the room's archived messages.
+    pub(super) stub: Option<Arc<Stub>>,
+    /// The bytes of the room's archived state.
+    pub(super) archived_state: usize,
 }
 
 /// The revisions of a room's messages. It holds no `Arc`s to the messages, because every write copies the room's record,
@@ -52,7 +57,7 @@ pub(crate) struct Marks {
     /// have been dropped.
     unknown: Revision,
     has_members: bool,
-    has_state: bool,
+    pub(super) has_state: bool,
     /// The room's position in [`Messages::droppable`], the queue of empty rooms, or 0 while it has messages, members or
     /// state.
     idle: u64,
@@ -88,7 +93,7 @@ impl Room {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.bytes() == 0 && !self.marks.has_members && !self.marks.has_state
+        self.bytes() == 0 && self.stub.is_none() && !self.marks.has_members && !self.marks.has_state
     }
 
     /// The revision of the room's last change of this kind, or 0.
@@ -100,7 +105,8 @@ impl Room {
     pub(crate) fn last_revision(&self) -> Revision {
         let Marks { changes, direct_evicted, .. } = self.marks;
         let retained = [&self.public, self.direct()].map(|it| it.revisions.newest());
-        let all = retained.into_iter().flatten().chain(changes);
+        let archived = [false, true].map(|is_direct| self.span(is_direct).last);
+        let all = retained.into_iter().flatten().chain(archived).chain(changes);
         all.fold(self.evicted.max(direct_evicted), Ord::max)
     }
 }
@@ -109,7 +115,8 @@ impl Dated for Room {
     fn date(&self, date: Date) -> Revision {
         match date {
             Date::Message => self.public.revisions.newest().unwrap_or_default(),
-            Date::Archived => Revision(0),
+            Date::Archived => self.span(false).last,
+            Date::Stubbed => Revision(u64::from(self.stub.is_some() || self.archived_state > 0)),
             Date::Evicted => self.evicted,
             Date::InUse => Revision(u64::from(!self.is_idle())),
             Date::Change(kind) => self.last_change(kind),
@@ -125,7 +132,8 @@ impl Timeline {
 
 impl Messages {
     /// Whether a message after `since` may have been evicted from a room that `filter` covers, or from the direct
-    /// messages of the room of `inbox`.
+    /// messages of the room of `inbox`. An archived message counts as evicted unless its object is attached, here and
+    /// in the following functions.
     #[must_use]
     pub fn has_gap_after<'f>(
         &self,
@@ -133,11 +141,14 @@ impl Messages {
         filter: impl Into<Scope<'f>>,
         inbox: Option<&Username>,
     ) -> bool {
+        let scope = filter.into();
+        if self.unread(scope, inbox, since).next().is_some() {
+            return true;
+        }
         // Usually no message was evicted after `since`, and then no room needs checking.
         if self.last_lost <= since {
             return false;
         }
-        let scope = filter.into();
         let inbox = Scope::Usernames(inbox.map_or(&[], std::slice::from_ref));
         let direct = |it: &Room| if self.is_fair { it.marks.direct_evicted } else { it.evicted };
         self.eviction_floor > since
@@ -164,10 +175,13 @@ impl Messages {
         after: Revision,
         count: usize,
     ) -> bool {
-        let is_short = |room: &Room| room.public.revisions.len() < count;
-        count > 0
-            && self.last_lost > after
-            && self.covered(scope.into(), Date::Evicted, after).any(is_short)
+        let scope = scope.into();
+        let attached =
+            |room: &Room| if self.is_attached(room) { room.span(false).items } else { 0 };
+        let is_short = |room: &Room| room.public.revisions.len() + attached(room) < count;
+        let is_evicted =
+            || self.last_lost > after && self.covered(scope, Date::Evicted, after).any(is_short);
+        count > 0 && (is_evicted() || self.unread(scope, None, after).any(is_short))
     }
 
     /// Whether eviction or expiry removed a message before revision `before` from a room or user history that `scope`
@@ -178,8 +192,12 @@ impl Messages {
         scope: impl Into<Scope<'f>>,
         before: Option<Revision>,
     ) -> bool {
-        self.covered(scope.into(), Date::Evicted, Revision(0))
+        let scope = scope.into();
+        let mut unread =
+            self.unread(scope, None, Revision(0)).filter_map(|room| room.stub.as_ref());
+        self.covered(scope, Date::Evicted, Revision(0))
             .any(|room| before.is_none_or(|it| room.marks.first_evicted < it))
+            || unread.any(|stub| stub.has_public_before(before))
     }
 
     /// Whether every change after revision `since` in the rooms that `scope` selects is reflected in their records.
@@ -261,21 +279,32 @@ impl Messages {
         if planted(Fault::EvictionNotRecorded) {
             return self.update_idle(&key);
         }
-        self.last_lost = self.last_lost.max(revision);
-        let room = Arc::make_mut(self.rooms.get_mut(&*key).expect("every message is in a room"));
-        // Take the maximum revision, because evictions can be out of order. A message that is too large to retain, or
-        // that an edit enlarged, is evicted before older ones.
-        if stored.is_direct() {
-            room.marks.direct_evicted = room.marks.direct_evicted.max(revision);
-        } else {
-            if room.evicted == Revision(0) {
-                room.marks.first_evicted = room.public.oldest().unwrap_or(revision).min(revision);
-            }
-            room.evicted = room.evicted.max(revision);
-        }
-        if room.is_idle() {
+        if self.record_loss(&key, stored.is_direct(), revision, revision).is_idle() {
             self.update_idle(&key);
         }
+    }
+
+    /// Records that a room's public or direct messages from revision `first` to `last` were evicted.
+    pub(super) fn record_loss(
+        &mut self,
+        key: &str,
+        is_direct: bool,
+        first: Revision,
+        last: Revision,
+    ) -> &Room {
+        self.last_lost = self.last_lost.max(last);
+        let room = Arc::make_mut(self.rooms.get_mut(key).expect("every message is in a room"));
+        // Take the maximum revision, because evictions can be out of order. A message that is too large to retain, or
+        // that an edit enlarged, is evicted before older ones.
+        if is_direct {
+            room.marks.direct_evicted = room.marks.direct_evicted.max(last);
+        } else {
+            if room.evicted == Revision(0) {
+                room.marks.first_evicted = room.public.oldest().unwrap_or(first).min(first);
+            }
+            room.evicted = room.evicted.max(last);
+        }
+        room
     }
 
     /// Records a message eviction while the log has no room rules, exactly as the releases without room rules do.

@@ -16,6 +16,7 @@ use super::{FIXED_BYTES, MessageBounds, Messages, Scope, StoredMessage};
 use crate::Format;
 use crate::command::Command;
 use crate::directory::Rules;
+use crate::directory::archive::RoomKey;
 use crate::fault::{Fault, planted};
 
 /// The message retention data in a snapshot, besides the messages and the per-room records. It includes the room rules.
@@ -102,6 +103,11 @@ impl Messages {
         if self.index.budgets.is_empty() || !self.rules.retains_like(&rules) {
             self.index.reset(&rules);
         }
+        if self.has_stubs()
+            && !self.rules.iter().map(|it| &it.prefix).eq(rules.iter().map(|it| &it.prefix))
+        {
+            self.recount_from(Some(RoomKey::new("")));
+        }
         (self.bounds, self.rules) = (rules.top().message_bounds(), rules);
         self.trim(0);
     }
@@ -109,6 +115,7 @@ impl Messages {
     /// Takes one bounded step in evicting the messages that exceed the room rules' size and age limits at `now_ms`, in
     /// Unix milliseconds.
     pub(crate) fn trim(&mut self, now_ms: u64) {
+        self.continue_recount();
         for _ in 0..self.sort(TRIMMED_AT_ONCE) {
             let Some(revision) = self.expired(now_ms).or_else(|| self.excess()) else { return };
             self.evict(revision);
@@ -118,9 +125,14 @@ impl Messages {
     /// Whether message eviction has a backlog at `now_ms`, so that [`Command::Trim`] steps should follow each other
     /// quickly.
     pub(crate) fn is_trim_behind(&self, now_ms: u64) -> bool {
-        !self.index.unsorted.is_empty()
+        self.is_applying_rules()
             || self.excess().is_some()
             || self.expired(now_ms.saturating_sub(OVERDUE_MS)).is_some()
+    }
+
+    /// Whether the totals per rule are incomplete, because the rules have changed.
+    pub(crate) const fn is_applying_rules(&self) -> bool {
+        !self.index.unsorted.is_empty() || self.uncounted_from().is_some()
     }
 
     /// When the next message exceeds its age limit, in Unix milliseconds.
@@ -226,6 +238,23 @@ impl Messages {
         (room_bytes, self.enqueue(stored))
     }
 
+    /// Adds a message that is older than all others of its timeline, without evicting any.
+    pub(super) fn insert_oldest(&mut self, stored: Arc<StoredMessage>) {
+        let (key, revision, bytes) =
+            (stored.history_key(), stored.message.revision, stored.bytes());
+        let timeline = self.room_mut(&key).timeline_mut(stored.is_direct());
+        let oldest = timeline.oldest().unwrap_or(revision);
+        timeline.revisions.insert(revision, ());
+        timeline.bytes += bytes;
+        (self.len, self.bytes) = (self.len + 1, self.bytes + bytes);
+        if self.index.unsorted.oldest().is_some_and(|it| it.message.revision < revision) {
+            return self.index.unsorted.push(stored);
+        }
+        let rule = self.rules.of_history(&key);
+        let budget = self.index.insert(stored, rule, oldest);
+        self.balance(budget, false);
+    }
+
     fn enqueue(&mut self, stored: &Arc<StoredMessage>) -> Option<usize> {
         let rule = self.rules.of_history(&stored.history_key());
         let budget = self.index.push(Arc::clone(stored), rule)?;
@@ -243,7 +272,7 @@ impl Messages {
         mut room_bytes: usize,
         budget: Option<usize>,
     ) {
-        let budget = budget.map(|at| (at, &self.index.budgets[at]));
+        let budget = budget.map(|at| (at, &self.index.budgets[at])).filter(|it| it.1.evicts);
         let budget = budget.map(|(at, budget)| (at, budget.limit.max(budget.bytes - added)));
         let limit = self.rules.of_history(&stored.history_key()).room_message_bytes;
         let allowed = limit.max(room_bytes - added);
@@ -311,7 +340,7 @@ impl Messages {
 
     /// The next message to evict because a shared byte limit (budget) is exceeded.
     fn excess(&self) -> Option<Revision> {
-        self.index.budgets.iter().find(|budget| budget.bytes > budget.limit)?.ranking.next_victim()
+        self.index.budgets.iter().find(|it| it.evicts && it.bytes > it.limit)?.ranking.next_victim()
     }
 
     /// The oldest revision in the same room history (public or direct messages) as `stored`. That history must not be
@@ -353,13 +382,17 @@ impl Messages {
     /// Evicts a retained message and returns its size in bytes.
     fn evict(&mut self, revision: Revision) -> usize {
         let (stored, _) = self.swap(revision, None).expect("only retained messages are evicted");
+        // A history has no holes, so the older archived messages go too, unless this one was only too large.
+        if self.has_stubs() && self.can_retain(&stored) {
+            self.evict_archived(&stored.history_key(), [!stored.is_direct(), stored.is_direct()]);
+        }
         self.record_eviction(&stored);
         stored.bytes()
     }
 
     /// Removes a message, or swaps it for `replacement`. Returns the old message and the index of its shared byte limit
     /// (budget).
-    fn swap(
+    pub(super) fn swap(
         &mut self,
         revision: Revision,
         replacement: Option<Arc<StoredMessage>>,

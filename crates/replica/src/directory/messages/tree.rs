@@ -34,12 +34,14 @@ pub(crate) trait Dated {
 pub(crate) enum Date {
     /// The newest retained message that is not direct.
     Message,
-    /// The newest archived message.
+    /// The newest archived message that is not direct.
     Archived,
     /// The last evicted message that is not direct.
     Evicted,
     /// Any positive revision if the room has members, messages or state.
     InUse,
+    /// Any positive revision if the room has archived state or messages.
+    Stubbed,
     /// The last change of a kind.
     Change(ChangeKind),
 }
@@ -295,7 +297,8 @@ impl Date {
             Self::Archived => 1,
             Self::Evicted => 2,
             Self::InUse => 3,
-            Self::Change(kind) => 4 + kind as usize,
+            Self::Stubbed => 4,
+            Self::Change(kind) => 5 + kind as usize,
         }
     }
 }
@@ -345,11 +348,12 @@ impl<T: Dated + PartialEq> PartialEq for Tree<T> {
 
 impl<T: Dated + Eq> Eq for Tree<T> {}
 
-const DATES: [Date; 4 + ChangeKind::COUNT] = [
+const DATES: [Date; 5 + ChangeKind::COUNT] = [
     Date::Message,
     Date::Archived,
     Date::Evicted,
     Date::InUse,
+    Date::Stubbed,
     Date::Change(ChangeKind::Presence),
     Date::Change(ChangeKind::Deletion),
     Date::Change(ChangeKind::Edit),

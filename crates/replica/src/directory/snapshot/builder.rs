@@ -4,11 +4,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::Revision;
 use rollcall_shared::limits;
 
 use super::{CountersItem, Cursor, Item, Piece, Place, RegistrationItem, SessionItem};
+use crate::archive::RoomKey;
 use crate::command::Applied;
 use crate::consensus::ids::Index;
 use crate::directory::session::{Results, Retained, Session};
@@ -25,6 +26,8 @@ pub struct Builder {
     pub(super) next: Cursor,
     /// The revision of the oldest message to which the room rules had not been applied when the snapshot was taken.
     unsorted_from: Option<Revision>,
+    /// The rooms in which a subject holds more than their entries, so that they must turn out to be archived.
+    pub(super) awaiting_stubs: OrdSet<RoomKey>,
 }
 
 /// Why a snapshot chunk was rejected. Except after [`BadPiece::OutOfSequence`] and [`BadPiece::Unfinished`], the
@@ -67,7 +70,8 @@ impl std::error::Error for BadPiece {}
 impl Default for Builder {
     fn default() -> Self {
         let directory = Directory::new(Revision(0), Bounds::default());
-        Self { directory, indices: OrdMap::new(), next: Cursor::start(), unsorted_from: None }
+        let (indices, unsorted_from, awaiting_stubs) = Default::default();
+        Self { directory, indices, next: Cursor::start(), unsorted_from, awaiting_stubs }
     }
 }
 
@@ -130,6 +134,7 @@ impl Builder {
             // Reject an empty chunk. A snapshot contains at least the state's counters, and an empty chunk that is
             // not the last would be requested again forever.
             _ if last == Place::Start => return Err(BadPiece::Order),
+            None if !self.awaiting_stubs.is_empty() => return Err(BadPiece::Order),
             None => Cursor(Place::End),
             Some(next) if next.0 == last && next != self.next => next,
             Some(_) => return Err(BadPiece::Order),

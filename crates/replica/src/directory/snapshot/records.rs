@@ -1,5 +1,5 @@
 //! Defines the snapshot records for the state that writes without a session create: their stored results,
-//! idempotency keys, token revocations, reserved username prefixes and webhooks. Room state follows them.
+//! idempotency keys, token revocations, reserved username prefixes and webhooks. Room state and the archive follow them.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use super::{BadPiece, Builder};
 use crate::Directory;
 use crate::command::{CallId, Called, EntryId};
 use crate::consensus::ids::Index;
+use crate::directory::archive::{self, Head, RoomKey, Stub};
 use crate::directory::call_results::Origin;
 use crate::directory::keys::{Key, KeyRecord};
 use crate::directory::revocations::Revocation;
@@ -37,6 +38,11 @@ pub(super) enum Record {
     StateRoom(#[serde(with = "OnlySince::<5>")] RoomName, u64),
     /// The bytes of state that a subject holds in a room.
     StateHolding(#[serde(with = "OnlySince::<6>")] Holding, usize),
+    /// The archive's folder and counters, and the first room that the totals per rule do not include.
+    Archive(#[serde(with = "OnlySince::<6>")] Arc<Head>, Option<RoomKey>),
+    Stub(#[serde(with = "OnlySince::<6>")] archive::Key, Arc<Stub>),
+    /// When an object was loaded, in Unix milliseconds.
+    Loaded(#[serde(with = "OnlySince::<6>")] archive::Key, u64),
 }
 
 /// The position of a record in a snapshot.
@@ -57,6 +63,9 @@ pub(super) enum RecordPlace {
     StateEntry(#[serde(with = "OnlySince::<5>")] EntryId),
     StateRoom(#[serde(with = "OnlySince::<5>")] RoomName),
     StateHolding(#[serde(with = "OnlySince::<6>")] Holding),
+    Archive,
+    Stub(#[serde(with = "OnlySince::<6>")] archive::Key),
+    Loaded(#[serde(with = "OnlySince::<6>")] archive::Key),
 }
 
 impl Record {
@@ -74,6 +83,9 @@ impl Record {
             Self::StateEntry(id, _) => RecordPlace::StateEntry(id.clone()),
             Self::StateRoom(room, _) => RecordPlace::StateRoom(room.clone()),
             Self::StateHolding(holding, _) => RecordPlace::StateHolding(holding.clone()),
+            Self::Archive(..) => RecordPlace::Archive,
+            Self::Stub(key, _) => RecordPlace::Stub(key.clone()),
+            Self::Loaded(key, _) => RecordPlace::Loaded(key.clone()),
             Self::Queued(name, _, recorded) => {
                 RecordPlace::Webhook(name.clone(), recorded.revision)
             }
@@ -126,7 +138,28 @@ impl Directory {
             .chain(
                 self.users.state().transition.clone().map(Record::StateTransition).filter(is_due),
             )
-            .chain(self.state_after(place))
+            .chain(
+                (*place < RecordPlace::Archive)
+                    .then(|| self.state_after(place))
+                    .into_iter()
+                    .flatten(),
+            )
+            .chain(self.archive_after(place))
+    }
+
+    fn archive_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
+        let (archive, uncounted) = (&self.users.archive, self.users.messages().uncounted_from());
+        let has_head = *place < RecordPlace::Archive && *archive.head != Head::default();
+        let head = has_head.then(|| Record::Archive(Arc::clone(&archive.head), uncounted.cloned()));
+        let (stubs, loads) = match place {
+            RecordPlace::Stub(key) => (Some(Some(key)), None),
+            RecordPlace::Loaded(key) => (None, Some(key)),
+            _ => (Some(None), None),
+        };
+        let stubs = stubs.into_iter().flat_map(|after| self.users.archived_after(after));
+        head.into_iter().chain(stubs.map(|it| Record::Stub(it.key(), it.stub))).chain(
+            archive.loads_after(loads).map(|(key, at_ms)| Record::Loaded(key.clone(), *at_ms)),
+        )
     }
 
     fn state_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
@@ -189,10 +222,23 @@ impl Builder {
             Record::StateHolding(holding, bytes) => {
                 let (state, rules) = users.state_mut();
                 if bytes > state.room_bytes(&holding.0) {
-                    return Err(BadPiece::Order);
+                    self.awaiting_stubs.insert((&holding.0).into());
                 }
                 state.restore_holding(&holding, bytes, rules);
             }
+            Record::Archive(head, uncounted) => {
+                users.archive.head = head;
+                users.messages_mut().recount_from(uncounted);
+            }
+            Record::Stub(key, stub) => {
+                if !users.restore_stub(&key, Arc::unwrap_or_clone(stub)) {
+                    return Err(BadPiece::Order);
+                }
+                if key.1 == archive::Kind::State {
+                    self.awaiting_stubs.remove(&key.0);
+                }
+            }
+            Record::Loaded(key, at_ms) => users.archive.insert_load(key, at_ms),
             Record::Queued(name, types, recorded) => {
                 let backlog = users.webhooks.get_mut(&name).ok_or(BadPiece::Order)?;
                 backlog.push(types, Arc::new(recorded));

@@ -9,9 +9,23 @@ use rollcall_shared::limits;
 use rollcall_shared::meta::Data;
 
 use super::{Entry, Owner, RoomStates, StateEvent, Value, entry_bytes, member_of};
+use crate::archive::{Blocked, Obstacle};
 use crate::command::{Cause, Commit, EntryId, Operation, Uncommitted};
-use crate::directory::{Change, Directory, Edges, Effect, Event, MembersWrite, Rule, Rules};
+use crate::directory::{Change, Directory, Edges, Effect, Event, MembersWrite, Messages, Rule};
 use crate::fault::{Fault, planted};
+
+/// Why a commit changed nothing.
+pub(in crate::directory) enum Failure {
+    /// This is the commit's result.
+    Refused(Uncommitted),
+    Blocked(Blocked),
+}
+
+impl From<Uncommitted> for Failure {
+    fn from(why: Uncommitted) -> Self {
+        Self::Refused(why)
+    }
+}
 
 /// The state entries that a transaction would change, computed before any of them is stored.
 type Plan<'a> = BTreeMap<&'a EntryId, Planned>;
@@ -43,21 +57,24 @@ impl Directory {
         client: Option<&ClientId>,
         at_ms: u64,
         effects: &mut Vec<Effect>,
-    ) -> Result<(Revision, Vec<i64>), Uncommitted> {
+    ) -> Result<(Revision, Vec<i64>), Failure> {
         let first = self.revision().next();
         self.check_member(commit, client)?;
-        let (state, rules) = self.users.state_mut();
+        self.users.check_stubs(commit).map_err(Failure::Blocked)?;
+        let state = self.users.state();
         state.check_conditions(commit)?;
         if planted(Fault::PartialCommit)
             && let Err(Uncommitted { index, .. }) = state.plan(commit, client, first, at_ms)
         {
             let changes = commit.changes[..index as usize].to_vec();
             self.commit(&Commit { changes, ..commit.clone() }, client, at_ms, effects)?;
-            return Err(refusal(Cause::NotText, index as usize));
+            return Err(refusal(Cause::NotText, index as usize).into());
         }
         let (plan, values) = state.plan(commit, client, first, at_ms)?;
-        state.check_bytes(&plan, commit, rules)?;
+        state.check_bytes(&plan, commit, self.users.messages())?;
         state.check_ephemeral(&plan, client)?;
+        self.users.check_messages(commit).map_err(Failure::Blocked)?;
+        let (state, rules) = self.users.state_mut();
         for (id, planned) in plan {
             state.put(id, planned.after, at_ms, rules);
         }
@@ -197,8 +214,9 @@ impl RoomStates {
         &self,
         plan: &Plan<'_>,
         commit: &Commit,
-        rules: &Rules,
-    ) -> Result<(), Uncommitted> {
+        messages: &Messages,
+    ) -> Result<(), Failure> {
+        let rules = messages.rules();
         let mut rooms = BTreeMap::<_, Growth>::new();
         let mut members = BTreeMap::<_, Growth>::new();
         for (id, Planned { before, after, index }) in plan {
@@ -234,28 +252,56 @@ impl RoomStates {
             }
         }
         budgets.into_values().try_for_each(|(owner, limit, growth, has_larger_room)| {
-            growth.check(self.budget_bytes(owner), limit, Cause::BudgetBytes)?;
             // Deleting in one room does not excuse growth in another, or a subject could keep moving others' space to
             // its own rooms.
             let is_checked = has_larger_room && !planted(Fault::NoStateShares);
             let subject = commit.subject.as_ref().filter(|_| is_checked);
-            subject.map_or(Ok(()), |subject| self.check_share(subject, owner, limit, growth))
+            if owner.is_archived() {
+                growth.check(0, limit, Cause::BudgetBytes)?;
+                let by = self.obstacle(subject, owner, growth, messages);
+                let blocked = by
+                    .map(|by| Blocked { room: (&commit.changes[growth.index].0.room).into(), by });
+                return blocked.map_or(Ok(()), |it| Err(Failure::Blocked(it)));
+            }
+            growth.check(self.fill(owner, rules).used, limit, Cause::BudgetBytes)?;
+            if subject.is_some_and(|subject| self.exceeds_share(subject, owner, limit, growth)) {
+                return Err(refusal(Cause::ShareBytes, growth.index).into());
+            }
+            Ok(())
         })
     }
 
-    /// Refuses a commit that would leave a subject with more of the budget of `rule` than is still free. So one subject
-    /// gets at most half of what the others leave, and no commit is refused while the budget is at most half full.
-    fn check_share(
+    /// What keeps a commit from growing in the budget of a rule with `archive_bytes`.
+    fn obstacle(
         &self,
-        subject: &Subject,
+        subject: Option<&Subject>,
         rule: &Rule,
-        limit: usize,
         growth: Growth,
-    ) -> Result<(), Uncommitted> {
+        messages: &Messages,
+    ) -> Option<Obstacle> {
+        let (archived, limit) = (messages.archive_used(rule), rule.archive_limit()?);
+        let (fill, added) =
+            (self.fill(rule, messages.rules()), growth.added.saturating_sub(growth.removed));
+        if added > 0 && archived >= limit {
+            return Some(Obstacle::ArchiveBytes);
+        }
+        if subject.is_some_and(|it| archived + self.shares.weight(it, rule) > limit) {
+            return Some(Obstacle::ArchiveShare);
+        }
+        // A subject's share of the memory applies only while the archiver is making space. It keeps state that cannot
+        // be archived from filling the last quarter.
+        let is_greedy = subject.is_some_and(|it| self.exceeds_share(it, rule, fill.limit, growth));
+        (added > 0 && fill.lacks(added) || is_greedy && fill.excess() > 0)
+            .then_some(Obstacle::StateBudget)
+    }
+
+    /// Whether a commit would leave a subject with more of the budget of `rule` than is still free. So one subject gets
+    /// at most half of what the others leave, and no commit is refused while the budget is at most half full.
+    fn exceeds_share(&self, subject: &Subject, rule: &Rule, limit: usize, growth: Growth) -> bool {
         let held =
             (self.shares.held(subject, rule) + growth.added).saturating_sub(growth.removed_own);
         let used = self.budget_bytes(rule) + growth.added - growth.removed;
-        if used + held <= limit { Ok(()) } else { Err(refusal(Cause::ShareBytes, growth.index)) }
+        used + held > limit
     }
 
     fn check_ephemeral(

@@ -21,10 +21,16 @@ impl Directory {
     /// Removes up to about [`EXPIRED_AT_ONCE`] state entries whose time to live has passed, and as many entries of idle
     /// rooms. An idle room's entries are always removed together.
     pub(in crate::directory) fn expire_state(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        let state = self.users.state();
-        let due = state.by_expiry.iter().take_while(|(at_ms, _)| *at_ms <= now_ms);
-        let due = due.take(EXPIRED_AT_ONCE).map(|(_, id)| id.clone()).collect();
-        self.remove_entries(due, effects);
+        let ((state, rules), mut due) = (self.users.state_mut(), Vec::new());
+        while due.len() < EXPIRED_AT_ONCE
+            && let Some((_, room)) = state.by_expiry.get_min().filter(|it| it.0 <= now_ms)
+            && let Some((room, _, key)) = state.first_ttl(room).cloned()
+        {
+            let id = EntryId { room, key };
+            state.put(&id, None, 0, rules);
+            due.push((id, Operation::Delete));
+        }
+        self.announce(&due, &[], None, true, effects);
 
         let (state, mut idle) = (self.users.state(), Vec::new());
         // Expire no idle room while new room rules are being applied: they may remove a room's idle limit
@@ -36,8 +42,7 @@ impl Directory {
             if idle.len() >= EXPIRED_AT_ONCE {
                 break;
             }
-            let ids = state.entries.range(EntryId::first_of(room)..).map(|(id, _)| id);
-            idle.extend(ids.take_while(|id| id.room == *room).cloned());
+            idle.extend(state.ids(room).cloned());
         }
         self.remove_entries(idle, effects);
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rollcall_shared::id::RoomName;
 use serde::{Deserialize, Serialize};
 
+use super::stubs::expiry_ms;
 use super::{RoomStates, own_budget, reindex};
 use crate::directory::{Rules, count_visit};
 
@@ -31,23 +32,39 @@ impl RoomStates {
     /// Applies the new room rules to the state of the next [`MOVED_AT_ONCE`] rooms, if a rule change is unfinished.
     pub(in crate::directory) fn continue_transition(&mut self, current: &Rules) {
         let Some(transition) = self.transition.take() else { return };
-        let (Transition { old, new, next }, rooms) = (&*transition, self.rooms.clone());
-        let mut rooms = rooms.range(next.clone()..).inspect(count_visit);
+        let Transition { old, new, next } = &*transition;
+        let (rooms, stubs) = (self.rooms.clone(), self.stubs.by_room.clone());
+        let mut rooms = rooms.range(next.clone()..).inspect(count_visit).peekable();
+        let mut stubs = stubs.range(next.clone()..).inspect(count_visit).peekable();
         let mut moved = 0;
-        while moved < MOVED_AT_ONCE
-            && let Some((name, room)) = rooms.next()
-        {
-            moved += 1;
+        let next = loop {
+            let names = [rooms.peek().map(|it| it.0), stubs.peek().map(|it| it.0)];
+            let next = names.into_iter().flatten().min();
+            let Some(name) = next.filter(|_| moved < MOVED_AT_ONCE) else { break next };
             let [old, new] = [old, new].map(|rules| rules.of_room(name));
-            if own_budget(old) != own_budget(new) {
-                self.resize_budget(old, room.bytes, 0);
-                self.resize_budget(new, 0, room.bytes);
-                moved += self.shares.move_room(name, old, new);
+            let is_moved = own_budget(old) != own_budget(new);
+            moved += 1 + if is_moved { self.shares.move_room(name, old, new) } else { 0 };
+            if let Some((_, room)) = rooms.next_if(|it| it.0 == name) {
+                if is_moved {
+                    self.resize_budget(old, room.bytes, 0);
+                    self.resize_budget(new, 0, room.bytes);
+                }
+                reindex(&mut self.by_age, name, room.expiry_ms(old), room.expiry_ms(new));
+            } else if let Some((_, stub)) = stubs.next() {
+                if is_moved {
+                    self.shares.set_archived(name, old, stub.bytes(), false);
+                    self.shares.set_archived(name, new, stub.bytes(), true);
+                }
+                reindex(
+                    &mut self.stubs.by_expiry,
+                    name,
+                    expiry_ms(stub, old),
+                    expiry_ms(stub, new),
+                );
             }
-            reindex(&mut self.by_age, name, room.expiry_ms(old), room.expiry_ms(new));
-        }
-        match rooms.next() {
-            Some((next, _)) => {
+        };
+        match next {
+            Some(next) => {
                 let (old, new, next) = (old.clone(), new.clone(), next.clone());
                 self.transition = Some(Arc::new(Transition { old, new, next }));
             }
@@ -73,8 +90,10 @@ impl RoomStates {
         // Comparing the rules' prefixes is enough: a room gets the same settings as the longest prefix that it matches
         // among the old and new rules.
         let mut prefixes = old.iter().chain(new.iter()).filter_map(|it| it.prefix.as_deref());
+        let firsts =
+            [self.rooms.get_min().map(|it| &it.0), self.stubs.by_room.get_min().map(|it| &it.0)];
         if (prefixes.any(differs) || old.top().state_age_ms != new.top().state_age_ms)
-            && let Some((first, _)) = self.rooms.get_min()
+            && let Some(first) = firsts.into_iter().flatten().min()
         {
             let (old, new, next) = (old.clone(), new.clone(), first.clone());
             self.transition = Some(Arc::new(Transition { old, new, next }));

@@ -16,16 +16,23 @@ impl RoomStates {
     #[must_use]
     pub fn largest(&self, limit: usize, subject: Option<&Subject>, rules: &Rules) -> StateRooms {
         let rooms = match subject {
-            None => largest(limit, self.rooms.iter().map(|(name, room)| (name, room.bytes))),
+            None => {
+                let archived = self.stubs.by_room.iter().map(|(name, stub)| (name, stub.bytes()));
+                largest(
+                    limit,
+                    self.rooms.iter().map(|(name, room)| (name, room.bytes)).chain(archived),
+                )
+            }
             Some(subject) => {
                 let held = self.shares.holdings(Unbounded).filter(|(it, _)| it.1 == *subject);
                 largest(limit, held.map(|((room, _), bytes)| (room, bytes)))
             }
         };
         let rooms = rooms.into_iter().map(|(Reverse(bytes), name)| {
-            let room = self.rooms.get(name).copied().unwrap_or_default();
+            let archived = || self.stub(name.as_str()).map_or(0, |stub| stub.spans[0].items);
+            let entries = self.rooms.get(name).map_or_else(archived, |room| room.entries);
             let limit = rules.of_room(name).room_state_bytes;
-            StateRoom::new(name.clone(), room.entries as u64, room.bytes as u64, limit as u64)
+            StateRoom::new(name.clone(), entries as u64, self.room_bytes(name) as u64, limit as u64)
                 .subject_bytes(subject.map(|_| bytes as u64))
         });
         let totals = self.shares.totals().filter(|(key, _)| subject.is_none_or(|it| key.0 == *it));
@@ -33,7 +40,9 @@ impl RoomStates {
             StateSubject::new(key.0.clone(), bytes as u64).prefix(key.1.clone())
         });
         let subjects: Vec<_> = subjects.collect();
-        StateRooms::new(rooms.collect(), self.len() as u64, self.bytes as u64)
+        let (entries, bytes) =
+            (self.len() + self.stubs.totals.items, self.bytes + self.stubs.totals.bytes);
+        StateRooms::new(rooms.collect(), entries as u64, bytes as u64)
             .subjects((!subjects.is_empty()).then_some(subjects))
     }
 }

@@ -1,18 +1,27 @@
 //! One version of a state entry, for a reader that must keep it after the state has moved on.
 
+use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use rollcall_shared::id::{Revision, RoomName, StateKey};
 use rollcall_shared::wire::{self, Encoding};
 
-use super::{Entry, KeyPrefixes, RoomStates, entry_bytes};
+use super::{Entry, KeyPrefixes, RoomStates, StoredEntry, entry_bytes};
 use crate::command::EntryId;
 
 /// An immutable version of a state entry. It shares its value with the state, and keeps nothing else alive.
-#[derive(Clone, Debug)]
-pub struct StateVersion(Arc<Entry>);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateVersion(pub(super) Arc<Entry>);
 
 impl StateVersion {
+    pub(in crate::directory) fn from_stored(stored: StoredEntry) -> Self {
+        Self(Arc::new(Entry::from_stored(stored, None)))
+    }
+
+    pub(in crate::directory) fn to_stored(&self) -> StoredEntry {
+        self.0.to_stored()
+    }
+
     /// The revision of the change that created this version.
     #[must_use]
     pub fn revision(&self) -> Revision {
@@ -43,7 +52,13 @@ impl RoomStates {
     /// The current version of an entry.
     #[must_use]
     pub fn version(&self, id: &EntryId) -> Option<StateVersion> {
-        self.entries.get(id).cloned().map(StateVersion)
+        let entry = if self.is_archived(&id.room) {
+            let mut rest = self.attached(&id.room, &Included(id.clone()));
+            rest.next().filter(|it| it.0 == id).map(|it| it.1)
+        } else {
+            self.entries.get(id)
+        };
+        entry.cloned().map(StateVersion)
     }
 
     /// The current versions of a room's entries whose keys are among `keys` and sort after `after`, in order. It

@@ -1,0 +1,263 @@
+//! The archiver, which runs on the leader or coordinator. It reads published states, and asks its driver for storage
+//! operations and log calls. It keeps nothing that a successor needs, and an outdated one is harmless.
+//!
+//! `plan` chooses the work, `work` takes one room through its stages, and `sweep` deletes unreferenced objects.
+
+mod plan;
+mod sweep;
+mod work;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::step::Op;
+use super::{Archived, Folder, Key, ObjectId};
+use crate::command::{Call, Called};
+use crate::directory::Users;
+use plan::Planner;
+use sweep::Sweeper;
+use work::Work;
+
+/// Moves data between memory and the archive. Call [`Archiver::poll`] until it returns `None` after every reply, and
+/// when the state or the time has changed. Both it and [`Archiver::handle`] may encode a large room or visit every
+/// stub, so they need a thread that may block.
+#[derive(Debug)]
+pub struct Archiver {
+    now_ms: u64,
+    /// A quarter of `erase_within_s`.
+    period_ms: u64,
+    /// The state of the generator for the names of folders and objects.
+    random: u64,
+    /// The folder that this archiver creates if there is none.
+    proposed: Folder,
+    /// The folder and round of the last polled state.
+    place: Option<(Folder, u32)>,
+    access: Access,
+    works: BTreeMap<Key, Work>,
+    /// The rooms whose last work failed, and when they may be tried again.
+    resting: BTreeMap<Key, u64>,
+    planner: Planner,
+    sweeper: Sweeper,
+    tasks: VecDeque<(TaskId, Task)>,
+    owners: BTreeMap<TaskId, Owner>,
+    next_task: u64,
+    notices: VecDeque<Notice>,
+}
+
+/// Identifies a task of one archiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TaskId(u64);
+
+/// An operation for the driver, which must answer it exactly once.
+#[derive(Clone, Debug)]
+pub enum Task {
+    /// Reads the object with this name.
+    Get(String),
+    /// Stores an object durably.
+    Put(String, Vec<u8>),
+    /// Deletes the object with this name.
+    Delete(String),
+    /// Lists the objects of a folder.
+    List(Folder),
+    /// Submits a call to the log.
+    Call(Call),
+}
+
+/// The result of a [`Task`].
+#[derive(Clone, Debug)]
+pub enum Reply {
+    /// The object was stored or deleted.
+    Done,
+    /// The object's content.
+    Bytes(Vec<u8>),
+    /// The folder's objects, in any order.
+    Listed(Vec<ObjectId>),
+    /// The call's result.
+    Called(Called),
+    /// The object does not exist.
+    Missing,
+    /// The task failed or timed out. It may still take effect.
+    Failed,
+}
+
+/// A problem for the server logs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// This stub's object is missing or corrupt.
+    Damaged(Archived),
+    /// The folder has an object of a later round, so this may be a copy of the cluster. Nothing was deleted.
+    RoundAhead(ObjectId),
+    /// The folder's marker cannot be read or written, so nothing is archived.
+    MarkerUnreadable(Folder),
+}
+
+/// Whether the storage is known to be the right one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    /// The marker is next read, or created, at this time.
+    Unknown {
+        retry_at_ms: u64,
+        has_failed: bool,
+    },
+    Checking {
+        has_failed: bool,
+    },
+    /// The marker was read, and is read again at this time.
+    Confirmed(Folder, u64),
+}
+
+/// The part of the archiver that awaits a task's reply.
+#[derive(Debug)]
+enum Owner {
+    ReadMarker(Folder),
+    WriteMarker(Folder),
+    ClaimFolder,
+    Work(Key),
+    Sweep,
+    Delete(ObjectId),
+}
+
+impl Archiver {
+    /// Creates the archiver of one term. `seed` must be random, because the names of objects derive from it.
+    #[must_use]
+    pub fn new(seed: u64, erase_within: Duration) -> Self {
+        Self {
+            now_ms: 0,
+            period_ms: u64::try_from(erase_within.as_millis() / 4).unwrap_or(u64::MAX),
+            random: seed,
+            proposed: Folder(seed),
+            place: None,
+            access: Access::Unknown { retry_at_ms: 0, has_failed: false },
+            works: BTreeMap::new(),
+            resting: BTreeMap::new(),
+            planner: Planner::default(),
+            sweeper: Sweeper::default(),
+            tasks: VecDeque::new(),
+            owners: BTreeMap::new(),
+            next_task: 0,
+            notices: VecDeque::new(),
+        }
+    }
+
+    /// The next task at `now_ms`, in Unix milliseconds. `users` is the newest published state.
+    pub fn poll(&mut self, now_ms: u64, users: &Users) -> Option<(TaskId, Task)> {
+        if self.tasks.is_empty() {
+            self.now_ms = now_ms;
+            self.place = users.archive.head.folder.map(|it| (it, users.archive.head.round));
+            self.settle(users);
+            if self.has_access(users) && !self.sweep(users) {
+                self.plan(users);
+            }
+        }
+        self.tasks.pop_front()
+    }
+
+    /// Handles the result of a task.
+    pub fn handle(&mut self, id: TaskId, reply: Reply) {
+        let Some(owner) = self.owners.remove(&id) else { return };
+        match (owner, reply) {
+            (Owner::ReadMarker(folder), Reply::Bytes(_)) => {
+                self.access = Access::Confirmed(folder, self.after(MARKER_MS));
+            }
+            (Owner::WriteMarker(folder), Reply::Done) => {
+                self.start(Owner::ClaimFolder, Task::Call(Op::Folder(folder).into()));
+            }
+            (Owner::ReadMarker(folder) | Owner::WriteMarker(folder), _) => {
+                if self.access == (Access::Checking { has_failed: false }) {
+                    self.notify(Notice::MarkerUnreadable(folder));
+                }
+                self.access =
+                    Access::Unknown { retry_at_ms: self.after(RETRY_MS), has_failed: true };
+            }
+            (Owner::ClaimFolder, _) => self.doubt_access(),
+            (Owner::Work(key), reply) => self.advance(key, reply),
+            (Owner::Sweep, reply) => self.advance_sweep(reply),
+            (Owner::Delete(id), reply) => self.handle_deleted(id, &reply),
+        }
+    }
+
+    /// The next problem to log.
+    pub fn poll_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    /// When this archiver last completed a sweep, in Unix milliseconds.
+    #[must_use]
+    pub const fn swept_at_ms(&self) -> Option<u64> {
+        self.sweeper.completed_at_ms
+    }
+
+    /// Whether the marker was read since the last failure. If not, reads it, or creates the folder.
+    fn has_access(&mut self, users: &Users) -> bool {
+        let folder = self.place.map(|it| it.0);
+        let (has_failed, is_due) = match self.access {
+            Access::Confirmed(confirmed, until_ms)
+                if folder == Some(confirmed)
+                    && (self.now_ms < until_ms || !users.uses_archive()) =>
+            {
+                return true;
+            }
+            Access::Confirmed(..) => (false, true),
+            Access::Checking { .. } => return false,
+            // An archive that was turned off only has garbage left, and this server may have no storage at all.
+            Access::Unknown { retry_at_ms, has_failed: true } if !users.uses_archive() => {
+                (true, retry_at_ms.saturating_add(self.period_ms) <= self.now_ms)
+            }
+            Access::Unknown { retry_at_ms, has_failed } => (has_failed, retry_at_ms <= self.now_ms),
+        };
+        match folder {
+            _ if !is_due => return false,
+            Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(folder.marker())),
+            None if users.uses_archive() => {
+                let folder = self.proposed;
+                let put = Task::Put(folder.marker(), Folder::MARKER.to_vec());
+                self.start(Owner::WriteMarker(folder), put);
+            }
+            None => return false,
+        }
+        self.access = Access::Checking { has_failed: has_failed || !users.uses_archive() };
+        false
+    }
+
+    /// Pauses all work until the marker has been read again.
+    const fn doubt_access(&mut self) {
+        self.access = Access::Unknown { retry_at_ms: self.after(RETRY_MS), has_failed: false };
+    }
+
+    fn start(&mut self, owner: Owner, task: Task) {
+        self.next_task += 1;
+        self.owners.insert(TaskId(self.next_task), owner);
+        self.tasks.push_back((TaskId(self.next_task), task));
+    }
+
+    fn notify(&mut self, notice: Notice) {
+        if self.notices.len() < NOTICES {
+            self.notices.push_back(notice);
+        }
+    }
+
+    const fn after(&self, delay_ms: u64) -> u64 {
+        self.now_ms.saturating_add(delay_ms)
+    }
+
+    /// A new name in the current folder and round.
+    fn next_id(&mut self) -> ObjectId {
+        let (folder, round) = self.place.expect("work starts only once there is a folder");
+        ObjectId { folder, round, number: self.next_random() }
+    }
+
+    /// SplitMix64, which repeats no value within 2⁶⁴ calls.
+    const fn next_random(&mut self) -> u64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+/// The pause after a failure.
+const RETRY_MS: u64 = 250;
+/// How long a marker that was read is trusted. A directory that was unmounted still accepts uploads.
+const MARKER_MS: u64 = 10_000;
+/// The most notices that wait for the driver.
+const NOTICES: usize = 64;

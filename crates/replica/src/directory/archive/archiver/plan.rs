@@ -1,0 +1,255 @@
+//! Chooses the archiver's next work. The orders that it needs are computed here from published states, so that writes
+//! maintain no index for them.
+
+use std::collections::{BTreeMap, BinaryHeap};
+
+use rollcall_shared::id::{Revision, RoomName};
+
+use super::Archiver;
+use crate::directory::archive::{Archived, Key, Kind, RoomKey};
+use crate::directory::{Movable, Rule, Rules, Users};
+use crate::fault::{Fault, planted};
+
+#[derive(Debug, Default)]
+pub(super) struct Planner {
+    /// The rooms whose state is archived next, by the prefix of their rule.
+    candidates: BTreeMap<Option<String>, Candidates>,
+    /// The progress of each running load at the last check.
+    loads: BTreeMap<Key, Option<u32>>,
+    next_check_ms: u64,
+    /// The running scan of all stubs, with the last one that it visited.
+    scan: Option<Option<Key>>,
+    scanned_at_ms: Option<u64>,
+    /// The rules that the last scan started with.
+    rules: Rules,
+    /// Whether work that a scan may have started has failed since.
+    pub(super) has_failed: bool,
+}
+
+#[derive(Debug, Default)]
+struct Candidates {
+    /// The best one is last.
+    rooms: Vec<(Rank, RoomName)>,
+    ranked_at_ms: u64,
+}
+
+/// Whether a room has members, and when its state last changed. The lowest is archived first.
+type Rank = (bool, u64);
+
+impl Archiver {
+    pub(super) fn plan(&mut self, users: &Users) {
+        if self.now_ms >= self.planner.next_check_ms {
+            self.planner.next_check_ms = self.after(CHECK_MS);
+            self.resting.retain(|_, until_ms| self.now_ms < *until_ms);
+            self.finish_abandoned_loads(users);
+        }
+        // Take one room of each budget in turn, so that a busy budget does not delay the others.
+        let rules: Vec<_> = users.rules().iter().filter(|rule| rule.is_archived()).collect();
+        let mut budgets: Vec<_> =
+            rules.iter().flat_map(|rule| [(*rule, Kind::State), (*rule, Kind::Messages)]).collect();
+        let first = (self.next_random() as usize).checked_rem(budgets.len()).unwrap_or(0);
+        budgets.rotate_left(first);
+        self.load_expiring(users);
+        self.scan(users);
+        while !budgets.is_empty() {
+            budgets.retain(|(rule, kind)| self.relieve(users, rule, *kind).is_some());
+        }
+    }
+
+    /// Starts archiving one room, if the budget is over three quarters full.
+    fn relieve(&mut self, users: &Users, rule: &Rule, kind: Kind) -> Option<()> {
+        let excess = users.fill(rule, kind).excess();
+        if excess == 0 || !self.has_capacity(WORKS) || excess <= self.pending(users, rule, kind).0 {
+            return None;
+        }
+        if kind == Kind::State {
+            let (name, room) = self.next_state(users, rule)?;
+            self.archive_state(users, &name, &room);
+        } else {
+            let (room, through) = users.messages().outside_window(rule).find(|(room, _)| {
+                let key = (room.clone(), kind);
+                self.may_archive(users, &key)
+                    && users.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
+            })?;
+            self.rewrite_messages(users, room, through);
+        }
+        Some(())
+    }
+
+    fn next_state(&mut self, users: &Users, rule: &Rule) -> Option<(RoomName, Movable)> {
+        let state = users.state();
+        if state.transition.is_some() || state.next_leaving().is_some() {
+            return None;
+        }
+        let mut candidates = self.planner.candidates.remove(&rule.prefix).unwrap_or_default();
+        // Ranking visits every room in memory, so its frequency falls with their number.
+        let pause_ms = (state.rooms() / RANKED_PER_MS) as u64;
+        let pause_ms = if candidates.rooms.is_empty() { pause_ms + 1 } else { 10 * pause_ms + 100 };
+        if self.now_ms.abs_diff(candidates.ranked_at_ms) >= pause_ms {
+            candidates = Candidates { rooms: self.rank(users, rule), ranked_at_ms: self.now_ms };
+        }
+        let next = std::iter::from_fn(|| candidates.rooms.pop()).find_map(|(rank, name)| {
+            let (current, room) = self.candidate(users, rule, &name)?;
+            (current <= rank).then_some((name, room))
+        });
+        self.planner.candidates.insert(rule.prefix.clone(), candidates);
+        next
+    }
+
+    fn rank(&self, users: &Users, rule: &Rule) -> Vec<(Rank, RoomName)> {
+        let prefix = rule.prefix.as_deref().unwrap_or_default();
+        let mut best = BinaryHeap::new();
+        for name in users.state().resident(prefix.strip_suffix('/').unwrap_or(prefix)) {
+            best.extend(self.candidate(users, rule, name).map(|(rank, _)| (rank, name)));
+            if best.len() > CANDIDATES {
+                best.pop();
+            }
+        }
+        best.into_sorted_vec().into_iter().rev().map(|(rank, name)| (rank, name.clone())).collect()
+    }
+
+    /// The rank of a room under `rule` whose state may be archived now.
+    fn candidate(&self, users: &Users, rule: &Rule, name: &RoomName) -> Option<(Rank, Movable)> {
+        let (room, key) = (users.state().movable(name)?, (RoomKey::from(name), Kind::State));
+        let idle_ms = rule.state_age_ms.map(|age_ms| room.changed_at_ms.saturating_add(age_ms));
+        let expires_soon =
+            idle_ms.into_iter().chain(room.first_ttl_ms).any(|it| it < self.after(STAYS_MS));
+        let is_eligible = !expires_soon
+            && users.rule_of(&key.0).prefix == rule.prefix
+            && self.may_archive(users, &key);
+        is_eligible.then(|| ((users.room_size(name) > 0, room.changed_at_ms), room))
+    }
+
+    /// Takes over the loads that made no progress since the last check.
+    fn finish_abandoned_loads(&mut self, users: &Users) {
+        let state = users.state().loading().map(|room| (RoomKey::from(room), Kind::State));
+        let messages = users.messages().loading().map(|room| (room.clone(), Kind::Messages));
+        let before = std::mem::take(&mut self.planner.loads);
+        for archived in state.chain(messages).filter_map(|key| users.stub(&key)) {
+            let (key, progress) = (archived.key(), archived.stub.loaded);
+            let is_abandoned =
+                before.get(&key) == Some(&progress) && !planted(Fault::LoadAbandoned);
+            if is_abandoned && self.is_free(&key) && self.has_capacity(2 * WORKS) {
+                self.load(archived);
+            }
+            self.planner.loads.insert(key, progress);
+        }
+    }
+
+    /// Loads the state in which something is about to expire, so that it does so with the usual events.
+    fn load_expiring(&mut self, users: &Users) {
+        let rooms = users.state().expiring(self.after(LEAD_MS)).take(SCANNED_AT_ONCE);
+        for key in rooms.map(|room| (RoomKey::from(room), Kind::State)) {
+            if !self.has_capacity(CHORES) {
+                return;
+            }
+            let archived = users.stub(&key).filter(|it| it.stub.loaded.is_none());
+            if let Some(archived) = archived.filter(|it| self.is_free(&key) && self.fits(users, it))
+            {
+                self.load(archived);
+            }
+        }
+    }
+
+    /// Visits the next stubs, to expire their messages, load them after the archive was turned off, or copy them.
+    fn scan(&mut self, users: &Users) {
+        let planner = &mut self.planner;
+        let period_ms = self.period_ms / 2;
+        let period_ms = if planner.has_failed { period_ms.min(CHECK_MS) } else { period_ms };
+        let is_due = planner.scanned_at_ms.is_none_or(|it| self.now_ms.abs_diff(it) >= period_ms);
+        if planner.scan.is_none() && is_due || planner.rules != *users.rules() {
+            (planner.scan, planner.scanned_at_ms) = (Some(None), Some(self.now_ms));
+            (planner.rules, planner.has_failed) = (users.rules().clone(), false);
+            planner.candidates.clear();
+        }
+        let Some(mut last) = planner.scan.take() else { return };
+        let mut stubs = users.archived_after(last.as_ref());
+        for _ in 0..SCANNED_AT_ONCE {
+            if !self.has_capacity(CHORES) {
+                break;
+            }
+            let Some(archived) = stubs.next() else { return };
+            last = Some(archived.key());
+            self.maintain(users, archived);
+        }
+        self.planner.scan = Some(last);
+    }
+
+    fn maintain(&mut self, users: &Users, archived: Archived) {
+        let (rule, stub) = (users.rule_of(&archived.room), &archived.stub);
+        if !self.is_free(&archived.key()) || stub.loaded.is_some() {
+            return;
+        }
+        let has_expired = stub.earliest_ms.saturating_add(rule.message_age_ms) < self.now_ms;
+        let is_too_large = stub.spans.iter().any(|span| span.bytes > rule.room_message_bytes);
+        if archived.kind == Kind::Messages && (has_expired || is_too_large || stub.has_evicted) {
+            self.rewrite_messages(users, archived.room, Revision(0));
+        } else if !rule.is_archived() && self.fits(users, &archived) {
+            self.load(archived);
+        } else if self.place.is_some_and(|(folder, _)| folder != stub.id.folder) {
+            self.copy(archived);
+        }
+    }
+
+    /// Whether the archiver's own load of an object leaves space for the loads of clients.
+    fn fits(&self, users: &Users, archived: &Archived) -> bool {
+        let rule = users.rule_of(&archived.room);
+        let fill = users.fill(rule, archived.kind);
+        let used = fill.used + self.pending(users, rule, archived.kind).1;
+        if rule.is_archived() {
+            used <= fill.limit - fill.limit / 16 * 3
+        } else {
+            used + archived.bytes() <= fill.limit
+        }
+    }
+
+    /// The bytes that the running works will remove from the budget of `rule`, and add to it.
+    fn pending(&self, users: &Users, rule: &Rule, kind: Kind) -> (usize, usize) {
+        let owner = |rule: &'_ Rule| match kind {
+            Kind::State => rule.state_bytes.and_then(|_| rule.prefix.clone()),
+            Kind::Messages => rule.message_bytes.and_then(|_| rule.prefix.clone()),
+        };
+        let (budget, works) = (owner(rule), self.works.iter());
+        let works =
+            works.filter(|(key, _)| key.1 == kind && owner(users.rule_of(&key.0)) == budget);
+        works.fold((0, 0), |sum, (_, work)| (sum.0 + work.freed, sum.1 + work.added))
+    }
+
+    fn may_archive(&self, users: &Users, key: &Key) -> bool {
+        self.is_free(key) && !users.archive.was_just_loaded(key, self.now_ms)
+    }
+
+    fn is_free(&self, key: &Key) -> bool {
+        !self.works.contains_key(key) && self.resting.get(key).is_none_or(|it| *it <= self.now_ms)
+    }
+
+    /// Whether another work may start. Making space has the higher limit, but chores always get a few works.
+    fn has_capacity(&self, limit: usize) -> bool {
+        let is_counted = |work: &&super::Work| (work.freed == 0) == (limit != WORKS);
+        let (count, bytes) = self
+            .works
+            .values()
+            .filter(is_counted)
+            .fold((0, 0), |sum, work| (sum.0 + 1, sum.1 + work.bytes));
+        count < limit && bytes < WORK_BYTES
+    }
+}
+
+/// The most rooms that are being archived at once.
+const WORKS: usize = 32;
+/// The most rooms that are being loaded, copied or expired at once.
+const CHORES: usize = 16;
+/// No further work of a sort starts while those that run hold this many bytes.
+const WORK_BYTES: usize = 16 << 20;
+/// The most rooms that one ranking keeps.
+const CANDIDATES: usize = 4096;
+/// A budget's rooms are ranked at most once in a millisecond per this many rooms in memory.
+const RANKED_PER_MS: usize = 200;
+/// The most stubs that one poll visits.
+const SCANNED_AT_ONCE: usize = 4096;
+/// How long a load may stall before the archiver takes it over.
+const CHECK_MS: u64 = 1000;
+/// State stays in memory if anything in it expires within this time.
+const STAYS_MS: u64 = 60_000;
+/// How long before an expiry archived state is loaded.
+const LEAD_MS: u64 = 5000;

@@ -1,0 +1,251 @@
+//! Takes one room through the stages of archiving, rewriting, copying or loading it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use rollcall_shared::id::{Revision, RoomName};
+
+use super::{Access, Archiver, Notice, Owner, RETRY_MS, Reply, Task};
+use crate::command::{Call, Called};
+use crate::directory::archive::object::{self, Timelines};
+use crate::directory::archive::step::{self, Op};
+use crate::directory::archive::{
+    Archived, Items, Key, Kind, Object, ObjectId, PART_ITEMS, REMOVED_AT_ONCE, Rewrite, RoomKey,
+    Span, Stub,
+};
+use crate::directory::{Movable, Users};
+use crate::fault::{Fault, planted};
+
+/// The archiver's work on one stub.
+#[derive(Debug)]
+pub(super) struct Work {
+    stage: Stage,
+    /// The object that the stub named when the work began.
+    began_with: Option<ObjectId>,
+    /// The bytes that the work removes from its budget, and those that it adds.
+    pub(super) freed: usize,
+    pub(super) added: usize,
+    /// The approximate memory that the work needs.
+    pub(super) bytes: usize,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Fetching(Archived, Purpose),
+    /// The call follows once the object is durable (A1).
+    Uploading(Call),
+    /// These calls follow the one in flight.
+    Submitting(VecDeque<Call>),
+    /// The work is done, and until this time the published state may not show that yet.
+    Settling(u64),
+}
+
+#[derive(Debug)]
+enum Purpose {
+    Load,
+    Copy,
+    Merge(Box<Merge>),
+}
+
+/// A rewrite that still lacks its new object.
+#[derive(Debug)]
+struct Merge {
+    rewrite: Rewrite,
+    copied: Timelines,
+    /// The bytes of public and direct messages that stay in memory.
+    staying: [usize; 2],
+}
+
+impl Archiver {
+    pub(super) fn archive_state(&mut self, users: &Users, name: &RoomName, room: &Movable) {
+        let (id, key) = (self.next_id(), RoomKey::from(name));
+        let (bytes, stub) =
+            object::encode(id, &key, &Items::State(users.state().stored_room(name)));
+        let last = users.messages().last_state_change(key.history());
+        let stub = Stub {
+            spans: [Span { items: room.entries, bytes: room.bytes, last }, Span::default()],
+            earliest_ms: room.first_ttl_ms.unwrap_or(u64::MAX),
+            latest_ms: room.changed_at_ms,
+            ..stub
+        };
+        let (call, key) = (Op::State(key.clone(), stub).into(), (key, Kind::State));
+        let stage = self.upload(&key, id, bytes, call);
+        let work = Work { stage, began_with: None, freed: room.bytes, added: 0, bytes: room.bytes };
+        self.works.insert(key, work);
+    }
+
+    /// Merges a room's oldest messages up to the revision `through` into its object, and applies the retention limits.
+    pub(super) fn rewrite_messages(&mut self, users: &Users, room: RoomKey, through: Revision) {
+        let (messages, rule) = (users.messages(), users.rule_of(&room));
+        let moved = messages.oldest(room.history(), through, REMOVED_AT_ONCE);
+        let (mut copied, mut staying) =
+            (Timelines::default(), messages.timeline_bytes(room.history()));
+        for stored in &moved {
+            copied[usize::from(stored.is_direct())].push(Arc::clone(stored));
+            staying[usize::from(stored.is_direct())] -= stored.bytes();
+        }
+        let key = (room.clone(), Kind::Messages);
+        let previous = users.stub(&key);
+        let rewrite = Rewrite {
+            room,
+            previous: previous.as_ref().map(|it| Stub::clone(&it.stub)),
+            through: moved.last().map_or(Revision(0), |it| it.message.revision),
+            copied: moved.len(),
+            as_of: users.revision(),
+            limits: (rule.message_age_ms, rule.room_message_bytes),
+            evicted: [None; 2],
+            stub: None,
+        };
+        let freed = moved.iter().map(|it| it.bytes()).sum();
+        let bytes = freed + previous.as_ref().map_or(0, Archived::bytes);
+        let began_with = previous.as_ref().map(Archived::id);
+        let mut merge = Box::new(Merge { rewrite, copied, staying });
+        let stage = match previous {
+            Some(it) if it.stub.latest_ms.saturating_add(rule.message_age_ms) >= self.now_ms => {
+                self.fetch(it, Purpose::Merge(merge))
+            }
+            expired => {
+                let ranges = |it: &Stub| {
+                    it.spans.map(|span| (span.items > 0).then_some((it.first, span.last)))
+                };
+                merge.rewrite.evicted = expired.map_or([None; 2], |it| ranges(&it.stub));
+                self.merge(*merge, None)
+            }
+        };
+        self.works.insert(key, Work { stage, began_with, freed, added: 0, bytes });
+    }
+
+    pub(super) fn load(&mut self, archived: Archived) {
+        let added = if archived.stub.loaded.is_none() { archived.bytes() } else { 0 };
+        self.begin_with_fetch(archived, Purpose::Load, added);
+    }
+
+    /// Copies an object of an earlier incarnation into the current folder.
+    pub(super) fn copy(&mut self, archived: Archived) {
+        self.begin_with_fetch(archived, Purpose::Copy, 0);
+    }
+
+    fn begin_with_fetch(&mut self, archived: Archived, purpose: Purpose, added: usize) {
+        let (key, began_with, bytes) = (archived.key(), Some(archived.id()), archived.bytes());
+        let stage = self.fetch(archived, purpose);
+        self.works.insert(key, Work { stage, began_with, freed: 0, added, bytes });
+    }
+
+    /// Handles the reply to a work's task.
+    pub(super) fn advance(&mut self, key: Key, reply: Reply) {
+        let Some(work) = self.works.remove(&key) else { return };
+        let stage = match (work.stage, reply) {
+            (Stage::Fetching(archived, purpose), Reply::Bytes(bytes)) => {
+                self.use_fetched(&archived, purpose, bytes).ok_or_else(|| self.damaged(archived))
+            }
+            (Stage::Fetching(archived, _), Reply::Missing) => Err(self.damaged(archived)),
+            (Stage::Uploading(call), Reply::Done) => Ok(self.submit(&key, [call].into())),
+            (Stage::Submitting(calls), Reply::Called(Called::Done)) => Ok(self.submit(&key, calls)),
+            (stage, _) => {
+                let is_confirmed = matches!(self.access, Access::Confirmed(..));
+                if is_confirmed && !matches!(stage, Stage::Submitting(_)) {
+                    self.doubt_access();
+                }
+                self.planner.has_failed |= work.freed == 0;
+                Err(RETRY_MS)
+            }
+        };
+        match stage {
+            Ok(stage) => _ = self.works.insert(key, Work { stage, ..work }),
+            Err(delay_ms) => _ = self.resting.insert(key, self.after(delay_ms)),
+        }
+    }
+
+    /// Ends the works whose result `users` shows.
+    pub(super) fn settle(&mut self, users: &Users) {
+        self.works.retain(|key, work| match work.stage {
+            Stage::Settling(until_ms) => {
+                self.now_ms < until_ms && users.stub(key).map(|it| it.id()) == work.began_with
+            }
+            _ => true,
+        });
+    }
+
+    /// Returns `None` if the bytes are corrupt.
+    fn use_fetched(
+        &mut self,
+        archived: &Archived,
+        purpose: Purpose,
+        bytes: Vec<u8>,
+    ) -> Option<Stage> {
+        let key = archived.key();
+        Some(match purpose {
+            Purpose::Load => {
+                let from = archived.stub.loaded.unwrap_or(0);
+                let calls = step::load_calls(archived.decode(&bytes).ok()?, Some(from), PART_ITEMS);
+                self.submit(&key, calls.collect())
+            }
+            Purpose::Copy => {
+                archived.check(&bytes).ok()?;
+                let to = self.next_id();
+                let call = Op::Move { key: key.clone(), from: archived.id(), to }.into();
+                self.upload(&key, to, bytes, call)
+            }
+            Purpose::Merge(merge) => self.merge(*merge, Some(&*archived.decode(&bytes).ok()?)),
+        })
+    }
+
+    fn merge(&mut self, merge: Merge, previous: Option<&Object>) -> Stage {
+        let Merge { mut rewrite, copied: mut timelines, staying } = merge;
+        let (age_ms, room_bytes) = rewrite.limits;
+        for (at, timeline) in timelines.iter_mut().enumerate() {
+            if let Some((object, stub)) = previous.zip(rewrite.previous.as_ref()) {
+                timeline
+                    .splice(..0, object.timelines[at].iter().take(stub.spans[at].items).cloned());
+            }
+            let mut bytes = staying[at] + timeline.iter().map(|it| it.bytes()).sum::<usize>();
+            let evicted = timeline.iter().take_while(|stored| {
+                let is_over = bytes > room_bytes;
+                bytes -= stored.bytes();
+                is_over || stored.message.sent_at_ms.saturating_add(age_ms) < self.now_ms
+            });
+            let count = evicted.count();
+            for revision in timeline.drain(..count).map(|it| it.message.revision) {
+                rewrite.evicted[at].get_or_insert((revision, revision)).1 = revision;
+            }
+        }
+        let key = (rewrite.room.clone(), Kind::Messages);
+        if timelines.iter().all(Vec::is_empty) {
+            return self.submit(&key, [Op::Messages(Box::new(rewrite)).into()].into());
+        }
+        let id = self.next_id();
+        let (bytes, stub) = object::encode_messages(id, &key.0, &timelines);
+        rewrite.stub = Some(stub);
+        self.upload(&key, id, bytes, Op::Messages(Box::new(rewrite)).into())
+    }
+
+    fn fetch(&mut self, archived: Archived, purpose: Purpose) -> Stage {
+        self.start(Owner::Work(archived.key()), Task::Get(archived.id().to_string()));
+        Stage::Fetching(archived, purpose)
+    }
+
+    fn upload(&mut self, key: &Key, id: ObjectId, bytes: Vec<u8>, call: Call) -> Stage {
+        self.start(Owner::Work(key.clone()), Task::Put(id.to_string(), bytes));
+        if planted(Fault::StubBeforeUpload) {
+            self.start(Owner::Work(key.clone()), Task::Call(call.clone()));
+        }
+        Stage::Uploading(call)
+    }
+
+    fn submit(&mut self, key: &Key, mut calls: VecDeque<Call>) -> Stage {
+        let Some(call) = calls.pop_front() else { return Stage::Settling(self.after(SETTLE_MS)) };
+        self.start(Owner::Work(key.clone()), Task::Call(call));
+        Stage::Submitting(calls)
+    }
+
+    /// Reports a damaged object, and returns how long its room is left alone.
+    fn damaged(&mut self, archived: Archived) -> u64 {
+        self.notify(Notice::Damaged(archived));
+        DAMAGED_MS
+    }
+}
+
+/// How long a published state may lag behind the result of a call.
+const SETTLE_MS: u64 = 500;
+/// The pause before a missing or corrupt object is fetched again.
+const DAMAGED_MS: u64 = 30_000;

@@ -1,0 +1,188 @@
+//! The encoding of objects. Everything here takes time in proportion to an object's size, so it runs outside the log.
+
+use std::fmt;
+use std::sync::Arc;
+
+use rollcall_shared::id::{Revision, StateKey};
+use serde::{Deserialize, Serialize};
+
+use super::{Archived, Key, Kind, ObjectId, RoomKey, SINCE, Span, Stub};
+use crate::Format;
+use crate::command::EntryId;
+use crate::directory::{MessageItem, StateVersion, StoredEntry, StoredMessage};
+use crate::format::encoded_bytes;
+
+/// A fetched and decoded object.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Object {
+    id: ObjectId,
+    key: Key,
+    /// Sorted by key.
+    pub(in crate::directory) entries: Vec<(EntryId, StateVersion)>,
+    /// The public and the direct messages, each oldest first.
+    pub(in crate::directory) timelines: Timelines,
+    bytes: usize,
+}
+
+pub(super) type Timelines = [Vec<Arc<StoredMessage>>; 2];
+
+/// The content of an object or of a part of it, as it is stored. Messages are newest first in each timeline, which is
+/// the order of loading (A5).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::directory) enum Items {
+    State(Vec<(StateKey, StoredEntry)>),
+    Messages(Vec<MessageItem>),
+}
+
+/// The error for stored bytes that differ from those that the stub describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Corrupt;
+
+impl fmt::Display for Corrupt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the object does not match its checksum")
+    }
+}
+
+impl std::error::Error for Corrupt {}
+
+impl Archived {
+    /// Verifies the size and checksum of fetched bytes.
+    ///
+    /// # Errors
+    /// The bytes are not those of this stub's object.
+    pub fn check(&self, bytes: &[u8]) -> Result<(), Corrupt> {
+        let Stub { size, checksum, .. } = *self.stub;
+        let matches = bytes.len() as u64 == size && crc32fast::hash(bytes) == checksum;
+        matches.then_some(()).ok_or(Corrupt)
+    }
+
+    /// Verifies and decodes fetched bytes.
+    ///
+    /// # Errors
+    /// The bytes are not those of this stub's object.
+    pub fn decode(&self, bytes: &[u8]) -> Result<Arc<Object>, Corrupt> {
+        self.check(bytes)?;
+        let (room, items) = read(bytes).filter(|it| it.0 == self.room).ok_or(Corrupt)?;
+        let (mut entries, mut timelines) = (Vec::new(), Timelines::default());
+        match (items, self.kind) {
+            (Items::State(items), Kind::State) => {
+                let room = room.name().ok_or(Corrupt)?;
+                let entry = |(key, stored)| (EntryId { room: room.clone(), key }, stored);
+                let items = items.into_iter().map(entry);
+                entries = items.map(|(id, it)| (id, StateVersion::from_stored(it))).collect();
+            }
+            (Items::Messages(items), Kind::Messages) => {
+                for stored in items.into_iter().rev().map(MessageItem::into_stored) {
+                    timelines[usize::from(stored.is_direct())].push(Arc::new(stored));
+                }
+            }
+            _ => return Err(Corrupt),
+        }
+        let bytes = entries.iter().map(|(id, version)| version.bytes(id));
+        let bytes = bytes.chain(timelines.iter().flatten().map(|it| it.bytes())).sum();
+        Ok(Arc::new(Object { id: self.id(), key: self.key(), entries, timelines, bytes }))
+    }
+}
+
+impl Object {
+    /// The object's name.
+    #[must_use]
+    pub const fn id(&self) -> ObjectId {
+        self.id
+    }
+
+    /// The approximate memory usage in bytes.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(in crate::directory) const fn key(&self) -> &Key {
+        &self.key
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.entries.len() + self.timelines[0].len() + self.timelines[1].len()
+    }
+
+    /// Up to `most` items from position `from` on that fit into one log entry.
+    pub(super) fn part(&self, from: usize, most: usize) -> Items {
+        fn take<T: Serialize>(items: impl Iterator<Item = T>) -> Vec<T> {
+            let mut bytes = 0;
+            let fits = |(at, item): &(usize, T)| {
+                bytes += encoded_bytes(item);
+                *at == 0 || bytes <= PART_BYTES
+            };
+            items.enumerate().take_while(fits).map(|it| it.1).collect()
+        }
+        if self.key.1 == Kind::State {
+            let entries = self.entries.iter().skip(from).take(most);
+            return Items::State(take(entries.map(|(id, it)| (id.key.clone(), it.to_stored()))));
+        }
+        Items::Messages(take(
+            newest_first(&self.timelines).skip(from).take(most).map(|it| MessageItem::new(it)),
+        ))
+    }
+}
+
+impl Items {
+    pub(super) const fn len(&self) -> usize {
+        match self {
+            Self::State(entries) => entries.len(),
+            Self::Messages(messages) => messages.len(),
+        }
+    }
+}
+
+/// Encodes a room's messages, and returns the object with its stub.
+pub(super) fn encode_messages(
+    id: ObjectId,
+    room: &RoomKey,
+    timelines: &Timelines,
+) -> (Vec<u8>, Stub) {
+    let items = Items::Messages(newest_first(timelines).map(|it| MessageItem::new(it)).collect());
+    let spans = timelines.each_ref().map(|timeline| Span {
+        items: timeline.len(),
+        bytes: timeline.iter().map(|it| it.bytes()).sum(),
+        last: timeline.last().map_or(Revision(0), |it| it.message.revision),
+    });
+    let times = || timelines.iter().flatten().map(|it| it.message.sent_at_ms);
+    let (earliest_ms, latest_ms) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
+    let first = timelines[0].first().map_or(Revision(0), |it| it.message.revision);
+    let (bytes, stub) = encode(id, room, &items);
+    (bytes, Stub { spans, first, earliest_ms, latest_ms, ..stub })
+}
+
+/// Encodes an object. The caller adds the totals and times to the stub.
+pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> (Vec<u8>, Stub) {
+    let encodable = "format 6 encodes every object";
+    let head = Format::FIRST.write(&SINCE, MAGIC.to_vec()).expect(encodable);
+    let bytes = SINCE.write(&(room, items), head).expect(encodable);
+    let stub = Stub {
+        id,
+        checksum: crc32fast::hash(&bytes),
+        size: bytes.len() as u64,
+        spans: Default::default(),
+        first: Revision(0),
+        earliest_ms: 0,
+        latest_ms: 0,
+        loaded: None,
+        has_evicted: false,
+    };
+    (bytes, stub)
+}
+
+fn read(bytes: &[u8]) -> Option<(RoomKey, Items)> {
+    let (format, rest) = Format::FIRST.read::<Format>(bytes.strip_prefix(MAGIC)?).ok()?;
+    let (content, rest) = format.read(rest).ok()?;
+    ((SINCE..=Format::NEWEST).contains(&format) && rest.is_empty()).then_some(content)
+}
+
+fn newest_first(timelines: &Timelines) -> impl Iterator<Item = &Arc<StoredMessage>> {
+    timelines[0].iter().rev().chain(timelines[1].iter().rev())
+}
+
+const MAGIC: &[u8] = b"RCOB";
+/// The most encoded bytes of items in one part: 256 KiB, less space for the rest of the log entry.
+const PART_BYTES: usize = 255 << 10;

@@ -1,0 +1,258 @@
+//! The archive's steps in the log. Each names the state that it was planned for, and changes nothing in any other, so a
+//! late or duplicate step is harmless. No step takes a revision or causes an event.
+//!
+//! The order of variants and fields is part of the stored format.
+
+use std::sync::Arc;
+
+use rollcall_shared::id::Revision;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Archived, Blocked, Folder, Head, Items, Key, Kind, Object, ObjectId, Obstacle, RoomKey, Stub,
+};
+use crate::command::{Call, Called};
+use crate::directory::Users;
+use crate::fault::{Fault, planted};
+
+/// A change to the archive, as [`Call::Archive`] carries it. Its result is [`Called::Done`], [`Called::Conflict`] if it
+/// is outdated, or [`Called::Blocked`] if it should be repeated later.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Step(Arc<Op>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Op {
+    /// Gives this incarnation its folder, whose marker is stored.
+    Folder(Folder),
+    /// Ends this round of this folder.
+    Round(Folder, u32),
+    Suspend {
+        backup: u64,
+        for_ms: u64,
+    },
+    /// Replaces a room's state by a stub, whose last revision is that of the room's last state change.
+    State(RoomKey, Stub),
+    Messages(Box<Rewrite>),
+    /// Delivers an object's items from position `from` on.
+    Load {
+        key: Key,
+        id: ObjectId,
+        from: u32,
+        items: Items,
+        is_last: bool,
+    },
+    /// Points a stub at a copy of its object.
+    Move {
+        key: Key,
+        from: ObjectId,
+        to: ObjectId,
+    },
+    /// Drops the stub of a lost object.
+    Discard(Key, ObjectId),
+}
+
+/// Replaces a room's message stub and its oldest messages in memory by a new stub.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::directory) struct Rewrite {
+    pub(in crate::directory) room: RoomKey,
+    pub(in crate::directory) previous: Option<Stub>,
+    /// The `copied` messages up to this revision were copied from memory, at the revision `as_of`.
+    pub(in crate::directory) through: Revision,
+    pub(in crate::directory) copied: usize,
+    pub(in crate::directory) as_of: Revision,
+    /// The `message_age_ms` and `room_message_bytes` that were applied.
+    pub(in crate::directory) limits: (u64, usize),
+    /// The first and last public and direct message that those limits evicted.
+    pub(in crate::directory) evicted: [Option<(Revision, Revision)>; 2],
+    /// `None` if no message remains.
+    pub(in crate::directory) stub: Option<Stub>,
+}
+
+/// The call that suspends sweeps for `for_ms` on behalf of one backup. It replaces that backup's earlier calls, so 0
+/// ends the suspension. Its result is [`Called::Full`] while too many backups run.
+#[must_use]
+pub fn suspend_sweeps(backup: u64, for_ms: u64) -> Call {
+    Op::Suspend { backup, for_ms }.into()
+}
+
+impl Archived {
+    /// The call that drops this stub, and so the data of its object.
+    #[must_use]
+    pub fn discard(&self) -> Call {
+        Op::Discard(self.key(), self.id()).into()
+    }
+}
+
+impl From<Op> for Call {
+    fn from(op: Op) -> Self {
+        Self::Archive(Step(Arc::new(op)))
+    }
+}
+
+impl Step {
+    /// Whether the step carries a part of an object, and so is as large as a client's write.
+    pub(crate) fn is_load(&self) -> bool {
+        matches!(*self.0, Op::Load { .. })
+    }
+
+    /// Whether the step carries or removes messages or state values.
+    pub(crate) fn needs_erasure(&self) -> bool {
+        !matches!(*self.0, Op::Folder(_) | Op::Round(..) | Op::Suspend { .. } | Op::Move { .. })
+    }
+}
+
+/// The calls that load `object` from position `next` on, in parts of at most `most` items.
+pub(super) fn load_calls(
+    object: Arc<Object>,
+    mut next: Option<u32>,
+    most: usize,
+) -> impl Iterator<Item = Call> + Send {
+    std::iter::from_fn(move || {
+        let from = next.take()?;
+        let items = object.part(from as usize, most);
+        let end = from as usize + items.len();
+        next = u32::try_from(end).ok().filter(|_| end < object.len());
+        let (key, id, is_last) = (object.key().clone(), object.id(), next.is_none());
+        Some(Op::Load { key, id, from, items, is_last }.into())
+    })
+}
+
+impl Users {
+    /// Applies [`Call::Archive`].
+    pub(in crate::directory) fn apply_archive(&mut self, step: &Step, at_ms: u64) -> Called {
+        let called = self.apply_op(&step.0, at_ms).unwrap_or(Called::Conflict);
+        if called == Called::Done {
+            self.head_mut().steps += 1;
+        }
+        called
+    }
+
+    /// Returns `None` if the step is outdated.
+    fn apply_op(&mut self, op: &Op, at_ms: u64) -> Option<Called> {
+        let head = Arc::clone(&self.archive.head);
+        match op {
+            Op::Folder(folder) => {
+                require(head.folder.is_none() && !head.old_folders.contains(folder))?;
+                self.head_mut().folder = Some(*folder);
+            }
+            Op::Round(folder, round) => {
+                require((head.folder, head.round) == (Some(*folder), *round))?;
+                require(!head.is_suspended(at_ms))?;
+                let (round, head) = (round.checked_add(1)?, self.head_mut());
+                (head.round, head.round_at_ms) = (round, at_ms);
+            }
+            Op::Suspend { backup, for_ms } => return Some(self.suspend(*backup, *for_ms, at_ms)),
+            Op::State(room, stub) => {
+                require(head.accepts(stub.id))?;
+                self.archive_state(room, stub)?;
+            }
+            Op::Messages(rewrite) => {
+                require(rewrite.stub.as_ref().is_none_or(|it| head.accepts(it.id)))?;
+                require(self.messages_mut().rewrite(rewrite))?;
+            }
+            Op::Load { key, id, from, items, is_last } => {
+                // Another server has finished the load.
+                let Some(archived) = self.stub(key) else { return Some(Called::Done) };
+                require(archived.id() == *id || planted(Fault::PartOfOtherObject))?;
+                return self.load_part(&archived, *from, items, *is_last, at_ms);
+            }
+            Op::Move { key, from, to } => {
+                let archived = self.stub(key).filter(|it| it.id() == *from && head.accepts(*to))?;
+                self.set_stub(key, Stub { id: *to, ..Stub::clone(&archived.stub) });
+            }
+            Op::Discard(key, id) => {
+                let archived = self.stub(key).filter(|it| it.id() == *id)?;
+                return self.discard(archived);
+            }
+        }
+        Some(Called::Done)
+    }
+
+    fn head_mut(&mut self) -> &mut Head {
+        Arc::make_mut(&mut self.archive.head)
+    }
+
+    fn suspend(&mut self, backup: u64, for_ms: u64, at_ms: u64) -> Called {
+        let backups = &self.archive.head.backups;
+        let mut backups: Vec<_> =
+            backups.iter().copied().filter(|it| it.0 != backup && at_ms < it.1).collect();
+        backups.extend((for_ms > 0).then_some((backup, at_ms.saturating_add(for_ms))));
+        if backups.len() > BACKUPS {
+            return Called::Full;
+        }
+        self.head_mut().backups = backups;
+        Called::Done
+    }
+
+    fn archive_state(&mut self, room: &RoomKey, stub: &Stub) -> Option<()> {
+        let name = room.name().filter(|name| self.rules().of_room(name).is_archived())?;
+        let (span, changed) = (stub.spans[0], self.messages().last_state_change(room.history()));
+        require(self.state().holds_exactly(&name, span) && stub.loaded.is_none())?;
+        require(changed == span.last || planted(Fault::StaleCopyArchived))?;
+        self.set_stub(&(room.clone(), Kind::State), stub.clone());
+        self.state_mut().0.remove_hidden(&name);
+        Some(())
+    }
+
+    fn load_part(
+        &mut self,
+        archived: &Archived,
+        from: u32,
+        items: &Items,
+        is_last: bool,
+        at_ms: u64,
+    ) -> Option<Called> {
+        let (key, room) = (archived.key(), &archived.room);
+        let loaded = archived.stub.loaded.unwrap_or(0);
+        let end = from.checked_add(u32::try_from(items.len()).ok()?)?;
+        if end <= loaded {
+            return Some(Called::Done);
+        }
+        require(from == loaded)?;
+        if archived.stub.loaded.is_none() && !self.has_space_for(archived) {
+            let by = Obstacle::budget(archived.kind);
+            return Some(Called::Blocked(Blocked { room: room.clone(), by }));
+        }
+        let stub = Stub { loaded: Some(end), ..Stub::clone(&archived.stub) };
+        match (items, archived.kind) {
+            (Items::State(entries), Kind::State) => {
+                let name = room.name()?;
+                let (state, rules) = self.state_mut();
+                state.set_stub(&name, stub, rules);
+                state.insert_hidden(&name, entries);
+                if is_last {
+                    state.reveal(&name, rules);
+                    self.messages_mut().set_archived_state(room.history(), 0, true);
+                }
+            }
+            (Items::Messages(messages), Kind::Messages) => {
+                self.messages_mut().load(room.history(), stub, messages);
+            }
+            _ => return None,
+        }
+        if self.stub(&key).is_none() {
+            self.archive.note_load(key, at_ms);
+        }
+        Some(Called::Done)
+    }
+
+    fn discard(&mut self, Archived { room, kind, .. }: Archived) -> Option<Called> {
+        if kind == Kind::Messages {
+            self.messages_mut().evict_archived(room.history(), [true; 2]);
+            return Some(Called::Done);
+        }
+        let (name, (state, rules)) = (room.name()?, self.state_mut());
+        if !state.discard(&name, rules) {
+            return Some(Called::Blocked(Blocked { room, by: Obstacle::Stub }));
+        }
+        self.messages_mut().set_archived_state(room.history(), 0, false);
+        Some(Called::Done)
+    }
+}
+
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
+
+/// The most backups that can suspend sweeps at once.
+const BACKUPS: usize = 16;

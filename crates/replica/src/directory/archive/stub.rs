@@ -1,0 +1,273 @@
+//! The names of folders and objects, and the stub that stands for an object in the replicated state.
+//!
+//! The order of variants and fields is part of the stored format.
+
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use rollcall_shared::id::{Revision, RoomName};
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+/// The randomly named folder to which one cluster incarnation writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Folder(pub u64);
+
+/// The name of an immutable object. It is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectId {
+    /// The folder that holds the object.
+    pub folder: Folder,
+    /// The round in which the object was written.
+    pub round: u32,
+    pub(super) number: u64,
+}
+
+/// What an object holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Kind {
+    /// The whole state of a room.
+    State,
+    /// The older messages of a room, including direct ones.
+    Messages,
+}
+
+/// Identifies a room by the prefix of its members' names. Unlike a [`RoomName`], it also exists for names such as
+/// `docs//ann`, whose messages fill a budget like any others.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct RoomKey(SmolStr);
+
+/// Identifies a stub.
+pub(in crate::directory) type Key = (RoomKey, Kind);
+
+/// The replicated description of an object.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::directory) struct Stub {
+    pub(in crate::directory) id: ObjectId,
+    /// The CRC-32 and the length of the stored bytes.
+    pub(in crate::directory) checksum: u32,
+    pub(in crate::directory) size: u64,
+    /// The state entries or public messages, and the direct messages, that only the object holds.
+    pub(in crate::directory) spans: [Span; 2],
+    /// The revision of the oldest public message.
+    pub(in crate::directory) first: Revision,
+    /// When the first `ttl_s` ends, or the oldest message was sent, in Unix milliseconds.
+    pub(in crate::directory) earliest_ms: u64,
+    /// When the state last changed, or the newest message was sent, in Unix milliseconds.
+    pub(in crate::directory) latest_ms: u64,
+    /// The number of the object's items that the log has delivered, while it is being loaded.
+    pub(in crate::directory) loaded: Option<u32>,
+    /// Whether the object holds evicted messages, which must be erased.
+    pub(in crate::directory) has_evicted: bool,
+}
+
+/// The totals of some items of an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::directory) struct Span {
+    pub(in crate::directory) items: usize,
+    /// The bytes that the items count against a budget.
+    pub(in crate::directory) bytes: usize,
+    /// No item has a later revision. 0 if there are none.
+    pub(in crate::directory) last: Revision,
+}
+
+/// A room's stub, as a server needs it to fetch the object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Archived {
+    /// The room whose data is archived.
+    pub room: RoomKey,
+    /// What the object holds.
+    pub kind: Kind,
+    pub(in crate::directory) stub: Arc<Stub>,
+}
+
+/// The totals of the stubs of one kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::directory) struct Totals {
+    pub(in crate::directory) objects: usize,
+    pub(in crate::directory) items: usize,
+    pub(in crate::directory) bytes: usize,
+    pub(super) size: u64,
+    by_folder: OrdMap<Folder, usize>,
+}
+
+impl Folder {
+    /// The content of a folder's marker object.
+    pub const MARKER: &[u8] = b"Rollcall archive\n";
+
+    /// The name of the object that proves that the storage is the right one.
+    #[must_use]
+    pub fn marker(self) -> String {
+        format!("{self}/marker")
+    }
+}
+
+impl fmt::Display for Folder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for Folder {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        u64::from_str_radix(text, 16).map(Self)
+    }
+}
+
+impl ObjectId {
+    /// The id of the object with this name, or `None` if the archiver does not write such names.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let folder = name.split_once('/')?.0.parse().ok()?;
+        let (round, number) = name.rsplit_once('/')?.1.split_once('-')?;
+        let (round, number) = (round.parse().ok()?, u64::from_str_radix(number, 16).ok()?);
+        Some(Self { folder, round, number }).filter(|id| id.to_string() == name)
+    }
+
+    /// The same name in another folder.
+    #[must_use]
+    pub const fn in_folder(self, folder: Folder) -> Self {
+        Self { folder, ..self }
+    }
+}
+
+/// The object's name in the storage. A folder has 256 subdirectories, because file systems slow down in large ones.
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { folder, round, number } = self;
+        write!(f, "{folder}/{:02x}/{round}-{number:016x}", number % 256)
+    }
+}
+
+impl RoomKey {
+    pub(in crate::directory) fn new(history: &str) -> Self {
+        Self(history.into())
+    }
+
+    /// The key of the room's message history.
+    pub(in crate::directory) fn history(&self) -> &str {
+        &self.0
+    }
+
+    /// The room's name as text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        self.0.strip_suffix('/').unwrap_or(&self.0)
+    }
+
+    /// The room's name, if it is a valid one.
+    #[must_use]
+    pub fn name(&self) -> Option<RoomName> {
+        RoomName::reserved(self.0.strip_suffix('/')?).ok()
+    }
+}
+
+impl From<&RoomName> for RoomKey {
+    fn from(room: &RoomName) -> Self {
+        Self::new(room.prefix().as_str())
+    }
+}
+
+impl From<String> for RoomKey {
+    fn from(history: String) -> Self {
+        Self::new(&history)
+    }
+}
+
+impl From<RoomKey> for String {
+    fn from(room: RoomKey) -> Self {
+        room.history().to_owned()
+    }
+}
+
+impl fmt::Display for RoomKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl Stub {
+    pub(in crate::directory) const fn bytes(&self) -> usize {
+        self.spans[0].bytes + self.spans[1].bytes
+    }
+
+    const fn items(&self) -> usize {
+        self.spans[0].items + self.spans[1].items
+    }
+
+    pub(in crate::directory) const fn is_empty(&self) -> bool {
+        self.items() == 0
+    }
+
+    /// Whether the object holds a public message below revision `before`.
+    pub(in crate::directory) fn has_public_before(&self, before: Option<Revision>) -> bool {
+        self.spans[0].items > 0 && before.is_none_or(|before| self.first < before)
+    }
+}
+
+impl Archived {
+    pub(in crate::directory) fn new(room: RoomKey, kind: Kind, stub: &Arc<Stub>) -> Self {
+        Self { room, kind, stub: Arc::clone(stub) }
+    }
+
+    pub(in crate::directory) fn key(&self) -> Key {
+        (self.room.clone(), self.kind)
+    }
+
+    /// The object's name.
+    #[must_use]
+    pub fn id(&self) -> ObjectId {
+        self.stub.id
+    }
+
+    /// The object's stored size in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.stub.size
+    }
+
+    /// The bytes that the archived data would count against its budget.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.stub.bytes()
+    }
+
+    /// The number of archived state entries or messages.
+    #[must_use]
+    pub fn items(&self) -> usize {
+        self.stub.items()
+    }
+
+    /// Whether the log has delivered a part of the object.
+    #[must_use]
+    pub fn is_loading(&self) -> bool {
+        self.stub.loaded.is_some()
+    }
+}
+
+impl Totals {
+    pub(in crate::directory) fn replace(&mut self, old: Option<&Stub>, new: Option<&Stub>) {
+        if let Some(new) = new {
+            (self.objects, self.size) = (self.objects + 1, self.size + new.size);
+            (self.items, self.bytes) = (self.items + new.items(), self.bytes + new.bytes());
+            *self.by_folder.entry(new.id.folder).or_default() += 1;
+        }
+        if let Some(old) = old {
+            (self.objects, self.size) = (self.objects - 1, self.size - old.size);
+            (self.items, self.bytes) = (self.items - old.items(), self.bytes - old.bytes());
+            if let Some(count @ 2..) = self.by_folder.remove(&old.id.folder) {
+                self.by_folder.insert(old.id.folder, count - 1);
+            }
+        }
+    }
+
+    pub(super) fn objects_in(&self, folder: Folder) -> usize {
+        self.by_folder.get(&folder).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,270 @@
+//! What the archive requires of a client's write: that the data it changes is in memory, and that it fits.
+//!
+//! The order of variants and fields is part of the stored format.
+
+use std::collections::BTreeSet;
+
+use rollcall_shared::id::{Revision, RoomName, Username};
+use rollcall_shared::meta::Data;
+use serde::{Deserialize, Serialize};
+
+use super::{Archived, Kind, RoomKey};
+use crate::command::{Call, Commit, Publication, Write};
+use crate::directory::{Rule, StoredMessage, Users, room_of};
+use crate::fault::{Fault, planted};
+
+/// A refusal that changes nothing. A session stores no result for it, and it uses no idempotency key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Blocked {
+    /// The room that caused the refusal.
+    pub room: RoomKey,
+    /// The cause.
+    pub by: Obstacle,
+}
+
+/// Why the archive refused a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The write needs data that must be loaded first.
+    Stub,
+    /// The room's `state_bytes` has no space until more state is archived.
+    StateBudget,
+    /// The room's `message_bytes` has no space until more messages are archived.
+    MessageBudget,
+    /// The room's `archive_bytes` is used up.
+    ArchiveBytes,
+    /// The commit's subject holds more of `archive_bytes` than is still free.
+    ArchiveShare,
+    /// The state that the commit must load is too large for the room's `state_bytes`.
+    LoadBytes,
+}
+
+/// The stored data that a write reads or adds.
+#[derive(Debug, Default)]
+pub struct Footprint<'a> {
+    commit: Option<&'a Commit>,
+    published: &'a [Publication],
+    /// A stored message of a member: the name whose room retains it, and its data.
+    sent: Option<(&'a Username, &'a Data)>,
+    /// The message that is edited or deleted, and its new data.
+    changed: Option<(&'a RoomName, Revision, Option<&'a Data>)>,
+}
+
+/// How full a budget is, including the space that loads have reserved.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::directory) struct Fill {
+    pub(in crate::directory) used: usize,
+    pub(in crate::directory) limit: usize,
+}
+
+impl Obstacle {
+    /// Whether the write should wait and be submitted again.
+    #[must_use]
+    pub const fn is_temporary(self) -> bool {
+        matches!(self, Self::Stub | Self::StateBudget | Self::MessageBudget)
+    }
+
+    pub(super) const fn budget(kind: Kind) -> Self {
+        match kind {
+            Kind::State => Self::StateBudget,
+            Kind::Messages => Self::MessageBudget,
+        }
+    }
+}
+
+impl Fill {
+    /// The bytes that the archiver must move to leave the budget three quarters full.
+    pub(in crate::directory) const fn excess(self) -> usize {
+        self.used.saturating_sub(self.limit - self.limit / 4)
+    }
+
+    /// Whether a write must wait for the archiver. Without an excess it would wait forever, so it may then overfill.
+    pub(in crate::directory) const fn lacks(self, added: usize) -> bool {
+        self.excess() > 0 && self.used + added > self.limit
+    }
+}
+
+impl Users {
+    /// The objects that must be loaded before a write can apply.
+    pub fn archived_for<'a>(&self, write: impl Into<Footprint<'a>>) -> Vec<Archived> {
+        if !self.messages().has_stubs() {
+            return Vec::new();
+        }
+        let Footprint { commit, changed, .. } = write.into();
+        let message = changed.and_then(|(room, revision, _)| self.archived_message(room, revision));
+        commit.into_iter().flat_map(|it| self.archived_for_commit(it)).chain(message).collect()
+    }
+
+    fn archived_for_commit(&self, commit: &Commit) -> impl Iterator<Item = Archived> {
+        let conditions = commit.conditions.iter().filter(|_| !planted(Fault::ConditionIgnoresStub));
+        let ids = conditions.map(|it| &it.0).chain(commit.changes.iter().map(|it| &it.0));
+        let rooms: BTreeSet<_> = ids.map(|id| &id.room).collect();
+        rooms.into_iter().filter_map(|room| {
+            Some(Archived::new(room.into(), Kind::State, self.state().stub(room.as_str())?))
+        })
+    }
+
+    /// The number of rooms with `archive_bytes` in which a write stores the first state or message in memory. Each
+    /// causes an upload later.
+    pub fn new_rooms<'a>(&self, write: impl Into<Footprint<'a>>) -> usize {
+        if !self.rules().has_archive() {
+            return 0;
+        }
+        let write = write.into();
+        let changed = write.commit.into_iter().flat_map(|it| &it.changes).map(|it| &it.0.room);
+        let state = changed.filter(|room| self.state().room_bytes(room) == 0).map(RoomKey::from);
+        let messages = write.messages().filter(|(key, _)| !self.messages().has_in_memory(key));
+        let rooms: BTreeSet<_> = state.chain(messages.map(|it| RoomKey::new(it.0))).collect();
+        rooms.iter().filter(|room| self.rule_of(room).is_archived()).count()
+    }
+
+    /// Refuses a commit that reads or changes archived state.
+    pub(in crate::directory) fn check_stubs(&self, commit: &Commit) -> Result<(), Blocked> {
+        if !self.messages().has_stubs() {
+            return Ok(());
+        }
+        let needed: Vec<_> = self.archived_for_commit(commit).collect();
+        let mut budgets: Vec<(&Rule, usize, usize)> = Vec::new();
+        for archived in &needed {
+            let (owner, limit) = self.rules().state_budget(self.rule_of(&archived.room));
+            let at =
+                budgets.iter().position(|it| it.0.prefix == owner.prefix).unwrap_or_else(|| {
+                    budgets.push((owner, 0, 0));
+                    budgets.len() - 1
+                });
+            let (_, rooms, bytes) = &mut budgets[at];
+            (*rooms, *bytes) = (*rooms + 1, *bytes + archived.bytes());
+            // Without `archive_bytes`, nothing will make space.
+            let is_stuck = !owner.is_archived()
+                && archived.stub.loaded.is_none()
+                && !self.has_space_for(archived);
+            if is_stuck || *rooms > 1 && *bytes > limit / 2 {
+                return Err(Blocked { room: archived.room.clone(), by: Obstacle::LoadBytes });
+            }
+        }
+        let first = needed.into_iter().next();
+        first.map_or(Ok(()), |it| Err(Blocked { room: it.room, by: Obstacle::Stub }))
+    }
+
+    /// Refuses a write that changes an archived message, or whose messages do not fit.
+    pub(in crate::directory) fn check_messages<'a>(
+        &self,
+        write: impl Into<Footprint<'a>>,
+    ) -> Result<(), Blocked> {
+        if !self.uses_archive() {
+            return Ok(());
+        }
+        let write = write.into();
+        if let Some((room, revision, data)) = write.changed {
+            if self.archived_message(room, revision).is_some() {
+                return Err(Blocked { room: room.into(), by: Obstacle::Stub });
+            }
+            let sizes = self.messages().find(room, revision).zip(data);
+            let added = sizes.map_or(0, |(old, new)| {
+                new.as_str().len().saturating_sub(old.message.data.as_str().len())
+            });
+            self.check_message_space(room.prefix().as_str(), added)?;
+        }
+        let mut budgets: Vec<(&Rule, &str, usize)> = Vec::new();
+        for (key, bytes) in write.messages() {
+            let rule = self.rules().of_history(key);
+            match budgets.iter_mut().find(|it| std::ptr::eq(it.0, rule)) {
+                Some(budget) => budget.2 += bytes,
+                None if rule.is_archived() => budgets.push((rule, key, bytes)),
+                None => {}
+            }
+        }
+        budgets.into_iter().try_for_each(|(_, key, added)| self.check_message_space(key, added))
+    }
+
+    fn check_message_space(&self, key: &str, added: usize) -> Result<(), Blocked> {
+        let rule = self.rules().of_history(key);
+        let by = match rule.archive_limit().filter(|_| added > 0) {
+            Some(limit) if self.archive_used(rule) >= limit => Obstacle::ArchiveBytes,
+            Some(_) if planted(Fault::ArchiveBudgetEvicts) => return Ok(()),
+            Some(_) if self.messages().fill(rule).lacks(added) => Obstacle::MessageBudget,
+            _ => return Ok(()),
+        };
+        Err(Blocked { room: RoomKey::new(key), by })
+    }
+
+    /// Whether the load of an object may start.
+    pub(super) fn has_space_for(&self, archived: &Archived) -> bool {
+        let rule = self.rule_of(&archived.room);
+        let Fill { used, limit } = self.fill(rule, archived.kind);
+        match archived.kind {
+            _ if rule.is_archived() => used < limit - limit / 8,
+            Kind::State => used + archived.bytes() <= limit,
+            // This budget evicts, so it is usually full. An archived message must stay deletable.
+            Kind::Messages => true,
+        }
+    }
+
+    pub(super) fn fill(&self, rule: &Rule, kind: Kind) -> Fill {
+        match kind {
+            Kind::State => self.state().fill(rule, self.rules()),
+            Kind::Messages => self.messages().fill(rule),
+        }
+    }
+
+    pub(super) fn rule_of(&self, room: &RoomKey) -> &Rule {
+        self.rules().of_history(room.history())
+    }
+}
+
+impl<'a> Footprint<'a> {
+    /// The history key and the approximate size of each message that a room would retain.
+    fn messages(&self) -> impl Iterator<Item = (&'a str, usize)> + use<'a> {
+        let published = self.published.iter();
+        let published = published.filter(|it| it.user.is_none() && !it.options.transient);
+        published.map(|it| (&it.username, &it.data)).chain(self.sent).map(|(name, data)| {
+            let name = name.as_str();
+            (room_of(name), StoredMessage::FIXED_BYTES + name.len() + data.as_str().len())
+        })
+    }
+
+    fn changing(room: &'a RoomName, revision: Revision, data: Option<&'a Data>) -> Self {
+        Self { changed: Some((room, revision, data)), ..Self::default() }
+    }
+}
+
+impl<'a> From<&'a [Publication]> for Footprint<'a> {
+    fn from(published: &'a [Publication]) -> Self {
+        Self { published, ..Self::default() }
+    }
+}
+
+impl<'a> From<&'a Commit> for Footprint<'a> {
+    fn from(commit: &'a Commit) -> Self {
+        Self { commit: Some(commit), ..commit.messages[..].into() }
+    }
+}
+
+impl<'a> From<&'a Write> for Footprint<'a> {
+    fn from(write: &'a Write) -> Self {
+        match write {
+            Write::SendMessage { username, to, data, options, .. } if !options.transient => {
+                Self { sent: Some((to.as_ref().unwrap_or(username), data)), ..Self::default() }
+            }
+            Write::Publish { publication, .. } => std::slice::from_ref(publication).into(),
+            Write::Commit { commit, .. } => (&**commit).into(),
+            Write::Edit { edit, .. } => Self::changing(&edit.room, edit.revision, Some(&edit.data)),
+            Write::Delete { room, revision } | Write::DeleteOwn { room, revision, .. } => {
+                Self::changing(room, *revision, None)
+            }
+            _ => Self::default(),
+        }
+    }
+}
+
+impl<'a> From<&'a Call> for Footprint<'a> {
+    fn from(call: &'a Call) -> Self {
+        match call {
+            Call::Publish { messages, .. } => messages[..].into(),
+            Call::Commit { commit, .. } => (&**commit).into(),
+            Call::Edit(edit) => Self::changing(&edit.room, edit.revision, Some(&edit.data)),
+            Call::Delete { room, revision } => Self::changing(room, *revision, None),
+            _ => Self::default(),
+        }
+    }
+}
