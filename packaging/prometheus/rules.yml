@@ -81,6 +81,48 @@ groups:
             State is never evicted, so commits that add to it are rejected at `state_bytes`. Delete entries, set
             `state_age_s`, or raise the budget if every server has the memory; see docs/reference/state.md.
 
+      - alert: RollcallArchiveNearlyFull
+        expr: max by (job, prefix) (rollcall_archive_used_bytes / rollcall_archive_limit_bytes) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its limit: {{ $labels.prefix }}"
+          description: >-
+            Writes that add bytes are rejected at `archive_bytes`. Raise it or shorten the rule's retention; see
+            docs/deployment/archive.md.
+
+      - alert: RollcallArchiveFails
+        # A server that can read may still be unable to write or delete.
+        expr: >-
+          rollcall_archive_unreachable == 1
+          or on (job, instance) sum by (job, instance) (increase(rollcall_archive_requests_total{result="error"}[2m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the archive's storage"
+          description: >-
+            Archived rooms are unavailable, and writes fail once their budget is full. `rollcall status` and the server's
+            logs give the cause.
+
+      - alert: RollcallArchiveDamaged
+        expr: increase(rollcall_archive_damaged_reads_total[15m]) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} found a missing or corrupt object in the archive"
+          description: >-
+            Run `rollcall archive verify` to list the damaged rooms; see docs/deployment/archive.md.
+
+      - alert: RollcallArchiveSweepOverdue
+        expr: rollcall_archive_sweep_age_seconds > 3 * rollcall_archive_sweep_interval_seconds
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has not swept its archive for {{ $value | humanizeDuration }}"
+          description: >-
+            Replaced and expired objects outlive `erase_within_s` and take space. A running backup suspends sweeps;
+            otherwise check the logs of {{ $labels.instance }}.
+
       - alert: RollcallDiskNearlyFull
         # A data directory can grow to 4 * max(snapshot size, `journal_bytes`); this assumes the default of 64 MiB.
         expr: >-

@@ -52,13 +52,17 @@ impl Scene {
         fs::write(&webhooks, receiver.table("app", &["user.updated"]) + "backlog_bytes = 1")
             .expect("the directory is writable");
         let webhooks = format!("--webhooks={}", webhooks.display());
+        let rooms = certificate.path().join("rooms.toml");
+        fs::write(&rooms, "[[rooms]]\nprefix = 'docs/'\narchive_bytes = 1048576")
+            .expect("the directory is writable");
+        let rooms = format!("--rooms={}", rooms.display());
         Self {
             cluster: Cluster::on_disk(3, &[]).await,
             single: Server::with_storage(keeps, &["--max-connections", &most, &webhooks]),
             disk,
             _receiver: receiver,
             links: Vec::new(),
-            tls: Server::on_disk(&["--tls-cert", &cert, "--tls-key", &key]),
+            tls: Server::on_disk(&["--tls-cert", &cert, "--tls-key", &key, &rooms]),
             certificate,
             gateways: Cluster::of_gateways(&vec![etcd.address("it"); 2], StorageMode::Memory).await,
             etcd,

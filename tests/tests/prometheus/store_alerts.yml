@@ -50,3 +50,28 @@ tests:
         exp_samples:
           - { labels: '{alertname="RollcallBrokerUnreachable", instance="down"}', value: 1 }
           - { labels: '{alertname="RollcallBrokerUnused", instance="mixed"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'rollcall_archive_unreachable{instance="unmounted"}', values: 0x10 1x9 }
+      - { series: 'rollcall_archive_requests_total{instance="unmounted", result="missing"}', values: 0x10 1+1x9 }
+      - { series: 'rollcall_archive_requests_total{instance="read-only", result="error"}', values: 0+9x20 }
+      - { series: 'rollcall_archive_requests_total{instance="once", result="error"}', values: 0x17 1x2 }
+      - { series: 'rollcall_archive_unreachable{instance="damaged"}', values: 0x20 }
+      - { series: 'rollcall_archive_damaged_reads_total{instance="damaged"}', values: 0x15 1x4 }
+      - { series: 'rollcall_archive_sweep_age_seconds{instance="stuck"}', values: 2700+60x20 }
+      - { series: 'rollcall_archive_sweep_interval_seconds{instance="stuck"}', values: 900x20 }
+      - { series: 'rollcall_archive_sweep_age_seconds{instance="slow"}', values: 0+60x20 }
+      - { series: 'rollcall_archive_sweep_interval_seconds{instance="slow"}', values: 900x20 }
+      - { series: 'rollcall_archive_used_bytes{prefix="full/"}', values: 81x20 }
+      - { series: 'rollcall_archive_limit_bytes{prefix="full/"}', values: 100x20 }
+      - { series: 'rollcall_archive_used_bytes{prefix="empty/"}', values: 81x20 }
+      - { series: 'rollcall_archive_limit_bytes{prefix="empty/"}', values: 1000x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance, prefix) (ALERTS{alertstate="firing", alertname=~"RollcallArchive.*"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="RollcallArchiveFails", instance="unmounted"}', value: 1 }
+          - { labels: '{alertname="RollcallArchiveFails", instance="read-only"}', value: 1 }
+          - { labels: '{alertname="RollcallArchiveDamaged", instance="damaged"}', value: 1 }
+          - { labels: '{alertname="RollcallArchiveSweepOverdue", instance="stuck"}', value: 1 }
+          - { labels: '{alertname="RollcallArchiveNearlyFull", prefix="full/"}', value: 1 }
