@@ -13,11 +13,9 @@ x-server: &server
     <<: *credentials
     AWS_ENDPOINT_URL: http://seaweedfs:8333
     ROLLCALL_ARCHIVE: s3://rollcall/archive
-    ROLLCALL_ROOMS: |
-      [[rooms]]
-      prefix = ""
-      archive_bytes = 17179869184
-      message_age_s = 31536000
+    ROLLCALL_ROOMS_0_PREFIX: '""'
+    ROLLCALL_ROOMS_0_ARCHIVE_BYTES: 17179869184
+    ROLLCALL_ROOMS_0_MESSAGE_AGE_S: 31536000
 
 services:
   server-1: *server
