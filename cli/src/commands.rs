@@ -1,5 +1,6 @@
 //! One module per subcommand. The private modules hold what several subcommands share.
 
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod check_config;

@@ -19,9 +19,9 @@ use rollcall_shared::id::NodeId;
 use tokio::runtime::Runtime;
 
 use commands::{
-    backup, bench, check_config, completions, connect, dev, drain, end_session, gateway, init,
-    join, lookup, member, publish, readmit, rescue, restore, resume, revoke, send, sequence, serve,
-    state, status, token, watch, webhook,
+    archive, backup, bench, check_config, completions, connect, dev, drain, end_session, gateway,
+    init, join, lookup, member, publish, readmit, rescue, restore, resume, revoke, send, sequence,
+    serve, state, status, token, watch, webhook,
 };
 use output::failure::Failure;
 use output::{logging, panics};
@@ -84,6 +84,7 @@ enum Command {
     Token(token::Token),
     Revoke(revoke::Revoke),
     Webhook(webhook::Webhook),
+    Archive(archive::Archive),
     Backup(backup::Backup),
     Restore(restore::Restore),
     Resume(resume::Resume),
@@ -229,6 +230,7 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
         Command::Token(token) => current_thread()?.block_on(token.run(&matches)),
         Command::Revoke(revoke) => current_thread()?.block_on(revoke.run()),
         Command::Webhook(webhook) => current_thread()?.block_on(webhook.run()),
+        Command::Archive(archive) => current_thread()?.block_on(archive.run()),
         Command::Backup(backup) => current_thread()?.block_on(backup.run()),
         Command::Restore(restore) => restore.run(),
         Command::Resume(resume) => current_thread()?.block_on(resume.run()),

@@ -410,7 +410,9 @@ fn table(command: &str, key: &str) -> String {
     // the server.
     let of_server = match command {
         "serve" | "check-config" => true,
-        "readmit" | "restore" | "rescue" => matches!(key, "id" | "data_dir" | "members"),
+        "readmit" | "restore" | "rescue" => {
+            matches!(key, "id" | "data_dir" | "members" | "archive")
+        }
         _ => false,
     };
     if command == "resume" && has(store) {

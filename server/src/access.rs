@@ -8,7 +8,7 @@ use rollcall_replica::Rules;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::auth::{Auth, FileStamp, file_stamp};
-use crate::config::{Config, origin_warning, pusher, rooms};
+use crate::config::{Config, archive, origin_warning, pusher, rooms};
 use crate::error::StartError;
 use crate::net::tls::{self, TlsError};
 use crate::protocol::pusher::apps::Apps;
@@ -56,7 +56,11 @@ impl Access {
         let (requires_token, tokens) = (config.requires_token(), config.tuning.tokens.clone());
         let source = Source { requires_token, auth, tokens, tls, allow_origins };
         let access = Self::read(source, Apps::default(), Rules::default());
-        match (access, pusher::load(config), rooms::load(&config.tuning)) {
+        let rooms = rooms::load(&config.tuning).and_then(|rules| {
+            let checked = archive::check_rules(config, &rules);
+            checked.map(|()| rules).map_err(|error| vec![StartError::Config(error)])
+        });
+        match (access, pusher::load(config), rooms) {
             (Ok(access), Ok(pusher), Ok(rooms)) => Ok(Self { pusher, rooms, ..access }),
             (access, pusher, rooms) => Err([access.err(), pusher.err(), rooms.err()]
                 .into_iter()

@@ -226,8 +226,11 @@ pub(crate) trait Backend: Send + Sync {
     fn backup(&self) -> BoxFuture<'_, Option<Backup>>;
 }
 
-/// A backup file's contents, as a sequence of byte chunks.
-pub(crate) type Backup = Box<dyn Iterator<Item = Vec<u8>> + Send>;
+/// The header and the state of a backup.
+pub(crate) struct Backup {
+    pub(crate) head: rollcall_storage::backup::Backup,
+    pub(crate) directory: Directory,
+}
 
 /// The cluster's status as seen by this server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -100,6 +100,12 @@ impl Config {
         self.tuning.broker = broker;
     }
 
+    /// The `archive` setting, if it is given.
+    #[must_use]
+    pub const fn archive(&self) -> Option<&ArchiveLocation> {
+        self.tuning.archive.as_ref()
+    }
+
     /// Whether clients of Rollcall's own protocol must authenticate. This is true if `[auth]` or the deprecated
     /// `--tokens` file is configured.
     ///

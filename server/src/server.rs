@@ -6,8 +6,8 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub struct Server {
 
 /// A handle for reloading a running server's configuration.
 #[derive(Clone)]
-pub struct Reloader(Arc<Context>);
+pub struct Reloader(Arc<Context>, Weak<Service>);
 
 impl Reloader {
     /// Applies the tokens, keys, certificate, origins, webhooks and room rules of this configuration. Only connections whose
@@ -55,6 +55,14 @@ impl Reloader {
         let access = Access::load(config).map_err(first)?;
         if !access.can_replace(&self.0.access()) {
             return Err(StartError::OnlyAtStart);
+        }
+        if access.rooms.has_archive() {
+            // The location changes only at a start, but servers may have been added since.
+            let cluster = self.1.upgrade().map(|service| service.backend.cluster());
+            let peers =
+                cluster.iter().filter(|it| it.members.len() > 1).flat_map(|it| &it.peer_urls);
+            archive::check(&self.0.config, peers.map(String::as_str))
+                .map_err(StartError::Config)?;
         }
         self.0.webhooks.reload(webhooks::load(config, &access.pusher).map_err(first)?);
         self.0.set_access(access);
@@ -217,7 +225,7 @@ impl Server {
     /// A handle for reloading the configuration while the server runs.
     #[must_use]
     pub fn reloader(&self) -> Reloader {
-        Reloader(Arc::clone(&self.context))
+        Reloader(Arc::clone(&self.context), Arc::downgrade(&self.service))
     }
 
     /// Serves until `shutdown` completes or an operator's drain ends. After `shutdown`, it keeps serving for the

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Response, StatusCode};
-use rollcall_server::data;
+use rollcall_server::data::{self, Verifier};
 use serde::Serialize;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::client;
@@ -24,10 +24,10 @@ use crate::settings::flags::ClientArgs;
 /// Back up a running cluster to a file
 ///
 /// Downloads a consistent snapshot from the first reachable server in --server: registrations, sessions with their
-/// stored results, and the sequence counter. The snapshot includes every acknowledged write, and the cluster stays
-/// available. A backup contains client ids, so it requires a token with the `admin` permission. Alternatively, run
-/// this command on the server's machine, as the server's user, with a loopback address. An existing file is
-/// replaced only after the new backup is complete on disk.
+/// stored results, messages, room state, archived rooms and the sequence counter. The snapshot includes every
+/// acknowledged write, and the cluster stays available. A backup contains client ids, so it requires a token with the
+/// `admin` permission. Alternatively, run this command on the server's machine, as the server's user, with a loopback
+/// address. An existing file is replaced only after the new backup is complete on disk.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Backup {
@@ -47,10 +47,11 @@ struct BackupSummary {
     users: usize,
     next_number: u64,
     bytes: u64,
+    archived_objects: usize,
 }
 
 impl BackupSummary {
-    fn new(file: &Path, taken: &data::Taken) -> Self {
+    fn new(file: &Path, taken: &data::Taken, archived_objects: usize) -> Self {
         Self {
             file: file.display().to_string(),
             cluster: format!("{:016x}", taken.head.cluster.0),
@@ -58,6 +59,7 @@ impl BackupSummary {
             users: taken.users,
             next_number: taken.head.next_number,
             bytes: taken.bytes,
+            archived_objects,
         }
     }
 }
@@ -95,8 +97,12 @@ impl Backup {
                 StatusCode::OK if is_stdout(&file) => return print(response, &args).await,
                 StatusCode::OK => return save(response, &file, &args).await,
                 StatusCode::SERVICE_UNAVAILABLE => {
-                    let cause = format!("{server} has no leader (no_quorum)");
-                    error = Some(Failure::Refused(cause));
+                    error = Some(match client::refusal(server, response).await {
+                        Failure::Refused(text) if text.ends_with("no leader") => {
+                            Failure::Refused(format!("{server} has no leader (no_quorum)"))
+                        }
+                        other => other,
+                    });
                 }
                 StatusCode::UNAUTHORIZED => return Err(client::refusal(server, response).await),
                 // The error response may come from another program listening at that address, so try the next
@@ -118,54 +124,67 @@ async fn save(
         Failure::Refused(format!("{}: {cause}; no backup was written", file.display()))
     };
     let mut unfinished = data::Unfinished::create(file).map_err(|error| failed(&error))?;
-    download(response, &mut unfinished, client).await.map_err(|error| failed(&error))?;
-    let taken = unfinished.finish().map_err(|error| failed(&error))?;
+    let write = async |part: Bytes| unfinished.write_all(&part).map_err(|error| error.to_string());
+    let verifier = download(response, write, client).await.map_err(|error| failed(&error))?;
+    let objects = verifier.objects();
+    let taken = unfinished.finish_with(verifier).map_err(|error| failed(&error))?;
     if client.json {
-        return output::json(&BackupSummary::new(file, &taken));
+        return output::json(&BackupSummary::new(file, &taken, objects));
     }
-    print_summary(file, &taken)
+    print_summary(file, &taken, objects)
 }
 
-/// Writes the backup to standard output once it is verified. It is held in memory, because a container may have no
-/// writable directory.
+/// Passes the backup to standard output while verifying it. After a failure the output lacks the backup's end, so that
+/// `restore` refuses it.
 async fn print(response: Response<Incoming>, client: &ClientArgs) -> Result<(), Failure> {
-    let failed = |cause: &dyn Display| Failure::Refused(format!("{cause}; no backup was written"));
-    let mut bytes = Vec::new();
-    download(response, &mut bytes, client).await.map_err(|error| failed(&error))?;
-    let taken = data::Taken::verify("the download", &bytes).map_err(|error| failed(&error))?;
+    let failed =
+        |cause: &dyn Display| Failure::Refused(format!("{cause}; the backup is incomplete"));
     // A thread of its own keeps the command interruptible while the pipe is full.
-    let (done, written) = oneshot::channel();
+    let ((parts, mut queued), (done, written)) =
+        (mpsc::channel::<Bytes>(QUEUED_PARTS), oneshot::channel());
     std::thread::spawn(move || {
         let mut stdout = io::stdout().lock();
-        let _ = done.send(stdout.write_all(&bytes).and_then(|()| stdout.flush()));
+        let copied =
+            std::iter::from_fn(|| queued.blocking_recv()).try_for_each(|it| stdout.write_all(&it));
+        let _ = done.send(copied.and_then(|()| stdout.flush()));
     });
+    let write = async |part| parts.send(part).await.map_err(|error| error.to_string());
+    let downloaded = download(response, write, client).await;
+    drop(parts);
     // Unlike for other commands, a closed pipe is a failure: its reader has only part of the backup.
-    written.await.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| {
-        Failure::Refused(format!("standard output: {error}; the backup is incomplete"))
-    })?;
+    let written = written.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    written.map_err(|error| failed(&format_args!("standard output: {error}")))?;
+    let verifier = downloaded.map_err(|error| failed(&error))?;
+    let objects = verifier.objects();
+    let taken = verifier.finish().map_err(|error| failed(&error))?;
     output::stderr_line(if client.json {
-        serde_json::json!(BackupSummary::new(Path::new("-"), &taken)).to_string()
+        serde_json::json!(BackupSummary::new(Path::new("-"), &taken, objects)).to_string()
     } else {
-        summary(Path::new("standard output"), &taken)
+        summary(Path::new("standard output"), &taken, objects)
     });
     Ok(())
 }
 
+/// Passes each part of the backup to a verifier and then to `write`.
 async fn download(
     response: Response<Incoming>,
-    to: &mut impl Write,
+    mut write: impl AsyncFnMut(Bytes) -> Result<(), String>,
     client: &ClientArgs,
-) -> Result<(), String> {
-    let mut body = response.into_body();
+) -> Result<Verifier, String> {
+    let (mut body, mut verifier) = (response.into_body(), Verifier::new("the download"));
     loop {
         // The timeout applies to each chunk, not to the whole download.
         let frame = timeout(client.timeout_ms.0, body.frame()).await;
-        let Some(frame) = frame.map_err(|_| "the server stopped sending data")? else {
-            return Ok(());
+        let Some(frame) = frame.map_err(|_| "the server sent no data within --timeout")? else {
+            return Ok(verifier);
         };
         let frame = frame.map_err(|error| format!("download failed: {error}"))?;
         if let Ok(part) = frame.into_data() {
-            to.write_all(&part).map_err(|error| error.to_string())?;
+            verifier.push(&part);
+            if let Some(error) = verifier.error() {
+                return Err(error.to_string());
+            }
+            write(part).await?;
         }
     }
 }
@@ -175,21 +194,30 @@ fn is_stdout(file: &Path) -> bool {
 }
 
 /// Prints a summary of a written backup file.
-pub(super) fn print_summary(file: &Path, taken: &data::Taken) -> Result<(), Failure> {
-    output::line(summary(file, taken))
+pub(super) fn print_summary(
+    file: &Path,
+    taken: &data::Taken,
+    objects: usize,
+) -> Result<(), Failure> {
+    output::line(summary(file, taken, objects))
 }
 
-fn summary(file: &Path, taken: &data::Taken) -> String {
+fn summary(file: &Path, taken: &data::Taken, objects: usize) -> String {
+    let objects =
+        (objects > 0).then(|| format!(" and {}", counted(objects as u64, "archived object")));
     format!(
-        "{}: {} at revision {}, next number {}, {} bytes",
+        "{}: {}{} at revision {}, next number {}, {} bytes",
         file.display(),
         counted(taken.users, "user"),
+        objects.unwrap_or_default(),
         taken.head.revision,
         taken.head.next_number,
         taken.bytes
     )
 }
 
+/// The number of downloaded parts that wait for standard output.
+const QUEUED_PARTS: usize = 8;
 /// The HTTP path that serves backups.
 const PATH: &str = "/backup";
 

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -39,8 +39,9 @@ use pusher::DevApp;
 /// exits, the command exits with status 1. Ctrl-C stops the cluster.
 ///
 /// Each server stores its state in a subdirectory of --data-dir. Without --data-dir or --in-memory, a temporary
-/// directory is used and removed on exit. Tuning flags apply to every server. The room of the cursors example,
-/// unordered-cursors, has unordered messages, unless unordered_transient is set or a room rule matches the room.
+/// directory is used and removed on exit. The servers share the subdirectory `archive`, unless --archive is set. Tuning
+/// flags apply to every server. The room of the cursors example, unordered-cursors, has unordered messages, unless
+/// unordered_transient is set or a room rule matches the room.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Dev {
@@ -104,6 +105,14 @@ impl Dev {
         passed.extend(certificate.iter().flat_map(Certificate::flags));
         let app = self.pusher.then(|| DevApp::create(self.listen, &mut passed)).transpose()?;
         let location = DataLocation::choose(&self.storage)?;
+        // Servers in memory can share archived rooms only through a directory.
+        let has_rules = passed.iter().any(|it| it.as_encoded_bytes().starts_with(b"--rooms="));
+        let scratch =
+            (has_rules && location.root().is_none()).then(private_temp_dir).and_then(Result::ok);
+        let root = location.root().or_else(|| scratch.as_ref().map(TempDir::path));
+        if let Some(root) = root.filter(|_| self.config().archive().is_none()) {
+            passed.extend(["--archive".into(), root.join("archive").into()]);
+        }
         let mut signals = Signals::listen()?;
         let mut cluster = Vec::new();
         for (id, address) in addresses.servers() {
@@ -237,11 +246,11 @@ impl DataLocation {
         Ok(Self::Temporary(dir))
     }
 
-    fn data_dir(&self, id: u64) -> Option<PathBuf> {
+    fn root(&self) -> Option<&Path> {
         match self {
             Self::Memory => None,
-            Self::Directory(path) => Some(path.join(id.to_string())),
-            Self::Temporary(dir) => Some(dir.path().join(id.to_string())),
+            Self::Directory(path) => Some(path),
+            Self::Temporary(dir) => Some(dir.path()),
         }
     }
 }
@@ -305,7 +314,7 @@ fn spawn(
 ) -> std::io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["serve", "--exit-with-stdin"]).arg(format!("--id={id}"));
-    match location.data_dir(id) {
+    match location.root().map(|root| root.join(id.to_string())) {
         Some(dir) => command.arg("--data-dir").arg(dir),
         None => command.arg("--in-memory"),
     };

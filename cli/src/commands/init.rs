@@ -81,6 +81,15 @@ allow_origins = ["http://localhost:*", "http://127.0.0.1:*"]
 # All servers of a cluster need the same secret.
 cluster_secret = "cluster.secret"
 
+# To keep more documents and chat history than fit in memory, archive them. A single server uses its data directory.
+# A cluster needs a bucket, with credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY:
+# archive = "s3://bucket/path"
+#
+# [[rooms]]
+# prefix = ""                    # all rooms
+# archive_bytes = 137438953472   # 128 GiB
+# message_age_s = 31536000       # one year
+
 [auth]
 keys = "keys.json"        # verifies tokens signed with signing-key.pem
 default_rights = "none"   # a token allows only what it lists

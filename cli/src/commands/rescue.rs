@@ -25,6 +25,7 @@ use crate::settings::values;
 ///
 /// Writes that this server had not received are lost: usually the last milliseconds, but more if it was
 /// stopped or partitioned earlier. Sequence numbers and revisions continue far above all issued ones.
+/// The objects of archived rooms are not in the file: they stay in the archive, which the new cluster must use.
 ///
 /// The command refuses if the cluster is available, if a server named by --lost responds, or if the
 /// remaining servers form a quorum: starting them loses nothing.
@@ -70,7 +71,7 @@ impl Rescue {
         }
         let (epoch, last) = remains.newest();
         let saved = remains.save(&file).map_err(refused)?;
-        backup::print_summary(&file, &saved)?;
+        backup::print_summary(&file, &saved, 0)?;
         output::line(format_args!(
             "epoch {epoch}, entry {last}: if several directories remain, restore the one with \
              the highest epoch, then the highest entry"

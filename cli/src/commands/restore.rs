@@ -1,11 +1,12 @@
 //! `rollcall restore`: initializes the data directory of a new cluster from a backup.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _, Read};
 use std::path::PathBuf;
 
 use clap::Args;
-use rollcall_server::data;
+use rollcall_server::config::ArchiveLocation;
+use rollcall_server::data::{self, RestoredArchive};
 use rollcall_shared::id::NodeId;
 
 use crate::output;
@@ -19,6 +20,7 @@ use crate::settings::values;
 /// Writes a backup into an empty data directory. Restore to the server with the HIGHEST id and start the
 /// others with empty directories; the first start needs all of them. The new cluster may have any number
 /// of servers. Restored users stay online for the grace period, so that their clients can reconnect.
+/// The objects of archived rooms go into a new folder at --archive.
 ///
 /// To avoid repeating numbers issued after the backup, the sequence skips 1,000,000,000 numbers, plus as
 /// many for each second of the backup's age. Pass --next-number if that is too few, or if it exceeds the
@@ -39,26 +41,31 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "NUMBER",
           value_parser = values::whole(1..=data::NUMBERS_END))]
     next_number: Option<u64>,
+    /// Store archived rooms in this directory or bucket, which the new cluster must use too [default: `archive` in the
+    /// data directory]
+    #[arg(long, value_name = "LOCATION")]
+    archive: Option<ArchiveLocation>,
 }
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Self { file, id, data_dir, next_number } = self;
+        let Self { file, id, data_dir, next_number, archive } = self;
         let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let mut start = Vec::new();
-        let restored = if file.as_os_str() == "-" {
+        let (name, rest): (_, Box<dyn Read>) = if file.as_os_str() == "-" {
             start = start_of_stdin()?;
-            let stream = start.as_slice().chain(io::stdin().lock());
-            data::restore_from("standard input", stream, &dir, next_number)
+            ("standard input".into(), Box::new(io::stdin().lock()))
         } else {
-            // Read the first bytes, which identify a compressed backup, only from a regular file: a pipe can be read
-            // only once. Errors are ignored here because `restore` reports an unreadable file.
-            if file.is_file() {
-                let _ = File::open(&file).and_then(|it| it.take(4).read_to_end(&mut start));
-            }
-            data::restore(&file, &dir, next_number)
+            let failed = |error| Failure::Refused(format!("{}: {error}", file.display()));
+            let opened = File::open(&file).map_err(failed)?;
+            // The first bytes identify a compressed backup.
+            (&opened).take(4).read_to_end(&mut start).map_err(failed)?;
+            (file.to_string_lossy(), Box::new(opened))
         };
-        let restored = restored.map_err(|error| {
+        let stream = start.as_slice().chain(rest);
+        let restored =
+            data::restore_with_archive(&name, stream, &dir, next_number, archive.as_ref());
+        let (restored, archive) = restored.map_err(|error| {
             let found = DECOMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic));
             let advice = found.map(|(_, program)| {
                 format!("; it is compressed, so use `{program} -dc FILE | rollcall restore -`")
@@ -72,10 +79,22 @@ impl Restore {
             restored.revision,
             restored.next_number
         ))?;
+        archive.map(describe).into_iter().try_for_each(output::line)?;
         output::line(format_args!(
             "start server {id} with this data directory, and the other servers with empty ones"
         ))
     }
+}
+
+fn describe(RestoredArchive { location, objects, folder, .. }: RestoredArchive) -> String {
+    let objects = counted(objects, "archived object");
+    let place = match folder {
+        Some(folder) => format!("{objects} in the new folder {folder}"),
+        None => format!(
+            "the cluster will copy {objects}; keep the old folders until `rollcall status` releases them"
+        ),
+    };
+    format!("{location}: {place}; every server must use this archive")
 }
 
 /// Reads the first bytes of standard input, which identify a compressed backup.

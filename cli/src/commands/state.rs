@@ -1,6 +1,6 @@
 //! `rollcall state`: reads, follows and changes room state through the HTTP API.
 
-mod api;
+pub(super) mod api;
 mod follow;
 
 use clap::{Args, Subcommand};

@@ -1,5 +1,6 @@
 //! `rollcall status`: prints the cluster's health and one server's view of it.
 
+mod archive;
 mod webhooks;
 
 use std::time::Duration;
@@ -30,7 +31,8 @@ use crate::settings::flags::ClientArgs;
 /// Exits with 0 if the cluster serves lookups and writes, otherwise with 1. Prints the health, the leader
 /// (marked *) and the state of one server: the first of --server that reports the cluster as available, or
 /// else the first that responds. A server responds even when partitioned or at its connection limit. With
-/// --json, prints one object that includes `health` (healthy, degraded or unavailable) and `why`.
+/// --json, prints one object that includes `health` (healthy, degraded or unavailable) and `why`. For an
+/// operator, also prints the size of the archive, each server's access to it, and old folders.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Status {
@@ -40,6 +42,7 @@ pub(crate) struct Status {
 
 /// The response to `GET /v1/status`.
 struct Report {
+    server: String,
     body: With<Checkup, StatusExtras>,
     /// Why the token gave no access to the status fields that only operators may see.
     token_error: Option<String>,
@@ -59,12 +62,22 @@ impl Status {
         let report = report(&self.client).await?;
         report.print_token_error();
         let With(checkup, extras) = &report.body;
+        let archive = archive::fetch(&self.client, &report.server, &checkup.status).await;
         if self.client.json {
-            output::line(json::text(&report.body))?;
+            let mut text = json::text(&report.body);
+            if let Some(archive) = &archive {
+                text.insert_str(
+                    text.len() - 1,
+                    &format!(r#","archive":{}"#, serde_json::json!(archive)),
+                );
+            }
+            output::line(text)?;
         } else {
             output::columns(&summary_rows(checkup)).into_iter().try_for_each(output::line)?;
             output::columns(&members(checkup)).into_iter().try_for_each(output::line)?;
             output::columns(&webhooks::rows(extras)).into_iter().try_for_each(output::line)?;
+            let archive = archive.as_ref().map(archive::rows).unwrap_or_default();
+            output::columns(&archive).into_iter().try_for_each(output::line)?;
         }
         match checkup.health {
             Health::Healthy | Health::Degraded => Ok(()),
@@ -106,7 +119,7 @@ async fn report(args: &ClientArgs) -> Result<Report, Failure> {
     let (mut found, mut why) = (None, None);
     while let Some(response) = responses.next().await {
         match response {
-            Ok(Report { body: With(checkup, mut extras), token_error })
+            Ok(Report { server, body: With(checkup, mut extras), token_error })
                 if checkup.health != Health::Unavailable =>
             {
                 while webhooks::needs_sender(&extras)
@@ -115,7 +128,7 @@ async fn report(args: &ClientArgs) -> Result<Report, Failure> {
                     let other = other.ok().map(|report| report.body.1);
                     extras = other.filter(webhooks::is_from_sender).unwrap_or(extras);
                 }
-                return Ok(Report { body: With(checkup, extras), token_error });
+                return Ok(Report { server, body: With(checkup, extras), token_error });
             }
             Ok(checkup) => found = found.or(Some(checkup)),
             Err((server, error)) => why = why.or_else(|| Some(format!("{server}: {error}"))),
@@ -146,7 +159,7 @@ async fn fetch(
     };
     let token_error = response.headers().get("rollcall-token-error");
     let token_error = token_error.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
-    Ok(Report { body: read(response).await?, token_error })
+    Ok(Report { server: server.to_owned(), body: read(response).await?, token_error })
 }
 
 /// Parses the JSON body of a successful HTTP response.

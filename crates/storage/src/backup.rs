@@ -1,7 +1,9 @@
-//! Backups: the replicated state as one standalone file.
+//! Backups: the replicated state and the objects of its archived rooms as one standalone file.
 //!
 //! An incomplete backup is rejected. A restore writes it into an empty data directory, with the sequence counter
 //! advanced, and the next cluster bootstrap starts from it.
+
+mod stream;
 
 use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::{ClusterId, Index};
@@ -16,6 +18,7 @@ use crate::folder::{File, Folder};
 use crate::frame::{FileKind, Preamble};
 use crate::names;
 use crate::snapshot::{Encoder, Pieces};
+pub use stream::{Reader, Writer};
 
 /// The header of a backup, which describes the state it contains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,14 +44,14 @@ impl Backup {
     }
 }
 
-/// Encodes a backup in chunks of about 128 KiB. `salt` must be random.
+/// Encodes a backup whose objects stay in the archive, in chunks of about 128 KiB. `salt` must be random.
 pub fn encode(
     salt: u64,
     head: &Backup,
     directory: Directory,
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let mut encoder = encoder(salt, head, &directory);
-    std::iter::from_fn(move || encoder.poll(&directory))
+    let mut writer = Some(Writer::new(salt, head, directory));
+    std::iter::from_fn(move || writer.as_mut()?.poll_state().or_else(|| writer.take()?.finish()))
 }
 
 fn encoder(salt: u64, head: &Backup, directory: &Directory) -> Encoder {
@@ -63,33 +66,6 @@ pub fn read(name: &str, bytes: &[u8]) -> Result<(Backup, Directory), OpenError> 
     let mut reader = Reader::new(name);
     reader.push(bytes)?;
     reader.finish()
-}
-
-/// Decodes a backup while its bytes arrive.
-pub struct Reader(Decoder<Backup>);
-
-impl Reader {
-    /// Starts a backup that errors call `name`.
-    #[must_use]
-    pub fn new(name: &str) -> Self {
-        Self(Decoder::new(name, FileKind::Backup))
-    }
-
-    /// Decodes the next bytes.
-    ///
-    /// # Errors
-    /// As for [`read`].
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), OpenError> {
-        self.0.push(bytes)
-    }
-
-    /// Returns the backup's header and state.
-    ///
-    /// # Errors
-    /// The backup is incomplete.
-    pub fn finish(self) -> Result<(Backup, Directory), OpenError> {
-        self.0.finish()
-    }
 }
 
 /// The state after applying the whole log, including uncommitted entries. Returns `None` if the log has neither its
@@ -170,9 +146,9 @@ pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     if !names.iter().any(|name| name == names::RESTORED) {
         return Ok(None);
     }
-    let mut reader = Reader::new(names::RESTORED);
-    reader.0.push_file(folder)?;
-    let (head, directory) = reader.finish()?;
+    let mut decoder = Decoder::<Backup>::new(names::RESTORED, FileKind::Backup);
+    decoder.push_file(folder)?;
+    let (head, directory) = decoder.finish()?;
     Ok(Some(directory.taken_from(head.cluster)))
 }
 

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::{File as _, Folder};
-use crate::frame::{self, At, FileKind, FrameKind, Preamble};
+use crate::frame::{self, At, FileKind, Frame, FrameKind, Preamble};
 
 /// Decodes a file that consists of exactly a header `H` and the replicated state. It must be discarded after an
 /// error.
@@ -22,6 +22,8 @@ pub(crate) struct Decoder<H> {
     head: Option<H>,
     builder: Builder,
     is_ended: bool,
+    /// Whether frames may follow the state.
+    has_trailer: bool,
 }
 
 impl<H: DeserializeOwned> Decoder<H> {
@@ -37,7 +39,13 @@ impl<H: DeserializeOwned> Decoder<H> {
             head: None,
             builder: Builder::default(),
             is_ended: false,
+            has_trailer: false,
         }
+    }
+
+    /// Allows frames after the state. The caller must take the state and then these frames after each push.
+    pub(crate) fn with_trailer(self) -> Self {
+        Self { has_trailer: true, ..self }
     }
 
     /// Decodes the next bytes of the file.
@@ -62,6 +70,41 @@ impl<H: DeserializeOwned> Decoder<H> {
 
     pub(crate) fn finish(mut self) -> Result<(H, Directory), OpenError> {
         self.advance(true)?;
+        self.build()
+    }
+
+    /// Returns the header and the state if they are complete. Call it only until it does.
+    pub(crate) fn take_state(&mut self) -> Result<Option<(H, Directory)>, OpenError> {
+        if !self.is_ended {
+            return Ok(None);
+        }
+        let state = self.build()?;
+        // The end frame is still in the buffer.
+        self.take_trailing(true)?;
+        Ok(Some(state))
+    }
+
+    /// Takes the next frame after the state. If no more bytes follow, an incomplete frame is an error.
+    pub(crate) fn take_trailing(
+        &mut self,
+        is_last: bool,
+    ) -> Result<Option<(FrameKind, Vec<u8>)>, OpenError> {
+        let salt = self.preamble.expect("the state has been decoded").salt;
+        if !is_last && frame::is_partial(&self.buffer, salt) {
+            return Ok(None);
+        }
+        let Frame { kind, content, next, .. } = self.read_frame(&self.buffer, salt)?;
+        let content = content.to_vec();
+        self.frames += 1;
+        self.consume(next);
+        Ok(Some((kind, content)))
+    }
+
+    pub(crate) const fn has_input(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
+    fn build(&mut self) -> Result<(H, Directory), OpenError> {
         let built = std::mem::take(&mut self.builder).finish();
         let directory = built.map_err(|bad| self.damage(&bad.to_string()))?;
         Ok((self.head.take().ok_or_else(|| self.damage("the header is missing"))?, directory))
@@ -83,19 +126,23 @@ impl<H: DeserializeOwned> Decoder<H> {
             self.take_frame(preamble)?;
         }
         // The end frame stays in the buffer, and nothing may follow it.
-        if self.is_ended && self.buffer.len() > frame::size(0) {
+        if self.is_ended && !self.has_trailer && self.buffer.len() > frame::size(0) {
             return Err(self.damage("unexpected frame"));
         }
         Ok(())
     }
 
+    fn read_frame<'a>(&self, bytes: &'a [u8], salt: u64) -> Result<Frame<'a>, OpenError> {
+        match frame::read(bytes, salt, 0) {
+            At::Frame(frame) if frame.number == self.frames => Ok(frame),
+            At::Frame(_) => Err(self.damage("a preceding frame is missing")),
+            At::Nothing => Err(self.damage("the file is truncated")),
+            At::Broken(what) => Err(self.damage(what)),
+        }
+    }
+
     fn take_frame(&mut self, Preamble { format, salt }: Preamble) -> Result<(), OpenError> {
-        let frame = match frame::read(&self.buffer, salt, 0) {
-            At::Frame(frame) if frame.number == self.frames => frame,
-            At::Frame(_) => return Err(self.damage("a preceding frame is missing")),
-            At::Nothing => return Err(self.damage("the file is truncated")),
-            At::Broken(what) => return Err(self.damage(what)),
-        };
+        let frame = self.read_frame(&self.buffer, salt)?;
         let unknown = |_| self.damage("cannot decode a frame");
         match (frame.kind, &self.head) {
             (FrameKind::Head, None) => {
@@ -122,7 +169,7 @@ impl<H: DeserializeOwned> Decoder<H> {
         self.offset += bytes as u64;
     }
 
-    fn damage(&self, what: &str) -> OpenError {
+    pub(crate) fn damage(&self, what: &str) -> OpenError {
         Damage { file: self.name.clone(), offset: self.offset, what: what.into() }.into()
     }
 }

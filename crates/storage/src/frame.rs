@@ -66,14 +66,19 @@ pub(crate) enum FrameKind {
     Group = 2,
     /// The last frame of a journal segment. The journal continues in the next segment.
     Seal = 3,
-    /// A chunk of a snapshot.
+    /// A chunk of a snapshot, or of an object in a backup.
     Piece = 4,
     /// The end of a snapshot.
     End = 5,
+    /// The name of an archived object in a backup, since format 6. Its chunks follow.
+    Object = 6,
+    /// Why the server could not complete a backup, since format 6.
+    Failure = 7,
 }
 
 impl FrameKind {
-    const ALL: [Self; 5] = [Self::Head, Self::Group, Self::Seal, Self::Piece, Self::End];
+    const ALL: [Self; 7] =
+        [Self::Head, Self::Group, Self::Seal, Self::Piece, Self::End, Self::Object, Self::Failure];
 }
 
 /// Encodes a file's preamble.

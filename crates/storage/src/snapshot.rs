@@ -133,8 +133,18 @@ impl Encoder {
         self.next = piece.next;
         if self.next.is_none() {
             frame::push(&mut bytes, salt, self.frames, FrameKind::End, &[]);
+            self.frames += 1;
         }
         Some(bytes)
+    }
+
+    /// Encodes a frame that follows the complete state.
+    pub(crate) fn frame(&mut self, kind: FrameKind, content: &[u8]) -> Vec<u8> {
+        assert!(self.is_complete(), "the state precedes other frames");
+        let mut bytes = Vec::with_capacity(frame::size(content.len()));
+        frame::push(&mut bytes, self.preamble.salt, self.frames, kind, content);
+        self.frames += 1;
+        bytes
     }
 
     const fn is_complete(&self) -> bool {

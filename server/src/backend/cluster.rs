@@ -22,14 +22,15 @@ use rollcall_replica::consensus::config::{Config as ConsensusConfig, Genesis, Me
 use rollcall_replica::consensus::ids::{Boot, ClusterId, ProcessId};
 use rollcall_replica::consensus::journal::Stored;
 use rollcall_replica::consensus::timings::Timings;
-use rollcall_replica::{Compaction, MemberChange, Replica, Unchanged};
+use rollcall_replica::{Compaction, Directory, MemberChange, Replica, Unchanged};
 use rollcall_shared::id::{NodeId, Revision};
+use rollcall_storage::backup::last_state;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backend::folder::{DiskFolder, inspect_folder, lock_folder};
 use crate::backend::relay::Relay;
 use crate::backend::{Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State};
-use crate::config::Config;
+use crate::config::{Config, archive};
 use crate::context::Context;
 use crate::error::StartError;
 use crate::net::PeerEndpoint;
@@ -69,6 +70,7 @@ impl Member {
         };
         let stored = opened.as_ref().map(|opened| opened.stored.clone());
         let stored = stored.unwrap_or_else(|| Stored::empty(context.config.id));
+        check_archive(&context, &stored)?;
         let replica = Replica::new(clock::now(), settings, stored);
         let (to_links, arrivals) = mpsc::channel(peers::ARRIVALS);
         let (to_snapshot, snapshot_requests) = mpsc::channel(node::OPERATOR_REQUESTS);
@@ -235,6 +237,22 @@ pub(crate) fn check_data_dir(config: &Config) -> Result<(), StartError> {
     }
     let (settings, _) = replica_config(config)?;
     folder.map_or(Ok(()), |folder| read_data_dir(path, folder, &settings.consensus).map(drop))
+}
+
+/// Refuses to start if rooms are archived at a location that not all stored members can reach.
+fn check_archive(context: &Context, stored: &Stored) -> Result<(), StartError> {
+    let (config, members) = (&context.config, stored.members());
+    let peers = members.iter().flat_map(Members::servers).filter(|(id, _)| *id != config.id);
+    let peers = peers.map(|(_, url)| url.as_str());
+    let Err(error) = archive::check(config, peers) else { return Ok(()) };
+    let has_objects = |state: &Directory| state.users().archive_status().objects > 0;
+    // A cluster that shows no sign of an archive does not pay for a replay of its log.
+    let is_likely = config.archive().is_some()
+        || stored.log.snapshot().is_some_and(|it| has_objects(&it.directory));
+    let latest = is_likely.then(|| last_state(&stored.log)).flatten();
+    let remain = latest.iter().chain(&stored.restored).any(has_objects);
+    let is_used = remain || context.access().rooms.has_archive();
+    if is_used { Err(StartError::Config(error)) } else { Ok(()) }
 }
 
 /// Locks, recovers and opens a server's data directory.

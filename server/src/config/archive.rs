@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use rollcall_archive::{Location, Store};
+use rollcall_replica::Rules;
 use tokio_tungstenite::tungstenite::http::Uri;
 
 use super::{Config, InvalidConfig, leads_here};
@@ -16,9 +17,14 @@ pub(crate) fn open(config: &Config) -> Result<Option<Store>, InvalidConfig> {
     }
 }
 
-/// Checks the location for a cluster that archives rooms, and whose other servers have these peer URLs.
+/// Checks the location for the configured members, if one of these rules archives rooms.
+pub(crate) fn check_rules(config: &Config, rules: &Rules) -> Result<(), InvalidConfig> {
+    if rules.has_archive() { check(config, []) } else { Ok(()) }
+}
+
+/// Checks the location for a cluster that archives rooms, and has servers at `peers` besides the configured ones.
 pub(crate) fn check<'a>(
-    config: &Config,
+    config: &'a Config,
     peers: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), InvalidConfig> {
     let location = location(config);
@@ -29,7 +35,9 @@ pub(crate) fn check<'a>(
         return Err(invalid(format!("must be a bucket if gateways archive rooms; {USE_BUCKET}")));
     }
     // Another machine's directory of the same name has other objects.
-    let mut peers = peers.into_iter().peekable();
+    let configured = config.members.iter().map(|(_, url)| url.as_str());
+    // The log has no URLs for a cluster whose members never changed.
+    let mut peers = peers.into_iter().chain(configured).filter(|url| !url.is_empty()).peekable();
     let has_peers = peers.peek().is_some();
     if let Some(url) = peers.find(|url| !is_on_this_machine(url, config.listen.ip())) {
         return Err(invalid(format!(
@@ -83,7 +91,7 @@ mod tests {
         let mut config = Config { data_dir: Some("no-such-directory".into()), ..Config::default() };
         config.members = peers.iter().map(|url| (NodeId(2), (*url).to_owned())).collect();
         config.tuning.archive = archive.map(|it| it.parse().unwrap());
-        check(&config, peers.iter().copied()).err().map(|it| it.reason).unwrap_or_default()
+        check(&config, []).err().map(|it| it.reason).unwrap_or_default()
     }
 
     #[test]

@@ -109,6 +109,7 @@ fn rule(
     let (room_state_bytes, state_bytes) =
         budget(reader, table, ("room_state_bytes", "state_bytes"), top.state_bytes);
     let data_bytes = reader.value(table, "data_bytes", |it| whole(it, 1, MAX_DATA_BYTES as u64));
+    let archive_bytes = reader.value(table, "archive_bytes", |it| whole(it, 64 << 10, 1 << 50));
     let members_send = reader.value(table, "members_send", |it| word(it, SEND));
     let members_write = reader.value(table, "members_write", |it| word(it, WRITE));
     let [members_edit, unordered_transient] = ["members_edit", "unordered_transient"].map(|key| {
@@ -128,7 +129,7 @@ fn rule(
         state_bytes,
         state_age_ms,
         unordered_transient: unordered_transient.unwrap_or(top.unordered_transient),
-        archive_bytes: None,
+        archive_bytes: archive_bytes.map(|it| it as usize),
     })
 }
 
@@ -203,6 +204,7 @@ const RULE: Shape = Shape {
         "state_bytes",
         "state_age_s",
         "unordered_transient",
+        "archive_bytes",
     ],
     required: &[("prefix", r#""support/""#)],
     expected: "each rule must be a table that begins with the line [[rooms]]",

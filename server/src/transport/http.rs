@@ -1,12 +1,14 @@
 //! Serves one HTTP connection: the TLS handshake, timeouts, and its slot in the connection limit. [`router`] lists the
 //! routes.
 
+mod archive;
 mod assets;
 mod backup;
 mod body;
 mod client_address;
 mod cors;
 mod counted;
+mod download;
 mod drain;
 mod error;
 mod events;
@@ -139,7 +141,7 @@ async fn serve_requests(http: Http, host: &Rc<Host>, first: Option<&FirstShard>)
         }
         let moves_to = first.filter(|_| is_publish && !is_last && reply.status().is_success());
         place.replace(moves_to.and_then(FirstShard::reserve_for_publisher));
-        progress.end_request();
+        progress.end_request(reply.extensions_mut().remove());
         Ok::<_, Infallible>(reply)
     };
     let service = service_fn(|request| {
@@ -236,6 +238,10 @@ async fn drive<S: Future<Output = hyper::Result<()>> + Unpin>(
             () = &mut download_time, if is_closing && sends_file.get() => return End::TimedOut,
             () = &mut deadline => match state.1 {
                 Phase::Headers => return End::Closed(Ok(())),
+                Phase::Idle | Phase::Response if progress.has_advanced() => {
+                    deadline.as_mut().reset(Instant::now() + Phase::Response.timeout(tuning));
+                    continue;
+                }
                 // A streamed response may be waiting for its next part.
                 Phase::Idle if !is_closing => {
                     deadline.as_mut().reset(Instant::now() + Phase::Response.timeout(tuning));
@@ -378,6 +384,25 @@ mod tests {
         let closes: Vec<_> =
             responses.split("200 OK").skip(1).map(|it| it.contains("connection: close")).collect();
         assert_eq!(closes, [false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_download_lasts_while_it_advances() {
+        let traffic = Arc::<crate::net::stream::Traffic>::default();
+        traffic.is_blocked.store(true, Ordering::Relaxed);
+        let (progress, advancing) = (Progress::new(traffic, 1), download::Advancing::default());
+        progress.end_request(Some(advancing.clone()));
+        tokio::spawn(async move {
+            for _ in 0..20 {
+                sleep(Duration::from_secs(50)).await;
+                advancing.0.store(true, Ordering::Relaxed);
+            }
+        });
+        let (slot, started) = (ConnectionSlots::new(1).acquire().await, Instant::now());
+        let (tuning, sends_file) = (Tuning::default(), Cell::new(false));
+        drive(&mut pending(), |_| {}, || false, &progress, &tuning, (&slot, started), &sends_file)
+            .await;
+        assert_eq!(started.elapsed().as_secs(), 1080);
     }
 
     #[tokio::test(start_paused = true)]

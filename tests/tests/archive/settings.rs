@@ -1,14 +1,19 @@
 //! Locations that cannot work are refused. Buckets are checked only with `check-config`, which sends no request.
 
 use rollcall_tests::{
-    command::{Finished, run_with},
-    server::new_directory,
+    cluster::Cluster,
+    command::{Finished, Running, run_with},
+    server::{Server, StorageMode, new_directory},
 };
+
+use crate::rooms::{Site, files, fill, wait_ready};
 
 async fn check_config(config: &str, variables: &[(&str, &str)]) -> Finished {
     let directory = new_directory();
     std::fs::write(directory.path().join("c.toml"), config).unwrap();
-    run_with(&["check-config", "c.toml"], variables, directory.path()).await
+    // Google's library also looks for credentials in the home directory.
+    let home = [("HOME", directory.path().to_str().unwrap())];
+    run_with(&["check-config", "c.toml"], &[variables, &home].concat(), directory.path()).await
 }
 
 #[track_caller]
@@ -45,4 +50,90 @@ async fn a_misplaced_secret_is_not_printed() {
     }
     let key = [("GOOGLE_APPLICATION_CREDENTIALS", r#"{"private_key": "hunter2"}"#)];
     assert_refused(&check_config("archive = 'gs://bucket'", &key).await, "JSON key");
+}
+
+#[tokio::test]
+async fn a_directory_is_refused_for_gateways_and_other_machines_only_if_rooms_are_archived() {
+    let rule = "[[rooms]]\nprefix = ''\narchive_bytes = 1048576";
+    let here = "members = ['2=ws://127.0.0.1:1/peer']";
+    let there = "members = ['2=ws://b.example:1/peer']\ncluster_secret = 'env:SECRET'";
+    let secret = [("SECRET", "0123456789abcdef0123456789abcdef")];
+    for (config, expected) in [
+        (format!("{here}\n{rule}"), "archive must be given"),
+        (format!("archive = 'a'\n{there}\n{rule}"), "archive must be a bucket"),
+        (format!("archive = 'a'\n{rule}\n[gateway]\nstore = 'etcd://127.0.0.1:1'"), "if gateways"),
+        (rule.replace("1048576", "1"), "from 65536"),
+        ("archive_bytes = 1048576".to_owned(), "belongs in a [[rooms]] rule"),
+    ] {
+        assert_refused(&check_config(&config, &secret).await, expected);
+    }
+    for config in [
+        rule.to_owned(),
+        format!("archive = 'a'\n{here}\n{rule}"),
+        format!("archive = 'a'\n{there}"),
+    ] {
+        let accepted = check_config(&config, &secret).await;
+        assert_eq!(accepted.code, Some(0), "{config}: {}", accepted.stderr);
+    }
+}
+
+#[tokio::test]
+async fn a_reload_that_starts_archiving_is_refused_in_a_cluster_without_a_location() {
+    let site = Site::new();
+    let rules = std::fs::read(site.path("rules.toml")).unwrap();
+    std::fs::write(site.path("rules.toml"), "rooms = []").unwrap();
+    let cluster = Cluster::with(2, &[&site.rules_flag()]).await;
+    std::fs::write(site.path("rules.toml"), rules).unwrap();
+    let logged = cluster.server(1).reload().await;
+    assert!(logged.contains("archive must be given"), "{logged}");
+}
+
+#[tokio::test]
+async fn a_rule_can_come_from_variables() {
+    let rule =
+        [("ROLLCALL_ROOMS_0_PREFIX", r#""""#), ("ROLLCALL_ROOMS_0_ARCHIVE_BYTES", "17179869184")];
+    let refused = check_config("members = ['2=ws://127.0.0.1:1/peer']", &rule).await;
+    assert_refused(&refused, "archive must be given");
+}
+
+#[tokio::test]
+async fn a_server_on_another_machine_is_not_added_while_objects_are_in_a_directory() {
+    let site = Site::new();
+    std::fs::write(site.path("secret"), "0123456789abcdef0123456789abcdef").unwrap();
+    let secret = format!("--cluster-secret={}", site.path("secret").display());
+    let server = site.serve("data", std::slice::from_ref(&secret)).await;
+    fill(&server, 60).await;
+    drop(server);
+    // Without the rule, the objects do not fit into the top-level budget and stay. The address leads to this machine
+    // but is not a loopback address, so a broken check would contact nobody else.
+    let flags = [&secret, "--state-bytes=262144"];
+    let server = Server::with_storage(StorageMode::In(site.path("data")), &flags);
+    wait_ready(&server).await;
+    let add = format!("member add 2=ws://0.0.0.0:{}/peer", server.address().port());
+    let error = site.ask(&server, &add, 1).await.stderr;
+    assert!(error.contains("archive must be a bucket"), "{error}");
+}
+
+#[tokio::test]
+async fn dev_archives_with_the_rule_that_init_shows() {
+    let site = Site::new();
+    site.run("init", 0).await;
+    let config = std::fs::read_to_string(site.path("rollcall.toml")).unwrap();
+    let rule =
+        config[config.find("# [[rooms]]").unwrap()..].lines().map_while(|it| it.strip_prefix("# "));
+    std::fs::write(site.path("rules.toml"), rule.collect::<Vec<_>>().join("\n")).unwrap();
+    for storage in ["--data-dir=data", "--in-memory"] {
+        let arguments = ["dev", "--base-port=0", "--rooms=rules.toml", storage];
+        let mut dev = Running::start_in(&site.path(""), &arguments, &[]);
+        let url = dev.line().await.rsplit(' ').next().unwrap().to_owned();
+        while dev.line().await != "ready" {}
+        rollcall_tests::wire::eventually("all servers read the archive", async || {
+            let status = site.run(&format!("status --server {url}"), 0).await.stdout;
+            if status.matches("can read").count() == 3 { Ok(()) } else { Err(status) }
+        })
+        .await;
+        dev.interrupt();
+        assert_eq!(dev.finished().await.code, Some(0));
+    }
+    assert_eq!(files(&site.path("data/archive")).len(), 1, "the folder has its marker");
 }

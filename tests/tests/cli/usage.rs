@@ -4,7 +4,8 @@ use std::process::Command;
 
 use rollcall_tests::{command::run, http::Metrics, server::Server};
 
-const COMMANDS: [&str; 18] = [
+const COMMANDS: [&str; 19] = [
+    "archive",
     "completions",
     "check-config",
     "drain",

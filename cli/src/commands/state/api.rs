@@ -186,7 +186,7 @@ impl Api {
 }
 
 /// Encodes `&name=value` for a query, or nothing if the value is empty.
-pub(super) fn parameter((name, value): (&str, &str)) -> String {
+pub(crate) fn parameter((name, value): (&str, &str)) -> String {
     let mut text = if value.is_empty() { String::new() } else { format!("&{name}=") };
     for byte in value.bytes() {
         if byte.is_ascii_alphanumeric() {

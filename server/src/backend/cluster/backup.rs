@@ -1,8 +1,8 @@
-//! Encodes the state of a running server as a backup, in the same form as one taken from a stopped server.
+//! Copies the state of a running server for a backup.
 
 use rollcall_replica::Directory;
 use rollcall_replica::consensus::ids::{ClusterId, Index};
-use rollcall_storage::backup::{self, Backup as Head};
+use rollcall_storage::backup::Backup as Head;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::Backup;
@@ -26,8 +26,6 @@ pub(super) async fn take(
     // Sending or receiving fails only if the server is stopping.
     let _ = snapshot_requests.send(to).await;
     let StateSnapshot { cluster, applied, directory } = snapshot.await.ok()?;
-    let log_error = |error| tracing::error!("system random number generator failed: {error}");
-    let salt = getrandom::u64().map_err(log_error).ok()?;
     let head = Head::of(cluster?, applied, &directory, clock::unix_millis());
-    Some(Box::new(backup::encode(salt, &head, directory)))
+    Some(Backup { head, directory })
 }

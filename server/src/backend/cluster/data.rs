@@ -2,13 +2,14 @@
 //!
 //! The file formats belong to `rollcall-storage`.
 
+mod restore;
+
 use std::fmt;
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use rollcall_replica::Directory;
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_storage::backup::{self, Backup};
 use rollcall_storage::{Failed, Folder as _, OpenError};
@@ -16,6 +17,7 @@ use tempfile::NamedTempFile;
 
 use crate::backend::folder::{DiskFolder, FolderError, lock_folder};
 use crate::runtime::clock;
+pub use restore::{RestoredArchive, restore_with_archive};
 
 /// Why an operation on a data directory or backup failed.
 #[derive(Debug)]
@@ -169,8 +171,61 @@ impl Taken {
     /// # Errors
     /// The backup is incomplete or invalid.
     pub fn verify(name: &str, bytes: &[u8]) -> Result<Self, DataError> {
-        let (head, directory) = backup::read(name, bytes).map_err(DataError::Backup)?;
-        Ok(Self { head, users: directory.users().len(), bytes: bytes.len() as u64 })
+        let mut verifier = Verifier::new(name);
+        verifier.push(bytes);
+        verifier.finish()
+    }
+}
+
+/// Verifies a backup while its bytes arrive. It holds the state, but not the archived objects.
+pub struct Verifier {
+    reader: Result<backup::Reader, OpenError>,
+    bytes: u64,
+}
+
+impl Verifier {
+    /// Starts a backup that errors call `name`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self { reader: Ok(backup::Reader::new(name)), bytes: 0 }
+    }
+
+    /// Verifies the next bytes.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        if let Ok(reader) = &mut self.reader
+            && let Err(error) = reader.push(bytes)
+        {
+            self.reader = Err(error);
+        }
+    }
+
+    /// Why the backup is invalid, whatever bytes follow.
+    #[must_use]
+    pub fn error(&self) -> Option<&OpenError> {
+        self.reader.as_ref().err()
+    }
+
+    /// The number of archived objects so far.
+    #[must_use]
+    pub fn objects(&self) -> usize {
+        self.reader.as_ref().map_or(0, backup::Reader::objects)
+    }
+
+    /// Returns the summary of the backup.
+    ///
+    /// # Errors
+    /// The backup is incomplete or invalid.
+    pub fn finish(self) -> Result<Taken, DataError> {
+        let (head, directory) =
+            self.reader.and_then(backup::Reader::finish).map_err(DataError::Backup)?;
+        Ok(Taken { head, users: directory.users().len(), bytes: self.bytes })
+    }
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verifier").field("bytes", &self.bytes).finish_non_exhaustive()
     }
 }
 
@@ -203,14 +258,27 @@ impl Unfinished {
     /// # Errors
     /// The backup is incomplete or cannot be written.
     pub fn finish(self) -> Result<Taken, DataError> {
-        let io = |why| DataError::Io(self.target.clone(), why);
-        self.file.as_file().sync_all().map_err(io)?;
-        let (head, directory, bytes) = read(self.file.path())?;
-        let Self { file, target } = self;
+        let path = self.file.path();
+        let file = fs::File::open(path).map_err(|why| DataError::Io(path.to_owned(), why))?;
+        let mut verifier = Verifier::new(&path.to_string_lossy());
+        read_parts(path, file, |part| {
+            verifier.push(part);
+            Ok(())
+        })?;
+        self.finish_with(verifier)
+    }
+
+    /// Like [`Self::finish`], without reading the file again. `verifier` must have received the same bytes.
+    ///
+    /// # Errors
+    /// The backup is incomplete or cannot be written.
+    pub fn finish_with(self, verifier: Verifier) -> Result<Taken, DataError> {
+        let (Self { file, target }, taken) = (self, verifier.finish()?);
         let io = |why| DataError::Io(target.clone(), why);
+        file.as_file().sync_all().map_err(io)?;
         file.persist(&target).map_err(|why| io(why.error))?;
         fs::File::open(parent_dir(&target)).and_then(|it| it.sync_all()).map_err(io)?;
-        Ok(Taken { head, users: directory.users().len(), bytes })
+        Ok(taken)
     }
 }
 
@@ -249,8 +317,8 @@ pub fn restore(
     folder: &Path,
     next_number: Option<u64>,
 ) -> Result<Restored, DataError> {
-    let (head, directory, _) = read(file)?;
-    install(head, directory, folder, next_number)
+    let stream = fs::File::open(file).map_err(|why| DataError::Io(file.to_owned(), why))?;
+    restore_from(&file.to_string_lossy(), stream, folder, next_number)
 }
 
 /// Like [`restore`], for a backup in memory. Errors call it `name`.
@@ -276,37 +344,7 @@ pub fn restore_from(
     folder: &Path,
     next_number: Option<u64>,
 ) -> Result<Restored, DataError> {
-    let (head, directory, _) = read_from(Path::new(name), stream)?;
-    install(head, directory, folder, next_number)
-}
-
-fn install(
-    mut head: Backup,
-    directory: Directory,
-    folder: &Path,
-    next_number: Option<u64>,
-) -> Result<Restored, DataError> {
-    let revision = directory.revision();
-    head.next_number = match next_number {
-        Some(number) if number >= directory.next_number() => number,
-        Some(_) => return Err(DataError::Back(directory.next_number())),
-        None => safe_next_number(
-            directory.next_number(),
-            clock::unix_millis().saturating_sub(head.taken_at),
-        )
-        .ok_or(DataError::NumbersEnd)?,
-    };
-    let locked = lock_folder(folder).map_err(DataError::Folder)?;
-    let io = |why| DataError::Io(folder.to_owned(), why);
-    let names = locked.names().map_err(io)?;
-    if !backup::is_empty(&names) {
-        return Err(DataError::Taken(folder.to_owned()));
-    }
-    let salt = getrandom::u64().map_err(|why| io(io::Error::other(why)))?;
-    let (users, next_number) = (directory.users().len(), head.next_number);
-    backup::restore(&locked, salt, &head, directory)
-        .map_err(|why| DataError::Refused(folder.to_owned(), why.into()))?;
-    Ok(Restored { users, revision, next_number })
+    restore_with_archive(name, stream, folder, next_number, None).map(|(restored, _)| restored)
 }
 
 /// A safe value at which to restart the sequence number counter: higher than any number that can have been issued.
@@ -325,24 +363,21 @@ const MIN_SEQUENCE_GAP: u64 = 1_000_000_000;
 /// The highest sequence number. Larger integers are not exact in JavaScript.
 pub const NUMBERS_END: u64 = (1 << 53) - 1;
 
-fn read(file: &Path) -> Result<(Backup, Directory, u64), DataError> {
-    read_from(file, fs::File::open(file).map_err(|why| DataError::Io(file.to_owned(), why))?)
-}
-
-/// Decodes a backup, and also returns its size.
-fn read_from(name: &Path, stream: impl Read) -> Result<(Backup, Directory, u64), DataError> {
+/// Passes a whole stream to `handle`, part by part.
+fn read_parts(
+    name: &Path,
+    stream: impl Read,
+    mut handle: impl FnMut(&[u8]) -> Result<(), DataError>,
+) -> Result<(), DataError> {
     let mut stream = BufReader::with_capacity(READ_BYTES, stream);
-    let (mut reader, mut bytes) = (backup::Reader::new(&name.to_string_lossy()), 0);
     loop {
         let part = stream.fill_buf().map_err(|why| DataError::Io(name.to_owned(), why))?;
         let count = part.len();
         if count == 0 {
-            let (head, directory) = reader.finish().map_err(DataError::Backup)?;
-            return Ok((head, directory, bytes));
+            return Ok(());
         }
-        reader.push(part).map_err(DataError::Backup)?;
+        handle(part)?;
         stream.consume(count);
-        bytes += count as u64;
     }
 }
 

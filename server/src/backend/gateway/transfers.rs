@@ -62,7 +62,7 @@ impl Transfers {
         let ReplicatedState { directory: state, .. } = self.take().await?;
         let index = Index(state.applied().0);
         let head = backup::Backup::of(directory, index, &state, clock::unix_millis());
-        Some(Box::new(backup::encode(salt().ok()?, &head, state)))
+        Some(Backup { head, directory: state })
     }
 
     /// Responds to another gateway's snapshot request. The requester must present the bearer token that is stored

@@ -1,17 +1,84 @@
 //! `GET /backup`. Only operators may use it, because a backup contains the secret client ids.
 
-use hyper::StatusCode;
+use std::pin::pin;
 
+use futures::StreamExt as _;
+use hyper::StatusCode;
+use rollcall_replica::Users;
+use rollcall_storage::backup::Writer;
+
+use super::download::{self, Aborted, Parts};
 use super::exchange::{Exchange, Operator};
-use crate::net::reply::{Reply, in_parts, text};
+use crate::backend::Backup;
+use crate::net::reply::{Reply, text};
+use crate::service::audit::{Auditor, Defect, Scanned, Suspension, kind_name};
 
 /// Streams a backup that includes every write acknowledged before the request.
 pub(super) async fn serve(Operator(operator): Operator, exchange: Exchange) -> Reply {
-    let unavailable = || text(StatusCode::SERVICE_UNAVAILABLE, "no leader\n");
+    let unavailable = |cause| text(StatusCode::SERVICE_UNAVAILABLE, format!("{cause}\n"));
     if !exchange.is_readable().await {
-        return unavailable();
+        return unavailable("no leader");
     }
     tracing::info!("backup requested by {operator}");
-    let Some(parts) = exchange.service().backend.backup().await else { return unavailable() };
-    in_parts("application/octet-stream", parts)
+    let service = exchange.service();
+    let suspension = match Suspension::begin(service).await {
+        Ok(suspension) => suspension,
+        Err(cause) => return unavailable(cause),
+    };
+    let Some(Backup { head, directory }) = service.backend.backup().await else {
+        return unavailable("no leader");
+    };
+    let Ok(salt) = getrandom::u64() else {
+        return unavailable("the system's random number generator failed");
+    };
+    let users = directory.users().clone();
+    let auditor = Auditor::new(service, &users);
+    // A server without access refuses at once, so that the command tries the next one.
+    let stub = users.archived().next();
+    if let Some(stub) = stub
+        && let Err(defect @ Defect::Unreachable(_)) = auditor.read(&stub).await
+    {
+        return text(StatusCode::SERVICE_UNAVAILABLE, format!("{defect}\n"));
+    }
+    download::start("application/octet-stream", move |parts| async move {
+        let _suspension = suspension;
+        write(Writer::new(salt, &head, directory), &users, &auditor, &parts).await
+    })
+}
+
+async fn write(
+    mut writer: Writer,
+    users: &Users,
+    auditor: &Auditor,
+    parts: &Parts,
+) -> Result<(), Aborted> {
+    while let Some(part) = writer.poll_state() {
+        parts.send(part).await?;
+    }
+    let mut objects = pin!(auditor.scan(users));
+    while let Some(object) = objects.next().await {
+        let Scanned { stub, bytes, .. } = &object;
+        let cause = match bytes {
+            Ok(bytes) => {
+                for part in writer.object(stub.id(), bytes) {
+                    parts.send(part).await?;
+                }
+                continue;
+            }
+            Err(defect @ Defect::Unreachable(_)) => defect.to_string(),
+            Err(defect) => format!(
+                "the {} object of room {:?} is {defect}; run `rollcall archive verify`",
+                kind_name(stub.kind),
+                stub.room.as_str()
+            ),
+        };
+        tracing::error!(error = cause, "backup failed");
+        parts.send(writer.abort(&cause)).await?;
+        parts.linger().await;
+        return Err(Aborted);
+    }
+    if let Some(part) = writer.finish() {
+        parts.send(part).await?;
+    }
+    parts.finish().await
 }

@@ -1,7 +1,7 @@
 //! When an HTTP connection ends. A client that reuses a connection just as the server closes it loses its request, so
 //! a response announces the end wherever possible, and an idle connection outlasts a load balancer's own timeout.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,6 +16,7 @@ use hyper::header::EXPECT;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::download::Advancing;
 use crate::config::Tuning;
 use crate::net::stream::Traffic;
 
@@ -24,6 +25,8 @@ pub(super) struct Progress {
     requests: Cell<u64>,
     is_handling: Cell<bool>,
     traffic: Arc<Traffic>,
+    /// Set if the last response may take as long as it advances.
+    download: RefCell<Option<Advancing>>,
 }
 
 /// What an HTTP connection is waiting for. Each phase has its own timeout.
@@ -40,7 +43,8 @@ pub(super) enum Phase {
 impl Progress {
     /// Follows a connection that has already served this many requests.
     pub(super) const fn new(traffic: Arc<Traffic>, requests: u64) -> Self {
-        Self { requests: Cell::new(requests), is_handling: Cell::new(false), traffic }
+        let (requests, is_handling) = (Cell::new(requests), Cell::new(false));
+        Self { requests, is_handling, traffic, download: RefCell::new(None) }
     }
 
     pub(super) fn begin_request(&self) {
@@ -48,9 +52,15 @@ impl Progress {
         self.is_handling.set(true);
     }
 
-    pub(super) fn end_request(&self) {
+    pub(super) fn end_request(&self, download: Option<Advancing>) {
+        self.download.replace(download);
         self.is_handling.set(false);
         self.traffic.has_input.store(false, Relaxed);
+    }
+
+    /// Whether a download has sent a part since the last call.
+    pub(super) fn has_advanced(&self) -> bool {
+        self.download.borrow().as_ref().is_some_and(|it| it.0.swap(false, Relaxed))
     }
 
     /// The number of requests so far and what the HTTP connection is waiting for. Its timeout restarts when either

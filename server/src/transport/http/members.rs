@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::exchange::{Exchange, Operator};
 use super::query;
-use crate::config::{is_plain_loopback, peer_url};
+use crate::config::{archive, is_plain_loopback, peer_url};
 use crate::net::remote::{Channel, Remote};
 use crate::net::reply::{Reply, text};
 use crate::service::Service;
@@ -49,6 +49,13 @@ async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
         let message = "servers on other machines must authenticate; give all servers the same --cluster-secret \
          first\n";
         return text(StatusCode::CONFLICT, message);
+    }
+    let context = &service.context;
+    if let MemberChange::Add(_, url) | MemberChange::Move(_, url) = &change
+        && (context.access().rooms.has_archive() || service.backend.state().users.uses_archive())
+        && let Err(error) = archive::check(&context.config, [url.as_str()])
+    {
+        return text(StatusCode::CONFLICT, format!("{error}\n"));
     }
     let is_member = |id| service.backend.cluster().members.iter().any(|it| it.status.node == id);
     if let MemberChange::Add(id, url) | MemberChange::Move(id, url) = &change

@@ -14,9 +14,9 @@ use tower_service::Service as _;
 
 use super::exchange::Exchange;
 use super::{
-    backup, cors, drain, error, events, files, guards, handshake, members, messages, monitoring,
-    pusher, pusher_console, pusher_socket, revocations, rooms, sequence, state, upgrade, users,
-    webhooks,
+    archive, backup, cors, drain, error, events, files, guards, handshake, members, messages,
+    monitoring, pusher, pusher_console, pusher_socket, revocations, rooms, sequence, state,
+    upgrade, users, webhooks,
 };
 use crate::net::remote::Channel;
 use crate::net::reply::Reply;
@@ -40,10 +40,13 @@ fn routes() -> Routes {
         .route("/v1/users/{*name}", Kind::GetUserAddress, get(users::look_up))
         .route("/pusher/apps", Kind::GetStatus, get(pusher_console::apps))
         .route("/pusher/apps/{id}", Kind::GetStatus, get(pusher_console::app))
+        .operator("/archive/verify", post(archive::verify))
+        .operator("/archive/discard", post(archive::discard))
         .operator("/backup", get(backup::serve))
         .operator("/drain", post(drain::begin))
         .operator(members::PATH, post(members::change))
         .operator("/webhooks/skip", post(webhooks::skip))
+        .internal("/archive", get(archive::status))
         .internal("/metrics", get(monitoring::metrics))
         .internal("/v1/state/rooms", get(state::largest_rooms))
         .public("/v1/status", get(monitoring::status))

@@ -1,0 +1,146 @@
+//! `rollcall archive`: finds and discards the lost objects of archived rooms.
+
+use clap::{Args, Subcommand};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::{Method, Response, StatusCode};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::client::{self, OperatorError};
+use super::state::api::parameter;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+use crate::output::{self, counted};
+use crate::settings::flags::ClientArgs;
+
+/// Check and repair the archive of rooms
+///
+/// Pass a token with the `admin` permission (--token), or run the command on a server's machine as the server's user.
+/// The server reads the storage, so the command needs no storage credentials.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Archive {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum Action {
+    /// Read every object and list the damaged rooms
+    ///
+    /// Prints one line for each missing or corrupt object. Exits with 1 if there is one, or if the storage is
+    /// unreachable. The cluster stays available.
+    Verify,
+    /// Give up the lost data of a room, so that it works again
+    ///
+    /// Drops the room's archived state or archived messages if their object is missing or corrupt, and keeps what is
+    /// intact. This cannot be undone, so first try to recover the object, for example from a bucket version.
+    Discard {
+        /// Discard the lost data of this room, as `verify` prints it
+        #[arg(value_name = "ROOM")]
+        room: String,
+    },
+}
+
+impl Archive {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let Self { action, client: args } = self;
+        match action {
+            Action::Verify => verify(post(&args, "/archive/verify").await?, &args).await,
+            Action::Discard { room } => {
+                let path = format!("/archive/discard?{}", parameter(("room", room.as_str())));
+                let body = post(&args, &path).await?.into_body().collect().await;
+                let body = body.ok().and_then(|it| serde_json::from_slice(&it.to_bytes()).ok());
+                let body: Value = body.ok_or_else(|| refused("the response is incomplete"))?;
+                let mut objects = body["discarded"].as_array().into_iter().flatten();
+                objects.try_for_each(|it| print_object(it, "discarded ", args.json))
+            }
+        }
+    }
+}
+
+/// Sends the request to each server in turn, until one accepts it or refuses it for good.
+async fn post(args: &ClientArgs, path: &str) -> Result<Response<Incoming>, Failure> {
+    let (mut refusal, mut cause) = (None, String::new());
+    for server in &args.servers {
+        let request = client::request_as_operator(args, server, Method::POST, path);
+        match timeout(args.timeout_ms.0, request).await {
+            Ok(Ok(response)) if response.status().is_success() => return Ok(response),
+            Ok(Ok(response)) if response.status() == StatusCode::CONFLICT => {
+                return Err(client::refusal(server, response).await);
+            }
+            Ok(Ok(response)) => refusal = Some(client::refusal(server, response).await),
+            Ok(Err(OperatorError::Key(failure))) => refusal = Some(failure),
+            Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
+            Err(_) => "timed out".clone_into(&mut cause),
+        }
+    }
+    Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
+}
+
+async fn verify(response: Response<Incoming>, args: &ClientArgs) -> Result<(), Failure> {
+    let incomplete = |cause: &str| refused(&format!("the verification is incomplete: {cause}"));
+    let (mut body, mut buffer) = (response.into_body(), Vec::new());
+    loop {
+        // The server reports its progress every second.
+        let frame = timeout(args.timeout_ms.0, body.frame()).await.ok().flatten();
+        let frame = frame.and_then(Result::ok).filter(|_| buffer.len() < MAX_LINE_BYTES);
+        let frame = frame.ok_or_else(|| incomplete("the server stopped responding"))?;
+        buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<_> = buffer.drain(..=end).collect();
+            let line: Value =
+                serde_json::from_slice(&line).map_err(|it| incomplete(&it.to_string()))?;
+            if let Some(cause) = line["error"].as_str() {
+                return Err(incomplete(cause));
+            } else if line["done"] == true {
+                return conclude(&line, args.json);
+            } else if line["room"].is_string() {
+                // Exit status 0 would claim that the archive is intact.
+                print_object(&line, "", args.json).map_err(|it| incomplete(&it.to_string()))?;
+            }
+        }
+    }
+}
+
+fn conclude(summary: &Value, is_json: bool) -> Result<(), Failure> {
+    let objects = counted(summary["checked"].as_u64().unwrap_or_default(), "object");
+    let printed = match (is_json, summary["damaged"] == 0) {
+        (true, _) => output::line(summary),
+        (false, true) => output::line(format_args!("checked {objects}; none is damaged")),
+        (false, false) => Ok(()),
+    };
+    if summary["damaged"] == 0 {
+        return printed;
+    }
+    Err(refused(&format!(
+        "{} of {objects} damaged; recover them in the storage, or run `rollcall archive discard ROOM`",
+        summary["damaged"]
+    )))
+}
+
+fn print_object(object: &Value, action: &str, is_json: bool) -> Result<(), Failure> {
+    if is_json {
+        return output::line(object);
+    }
+    let [room, kind, name, defect] = ["room", "kind", "object", "defect"]
+        .map(|key| Escaped::new(object[key].as_str().unwrap_or_default()));
+    output::line(format_args!("{action}{room}: {kind} object {name} is {defect}"))
+}
+
+fn refused(text: &str) -> Failure {
+    Failure::Refused(Escaped::new(text).to_string())
+}
+
+const MAX_LINE_BYTES: usize = 1 << 20;
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Check every object:
+    rollcall archive verify
+
+  Give up the lost data of the room docs/42:
+    rollcall archive discard docs/42";

@@ -1,0 +1,114 @@
+//! The archive lines of `rollcall status`.
+
+use futures::future::join_all;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::Method;
+use rollcall_shared::message::{MemberState, Status};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{MAX_BODY_BYTES, SERVER_TIMEOUT};
+use crate::commands::client;
+use crate::output::counted;
+use crate::output::escape::Escaped;
+use crate::settings::flags::ClientArgs;
+
+/// The archive as one server reports it, with the access of all servers.
+#[derive(Serialize)]
+pub(super) struct Archive {
+    folder: Option<String>,
+    objects: u64,
+    bytes: u64,
+    old_folders: Vec<OldFolder>,
+    servers: Vec<Access>,
+}
+
+/// The folder of an earlier cluster incarnation, and the number of its objects that are still needed.
+#[derive(Serialize, Deserialize)]
+struct OldFolder {
+    folder: String,
+    objects: u64,
+}
+
+#[derive(Serialize)]
+struct Access {
+    node: u32,
+    location: Option<String>,
+    /// `None` if the server was not reached, or the cluster has no folder to read yet.
+    reachable: Option<bool>,
+    error: Option<String>,
+}
+
+/// The response to `GET /archive`.
+#[derive(Deserialize)]
+struct Report {
+    node: u32,
+    in_use: bool,
+    location: Option<String>,
+    folder: Option<String>,
+    objects: u64,
+    bytes: u64,
+    error: Option<String>,
+    old_folders: Vec<OldFolder>,
+}
+
+/// Asks `server`, which reported `status`, and then the other members. Returns `None` if the cluster has no archive.
+pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> Option<Archive> {
+    // Only operators get the version, or the archive's status.
+    status.version.as_ref()?;
+    let own = ask(args, server).await.filter(|it| it.in_use || !it.old_folders.is_empty())?;
+    let others = status.members.iter().filter(|it| it.node != status.node).map(async |member| {
+        // A token that was sent with TLS must not follow a member's URL without it.
+        let is_safe = member.url.starts_with("wss:") || !server.starts_with("wss:");
+        let is_up = member.state == MemberState::Up;
+        let report = if is_up && is_safe { ask(args, &member.url).await } else { None };
+        // Members can share the URL of a load balancer.
+        access(member.node.0, report.as_ref().filter(|it| it.node == member.node.0))
+    });
+    let mut servers = join_all(others).await;
+    servers.push(access(own.node, Some(&own)));
+    servers.sort_by_key(|it| it.node);
+    let Report { folder, objects, bytes, old_folders, .. } = own;
+    Some(Archive { folder, objects, bytes, old_folders, servers })
+}
+
+async fn ask(args: &ClientArgs, server: &str) -> Option<Report> {
+    let request = async {
+        let response = client::request_as_operator(args, server, Method::GET, "/archive").await;
+        let body = response.ok().filter(|it| it.status().is_success())?.into_body();
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await.ok()?;
+        serde_json::from_slice(&body.to_bytes()).ok()
+    };
+    timeout(args.timeout_ms.0.min(SERVER_TIMEOUT), request).await.ok()?
+}
+
+fn access(node: u32, report: Option<&Report>) -> Access {
+    Access {
+        node,
+        location: report.and_then(|it| it.location.clone()),
+        reachable: report.filter(|it| it.folder.is_some()).map(|it| it.error.is_none()),
+        error: report.and_then(|it| it.error.clone()),
+    }
+}
+
+pub(super) fn rows(archive: &Archive) -> Vec<Vec<String>> {
+    let Archive { folder, objects, bytes, old_folders, servers } = archive;
+    let folder =
+        folder.as_ref().map_or_else(|| "no folder yet".to_owned(), |it| format!("folder {it}"));
+    let total = format!("{}, {bytes} bytes, {folder}", counted(*objects, "object"));
+    let servers = servers.iter().map(|Access { node, location, reachable, error }| {
+        let at = location.as_deref().unwrap_or("the archive");
+        match (error, reachable, location) {
+            (Some(error), ..) => format!("server {node} cannot read {at}: {error}"),
+            (None, Some(_), _) => format!("server {node} can read {at}"),
+            (None, None, Some(_)) => format!("server {node} uses {at}"),
+            (None, None, None) => format!("server {node} did not report its access"),
+        }
+    });
+    let old = old_folders.iter().map(|OldFolder { folder, objects }| match objects {
+        0 => format!("old folder {folder} is not needed by this cluster and can be deleted"),
+        _ => format!("old folder {folder} is still needed for {}", counted(*objects, "object")),
+    });
+    let lines = std::iter::once(total).chain(servers).chain(old);
+    lines.map(|line| vec!["archive".to_owned(), Escaped::new(&line).to_string()]).collect()
+}

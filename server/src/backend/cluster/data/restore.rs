@@ -1,0 +1,212 @@
+//! Restores a backup: its state into a data directory, and its objects into a new folder of the archive.
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::mpsc;
+
+use futures::TryStreamExt as _;
+use rollcall_archive::{Error, Location, Store};
+use rollcall_replica::Directory;
+use rollcall_replica::archive::Folder;
+use rollcall_storage::Folder as _;
+use rollcall_storage::backup::{self, Backup};
+use tokio::sync::mpsc as async_mpsc;
+
+use super::{DataError, Restored, read_parts, safe_next_number};
+use crate::backend::folder::{DiskFolder, lock_folder};
+use crate::config::archive::default_in;
+use crate::runtime::{background, clock};
+
+/// Where the archived rooms of a restored backup are.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct RestoredArchive {
+    /// The location that the new cluster must use.
+    pub location: Location,
+    /// The number of objects.
+    pub objects: usize,
+    /// The folder that was filled. `None` if the backup has no objects, which then stay in the old cluster's folders.
+    pub folder: Option<String>,
+}
+
+/// Like [`restore_from`](super::restore_from), and stores the backup's objects at `archive`, or by default in the data
+/// directory. The second result is `None` if no room is archived.
+///
+/// # Errors
+/// [`DataError`] says why nothing was restored.
+pub fn restore_with_archive(
+    name: &str,
+    stream: impl Read,
+    data_dir: &Path,
+    next_number: Option<u64>,
+    archive: Option<&Location>,
+) -> Result<(Restored, Option<RestoredArchive>), DataError> {
+    let location = archive.cloned().unwrap_or_else(|| default_in(data_dir));
+    let (mut reader, mut target) = (backup::Reader::new(name), None);
+    read_parts(Path::new(name), stream, |part| {
+        for (id, bytes) in reader.push(part).map_err(DataError::Backup)? {
+            let (_, uploads) = match &mut target {
+                Some(target) => target,
+                None => {
+                    // Refuse an unusable data directory or number before the long upload.
+                    let (head, directory) = reader.state().expect("the state precedes the objects");
+                    choose_next_number(head, directory, next_number)?;
+                    target.insert((lock_empty(data_dir)?, Uploads::start(&location)?))
+                }
+            };
+            uploads.put(id.in_folder(uploads.folder).to_string(), bytes)?;
+        }
+        Ok(())
+    })?;
+    let (mut head, mut directory) = reader.finish().map_err(DataError::Backup)?;
+    head.next_number = choose_next_number(&head, &directory, next_number)?;
+    let objects = directory.users().archive_status().objects;
+    let (locked, mut uploads) = match target {
+        Some((locked, uploads)) => (locked, Some(uploads)),
+        None if objects > 0 && archive.is_none() && !exists(&location) => {
+            return Err(DataError::Io(name.into(), io::Error::other(OBJECTS_ELSEWHERE)));
+        }
+        None => (lock_empty(data_dir)?, None),
+    };
+    if let Some(uploads) = &mut uploads {
+        uploads.wait_until(0, 0)?;
+        directory = directory.into_folder(uploads.folder);
+    }
+    let (users, revision) = (directory.users().len(), directory.revision());
+    let salt =
+        getrandom::u64().map_err(|it| DataError::Io(data_dir.into(), io::Error::other(it)))?;
+    // A failure from here on may still leave a restored state, so the objects must stay.
+    let folder = uploads.map(|uploads| uploads.keep().to_string());
+    backup::restore(&locked, salt, &head, directory)
+        .map_err(|why| DataError::Refused(data_dir.to_owned(), why.into()))?;
+    let archive = (objects > 0).then_some(RestoredArchive { location, objects, folder });
+    Ok((Restored { users, revision, next_number: head.next_number }, archive))
+}
+
+fn exists(location: &Location) -> bool {
+    location.as_directory().is_some_and(Path::is_dir)
+}
+
+fn choose_next_number(
+    head: &Backup,
+    directory: &Directory,
+    requested: Option<u64>,
+) -> Result<u64, DataError> {
+    let (next, age) = (directory.next_number(), clock::unix_millis().saturating_sub(head.taken_at));
+    match requested {
+        Some(number) if number >= next => Ok(number),
+        Some(_) => Err(DataError::Back(next)),
+        None => safe_next_number(next, age).ok_or(DataError::NumbersEnd),
+    }
+}
+
+fn lock_empty(data_dir: &Path) -> Result<DiskFolder, DataError> {
+    let locked = lock_folder(data_dir).map_err(DataError::Folder)?;
+    let names = locked.names().map_err(|why| DataError::Io(data_dir.to_owned(), why))?;
+    backup::is_empty(&names).then_some(locked).ok_or_else(|| DataError::Taken(data_dir.to_owned()))
+}
+
+/// Concurrent uploads into a new folder, for a caller that blocks. Dropping this deletes the folder, unless it is kept.
+struct Uploads {
+    location: String,
+    folder: Folder,
+    requests: async_mpsc::Sender<Request>,
+    /// The size of each finished upload. Holds at most [`MAX_UPLOADS`] results.
+    results: mpsc::Receiver<Result<usize, Error>>,
+    /// The number and the total size of the uploads in flight.
+    in_flight: (usize, usize),
+    is_kept: bool,
+}
+
+enum Request {
+    Put(String, Vec<u8>),
+    DeleteFolder,
+}
+
+impl Uploads {
+    fn start(location: &Location) -> Result<Self, DataError> {
+        let failed =
+            |cause: String| DataError::Io(location.to_string().into(), io::Error::other(cause));
+        let store = Store::open(location).map_err(|it| failed(format!("the archive {it}")))?;
+        let folder = Folder(getrandom::u64().map_err(|it| failed(it.to_string()))?);
+        let (requests, mut requested) = async_mpsc::channel(MAX_UPLOADS + 1);
+        let (done, results) = mpsc::channel();
+        background::spawn("restore", move || async move {
+            while let Some(request) = requested.recv().await {
+                let (store, done) = (store.clone(), done.clone());
+                tokio::spawn(async move { done.send(execute(&store, folder, request).await) });
+            }
+        });
+        let location = location.to_string();
+        let mut uploads =
+            Self { location, folder, requests, results, in_flight: (0, 0), is_kept: false };
+        uploads.put(folder.marker(), Folder::MARKER.to_vec())?;
+        uploads.wait_until(0, 0)?;
+        Ok(uploads)
+    }
+
+    fn put(&mut self, name: String, bytes: Vec<u8>) -> Result<(), DataError> {
+        self.wait_until(MAX_UPLOADS - 1, MAX_BYTES.saturating_sub(bytes.len()))?;
+        self.send(bytes.len(), Request::Put(name, bytes));
+        Ok(())
+    }
+
+    fn send(&mut self, bytes: usize, request: Request) {
+        self.in_flight = (self.in_flight.0 + 1, self.in_flight.1 + bytes);
+        // The channel has space for every request in flight. If the thread is gone, the next wait reports it.
+        let _ = self.requests.try_send(request);
+    }
+
+    /// Waits until at most this many uploads and bytes are in flight.
+    fn wait_until(&mut self, count: usize, bytes: usize) -> Result<(), DataError> {
+        while self.in_flight.0 > count || (self.in_flight.0 > 0 && self.in_flight.1 > bytes) {
+            self.in_flight.0 -= 1;
+            let result = self.results.recv().map_err(io::Error::other);
+            let size = result.and_then(|it| it.map_err(io::Error::other));
+            self.in_flight.1 -=
+                size.map_err(|it| DataError::Io(self.location.clone().into(), it))?;
+        }
+        Ok(())
+    }
+
+    fn keep(mut self) -> Folder {
+        self.is_kept = true;
+        self.folder
+    }
+}
+
+impl Drop for Uploads {
+    fn drop(&mut self) {
+        if self.is_kept {
+            return;
+        }
+        while self.wait_until(0, 0).is_err() {}
+        self.send(0, Request::DeleteFolder);
+        if let Err(error) = self.wait_until(0, 0) {
+            tracing::warn!(folder = %self.folder, %error, "cannot clean up a failed restore; delete its folder");
+        }
+    }
+}
+
+async fn execute(store: &Store, folder: Folder, request: Request) -> Result<usize, Error> {
+    match request {
+        Request::Put(name, bytes) => {
+            let size = bytes.len();
+            store.put(&name, bytes.into()).await.map(|()| size)
+        }
+        Request::DeleteFolder => {
+            let delete = |name: String| async move { store.delete(&name).await };
+            store
+                .list(&folder.to_string())
+                .try_for_each_concurrent(MAX_UPLOADS, delete)
+                .await
+                .map(|()| 0)
+        }
+    }
+}
+
+const OBJECTS_ELSEWHERE: &str = "the objects of its archived rooms are still in the old cluster's archive; pass that \
+    location with --archive (by default it was the directory `archive` in the old data directory)";
+/// Limits on the uploads in flight. One object may exceed the size limit.
+const MAX_UPLOADS: usize = 32;
+const MAX_BYTES: usize = 16 << 20;

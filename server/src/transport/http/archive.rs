@@ -1,0 +1,181 @@
+//! The operator's routes for the archive: its status, the verification of all objects, and discarding lost ones.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use hyper::{StatusCode, Uri};
+use rollcall_replica::Users;
+use rollcall_replica::archive::{Archived, Folder};
+use rollcall_replica::command::Called;
+use rollcall_shared::id::RoomName;
+use rollcall_shared::wire::Error;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::download::{self, Aborted, Parts};
+use super::error::ApiError;
+use super::exchange::{Exchange, Operator};
+use super::query::Query;
+use crate::net::reply::{Reply, json_text, text};
+use crate::service::Service;
+use crate::service::audit::{Auditor, Defect, Suspension, kind_name};
+
+/// `GET /archive`: the totals, and whether this server can read the storage.
+pub(super) async fn status(exchange: Exchange) -> Reply {
+    let service = exchange.service();
+    let users = service.backend.state().users.clone();
+    let (status, auditor) = (users.archive_status(), &Auditor::new(service, &users));
+    let check = async |folder: Folder| {
+        let late = |_| Err(format!("no response within {} ms", PROBE_TIMEOUT.as_millis()));
+        timeout(PROBE_TIMEOUT, auditor.check_marker(folder)).await.unwrap_or_else(late)
+    };
+    let old = join_all(status.old_folders.iter().map(|(folder, _)| check(*folder)));
+    let (access, old) = tokio::join!(join_all(status.folder.map(check)), old);
+    // An unneeded folder without a marker has been deleted.
+    let old = status.old_folders.iter().zip(old).filter(|(it, found)| it.1 > 0 || found.is_ok());
+    let old =
+        old.map(|((folder, objects), _)| json!({"folder": folder.to_string(), "objects": objects}));
+    let store = service.context.archive.as_ref();
+    let body = json!({
+        "node": service.context.node().0,
+        "in_use": users.uses_archive(),
+        "location": store.map(|it| it.location().map_or_else(|| "memory".to_owned(), ToString::to_string)),
+        "folder": status.folder.map(|it| it.to_string()),
+        "objects": status.objects,
+        "bytes": status.bytes,
+        "error": access.into_iter().find_map(Result::err),
+        "old_folders": old.collect::<Vec<_>>(),
+    });
+    json_text(StatusCode::OK, body.to_string())
+}
+
+/// `POST /archive/verify`: reads every object. The response has a line of JSON for each damaged one, a line with the
+/// progress each second, and a last line with `done` or `error`.
+pub(super) async fn verify(Operator(operator): Operator, exchange: Exchange) -> Reply {
+    if !exchange.is_readable().await {
+        return unavailable("no leader");
+    }
+    let service = exchange.service();
+    let suspension = match Suspension::begin(service).await {
+        Ok(suspension) => suspension,
+        Err(cause) => return unavailable(cause),
+    };
+    tracing::info!(by = operator, "archive verification requested");
+    let users = service.backend.state().users.clone();
+    let auditor = Auditor::new(service, &users);
+    download::start("application/x-ndjson", move |parts| async move {
+        let _suspension = suspension;
+        report(&users, &auditor, &parts).await
+    })
+}
+
+async fn report(users: &Users, auditor: &Auditor, parts: &Parts) -> Result<(), Aborted> {
+    let send = async |line: Value| parts.send(format!("{line}\n").into_bytes()).await;
+    let (mut objects, mut ticks) = (pin!(auditor.scan(users)), interval(PROGRESS_INTERVAL));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut checked, mut damaged) = (0_u64, 0_u64);
+    let last = loop {
+        let object = tokio::select! {
+            object = objects.next() => object,
+            _ = ticks.tick() => {
+                send(json!({ "checked": checked })).await?;
+                continue;
+            }
+        };
+        let Some(object) = object else {
+            break json!({ "done": true, "checked": checked, "damaged": damaged });
+        };
+        match &object.bytes {
+            Ok(_) => {}
+            Err(defect @ Defect::Unreachable(_)) => break json!({ "error": defect.to_string() }),
+            Err(defect) => {
+                damaged += 1;
+                send(describe(&object.stub, defect)).await?;
+            }
+        }
+        checked += 1;
+    };
+    send(last).await?;
+    parts.finish().await
+}
+
+/// `POST /archive/discard?room=`: drops the room's stubs whose objects are missing or corrupt, and lists them.
+pub(super) async fn discard(
+    Operator(operator): Operator,
+    exchange: Exchange,
+    uri: Uri,
+) -> Result<Reply, ApiError> {
+    // The messages of members such as `ann`, whose names have no room, are archived under the empty name.
+    let room = Query(&uri).list::<String>("room")?.pop();
+    let room =
+        room.ok_or_else(|| Error::in_field("room", "room is missing; add it to the query"))?;
+    if !exchange.is_readable().await {
+        return Ok(unavailable("no leader"));
+    }
+    let service = exchange.service();
+    let users = service.backend.state().users.clone();
+    let auditor = Auditor::new(service, &users);
+    let (mut lost, stubs) = (Vec::new(), stubs_of(users, room.clone()).await);
+    for stub in &stubs {
+        match auditor.read(stub).await {
+            Ok(_) => {}
+            Err(defect @ Defect::Unreachable(_)) => return Ok(unavailable(&defect.to_string())),
+            Err(defect) => lost.push((stub, defect)),
+        }
+    }
+    if lost.is_empty() {
+        let cause = if stubs.is_empty() { "is not archived" } else { "has no damaged object" };
+        let message = format!("room {room:?} {cause}; nothing was discarded\n");
+        return Ok(text(StatusCode::CONFLICT, message));
+    }
+    for (stub, _) in &lost {
+        if timeout(DISCARD_TIMEOUT, drop_stub(service, stub)).await != Ok(true) {
+            return Ok(unavailable("the discard is not confirmed; run the command again"));
+        }
+        tracing::warn!(room, object = %stub.id(), by = operator, "archived data discarded");
+    }
+    let lines = lost.iter().map(|(stub, defect)| describe(stub, defect));
+    Ok(json_text(StatusCode::OK, json!({ "discarded": lines.collect::<Vec<_>>() }).to_string()))
+}
+
+/// The stubs that a verification lists under this name. Not every history has a valid room name, such as `docs//ann`'s.
+async fn stubs_of(users: Users, room: String) -> Vec<Archived> {
+    let named = RoomName::new(&room).map(|it| users.archived_room(&it).collect::<Vec<_>>());
+    let search = move || users.archived().filter(|it| it.room.as_str() == room).collect();
+    match named {
+        Ok(stubs) => stubs,
+        Err(_) => spawn_blocking(search).await.expect("a panic ends the process"),
+    }
+}
+
+async fn drop_stub(service: &Service, stub: &Archived) -> bool {
+    loop {
+        match service.backend.calls().call(stub.discard()).await {
+            Ok(Called::Blocked(_)) => sleep(DISCARD_PAUSE).await,
+            result => return matches!(result, Ok(Called::Done)),
+        }
+    }
+}
+
+fn describe(stub: &Archived, defect: &Defect) -> Value {
+    json!({
+        "room": stub.room.as_str(),
+        "kind": kind_name(stub.kind),
+        "object": stub.id().to_string(),
+        "defect": defect.to_string(),
+    })
+}
+
+fn unavailable(cause: &str) -> Reply {
+    text(StatusCode::SERVICE_UNAVAILABLE, format!("{cause}\n"))
+}
+
+/// How long the status waits for the storage. `rollcall status` waits 2 s for the response.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// A discard is repeated after this pause, and for this long, while a partly loaded room is being removed.
+const DISCARD_PAUSE: Duration = Duration::from_millis(10);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(4);

@@ -1,0 +1,156 @@
+//! `backup`, `restore`, `rescue` and `resume` with archived rooms.
+
+use std::{fs, io::Read as _, process::Stdio};
+
+use rollcall_tests::{server::bare_command, wire::eventually};
+use serde_json::json;
+
+use crate::rooms::{Site, assert_filled, commit, document, files, fill, folder, object_of};
+
+#[tokio::test]
+async fn a_backup_restores_without_the_old_folder_and_only_if_it_is_whole() {
+    let site = Site::new();
+    let server = site.serve("old", &[]).await;
+    fill(&server, 60).await;
+    let taken = site.ask(&server, "backup whole", 0).await.stdout;
+    assert!(taken.contains("archived objects"), "{taken}");
+    let old = folder(&server).await;
+    drop(server);
+    fs::remove_dir_all(site.path("old")).unwrap();
+
+    let whole = fs::read(site.path("whole")).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() - 1000] ^= 1;
+    // The last frame has 24 bytes.
+    for damaged in [&whole[..whole.len() - 24], &whole[..whole.len() * 3 / 4], &flipped] {
+        fs::write(site.path("damaged"), damaged).unwrap();
+        let error = site.run("restore damaged --data-dir new", 1).await.stderr;
+        assert!(error.contains("is damaged at byte"), "{error}");
+        assert_eq!(files(&site.path("new/archive")).len(), 0, "a failed restore leaves objects");
+    }
+
+    site.run("restore whole --data-dir new", 0).await;
+    let restored = files(&site.path("new/archive")).len();
+    site.run("restore whole --data-dir new", 1).await;
+    assert_eq!(files(&site.path("new/archive")).len(), restored);
+    let server = site.serve("new", &[]).await;
+    assert_filled(&server, 60).await;
+    assert_ne!(folder(&server).await, old);
+    assert_eq!(fs::read_dir(site.path("new/archive")).unwrap().count(), 1);
+    site.ask(&server, "archive verify", 0).await;
+}
+
+#[tokio::test]
+async fn a_slow_backup_keeps_replaced_objects_until_it_ends() {
+    let site = Site::new();
+    let server = site.serve("old", &["--erase-within-s=1".to_owned()]).await;
+    fill(&server, 300).await;
+    let mut command = bare_command(&site.path(""));
+    command.args(["backup", "-", "--server", &server.url()]).stdout(Stdio::piped());
+    let mut backup = command.stderr(Stdio::null()).spawn().unwrap();
+    let (mut output, mut bytes) = (backup.stdout.take().unwrap(), vec![0; 8]);
+    output.read_exact(&mut bytes).unwrap();
+
+    // The backup now waits for its reader. Replace the object that it reads last, and keep the archiver busy.
+    let replaced = object_of(&site.path("old/archive"), 299);
+    commit(&server, &json!({ "changes": [{ "room": document(299), "key": "text", "set": 1 }] }))
+        .await;
+    fill_others(&server).await;
+    assert!(replaced.exists());
+    output.read_to_end(&mut bytes).unwrap();
+    assert!(backup.wait().unwrap().success());
+    let is_swept = async || if replaced.exists() { Err("it exists".to_owned()) } else { Ok(()) };
+    eventually("a sweep deletes the replaced object", is_swept).await;
+
+    fs::write(site.path("slow"), bytes).unwrap();
+    site.run("restore slow --data-dir new", 0).await;
+    assert_filled(&site.serve("new", &[]).await, 300).await;
+}
+
+async fn fill_others(server: &rollcall_tests::server::Server) {
+    for number in 0..300 {
+        let change =
+            json!({ "room": format!("other/{number}"), "key": "k", "set": "x".repeat(12_000) });
+        commit(server, &json!({ "changes": [change] })).await;
+    }
+}
+
+#[tokio::test]
+async fn a_rescued_cluster_copies_its_objects_and_releases_the_old_folder() {
+    let site = Site::new();
+    let server = site.serve("old", &[]).await;
+    fill(&server, 60).await;
+    let old = folder(&server).await;
+    drop(server);
+    site.run("rescue rescued --data-dir old --outdated", 0).await;
+    let error = site.run("restore rescued --data-dir new", 1).await.stderr;
+    assert!(error.contains("pass that location with --archive"), "{error}");
+    site.run("restore rescued --data-dir new --archive old/archive", 0).await;
+
+    let archive = site.path("old/archive");
+    let server = site.serve("new", &[format!("--archive={}", archive.display())]).await;
+    site.wait_for_status(&server, &format!("old folder {old} is not needed")).await;
+    fs::remove_dir_all(archive.join(&old)).unwrap();
+    site.ask(&server, "archive verify", 0).await;
+    assert_filled(&server, 60).await;
+    let status = site.ask(&server, "status", 0).await.stdout;
+    assert!(!status.contains("old folder"), "{status}");
+}
+
+mod s3 {
+    use futures::TryStreamExt as _;
+    use rollcall_tests::{cluster::Cluster, etcd::Etcd, seaweed::Seaweed};
+
+    use super::*;
+
+    async fn delete_folder(seaweed: &Seaweed, folder: &str) {
+        let store = &seaweed.store();
+        let delete = |name: String| async move { store.delete(&name).await };
+        store.list(folder).try_for_each_concurrent(8, delete).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_bucket_serves_a_cluster_a_restored_gateway_and_a_resumed_one() {
+        let (mut seaweed, etcd) = tokio::join!(Seaweed::start(), Etcd::start(1));
+        let mut site = Site::new();
+        site.variables = seaweed.variables();
+        let flags = [seaweed.flags(), vec![site.rules_flag()]].concat();
+        let cluster = Cluster::with(3, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        let follower = cluster.server(cluster.others(cluster.leader().await)[0]);
+        fill(follower, 60).await;
+        for id in 1..=3 {
+            site.wait_for_status(follower, &format!("server {id} can read {}", Seaweed::LOCATION))
+                .await;
+        }
+        site.ask(follower, "backup cluster", 0).await;
+        let old = folder(follower).await;
+        drop(cluster);
+        delete_folder(&seaweed, &old).await;
+
+        site.run(&format!("restore cluster --data-dir one --archive {}", Seaweed::LOCATION), 0)
+            .await;
+        let store = etcd.address("archive");
+        let flags = [seaweed.flags(), vec![format!("--log={store}")]].concat();
+        let gateway = site.serve("one", &flags).await;
+        assert_filled(&gateway, 60).await;
+        site.ask(&gateway, "backup gateway", 0).await;
+        site.run("restore gateway --data-dir single", 0).await;
+        assert_filled(&site.serve("single", &[]).await, 60).await;
+
+        gateway.wait_for_log("snapshot written to the store").await;
+        let old = folder(&gateway).await;
+        drop(gateway);
+        site.run(&format!("resume --force --store {store}"), 0).await;
+        let gateway = site.serve("two", &flags).await;
+        site.wait_for_status(&gateway, &format!("old folder {old} is not needed")).await;
+        delete_folder(&seaweed, &old).await;
+        site.ask(&gateway, "archive verify", 0).await;
+        assert_filled(&gateway, 60).await;
+
+        seaweed.process.kill();
+        site.wait_for_status(&gateway, "cannot read").await;
+        let error = site.ask(&gateway, "backup outage", 1).await.stderr;
+        assert!(error.contains("the archive is unreachable"), "{error}");
+        assert!(!(error + &gateway.log()).contains(Seaweed::SECRET));
+    }
+}

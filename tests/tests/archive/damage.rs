@@ -1,0 +1,60 @@
+//! `rollcall archive verify` and `discard` with missing and corrupt objects.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::rooms::{Site, commit, document, fill, object_of, read};
+
+#[tokio::test]
+async fn lost_objects_fail_backups_until_their_rooms_are_discarded() {
+    let site = Site::new();
+    let server = site.serve("data", &[]).await;
+    fill(&server, 60).await;
+    assert!(site.ask(&server, "archive verify", 0).await.stdout.contains("none is damaged"));
+    let archive = site.path("data/archive");
+    fs::remove_file(object_of(&archive, 59)).unwrap();
+    let corrupt = object_of(&archive, 58);
+    let mut bytes = fs::read(&corrupt).unwrap();
+    bytes[1000] ^= 1;
+    fs::write(corrupt, bytes).unwrap();
+
+    let printed = site.ask(&server, "archive verify --json", 1).await.stdout;
+    let lines = printed.lines().map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let mut found: Vec<_> = lines
+        .filter_map(|it| Some(format!("{} {}", it["room"].as_str()?, it["defect"].as_str()?)))
+        .collect();
+    found.sort();
+    assert_eq!(found, ["docs/058 corrupt", "docs/059 missing"]);
+    let error = site.ask(&server, "backup failed", 1).await.stderr;
+    assert!(error.contains("object of room \"docs/05") && !site.path("failed").exists(), "{error}");
+
+    for (room, cause) in [("docs/057", "has no damaged object"), ("other", "is not archived")] {
+        let error = site.ask(&server, &format!("archive discard {room}"), 1).await.stderr;
+        assert!(error.contains(cause), "{error}");
+    }
+    for room in [58, 59].map(document) {
+        assert_eq!(read(&server, &room).await.expect(500)["code"], "internal");
+        site.ask(&server, &format!("archive discard {room}"), 0).await;
+        assert_eq!(read(&server, &room).await.expect(200)["entries"], json!([]));
+        commit(&server, &json!({ "changes": [{ "room": room, "key": "text", "set": 1 }] })).await;
+    }
+    site.ask(&server, "archive verify", 0).await;
+    site.ask(&server, "backup repaired", 0).await;
+}
+
+#[tokio::test]
+async fn an_unmounted_directory_is_an_outage_and_discards_nothing() {
+    let site = Site::new();
+    let server = site.serve("data", &[]).await;
+    fill(&server, 60).await;
+    fs::rename(site.path("data/archive"), site.path("away")).unwrap();
+    for command in ["archive verify", "archive discard docs/059", "backup file"] {
+        let finished = site.ask(&server, command, 1).await;
+        assert!(finished.stderr.contains("marker is missing"), "{}", finished.stderr);
+        assert_eq!(finished.stdout, "");
+    }
+    let status: Value =
+        serde_json::from_str(&site.ask(&server, "status --json", 0).await.stdout).unwrap();
+    assert_eq!(status["archive"]["servers"][0]["reachable"], false, "{status}");
+}
