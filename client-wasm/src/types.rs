@@ -288,6 +288,7 @@ export interface RoomUsage {
   last_revision: number;
   last_message_ms?: number;
   rule?: string;
+  archived_bytes?: number;
 }
 
 export interface Sent {

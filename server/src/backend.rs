@@ -35,7 +35,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use announcement::Announcement;
 use calls::CallPort;
-pub(crate) use calls::{Calls, WebhookView};
+pub(crate) use calls::{ArchiveRole, Calls, WebhookView};
 pub(crate) use change_interest::ChangeInterest;
 #[cfg(test)]
 pub(crate) use change_interest::MAX_SLEPT_WEIGHT;

@@ -6,6 +6,7 @@
 //! See `docs/internals/architecture.md`.
 
 mod access;
+mod archive;
 pub mod auth;
 mod backend;
 mod compat;

@@ -3,6 +3,7 @@
 //! [`Service`] is shared by all threads, and each thread has a [`shard::Shard`]. Nothing here parses or encodes,
 //! and all replicated state is behind [`crate::backend`].
 
+mod archived;
 pub(crate) mod audit;
 pub(crate) mod authorize;
 pub(crate) mod error_texts;
@@ -13,7 +14,7 @@ pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod listing;
 pub(crate) mod login;
-mod metrics;
+pub(crate) mod metrics;
 pub(crate) mod ops;
 mod outbox;
 pub(crate) mod output;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use rollcall_shared::wire::Error;
 use tokio::sync::Semaphore;
 
+use crate::archive::Archive;
 use crate::backend::Backend;
 use crate::context::Context;
 use crate::limits::quotas::Quotas;
@@ -48,6 +50,7 @@ pub(crate) struct Service {
     /// Enforces the connection limit: each client connection holds a permit.
     pub(crate) links: Arc<Semaphore>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) archive: Archive,
     /// Allows one rendering of the metrics at a time.
     pub(crate) scrapes: Semaphore,
     /// The key that authenticates the user who runs this server.
@@ -60,7 +63,8 @@ impl Service {
         let operator_key = OperatorKey::new(context.config.data_dir.as_deref());
         let quotas = Quotas::new(&context.config.tuning);
         let scrapes = Semaphore::new(1);
-        Arc::new(Self { context, backend, links, quotas, scrapes, operator_key })
+        let archive = Archive::new(&context, &backend, &quotas);
+        Arc::new(Self { context, backend, links, quotas, archive, scrapes, operator_key })
     }
 
     /// Completes a request: counts its outcome and passes it to the connection's protocol.

@@ -4,6 +4,8 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rollcall_replica::command::{Call, CallId, Called, Token};
 use rollcall_replica::webhooks::Webhooks;
@@ -16,6 +18,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) struct Calls {
     requests: mpsc::Sender<Request>,
     webhooks: watch::Receiver<WebhookView>,
+    archive_role: watch::Receiver<ArchiveRole>,
+    uses_archive: Arc<AtomicBool>,
+}
+
+/// What this server does for the archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ArchiveRole {
+    /// No rule has `archive_bytes`, and no objects remain.
+    #[default]
+    Unused,
+    Reader,
+    Archiver,
 }
 
 /// The replicated webhook state as applied on this server, and whether this server is the sender.
@@ -35,6 +49,8 @@ pub(crate) struct CallPort {
     callers: HashMap<CallId, oneshot::Sender<Result<Called, Refused>>>,
     readers: Vec<oneshot::Sender<Directory>>,
     webhooks: watch::Sender<WebhookView>,
+    archive_role: watch::Sender<ArchiveRole>,
+    uses_archive: Arc<AtomicBool>,
 }
 
 enum Request {
@@ -49,8 +65,27 @@ impl Calls {
         // `RandomState` is seeded by the operating system.
         let last = CallId { origin: RandomState::new().hash_one(std::process::id()), number: 0 };
         let (first, callers, readers) = Default::default();
-        let port = CallPort { requests, first, last, callers, readers, webhooks };
-        (Self { requests: sender, webhooks: watcher }, port)
+        let archive_role = watch::Sender::default();
+        let uses_archive = Arc::default();
+        let calls = Self {
+            requests: sender,
+            webhooks: watcher,
+            archive_role: archive_role.subscribe(),
+            uses_archive: Arc::clone(&uses_archive),
+        };
+        (
+            calls,
+            CallPort {
+                requests,
+                first,
+                last,
+                callers,
+                readers,
+                webhooks,
+                archive_role,
+                uses_archive,
+            },
+        )
     }
 
     /// Applies a write at most once, retrying through elections for up to 3 seconds. On success the backend's
@@ -95,6 +130,15 @@ impl Calls {
     pub(crate) fn webhooks(&self) -> watch::Receiver<WebhookView> {
         self.webhooks.clone()
     }
+
+    pub(crate) fn archive_role(&self) -> watch::Receiver<ArchiveRole> {
+        self.archive_role.clone()
+    }
+
+    /// Whether the applied state uses the archive. Every write asks, and this is cheaper than taking the state.
+    pub(crate) fn uses_archive(&self) -> bool {
+        self.uses_archive.load(Ordering::Relaxed)
+    }
 }
 
 impl CallPort {
@@ -123,11 +167,20 @@ impl CallPort {
         }
     }
 
-    /// Publishes the applied state to waiting readers and to the webhook sender.
+    /// Publishes the applied state to waiting readers, the webhook sender and the archiver.
     pub(super) fn publish(&mut self, directory: &Directory, is_sender: bool) {
         for reader in self.readers.drain(..) {
             // Sending fails only if the client that requested the read has disconnected.
             let _ = reader.send(directory.clone());
+        }
+        let role = match (directory.users().uses_archive(), is_sender) {
+            (false, _) => ArchiveRole::Unused,
+            (true, false) => ArchiveRole::Reader,
+            (true, true) => ArchiveRole::Archiver,
+        };
+        if *self.archive_role.borrow() != role {
+            self.uses_archive.store(role != ArchiveRole::Unused, Ordering::Relaxed);
+            self.archive_role.send_replace(role);
         }
         let webhooks = directory.users().webhooks();
         self.webhooks.send_if_modified(|view| {

@@ -122,9 +122,12 @@ impl RoundOutput {
     /// Applies the collected state changes to `before`. Returns `None` if the state did not change.
     pub(crate) fn next_state(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
         self.has_changed = !self.steps.is_empty() || users.changed_silently(&before.users);
-        // Expiry causes no event, but a sleeping shard's state would keep the expired messages in memory.
+        // Expiry and archiving cause no event, but a sleeping shard's state would keep the removed data in memory, and
+        // stubs of objects that are about to be deleted.
         self.concerns_all = users.changed_settings(&before.users)
-            || self.steps.is_empty() && users.messages().len() != before.users.messages().len();
+            || self.steps.is_empty()
+                && (users.messages().len() != before.users.messages().len()
+                    || users.changed_archive(&before.users));
         self.has_changed.then(|| Arc::new(before.after(&self.steps, users)))
     }
 }

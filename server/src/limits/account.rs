@@ -44,6 +44,12 @@ impl Account {
         // A cost larger than the whole burst is allowed if the allowance is full.
         self.0.since(now).saturating_sub(rate.burst.max(price))
     }
+
+    /// Takes back a charge.
+    pub(crate) fn refund(&mut self, rate: Rate, cost: u64) {
+        let price = cost * 1_000_000 / rate.per_second.max(1);
+        self.0 = Instant::from_micros(self.0.as_micros().saturating_sub(price));
+    }
 }
 
 impl Entry for Account {

@@ -145,10 +145,16 @@ impl Quotas {
         if payer.is_exempt() && counts.iter().all(Option::is_none) {
             return Ok(());
         }
-        self.writes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .charge(payer, charge, counts, now)
+        self.writes().charge(payer, charge, counts, now)
+    }
+
+    /// Charges bytes that a write brings into the memory of a rule with an archive.
+    pub(crate) fn charge_load(&self, payer: &Payer, bytes: usize) -> Result<(), Exceeded> {
+        self.writes().charge_load(payer, bytes, clock::from_timer(clock::timer_now()))
+    }
+
+    pub(crate) fn refund_load(&self, payer: &Payer, bytes: usize) {
+        self.writes().refund_load(payer, bytes, clock::from_timer(clock::timer_now()));
     }
 
     /// Refuses an address that has sent too many invalid HTTP publish requests.
@@ -208,6 +214,10 @@ impl Quotas {
                 now,
             );
         }
+    }
+
+    fn writes(&self) -> MutexGuard<'_, WriteLimits> {
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn failed_publishes(&self) -> MutexGuard<'_, Table<IpAddr, Account>> {

@@ -25,6 +25,8 @@ pub(crate) struct WriteLimits {
     transient: Limit,
     published: Limit,
     counters: Table<Counter, Account>,
+    /// The allowances for bringing archived rooms into memory.
+    loads: Table<Key, Account>,
 }
 
 /// The rate limits that a write counts against. One belongs to the user. The other is shared by all users of the
@@ -100,6 +102,7 @@ struct Limits {
     leaves: Limit,
     updates: Limit,
     bytes: Limit,
+    loads: Limit,
 }
 
 /// The rate limit state of one user, IP address or application back end. Joins are limited separately from updates,
@@ -126,6 +129,7 @@ impl WriteLimits {
             leaves: presence(LEAVE_BURST),
             updates: presence(UPDATE_BURST),
             bytes: limit(tuning.user_bytes_s, BYTES_BURST, "user_bytes", "user_bytes_s"),
+            loads: limit(tuning.user_bytes_s, BYTES_BURST, "user_loads", "user_bytes_s"),
         };
         let presence =
             |burst| limit(tuning.shared_presence_s, burst, "shared_presence", "shared_presence_s");
@@ -134,6 +138,7 @@ impl WriteLimits {
             leaves: presence(LEAVE_BURST),
             updates: presence(UPDATE_BURST),
             bytes: limit(tuning.shared_bytes_s, BYTES_BURST, "shared_bytes", "shared_bytes_s"),
+            loads: limit(tuning.shared_bytes_s, BYTES_BURST, "shared_loads", "shared_bytes_s"),
         };
         let messages =
             |per_second, label, setting| limit(per_second, MESSAGE_BURST, label, setting);
@@ -145,6 +150,7 @@ impl WriteLimits {
             transient: messages(tuning.session_transient_s, "messages", "session_transient_s"),
             published: messages(tuning.publish_messages_s, "publish", "publish_messages_s"),
             counters: Table::new(CAPACITY),
+            loads: Table::new(CAPACITY),
         }
     }
 
@@ -182,6 +188,37 @@ impl WriteLimits {
             self.accounts.set(key, accounts, now).map_err(|wait| limit.exceeded(wait))?;
         }
         Ok(())
+    }
+
+    /// Charges bytes that are brought into memory, unless an allowance is overdrawn already.
+    pub(crate) fn charge_load(
+        &mut self,
+        payer: &Payer,
+        bytes: usize,
+        now: Instant,
+    ) -> Result<(), Exceeded> {
+        let limits = [(&payer.user, self.user.loads), (&payer.shared, self.shared.loads)];
+        let limits = limits.map(|(key, limit)| key.as_ref().map(|key| (key, limit)));
+        for (key, limit) in limits.into_iter().flatten() {
+            limit.take(&mut self.loads.get(key), 0, now)?;
+        }
+        for (key, limit) in limits.into_iter().flatten() {
+            let mut account = self.loads.get(key);
+            account.charge(limit.rate, bytes as u64, now);
+            self.loads.set(key.clone(), account, now).map_err(|wait| limit.exceeded(wait))?;
+        }
+        Ok(())
+    }
+
+    /// Takes back [`WriteLimits::charge_load`], because nothing was loaded.
+    pub(crate) fn refund_load(&mut self, payer: &Payer, bytes: usize, now: Instant) {
+        for (key, limit) in [(&payer.user, self.user.loads), (&payer.shared, self.shared.loads)] {
+            let Some(key) = key else { continue };
+            let mut account = self.loads.get(key);
+            account.refund(limit.rate, bytes as u64);
+            // A full table has no entry for the key, and thus no charge.
+            _ = self.loads.set(key.clone(), account, now);
+        }
     }
 }
 

@@ -64,6 +64,10 @@ impl Sink for Sse {
         }
     }
 
+    fn is_http(&self) -> bool {
+        true
+    }
+
     fn replaces_state(&self) -> bool {
         true
     }

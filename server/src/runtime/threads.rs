@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
 
+use crate::archive::driver;
 use crate::backend::{
     self, Batch, ChangeInterest, Channels, Delivery, HAND_OVER_TIMEOUT, Source, StopResult, ToShard,
 };
@@ -41,7 +42,7 @@ impl Threads {
         self.0.next().await.map(|_| ())
     }
 
-    /// Starts the shards, the webhook sender and the backend.
+    /// Starts the shards, the webhook sender, the archive's thread and the backend.
     pub(crate) fn start(
         &mut self,
         service: &Arc<Service>,
@@ -82,6 +83,7 @@ impl Threads {
         for (number, run) in shard_threads {
             self.spawn(format!("shard-{number}"), run)?;
         }
+        self.start_archive(Arc::clone(service), stopped.clone())?;
         let (webhooks, backend) =
             (Arc::clone(&service.context.webhooks), Arc::clone(&service.backend));
         let mut stopped = stopped.clone();
@@ -106,6 +108,20 @@ impl Threads {
             }
         })?;
         Ok(Started { incoming, stop_result })
+    }
+
+    /// The archiver encodes objects and visits all stubs, which must not delay clients or webhooks.
+    fn start_archive(
+        &mut self,
+        service: Arc<Service>,
+        mut stopped: watch::Receiver<bool>,
+    ) -> io::Result<()> {
+        self.spawn("archive".into(), move || async move {
+            tokio::select! {
+                _ = stopped.changed() => {}
+                never = driver::run(&service.archive, &*service.backend, &service.context) => match never {},
+            }
+        })
     }
 
     /// Creates and runs a future on a new thread. Tasks that it spawns stay on that thread.

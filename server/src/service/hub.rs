@@ -2,6 +2,7 @@
 //!
 //! [`delivery`] sends them their events.
 
+mod archived;
 mod backlog;
 mod delivery;
 mod frames;
@@ -14,11 +15,10 @@ mod state_events;
 mod unordered;
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use rollcall_replica::StoredMessage;
-use rollcall_replica::directory::KeyPrefixes;
+use rollcall_replica::{StoredMessage, Users};
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe};
 use tokio::sync::Semaphore;
@@ -31,6 +31,7 @@ use super::output::Response;
 use super::topic::{Topic, further_rooms, names_of, size_of_filter, sort_rooms};
 use super::{Service, limits};
 use crate::backend::{ChangeInterest, State};
+use archived::Fetched;
 use backlog::Backlog;
 use index::LiveSubscriptions;
 use live::Deferred;
@@ -55,7 +56,8 @@ pub(crate) struct Hub {
     released: RefCell<Vec<Username>>,
     /// Subscriptions whose history replay continues once the shard has applied its next batch of changes.
     parked: RefCell<Vec<(Rc<Link>, SubscriptionId)>>,
-    /// Requested subscriptions whose read point (read index) this shard has not applied yet.
+    /// Requested subscriptions whose read point (read index) this shard has not applied yet, or whose archived data is
+    /// being fetched.
     waiting: RefCell<Vec<Waiting>>,
     /// Callbacks of protocol adapters, each waiting until this shard has applied a given revision.
     deferred: RefCell<Vec<Deferred>>,
@@ -66,6 +68,8 @@ pub(crate) struct Hub {
     /// The shard's end of the relay, if the backend has one.
     unordered: Option<Unordered>,
     pub(super) unwritten: Unwritten,
+    /// A reference to this hub for the tasks that it spawns.
+    this: Weak<Self>,
 }
 
 /// A requested subscription.
@@ -87,13 +91,16 @@ impl SubscribeRequest {
 /// A subscription that must not begin before this shard has applied the revision `read_point`.
 struct Waiting {
     read_point: Revision,
+    /// Whether it waits for archived data. A task clears this.
+    is_fetching: Option<Rc<Cell<bool>>>,
     request: SubscribeRequest,
 }
 
 impl Hub {
-    pub(super) fn new(service: Arc<Service>, interest: ChangeInterest) -> Self {
+    pub(super) fn new(service: Arc<Service>, interest: ChangeInterest) -> Rc<Self> {
         let applied = State::empty(&service.context.config);
-        Self {
+        Rc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             unordered: service.backend.relay().map(|relay| Unordered::new(relay.attach())),
             service,
             applied: RefCell::new(Arc::new(applied)),
@@ -109,7 +116,7 @@ impl Hub {
             snapshots: RefCell::default(),
             lag: Cell::new(None),
             unwritten: Unwritten::default(),
-        }
+        })
     }
 
     /// Begins a subscription as soon as this shard has applied the revision `read_point`.
@@ -118,7 +125,7 @@ impl Hub {
         if self.applied.borrow().users.revision() < read_point {
             request.link.state().waiting += 1;
             request.link.state().waiting_names += size_of_filter(&request.subscribe.filter);
-            self.waiting.borrow_mut().push(Waiting { read_point, request });
+            self.waiting.borrow_mut().push(Waiting { read_point, is_fetching: None, request });
         } else {
             self.begin(request);
             self.disable_changes_if_idle();
@@ -133,11 +140,15 @@ impl Hub {
             return;
         }
         let all = std::mem::take(&mut *waiting);
-        let (ready, rest): (Vec<_>, _) = all.into_iter().partition(|it| it.read_point <= revision);
+        let is_ready = |it: &Waiting| {
+            it.read_point <= revision && it.is_fetching.as_ref().is_none_or(|it| !it.get())
+        };
+        let (ready, rest): (Vec<_>, _) = all.into_iter().partition(is_ready);
         *waiting = rest;
         drop(waiting);
         for Waiting { request, .. } in ready {
             request.stop_waiting();
+            request.link.state().wake();
             self.begin(request);
         }
         self.disable_changes_if_idle();
@@ -154,25 +165,22 @@ impl Hub {
         if let Err(error) = allowed.and_then(|()| self.check_limits(&link, &subscribe, bytes)) {
             return self.service.respond(&link, ticket, Err(error));
         }
+        let request = SubscribeRequest { link, ticket, subscribe };
+        if !self.applied.borrow().users.uses_archive() {
+            self.start(request, Fetched::default(), bytes);
+        } else if let Some((request, fetched)) = self.fetch_archived(request) {
+            self.start(request, fetched, bytes);
+        }
+    }
+
+    /// Answers a subscription that has passed all checks, and takes `bytes` of memory.
+    fn start(&self, request: SubscribeRequest, Fetched { held, is_cut }: Fetched, bytes: usize) {
+        let SubscribeRequest { link, ticket, subscribe } = request;
         link.charge_extra(limits::cost_of_further_rooms(&subscribe), ticket.started);
-        let (presence, edits) = (subscribe.wants_presence(), subscribe.wants_edits());
-        let state = subscribe.wants_state();
-        let deletions = subscribe.wants_deletions() && subscribe.messages.is_some();
-        let Subscribe { filter, since, messages, inbox, state_prefixes, .. } = subscribe;
-        let topic = Topic {
-            filter,
-            state,
-            keys: state_prefixes.map(KeyPrefixes::new).unwrap_or_default(),
-            presence,
-            deletions,
-            edits,
-            messages: messages.is_some(),
-            inbox,
-        };
+        let (since, count) = (subscribe.since, message_count(&subscribe));
+        let topic = Topic::from(subscribe);
         let applied = self.applied.borrow();
-        let users = &applied.users;
-        let resume_from =
-            since.filter(|since| *since <= users.revision() && topic.can_resume(*since, &applied));
+        let resume_from = topic.resumes_from(since, &applied);
         self.report_old_client(&link, &topic);
         let number = account(&link, &topic, bytes);
         self.listen(&topic, true);
@@ -185,14 +193,17 @@ impl Hub {
             link.state().catching_up.push_back(number);
             Feed::CatchingUp(since)
         } else {
+            let attached = held.as_ref().map(|held| held.attach_to(&applied.users));
+            let users = attached.as_ref().unwrap_or(&applied.users);
             let before = topic.wants_messages().then(|| {
-                let count = usize::try_from(messages.unwrap_or(0)).unwrap_or(0);
-                self.earlier_messages(&link, ticket, &topic, since, count)
+                let earlier = self.earlier_messages(users, &link, ticket, &topic, since, count);
+                Earlier { is_truncated: earlier.is_truncated || is_cut, ..earlier }
             });
             let recovered = since.map(|_| false);
             let mut listing =
                 Listing::subscribed(number, topic.members(), recovered, users, before);
-            if state {
+            listing.hold(held);
+            if topic.state {
                 let bytes = listing.add_state(topic.filter.rooms(), &topic.keys);
                 link.charge_extra(bytes as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
             }
@@ -212,14 +223,14 @@ impl Hub {
     /// resume from `since`, all retained messages after that revision.
     fn earlier_messages(
         &self,
+        users: &Users,
         link: &Link,
         ticket: Ticket,
         topic: &Topic,
         since: Option<Revision>,
         count: usize,
     ) -> Earlier {
-        let (applied, examined) = (self.applied.borrow(), Cell::new(0));
-        let (stored, senders) = (applied.users.messages(), topic.senders());
+        let (stored, senders, examined) = (users.messages(), topic.senders(), Cell::new(0));
         let newest = |after, max| {
             topic.newest(stored, after, max, |stored| {
                 examined.set(examined.get() + 1);
@@ -375,6 +386,11 @@ impl Hub {
             *self.applied.borrow_mut() = Arc::new(State::empty(&self.service.context.config));
         }
     }
+}
+
+/// The number of earlier messages that a subscription asks for.
+fn message_count(subscribe: &Subscribe) -> usize {
+    usize::try_from(subscribe.messages.unwrap_or(0)).unwrap_or(0)
 }
 
 /// Counts a new subscription against its connection's limits and assigns its number.

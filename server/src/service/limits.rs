@@ -1,10 +1,11 @@
 //! Applies rate limits and quotas to requests.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use rollcall_replica::User;
 use rollcall_replica::command::{Action, Cost, Idempotency, Write};
-use rollcall_shared::id::{Device, Username};
+use rollcall_shared::id::{Device, RoomName, Username};
 use rollcall_shared::wire::{
     Error, ErrorCode, Filter, GetMessages, GetRooms, GetState, Request, RequestKind, Subscribe,
     page_size,
@@ -21,11 +22,11 @@ use crate::runtime::clock;
 pub(super) fn charge_writes<'a>(
     service: &Service,
     link: &Link,
-    writes: impl Iterator<Item = &'a Write>,
+    writes: impl Iterator<Item = &'a Write> + Clone,
     key: Option<&Idempotency>,
     now: Instant,
 ) -> Result<(), Error> {
-    let Some(cost) = writes.map(Write::cost).reduce(Cost::and) else { return Ok(()) };
+    let Some(cost) = writes.clone().map(Write::cost).reduce(Cost::and) else { return Ok(()) };
     let cost = {
         let state = link.state();
         cost.in_envelope(state.client.as_ref(), state.subject(), key)
@@ -48,10 +49,14 @@ pub(super) fn charge_writes<'a>(
     if requests > 0 {
         charge(service, link, 1, now)?;
     }
+    let is_free = payer.is_exempt() || !service.backend.calls().uses_archive();
+    let loaded = if is_free { 0 } else { new_rooms(service, link, writes) * ROOM_LOAD_BYTES };
+    charge_load(service, &payer, loaded)?;
+    let loader = (loaded > 0).then(|| payer.clone());
     let charged = service.quotas.write(payer, amount, counts(link, &cost), clock::from_timer(now));
-    charged.map_err(|Exceeded { label, setting, wait }| {
-        service.context.metrics.limited(label);
-        error_texts::rate_limited(setting, wait)
+    charged.map_err(|why| {
+        loader.iter().for_each(|payer| service.quotas.refund_load(payer, loaded));
+        exceeded(service, why)
     })?;
     if requests > 1 {
         link.charge_extra(requests - 1, now);
@@ -62,9 +67,51 @@ pub(super) fn charge_writes<'a>(
     Ok(())
 }
 
+/// The number of rooms with an archive in which these writes store the first data in memory.
+fn new_rooms<'a>(service: &Service, link: &Link, writes: impl Iterator<Item = &'a Write>) -> usize {
+    let (state, mut paid) = (service.backend.state(), HashSet::new());
+    let count = |write: &Write| {
+        let rooms = state.users.new_rooms(write);
+        let Some(room) = (rooms == 1).then(|| only_room(write)).flatten() else { return rooms };
+        // A write that is still in flight has paid for the room.
+        let state = link.state();
+        let mut earlier = state.pending.iter().rev().filter_map(|it| it.kept.as_ref());
+        let is_paid =
+            earlier.any(|it| it.is_stored && only_room(&it.write).as_ref() == Some(&room));
+        usize::from(!is_paid && paid.insert(room))
+    };
+    writes.map(count).sum()
+}
+
+/// The room in which a write stores data, unless there are several.
+fn only_room(write: &Write) -> Option<RoomName> {
+    match write {
+        Write::SendMessage { username, to, .. } => RoomName::of(to.as_ref().unwrap_or(username)),
+        Write::Publish { publication, .. } => RoomName::of(&publication.username),
+        Write::Commit { commit, .. } if commit.messages.is_empty() => {
+            let room = &commit.changes.first()?.0.room;
+            commit.changes.iter().all(|it| it.0.room == *room).then(|| room.clone())
+        }
+        _ => None,
+    }
+}
+
+/// Charges bytes that a write brings into memory. Each displaces as many, which the archiver must then store.
+pub(super) fn charge_load(service: &Service, payer: &Payer, bytes: usize) -> Result<(), Error> {
+    if bytes == 0 {
+        return Ok(());
+    }
+    service.quotas.charge_load(payer, bytes).map_err(|why| exceeded(service, why))
+}
+
+fn exceeded(service: &Service, Exceeded { label, setting, wait }: Exceeded) -> Error {
+    service.context.metrics.limited(label);
+    error_texts::rate_limited(setting, wait)
+}
+
 /// The allowances that pay for a write of the member `name`, or for a write that names no member. Operators are exempt:
 /// they can stop the server anyway, and need a way to run load tests.
-fn payer(link: &Link, name: Option<&Username>) -> Payer {
+pub(super) fn payer(link: &Link, name: Option<&Username>) -> Payer {
     let state = link.state();
     let is_user = |rights: &Permissions| {
         let publishes = !(rights.publish.is_empty() && rights.publish_users.is_empty());
@@ -181,3 +228,5 @@ fn subscription_cost(subscribe: &Subscribe) -> u64 {
 /// For rate limiting, this many conditions of a commit count as one request, and this many events of a room
 /// member's write count as one sent message.
 const ITEMS_PER_UNIT: usize = 10;
+/// The least that bringing a room into memory costs, because archiving it again takes a request to the storage.
+pub(super) const ROOM_LOAD_BYTES: usize = 16 * 1024;

@@ -14,7 +14,8 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rollcall_replica::command::{Commit, Principal};
+use rollcall_replica::archive::Blocked;
+use rollcall_replica::command::{Commit, Principal, Write};
 use rollcall_replica::{LinkId, StoredMessage, Users};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{
@@ -95,6 +96,8 @@ pub(crate) struct State {
     pub(crate) has_sent_message: bool,
     /// Requests that the replica has not answered yet, oldest first.
     pub(crate) pending: VecDeque<Pending>,
+    /// Whether a pending write was ever kept for the archive. Otherwise none can be held back.
+    pub(super) has_kept: bool,
     pub(super) recent: Recent,
     /// `Subscribe` requests that wait for the `ConnectUser` with this id. They are counted in `waiting`.
     pub(crate) joins: Vec<(RequestId, Ticket, Subscribe)>,
@@ -158,6 +161,41 @@ pub(crate) struct Pending {
     pub(crate) registration: Option<(Username, Device)>,
     /// If the request is a `Commit`, its content, for error messages.
     pub(crate) commit: Option<Arc<Commit>>,
+    /// The write, if it may have to wait for the archive.
+    pub(crate) kept: Option<Box<Kept>>,
+}
+
+/// A write that can be submitted again.
+pub(crate) struct Kept {
+    pub(crate) write: Write,
+    /// Whether it changes stored messages or state, or ends the session. Such writes keep their order.
+    pub(crate) is_stored: bool,
+    /// Whether its rooms were archived when it was last submitted, so that the log will probably block it.
+    pub(crate) needs_load: bool,
+    pub(crate) stage: Stage,
+}
+
+/// Where a kept write is.
+pub(crate) enum Stage {
+    Submitted,
+    /// The log has refused it for now.
+    Blocked(Blocked),
+    /// A task waits for what blocked it.
+    Waiting,
+    /// Only the connection's other writes delay it.
+    Ready,
+}
+
+impl Pending {
+    /// Whether the shard holds the request back, so that the replica owes no answer.
+    pub(crate) fn is_held(&self) -> bool {
+        self.kept.as_ref().is_some_and(|it| !matches!(it.stage, Stage::Submitted))
+    }
+
+    /// Whether the connection's later writes of stored data must wait behind this request.
+    pub(crate) fn delays_others(&self) -> bool {
+        self.is_held() || self.kept.as_ref().is_some_and(|it| it.needs_load)
+    }
 }
 
 /// One subscription of a connection.
@@ -356,9 +394,13 @@ impl State {
         Some(message)
     }
 
-    /// Removes the oldest matching request, which is nearly always the first.
+    /// Removes the oldest matching request that was submitted, which is nearly always the first.
     pub(crate) fn take_pending(&mut self, matches: impl Fn(Ticket) -> bool) -> Option<Pending> {
-        let at = self.pending.iter().position(|pending| matches(pending.ticket))?;
+        let at = self.pending.iter().position(|it| matches(it.ticket) && !it.is_held())?;
+        self.remove_pending(at)
+    }
+
+    pub(crate) fn remove_pending(&mut self, at: usize) -> Option<Pending> {
         self.recent.waiter = None;
         self.pending.remove(at)
     }

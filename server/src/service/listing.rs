@@ -11,6 +11,7 @@ use rollcall_replica::{Registration, StoredMessage, User, Users};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
 use rollcall_shared::wire::Filter;
 
+use crate::archive::Held;
 use view::Members;
 pub(crate) use view::{Changed, Follower, View};
 
@@ -119,6 +120,13 @@ impl Listing {
     pub(crate) fn add_state(&mut self, rooms: &[RoomName], keys: &KeyPrefixes) -> usize {
         self.state_bytes = self.view.as_ref().map(|view| view.add_state(rooms, keys));
         self.state_bytes.unwrap_or(0)
+    }
+
+    /// Keeps the archived data that a snapshot's state includes until the snapshot is sent.
+    pub(crate) fn hold(&self, held: Option<Held>) {
+        if let Some((view, held)) = self.view.as_ref().zip(held) {
+            view.hold(held);
+        }
     }
 
     /// The source of the state entries that follow the list, if any do.

@@ -20,6 +20,7 @@ impl Service {
         self.add_cluster(&mut now, &cluster);
         self.add_directory(&mut now, cluster.bounds);
         self.add_state(&mut now);
+        self.add_archive(&mut now);
         self.add_limits(&mut now);
         webhooks::add_metrics(&mut now, &self.context.webhooks.monitor.status(&*self.backend));
         self.context.metrics.render(&now, open_metrics)
@@ -90,6 +91,44 @@ impl Service {
         now.gauges("state_limit_bytes", help, "prefix", budgets().map(|it| (it.0, it.2 as u64)));
     }
 
+    fn add_archive(&self, now: &mut Scrape) {
+        let (published, archive) = (self.backend.state(), &self.archive);
+        let (users, status) = (&published.users, published.users.archive_status());
+        now.gauge(
+            "archive_objects",
+            "Objects that hold archived state or messages",
+            status.objects,
+        );
+        now.gauge("archive_bytes", "Stored size of the archive's objects, in bytes", status.bytes);
+        let help = "Memory used by fetched objects, in bytes; part of rollcall_buffered_bytes";
+        now.gauge("archive_cache_bytes", help, archive.fetcher.bytes());
+        let help =
+            "1 if this server could not read the archive's marker at its last attempt, otherwise 0";
+        now.gauge(
+            "archive_unreachable",
+            help,
+            u64::from(matches!(archive.storage.access(), Some(Err(_)))),
+        );
+        let help = "Seconds since this server last completed a sweep of the archive, or became the archiver; 0 on \
+            other servers";
+        now.gauge(
+            "archive_sweep_age_seconds",
+            help,
+            archive.sweeps.age().unwrap_or_default().as_secs_f64(),
+        );
+        let help = "Time between sweeps of the archive, in seconds (a quarter of erase_within_s)";
+        now.gauge(
+            "archive_sweep_interval_seconds",
+            help,
+            self.context.config.tuning.erase_within().as_secs_f64() / 4.0,
+        );
+        let rules = users.rules().iter();
+        let rules: Vec<_> =
+            rules.filter_map(|it| Some((it.prefix.as_deref()?, it, it.archive_bytes?))).collect();
+        let used = rules.iter().map(|it| (it.0, users.archive_used(it.1) as u64));
+        add_archive_limits(now, used, rules.iter().map(|it| (it.0, it.2 as u64)));
+    }
+
     /// Adds gauges for this server's own limits, such as its maximum number of connections, to a metrics scrape.
     fn add_limits(&self, now: &mut Scrape) {
         let config = &self.context.config;
@@ -110,4 +149,16 @@ impl Service {
             now.gauge("certificate_expiry_timestamp_seconds", help, expires_at);
         }
     }
+}
+
+/// Adds the usage and the limit of each rule with `archive_bytes`, by prefix.
+pub(crate) fn add_archive_limits<'a>(
+    now: &mut Scrape,
+    used: impl IntoIterator<Item = (&'a str, u64)>,
+    limits: impl IntoIterator<Item = (&'a str, u64)>,
+) {
+    let help = "What the rooms of a rule count against its archive_bytes, in bytes";
+    now.gauges("archive_used_bytes", help, "prefix", used);
+    let help = "Size above which writes may not grow a rule's rooms, in bytes (the leader's archive_bytes)";
+    now.gauges("archive_limit_bytes", help, "prefix", limits);
 }

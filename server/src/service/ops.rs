@@ -8,6 +8,7 @@ pub(crate) mod adapter;
 pub(super) mod admit;
 pub(crate) mod caller;
 mod clear;
+mod held;
 pub(super) mod results;
 mod session;
 mod unordered;

@@ -8,13 +8,16 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rollcall_replica::{ClientInput, ReadId, Users};
+use rollcall_replica::archive::Archived;
+use rollcall_replica::{ClientInput, ReadId, StoredMessage, Users};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::wire::{
     Error, ErrorCode, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
 };
 use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 
+use super::archived::Waiter;
 use super::authorize::watches;
 use super::hub::{Hub, SubscribeRequest};
 use super::link::{Link, Ticket, WAITING_NAMES};
@@ -26,6 +29,7 @@ use super::output::Response;
 use super::reserved::Isolation;
 use super::topic::size_of_filter;
 use super::{Service, error_texts};
+use crate::archive::Progress;
 use crate::backend::{SHARD_SHIFT, State};
 
 pub(super) struct Reads {
@@ -70,12 +74,11 @@ impl Reads {
         Self { service, shard, waiting: RefCell::default(), ready: RefCell::default() }
     }
 
-    pub(super) fn start(&self, read: Read, outbox: &Outbox, hub: &Hub) {
+    pub(super) fn start(&self, read: Read, outbox: &Outbox, hub: &Rc<Hub>) {
         if let Some(state) = self.service.readable() {
             return self.answer(read, &state.users, hub);
         }
-        read.link.state().waiting += 1;
-        read.link.state().waiting_names += read.query.weight();
+        read.start_waiting();
         self.wait(Reader::Client(read), outbox);
     }
 
@@ -103,7 +106,13 @@ impl Reads {
     }
 
     /// Continues the reads that waited for the read index request `id`, or fails them if `state` is `None`.
-    pub(super) fn resolve(&self, id: ReadId, state: Option<&Arc<State>>, links: &Links, hub: &Hub) {
+    pub(super) fn resolve(
+        &self,
+        id: ReadId,
+        state: Option<&Arc<State>>,
+        links: &Links,
+        hub: &Rc<Hub>,
+    ) {
         let readers = self.waiting.borrow_mut().remove(&id).unwrap_or_default();
         for reader in readers {
             match (reader, state) {
@@ -125,7 +134,7 @@ impl Reads {
         }
     }
 
-    pub(super) fn fail_all(&self, links: &Links, hub: &Hub) {
+    pub(super) fn fail_all(&self, links: &Links, hub: &Rc<Hub>) {
         let ids: Vec<_> = self.waiting.borrow().keys().copied().collect();
         for id in ids {
             self.resolve(id, None, links, hub);
@@ -137,7 +146,7 @@ impl Reads {
     }
 
     /// Serves ready reads up to [`ITEMS_PER_TURN`].
-    pub(super) fn answer_some(&self, hub: &Hub) {
+    pub(super) fn answer_some(&self, hub: &Rc<Hub>) {
         let mut items = 0;
         while items < ITEMS_PER_TURN {
             let Some((read, state)) = self.ready.borrow_mut().pop_front() else { return };
@@ -148,7 +157,7 @@ impl Reads {
     }
 
     /// Serves a read from a state that includes every write acknowledged before the read arrived.
-    fn answer(&self, Read { link, ticket, query }: Read, users: &Users, hub: &Hub) {
+    fn answer(&self, Read { link, ticket, query }: Read, users: &Users, hub: &Rc<Hub>) {
         let valid = check_revocation(link.state().grant.as_ref(), users);
         // The Pusher name prefix may have been reserved since the request was authorized.
         let valid =
@@ -156,6 +165,37 @@ impl Reads {
         if let Err(error) = valid {
             return self.service.respond(&link, ticket, Err(error));
         }
+        if let Query::Subscribe(subscribe) = query {
+            return hub.begin_from(users.revision(), SubscribeRequest { link, ticket, subscribe });
+        }
+        let read = Read { link, ticket, query };
+        let Some(archived) = read.query.archived(users) else {
+            return read.respond(&self.service, users, hub);
+        };
+        let (waiter, needed) = (Waiter::new(&read.link, ticket.started), [archived]);
+        match waiter.try_fetch(&self.service, &needed) {
+            Ok(Progress::Ready(held)) => {
+                return read.respond(&self.service, &held.attach_to(users), hub);
+            }
+            Ok(Progress::Pending(_)) => read.start_waiting(),
+            Err(error) => return self.service.respond(&read.link, ticket, Err(error)),
+        }
+        let (service, users, hub) = (Arc::clone(&self.service), users.clone(), Rc::clone(hub));
+        spawn_local(async move {
+            let fetched = waiter.fetch(&service, &needed).await;
+            read.stop_waiting();
+            match fetched {
+                Ok(held) => read.respond(&service, &held.attach_to(&users), &hub),
+                Err(error) => service.respond(&read.link, ticket, Err(error)),
+            }
+        });
+    }
+}
+
+impl Read {
+    /// Answers a lookup or a page from a state that includes the archived data it needs.
+    fn respond(self, service: &Service, users: &Users, hub: &Hub) {
+        let Self { link, ticket, query } = self;
         let result = match query {
             Query::Users(names) => Ok(Response::Listing(Listing::lookup(names, users))),
             Query::Messages(GetMessages { target, before, after, limit, .. }) => page_size(limit)
@@ -185,17 +225,18 @@ impl Reads {
             }),
             Query::Members(GetMembers { room, after, limit }) => page_size(limit)
                 .map(|limit| Response::Members(users.presence_page(&room, after.as_ref(), limit))),
-            Query::Subscribe(subscribe) => {
-                return hub
-                    .begin_from(users.revision(), SubscribeRequest { link, ticket, subscribe });
-            }
+            Query::Subscribe(_) => Err(error_texts::unexpected()),
         };
-        self.service.respond(&link, ticket, result);
+        service.respond(&link, ticket, result);
         hub.send_responses(&link);
     }
-}
 
-impl Read {
+    fn start_waiting(&self) {
+        let mut state = self.link.state();
+        state.waiting += 1;
+        state.waiting_names += self.query.weight();
+    }
+
     fn stop_waiting(&self) {
         let mut state = self.link.state();
         state.waiting -= 1;
@@ -206,6 +247,25 @@ impl Read {
 }
 
 impl Query {
+    /// The object that a valid page needs in this state.
+    fn archived(&self, users: &Users) -> Option<Archived> {
+        match self {
+            _ if !users.uses_archive() => None,
+            Self::State(page) if page.keys().is_ok() && page_size(page.limit).is_ok() => {
+                users.archived_state(&page.room)
+            }
+            Self::Messages(GetMessages { target, before, after, limit, .. }) => {
+                let limit = page_size(*limit).ok()?;
+                let Some(after) = after else {
+                    return users.archived_for_page(target, *before, limit);
+                };
+                let is_public = |it: &StoredMessage| it.message.to.is_none();
+                users.messages().archived_for(target, None, *after, usize::MAX, is_public).0.pop()
+            }
+            _ => None,
+        }
+    }
+
     fn check(&self, isolation: Isolation<'_>) -> Result<(), Error> {
         match self {
             Self::Users(names) => isolation.look_up("usernames", names),

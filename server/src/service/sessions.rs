@@ -95,7 +95,13 @@ impl Sessions<'_> {
         link.state().follows_members = hello.members == Some(true);
         let is_anonymous = link.state().grant.as_ref().is_some_and(Grant::is_anonymous);
         let named = hello.session.filter(|_| !is_anonymous);
-        link.state().pending.push_back(Pending { ticket, named, registration: None, commit: None });
+        link.state().pending.push_back(Pending {
+            ticket,
+            named,
+            registration: None,
+            commit: None,
+            kept: None,
+        });
         if is_anonymous {
             return self.welcome(link, ticket.id, SessionNumber(0), RequestId(1));
         }

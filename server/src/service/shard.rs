@@ -32,7 +32,7 @@ use crate::context::Context;
 pub(crate) struct Shard {
     pub(crate) service: Arc<Service>,
     pub(crate) links: Links,
-    pub(crate) hub: Hub,
+    pub(crate) hub: Rc<Hub>,
     pub(crate) outbox: Outbox,
     pub(super) admission: Admission,
     /// A random id for the unordered messages that this shard publishes without a session, and their count.
@@ -232,13 +232,17 @@ impl Shard {
             }
             ClientOutput::Written { link, request, written } => {
                 links.with(link, |link| {
-                    results::complete(service, link, request, written);
+                    if !self.holds_back(link, request, &written) {
+                        results::complete(service, link, request, written);
+                    }
+                    self.continue_writes(link);
                     self.continue_joins(link);
                 });
             }
             ClientOutput::Refused { link, request, why } => {
                 links.with(link, |link| {
                     results::refuse(service, link, request, why);
+                    self.continue_writes(link);
                     self.continue_joins(link);
                 });
             }

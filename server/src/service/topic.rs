@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use rollcall_replica::archive::Archived;
 use rollcall_replica::directory::KeyPrefixes;
 use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, ChangeKind, Event, Messages, Scope, StoredMessage};
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
-use rollcall_shared::wire::{Filter, MessageDeleted, Target};
+use rollcall_shared::wire::{Filter, MessageDeleted, Subscribe, Target};
 
 use crate::backend::State;
 
@@ -31,6 +32,21 @@ pub(crate) struct Topic {
     pub(crate) keys: KeyPrefixes,
     /// The username whose direct messages the subscription receives. The session must have registered it.
     pub(crate) inbox: Option<Username>,
+}
+
+impl From<Subscribe> for Topic {
+    fn from(subscribe: Subscribe) -> Self {
+        Self {
+            presence: subscribe.wants_presence(),
+            deletions: subscribe.wants_deletions() && subscribe.messages.is_some(),
+            edits: subscribe.wants_edits(),
+            messages: subscribe.messages.is_some(),
+            state: subscribe.wants_state(),
+            keys: subscribe.state_prefixes.map(KeyPrefixes::new).unwrap_or_default(),
+            filter: subscribe.filter,
+            inbox: subscribe.inbox,
+        }
+    }
 }
 
 impl Topic {
@@ -92,6 +108,11 @@ impl Topic {
         self.wants_messages() && messages.has_gap_after(since, self.senders(), self.inbox.as_ref())
     }
 
+    /// Returns `since` if a new subscription can resume from there, and so needs no snapshot.
+    pub(crate) fn resumes_from(&self, since: Option<Revision>, state: &State) -> Option<Revision> {
+        since.filter(|since| *since <= state.users.revision() && self.can_resume(*since, state))
+    }
+
     /// Whether `state` retains every matching event after `since`.
     pub(crate) fn can_resume(&self, since: Revision, State { users, history }: &State) -> bool {
         let kinds = [
@@ -128,6 +149,29 @@ impl Topic {
         }
         found.sort_by_key(|stored| stored.message.revision);
         found
+    }
+
+    /// The objects that can affect [`Topic::newest`], and whether there are too many to list.
+    pub(crate) fn archived(
+        &self,
+        messages: &Messages,
+        since: Revision,
+        max: usize,
+        accepts: impl Fn(&StoredMessage) -> bool,
+    ) -> (Vec<Archived>, bool) {
+        let inbox = self.inbox.as_ref();
+        let Filter::Rooms(set) = self.senders() else {
+            return messages.archived_for(self.senders(), inbox, since, max, accepts);
+        };
+        let is_direct = |stored: &StoredMessage| stored.message.to.is_some();
+        let (mut found, _) =
+            messages.archived_for(NO_USERS, inbox, since, max, |it| accepts(it) && is_direct(it));
+        for room in &set.rooms {
+            found.extend(
+                messages.archived_for(room, None, since, max, |it| accepts(it) && !is_direct(it)).0,
+            );
+        }
+        (found, false)
     }
 
     pub(crate) fn interest(&self) -> Interest<'_> {

@@ -2,6 +2,7 @@
 //!
 //! Each metric is documented by its help text, from which `docs/reference/metrics.md` is generated.
 
+mod archive;
 mod broker;
 #[cfg(test)]
 mod reference;
@@ -24,6 +25,7 @@ use rollcall_replica::Relayed;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::wire::{ErrorCode, RequestKind};
 
+pub(crate) use archive::ArchiveMetrics;
 pub(crate) use broker::BrokerMetrics;
 pub(crate) use scrape::Scrape;
 pub(crate) use storage::StorageMetrics;
@@ -56,6 +58,7 @@ pub(crate) struct Metrics {
     pusher_refused: By<&'static str, 2>,
     peer_links: By<u32>,
     peer_bytes: By<&'static str>,
+    pub(crate) archive: ArchiveMetrics,
     pub(crate) broker: BrokerMetrics,
     storage: StorageMetrics,
     pub(crate) store: StoreMetrics,
@@ -71,6 +74,7 @@ impl Metrics {
         let mut registry = Registry::with_prefix("rollcall");
         let mut metrics = Self {
             unordered: UnorderedMetrics::new(&mut registry),
+            archive: ArchiveMetrics::new(&mut registry),
             registry,
             started: SystemTime::now(),
             connections: Gauge::default(),
@@ -128,7 +132,8 @@ impl Metrics {
         let help = "Connections and requests rejected or closed by a limit: address_connections (including \
             the connection rate), http_connections, max_connections, requests, control_frames, \
             refused_tokens, registrations, sessions, subscriptions, names, buffer_bytes, publish, \
-            messages, room_state_bytes, state_bytes, state_share, user_presence, user_bytes, shared_presence or shared_bytes";
+            messages, room_state_bytes, state_bytes, state_share, message_bytes, archive_bytes, user_presence, \
+            user_bytes, user_loads, shared_presence, shared_bytes or shared_loads";
         to.register("limited", help, self.limited.clone());
         let help = "Refusals of the Pusher protocol, by action (connection, subscription, sign_in, frame or \
             request) and reason (key, signature, origin, protocol, invalid, limit or unavailable)";

@@ -131,6 +131,8 @@ objects! {
         pub last_message_ms: Option<u64>,
         /// The prefix of the `[[rooms]]` configuration rule for the room; absent if the top-level settings apply.
         pub rule: Option<String>,
+        /// The bytes of the room's messages and state that are in the archive; absent if there are none.
+        pub archived_bytes: Option<u64>,
     }
 
     /// Payload of `UserConnected` and `UserUpdated`, in addition to `subscription`.

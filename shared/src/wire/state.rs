@@ -141,6 +141,8 @@ objects! {
         pub limit_bytes: u64,
         /// The part of `bytes` that the requested subject holds; absent unless the request names one.
         pub subject_bytes: Option<u64>,
+        /// Equal to `bytes` if the room's state is in the archive; otherwise absent.
+        pub archived_bytes: Option<u64>,
     }
 
     /// The state that one token subject holds in one budget: the entries that it last changed as a member.
@@ -165,6 +167,8 @@ objects! {
         pub bytes: u64,
         /// The subjects that hold the most state, largest first; absent if none holds any.
         pub subjects: Option<Vec<StateSubject>>,
+        /// The part of `bytes` that is in the archive; absent if there is none.
+        pub archived_bytes: Option<u64>,
     }
 
     /// The result of clearing a room's state.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod damage;
+mod requests;
 mod rooms;
 mod settings;
 mod storage;

@@ -39,6 +39,7 @@ impl Users {
         let bytes = record.bytes() + record.span(false).bytes + record.span(true).bytes;
         let usage = wire::RoomUsage::new(messages as u64, bytes as u64, record.last_revision())
             .last_message_ms(last_message_ms)
+            .archived_bytes(Some(self.archived_bytes(&room) as u64).filter(|it| *it > 0))
             .rule(self.rules().of_room(&room).prefix.clone());
         let members = self.room_size(&room) as u64;
         Some(wire::Room::new(room, members).usage(usage))

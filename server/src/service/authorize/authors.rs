@@ -3,7 +3,8 @@
 //! A request does not name the message's sender, so the server looks it up to check the token. The replicated state
 //! checks that the session holds that name.
 
-use rollcall_replica::command::Editor;
+use rollcall_replica::Users;
+use rollcall_replica::command::{Editor, Write};
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::wire::{Error, Request};
 
@@ -42,7 +43,15 @@ pub(super) fn allow(
         return Err(if rule.prefix.is_some() { refusal.message(message) } else { refusal });
     }
     let is_missing = || state.users.messages().find(room, revision).is_none();
-    if author(service, grant, room, revision).is_some() || is_insider && is_missing() {
+    // The sender of an archived message is known only after its room is loaded.
+    let is_member = || {
+        let mut members = state.users.members(room, None).take(SEARCHED_MEMBERS);
+        state.users.archived_message(room, revision).is_some()
+            && members.any(|(name, _)| link.holds(name, &state.users))
+    };
+    if author(&state.users, grant, room, revision).is_some()
+        || is_missing() && (is_insider || is_member())
+    {
         return Ok(());
     }
     Err(error_texts::not_the_author(&rule.setting("members_edit")))
@@ -57,7 +66,7 @@ pub(in crate::service) fn editor(
 ) -> Editor {
     match &link.state().grant {
         Some(grant) if !matches_any(&grant.rights.publish, grant.name(), room.as_str()) => {
-            Editor::Author(author(service, grant, room, revision))
+            Editor::Author(author(&service.backend.state().users, grant, room, revision))
         }
         _ => Editor::Publisher,
     }
@@ -74,15 +83,32 @@ pub(in crate::service) fn is_ahead(service: &Service, link: &Link, request: &Req
     })
 }
 
-/// The sender of a retained message, if it was sent by a room member whose name the token may register.
-fn author(
+/// Looks up the sender of a member's edited or deleted message again, if it was not found at admission. Returns the
+/// message's room if it must be loaded first: the log would store a refusal for a write without its author.
+pub(in crate::service) fn complete(
     service: &Service,
-    grant: &Grant,
-    room: &RoomName,
-    revision: Revision,
-) -> Option<Username> {
-    let state = service.backend.state();
-    let message = &state.users.messages().find(room, revision)?.message;
+    grant: Option<&Grant>,
+    write: &mut Write,
+) -> Result<Option<RoomName>, Error> {
+    let (room, revision, name) = match write {
+        Write::Edit { edit, editor: Editor::Author(name @ None), .. } => {
+            (&edit.room, edit.revision, name)
+        }
+        Write::DeleteOwn { room, revision, author: name @ None } => (&*room, *revision, name),
+        _ => return Ok(None),
+    };
+    let users = &service.backend.state().users;
+    *name = grant.and_then(|grant| author(users, grant, room, revision));
+    if name.is_none() && users.messages().find(room, revision).is_some() {
+        let setting = users.rules().of_room(room).setting("members_edit");
+        return Err(error_texts::not_the_author(&setting));
+    }
+    Ok(users.archived_message(room, revision).map(|_| room.clone()))
+}
+
+/// The sender of a retained message, if it was sent by a room member whose name the token may register.
+fn author(users: &Users, grant: &Grant, room: &RoomName, revision: Revision) -> Option<Username> {
+    let message = &users.messages().find(room, revision)?.message;
     let is_own = message.published != Some(true)
         && may_register(grant, "username", &message.username).is_ok();
     is_own.then(|| message.username.clone())
@@ -96,3 +122,6 @@ fn message_of(request: &Request) -> Option<(&RoomName, Revision)> {
         _ => None,
     }
 }
+
+/// How many members of a room are searched for a name of the caller whose token does not show that it belongs there.
+const SEARCHED_MEMBERS: usize = 1024;

@@ -69,6 +69,11 @@ pub(crate) trait Sink: Any {
     fn is_connection(&self) -> bool {
         true
     }
+
+    /// Whether the client waits for an HTTP response, and so does not take a delay for a failed server.
+    fn is_http(&self) -> bool {
+        !self.is_connection()
+    }
 }
 
 /// A partly encoded response. Large ones move to a helper thread for each part.

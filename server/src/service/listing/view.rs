@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use rollcall_replica::archive::Archived;
 use rollcall_replica::command::EntryId;
 use rollcall_replica::directory::{KeyPrefixes, StateVersion};
 use rollcall_replica::{Change, Event, User, Users};
@@ -18,6 +19,7 @@ use rollcall_shared::id::{Revision, RoomName, StateKey, Username};
 use rollcall_shared::wire::StateEntry;
 
 use super::user_bytes;
+use crate::archive::Held;
 
 /// The reading end of a view, which the response owns. It may be on a helper thread.
 pub(crate) struct View(Arc<Shared>);
@@ -59,6 +61,8 @@ struct Unsent {
     members: VecDeque<(Members, Section<Username, User>)>,
     entries: VecDeque<(RoomName, Section<StateKey, StateVersion>)>,
     keys: KeyPrefixes,
+    /// The archived data that the snapshot includes. It is attached to every later state that still names it.
+    held: Option<Held>,
     /// The size of the unsent messages, which the response holds.
     message_bytes: usize,
     /// An upper bound for the size of the messages that the state has dropped or replaced since the snapshot.
@@ -82,6 +86,7 @@ impl View {
             members: members.into_iter().map(|members| (members, Section::new())).collect(),
             entries: VecDeque::new(),
             keys: KeyPrefixes::default(),
+            held: None,
             message_bytes,
             dropped_bytes: 0,
         });
@@ -102,6 +107,10 @@ impl View {
             if budget > 0 { bytes } else { state.room_bytes(room) }
         };
         rooms.iter().map(measure).sum()
+    }
+
+    pub(super) fn hold(&self, held: Held) {
+        self.lock().held = Some(held);
     }
 
     pub(super) fn follower(&self) -> Follower {
@@ -208,7 +217,9 @@ impl Follower {
         }
         let dropped = dropped_bytes(users).saturating_sub(dropped_bytes(&unsent.users));
         unsent.dropped_bytes += usize::try_from(dropped).unwrap_or_default();
-        unsent.users = Arc::clone(users);
+        unsent.save_archived(users);
+        let attached = unsent.held.as_ref().map(|held| Arc::new(held.attach_to(users)));
+        unsent.users = attached.unwrap_or_else(|| Arc::clone(users));
         view.bytes.store(unsent.bytes(), Ordering::Relaxed);
     }
 }
@@ -283,6 +294,24 @@ impl Unsent {
                 {
                     let bytes = old.bytes(&id);
                     section.save(key, old, bytes);
+                }
+            }
+        }
+    }
+
+    /// Saves the unsent entries of the rooms that the state `next` has archived in an object that the view lacks.
+    fn save_archived(&mut self, next: &Users) {
+        let Self { revision, users, entries, keys, held, .. } = self;
+        for (room, section) in entries.iter_mut().filter(|_| next.uses_archive()) {
+            let is_held = |it: &Archived| held.as_ref().is_some_and(|held| held.contains(it.id()));
+            if next.archived_state(room).is_none_or(|it| is_held(&it)) {
+                continue;
+            }
+            let (room, after) = (&*room, section.after.clone());
+            for (key, version) in users.state().versions(room, keys, after.as_ref()) {
+                if version.revision() <= *revision {
+                    let bytes = version.bytes(&EntryId { room: room.clone(), key: key.clone() });
+                    section.save(key, version, bytes);
                 }
             }
         }

@@ -192,7 +192,7 @@ impl Adapter<'_> {
         let (sender, result) = oneshot::channel();
         self.requests.waiting.borrow_mut().push((id, sender));
         let ticket = Ticket { id, kind: write.kind(), after: None, started: Instant::now() };
-        session::submit(&self.shard.sessions(), self.link, ticket, write.clone());
+        session::submit(self.shard, self.link, ticket, write.clone());
         result
     }
 

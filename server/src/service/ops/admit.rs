@@ -118,7 +118,7 @@ impl Admission {
 
 impl Admitted {
     /// The validated writes, without revocations.
-    pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
+    pub(super) fn writes(&self) -> impl Iterator<Item = &Write> + Clone {
         self.operations.iter().filter_map(|operation| match operation {
             Operation::Write(write) => Some(write),
             Operation::Revoke(_) => None,

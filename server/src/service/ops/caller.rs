@@ -22,6 +22,7 @@ use super::admit::{Admitted, Input, Rejected};
 use super::{results, wait};
 use crate::auth::{Cause, Grant};
 use crate::runtime::clock;
+use crate::service::archived::{self, Waiter};
 use crate::service::link::{Link, Sink, Ticket};
 use crate::service::output::Response;
 use crate::service::reads::{GetMembers, Query};
@@ -184,8 +185,8 @@ impl Caller {
     }
 
     /// Applies a write at most once, unless the caller's token is revoked. The backend retries it through an
-    /// election.
-    async fn commit(&self, shard: &Shard, call: Call) -> Result<Called, Error> {
+    /// election, and it waits briefly for archived rooms.
+    async fn commit(&self, shard: &Shard, mut call: Call) -> Result<Called, Error> {
         let (backend, grant) = (&shard.service.backend, self.grant.as_ref());
         if let Some(grant) = grant.filter(|_| !backend.state().users.checks_tokens()) {
             shard.check_token(grant).await?;
@@ -193,9 +194,22 @@ impl Caller {
         let token = grant.and_then(|grant| {
             Some(Token { issued_at_s: grant.issued_at_s()?, subject: grant.subject.clone()? })
         });
-        match backend.calls().call_with(call, token).await.map_err(results::call_refused)? {
-            Called::Revoked => Err(login::refusal(Cause::Revoked)),
-            called => Ok(called),
+        let started = clock::timer_now();
+        loop {
+            let kept = backend.calls().uses_archive().then(|| call.clone());
+            let called = backend.calls().call_with(call, token.clone()).await;
+            match (called.map_err(results::call_refused)?, kept) {
+                (Called::Revoked, _) => return Err(login::refusal(Cause::Revoked)),
+                (Called::Blocked(blocked), Some(kept)) => {
+                    let waiter = self.check(shard, |link| Waiter::new(link, started));
+                    waiter.unblock(&shard.service, &blocked, |it| it.archived_for(&kept)).await?;
+                    call = kept;
+                }
+                (Called::Blocked(blocked), None) => {
+                    return Err(archived::refusal(&shard.service, &blocked));
+                }
+                (called, _) => return Ok(called),
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use rollcall_shared::wire::{
 use tokio::time::sleep;
 
 use super::caller::Caller;
+use crate::service::archived::Waiter;
 use crate::service::login;
 use crate::service::shard::Shard;
 
@@ -27,10 +28,8 @@ impl Caller {
         login::check_revocation(self.grant.as_ref(), &shard.current_users().await?)?;
         let (mut deleted, mut after) = (0, None);
         loop {
-            let keys: Vec<_> = {
-                let published = shard.service.backend.state();
-                published.users.state().keys(&room, prefix.as_ref(), after.as_ref(), STEP_ENTRIES)
-            };
+            let keys = self.next_keys(shard, &room, prefix.as_ref(), after.as_ref()).await;
+            let keys = keys.map_err(|error| interrupted(error, deleted))?;
             let Some(last) = keys.last().cloned() else { return Ok(StateCleared::new(deleted)) };
             let count = keys.len() as u64;
             let delete = |key| StateChange::new(room.clone(), key, StateOperation::Delete);
@@ -41,16 +40,36 @@ impl Caller {
                 Err(Error { code: ErrorCode::RateLimited, retry_after_ms: Some(ms), .. }) => {
                     sleep(Duration::from_millis(ms)).await;
                 }
-                Err(error) => {
-                    let message = format!(
-                        "{}; {deleted} entries were deleted before this error, so repeat the request for the rest",
-                        error.message
-                    );
-                    return Err(error.message(message));
-                }
+                Err(error) => return Err(interrupted(error, deleted)),
             }
         }
     }
+
+    async fn next_keys(
+        &self,
+        shard: &Shard,
+        room: &RoomName,
+        prefix: Option<&StateKey>,
+        after: Option<&StateKey>,
+    ) -> Result<Vec<StateKey>, Error> {
+        let mut users = shard.service.backend.state().users.clone();
+        if let Some(archived) = users.archived_state(room) {
+            let waiter = self.check(shard, |link| Waiter::new(link, Instant::now()));
+            users = waiter.fetch(&shard.service, &[archived]).await?.attach_to(&users);
+        }
+        Ok(users.state().keys(room, prefix, after, STEP_ENTRIES))
+    }
+}
+
+fn interrupted(error: Error, deleted: u64) -> Error {
+    if deleted == 0 {
+        return error;
+    }
+    let message = format!(
+        "{}; {deleted} entries were deleted before this error, so repeat the request for the rest",
+        error.message
+    );
+    error.message(message)
 }
 
 /// The deletions in one commit. With the longest room and keys, they are within the size of a request.

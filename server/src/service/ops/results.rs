@@ -13,7 +13,7 @@ use rollcall_shared::wire::{
 use crate::service::link::{Link, Pending};
 use crate::service::output::Response;
 use crate::service::recent::Settled;
-use crate::service::{Service, authorize, error_texts};
+use crate::service::{Service, archived, authorize, error_texts};
 pub(super) use commit::uncommitted;
 
 /// Responds to a write that reached the replicated state.
@@ -50,7 +50,7 @@ pub(in crate::service) fn complete(
              this registration; use increasing ids",
         )),
         Written::Early => Err(early()),
-        Written::Blocked(_) => Err(error_texts::unexpected()),
+        Written::Blocked(blocked) => Err(archived::refusal(service, &blocked)),
         Written::Revoked => Err(revoked_meanwhile()),
         Written::Reused => Err(reused()),
         Written::NotCurrent => Err(Error::new(

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rollcall_replica::ClientInput;
 use rollcall_replica::command::{Editor, Write};
 use rollcall_shared::id::Device;
 use rollcall_shared::wire::{Error, ErrorCode, Request};
@@ -15,7 +14,6 @@ use crate::service::authorize::authors;
 use crate::service::error_texts;
 use crate::service::link::{Link, Pending, Ticket};
 use crate::service::recent::Settled;
-use crate::service::sessions::Sessions;
 use crate::service::shard::Shard;
 
 impl Shard {
@@ -68,7 +66,7 @@ impl Shard {
             } else if self.must_confirm(link) {
                 self.submit_when_confirmed(link, ticket, write);
             } else {
-                submit(&self.sessions(), link, ticket, write);
+                submit(self, link, ticket, write);
             }
         }
         Ok(())
@@ -98,7 +96,7 @@ impl Shard {
             link.state().wake();
             match confirmed {
                 _ if !shard.can_submit(link) => {}
-                Ok(()) => submit(&shard.sessions(), link, ticket, write),
+                Ok(()) => submit(shard, link, ticket, write),
                 Err(error) if error.code == ErrorCode::Unauthenticated => {
                     shard.service.respond(link, ticket, Err(results::revoked_meanwhile()));
                 }
@@ -109,7 +107,7 @@ impl Shard {
 }
 
 /// Submits one attempt of an admitted write.
-pub(super) fn submit(sessions: &Sessions<'_>, link: &Link, ticket: Ticket, write: Write) {
+pub(super) fn submit(shard: &Shard, link: &Rc<Link>, ticket: Ticket, write: Write) {
     let registration = match &write {
         Write::Connect { username, device, .. } | Write::Disconnect { username, device } => {
             Some((username.clone(), device.clone()))
@@ -128,9 +126,10 @@ pub(super) fn submit(sessions: &Sessions<'_>, link: &Link, ticket: Ticket, write
     };
     let commit =
         if let Write::Commit { commit, .. } = &write { Some(Arc::clone(commit)) } else { None };
-    sessions.announce_link(link);
-    link.state().pending.push_back(Pending { ticket, named: None, registration, commit });
-    let issued_at_s = link.state().grant.as_ref().and_then(Grant::issued_at_s);
-    let (link, request) = (link.id(), ticket.id);
-    sessions.outbox.submit(ClientInput::Write { link, request, write, issued_at_s });
+    shard.sessions().announce_link(link);
+    shard.submit_or_hold(
+        link,
+        Pending { ticket, named: None, registration, commit, kept: None },
+        write,
+    );
 }

@@ -50,6 +50,7 @@ fn scrape() -> String {
     metrics.peer_linked(NodeId(2));
     metrics.peer_refused("secret");
     metrics.peer_sent(1);
+    metrics.archive.requested("get", "ok", Duration::ZERO);
     let text = Service::new(Arc::clone(&context), InMemory::new(true)).metrics_text(true, false);
     // Metric families without samples are not exported, so take the full list of names from the registry's debug
     // output.
@@ -63,13 +64,14 @@ fn scrape() -> String {
     text
 }
 
-/// The metrics of a server with a webhook endpoint.
+/// The metrics of a server with a webhook endpoint and a rule with `archive_bytes`.
 fn scrape_webhooks() -> String {
     let endpoint = r#"{"name":"app","backlog_events":0,"backlog_bytes":0,"dropped_events":0,"cursor":0,
         "lag_ms":0,"sender":true,"requests":0,"failed_requests":0,"failures":0}"#;
     let metrics = super::Metrics::new("", "");
     let mut now = metrics.scrape();
     crate::webhooks::add_metrics(&mut now, &[Json::read(endpoint).unwrap()]);
+    crate::service::metrics::add_archive_limits(&mut now, [("docs/", 0)], [("docs/", 1)]);
     metrics.render(&now, false)
 }
 

@@ -27,15 +27,23 @@ pub(super) async fn open(api: Api, request: Parts) -> Result<Reply, ApiError> {
     let (mut subscribe, cursor) = (subscription(&Query(&request.uri))?, cursor(&request)?);
     // Subscribe once as a trial, without encoding the snapshot. This waits for any leader election to end, and lets
     // an error become the HTTP status code.
-    api.call(Request::Subscribe(subscribe.clone())).await?;
     let service = api.exchange.service();
+    let since = |cluster: &str| {
+        let is_current =
+            |it: &&Cursor| it.text().rsplit_once(':').is_none_or(|(id, _)| id == cluster);
+        cursor.as_ref().filter(is_current).map(Cursor::revision)
+    };
+    // A stream that resumes must not need the archived data of a snapshot.
+    if service.backend.calls().uses_archive() {
+        subscribe.since = since(&service.backend.cluster().id);
+    }
+    api.call(Request::Subscribe(subscribe.clone())).await?;
     let cluster = service.backend.cluster().id;
     if cluster.is_empty() {
         return Err(Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE).into());
     }
     let admission = upgrade::admit(&request.headers, &api.exchange.remote, service)?;
-    let is_current = |it: &&Cursor| it.text().rsplit_once(':').is_none_or(|(id, _)| id == cluster);
-    subscribe.since = cursor.as_ref().filter(is_current).map(Cursor::revision);
+    subscribe.since = since(&cluster);
     let mut reply = stream_reply(String::new());
     if request.method == Method::GET {
         let events = EventStream {

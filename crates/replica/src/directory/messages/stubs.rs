@@ -60,7 +60,7 @@ impl Messages {
         accepts: impl Fn(&StoredMessage) -> bool,
     ) -> (Vec<Archived>, bool) {
         let scope = filter.into();
-        if most == 0 || self.archived_after(scope, inbox, since).next().is_none() {
+        if most == 0 || self.archived_after(scope, inbox, since, most).next().is_none() {
             return (Vec::new(), false);
         }
         let in_memory =
@@ -68,7 +68,7 @@ impl Messages {
         let since =
             in_memory.filter(|it| it.len() == most).map_or(since, |it| it[0].message.revision);
         let mut found: Vec<Archived> = Vec::new();
-        for room in self.archived_after(scope, inbox, since) {
+        for room in self.archived_after(scope, inbox, since, most) {
             let Some(stub) = &room.stub else { continue };
             if found.iter().any(|it| Arc::ptr_eq(&it.stub, stub)) {
                 continue;
@@ -83,12 +83,13 @@ impl Messages {
     }
 
     /// The rooms with an archived message after `since` that a subscription reads: the room of `inbox`, then the
-    /// others, newest first. A room may be listed twice.
+    /// others, newest first, as far as the `most` newest messages reach. A room may be listed twice.
     fn archived_after<'a>(
         &'a self,
         scope: Scope<'a>,
         inbox: Option<&'a Username>,
         since: Revision,
+        mut most: usize,
     ) -> impl Iterator<Item = &'a Room> {
         let rooms = (self.stubs.totals.objects > 0).then(|| {
             let inbox = Scope::Usernames(&[]).named(&self.rooms, inbox);
@@ -96,6 +97,11 @@ impl Messages {
             let mut named: Vec<_> = named.collect();
             named.sort_by_key(|room| std::cmp::Reverse(room.span(false).last));
             let nested = scope.nested(&self.rooms, Date::Archived, since, false);
+            // Each has a message at its date, unless a load has made that an upper bound.
+            let nested = nested.take_while(move |room| {
+                let is_exact = room.stub.as_ref().is_some_and(|it| it.loaded.is_none());
+                most.checked_sub(usize::from(is_exact)).map(|rest| most = rest).is_some()
+            });
             inbox.filter(move |room| room.span(true).last > since).chain(named).chain(nested)
         });
         rooms.into_iter().flatten()
@@ -108,7 +114,7 @@ impl Messages {
         inbox: Option<&'a Username>,
         since: Revision,
     ) -> impl Iterator<Item = &'a Room> {
-        let rooms = self.archived_after(scope, inbox, since);
+        let rooms = self.archived_after(scope, inbox, since, usize::MAX);
         rooms.filter(|room| !self.is_attached(room) && !planted(Fault::ArchivedGapUnreported))
     }
 

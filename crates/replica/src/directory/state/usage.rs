@@ -34,6 +34,7 @@ impl RoomStates {
             let limit = rules.of_room(name).room_state_bytes;
             StateRoom::new(name.clone(), entries as u64, self.room_bytes(name) as u64, limit as u64)
                 .subject_bytes(subject.map(|_| bytes as u64))
+                .archived_bytes(self.stub(name.as_str()).map(|stub| stub.bytes() as u64))
         });
         let totals = self.shares.totals().filter(|(key, _)| subject.is_none_or(|it| key.0 == *it));
         let subjects = largest(limit, totals).into_iter().map(|(Reverse(bytes), key)| {
@@ -44,6 +45,7 @@ impl RoomStates {
             (self.len() + self.stubs.totals.items, self.bytes + self.stubs.totals.bytes);
         StateRooms::new(rooms.collect(), entries as u64, bytes as u64)
             .subjects((!subjects.is_empty()).then_some(subjects))
+            .archived_bytes(Some(self.stubs.totals.bytes as u64).filter(|it| *it > 0))
     }
 }
 

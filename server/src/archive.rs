@@ -1,0 +1,55 @@
+//! This server's access to archived rooms: it fetches objects for reads, loads them for writes and, on the leader or
+//! coordinator, drives the archiver.
+//!
+//! `rollcall_replica::archive` decides which objects a request needs and what is archived.
+
+pub(crate) mod driver;
+mod fetcher;
+mod ledger;
+mod loads;
+mod storage;
+
+use std::sync::Arc;
+
+use rollcall_replica::archive::RoomKey;
+
+pub(crate) use fetcher::{Fetcher, Held, Progress};
+pub(crate) use ledger::Party;
+pub(crate) use loads::Loads;
+pub(crate) use storage::Storage;
+
+use crate::backend::Backend;
+use crate::context::Context;
+use crate::limits::quotas::Quotas;
+
+/// The archive's parts that all threads share.
+pub(crate) struct Archive {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) fetcher: Arc<Fetcher>,
+    pub(crate) loads: Arc<Loads>,
+    pub(crate) sweeps: driver::Sweeps,
+}
+
+/// Why an object is not available.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The storage, or the marker of the object's folder, cannot be read.
+    Unreachable,
+    /// The object of this room is missing or corrupt.
+    Damaged(RoomKey),
+    /// A limit or another change is in the way for now.
+    Busy,
+}
+
+impl Archive {
+    pub(crate) fn new(
+        context: &Arc<Context>,
+        backend: &Arc<dyn Backend>,
+        quotas: &Arc<Quotas>,
+    ) -> Self {
+        let storage = Arc::new(Storage::new(Arc::clone(context)));
+        let fetcher = Arc::new(Fetcher::new(Arc::clone(&storage), quotas));
+        let loads = Arc::new(Loads::new(Arc::clone(&fetcher), Arc::clone(backend)));
+        Self { storage, fetcher, loads, sweeps: driver::Sweeps::default() }
+    }
+}

@@ -1,0 +1,123 @@
+//! The archive's own thread. It runs the tasks of the [`Archiver`] while this server is the leader or coordinator, and
+//! on every server probes the storage and expires the cache. It makes no decisions.
+
+use std::convert::Infallible;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use rollcall_archive::Error;
+use rollcall_replica::archive::{Archiver, Notice, Reply, Task};
+use tokio::time::sleep;
+
+use super::Archive;
+use crate::backend::{ArchiveRole, Backend};
+use crate::context::Context;
+use crate::runtime::clock;
+use crate::telemetry::throttled_log::throttled_warn;
+
+/// When this server's archiver last completed a sweep or, before that, started, in Unix milliseconds. 0 without one.
+#[derive(Default)]
+pub(crate) struct Sweeps(AtomicU64);
+
+impl Sweeps {
+    pub(crate) fn age(&self) -> Option<Duration> {
+        let at_ms = self.0.load(Ordering::Relaxed);
+        (at_ms > 0).then(|| Duration::from_millis(clock::unix_millis().saturating_sub(at_ms)))
+    }
+}
+
+/// Runs until dropped. Without an archive it only waits.
+pub(crate) async fn run(archive: &Archive, backend: &dyn Backend, context: &Context) -> Infallible {
+    let mut roles = backend.calls().archive_role();
+    loop {
+        let role = *roles.borrow_and_update();
+        archive.sweeps.0.store(0, Ordering::Relaxed);
+        if role == ArchiveRole::Unused {
+            archive.storage.probe(None).await;
+        }
+        tokio::select! {
+            Ok(()) = roles.changed() => {}
+            never = drive(archive, backend, context), if role == ArchiveRole::Archiver => match never {},
+            never = probe(archive, backend), if role != ArchiveRole::Unused => match never {},
+            never = expire(archive, role) => match never {},
+        }
+    }
+}
+
+async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> Infallible {
+    // `RandomState` is seeded by the operating system.
+    let seed = RandomState::new().hash_one(context.node());
+    let mut archiver = Archiver::new(seed, context.config.tuning.erase_within());
+    let (mut tasks, started_ms) = (FuturesUnordered::new(), clock::unix_millis());
+    loop {
+        let state = backend.state();
+        while let Some((id, task)) = archiver.poll(clock::unix_millis(), &state.users) {
+            tasks.push(async move { (id, execute(archive, backend, task).await) });
+        }
+        drop(state);
+        while let Some(notice) = archiver.poll_notice() {
+            log(context, &notice);
+        }
+        archive.sweeps.0.store(archiver.swept_at_ms().unwrap_or(started_ms), Ordering::Relaxed);
+        tokio::select! {
+            Some((id, reply)) = tasks.next() => archiver.handle(id, reply),
+            () = sleep(POLL_INTERVAL) => {}
+        }
+    }
+}
+
+async fn execute(archive: &Archive, backend: &dyn Backend, task: Task) -> Reply {
+    let storage = &archive.storage;
+    let reply = match task {
+        Task::Get(name) => storage.get(&name).await.map(|bytes| Reply::Bytes(bytes.into())),
+        Task::Put(name, bytes) => storage.put(&name, bytes.into()).await.map(|()| Reply::Done),
+        Task::Delete(name) => storage.delete(&name).await.map(|()| Reply::Done),
+        Task::List(folder) => storage.list(folder).await.map(Reply::Listed),
+        Task::Call(call) => {
+            Ok(backend.calls().call(call).await.map_or(Reply::Failed, Reply::Called))
+        }
+    };
+    reply.unwrap_or_else(|error| {
+        if matches!(error, Error::Missing) { Reply::Missing } else { Reply::Failed }
+    })
+}
+
+fn log(context: &Context, notice: &Notice) {
+    let log = &context.throttled_log;
+    match notice {
+        Notice::Damaged(archived) => {
+            context.metrics.archive.damaged.inc();
+            throttled_warn!(log, "archive_object", archived.room.as_str(), room = %archived.room,
+                object = %archived.id(), "cannot read an archived object; run `rollcall archive verify`");
+        }
+        Notice::RoundAhead(object) => tracing::error!(%object,
+            "archive folder has an object of a later round, so a copy of this cluster may be using it; nothing deleted"),
+        Notice::MarkerUnreadable(folder) => throttled_warn!(log, "archive", "marker", %folder,
+            "cannot read the archive's marker; check the `archive` setting"),
+    }
+}
+
+async fn probe(archive: &Archive, backend: &dyn Backend) -> Infallible {
+    loop {
+        let folder = backend.state().users.archive_status().folder;
+        archive.storage.probe(folder).await;
+        let is_accessible = archive.storage.access() == Some(Ok(()));
+        sleep(if is_accessible { PROBE_INTERVAL } else { EXPIRY_INTERVAL }).await;
+    }
+}
+
+async fn expire(archive: &Archive, role: ArchiveRole) -> Infallible {
+    while role != ArchiveRole::Unused || archive.fetcher.bytes() > 0 {
+        sleep(EXPIRY_INTERVAL).await;
+        archive.fetcher.expire();
+    }
+    std::future::pending().await
+}
+
+/// How often an idle archiver looks at the state. Waking it for every new state would cost the node more.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,179 @@
+//! Fetches and caches objects for all shards. The [`Ledger`] decides what is fetched and kept.
+//!
+//! A fetch runs as a task on the thread that asked for it, which saves two wake-ups of another thread. The storage does
+//! its I/O elsewhere.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rollcall_replica::Users;
+use rollcall_replica::archive::{Archived, Object, ObjectId};
+
+use super::Failure;
+use super::ledger::{Item, Ledger, Lookup, Party, Settled};
+use super::storage::Storage;
+use crate::limits::quotas::{Quotas, Share};
+use crate::runtime::clock;
+
+pub(crate) struct Fetcher {
+    storage: Arc<Storage>,
+    inner: Mutex<Inner>,
+}
+
+struct Inner {
+    ledger: Ledger<Archived>,
+    /// Counts the objects toward `buffer_bytes`.
+    share: Share,
+    workers: usize,
+}
+
+/// Fetched objects, which count against their party until this is dropped.
+pub(crate) struct Held {
+    fetcher: Arc<Fetcher>,
+    party: Party,
+    objects: Vec<Arc<Object>>,
+}
+
+/// The state of a request for objects.
+pub(crate) enum Progress {
+    Ready(Held),
+    /// Ask again once this completes. The fetches continue without a waiting request.
+    Pending(Settled),
+}
+
+impl Fetcher {
+    pub(super) fn new(storage: Arc<Storage>, quotas: &Arc<Quotas>) -> Self {
+        let ledger = Ledger::new(quotas.buffered().1);
+        // Loopback counts only toward the total. The ledger limits each party itself.
+        let share = quotas.share(Ipv4Addr::LOCALHOST.into());
+        Self { storage, inner: Mutex::new(Inner { ledger, share, workers: 0 }) }
+    }
+
+    /// The memory of the cached and held objects.
+    pub(crate) fn bytes(&self) -> usize {
+        self.lock().ledger.bytes()
+    }
+
+    /// The most memory that the objects of one request may take.
+    pub(crate) fn request_limit(&self) -> usize {
+        self.lock().ledger.request_limit()
+    }
+
+    /// Returns these distinct objects if all are here, and otherwise starts or joins their fetches.
+    pub(crate) fn get(
+        self: &Arc<Self>,
+        party: &Party,
+        needed: &[Archived],
+    ) -> Result<Progress, Failure> {
+        let mut inner = self.lock();
+        let lookup = inner.ledger.get(party, needed, clock::now());
+        while inner.workers < WORKERS
+            && let Some(first) = inner.ledger.next_fetch()
+        {
+            inner.workers += 1;
+            tokio::spawn(Arc::clone(self).work(first));
+        }
+        evict(inner);
+        match lookup {
+            Lookup::Ready(objects) => Ok(Progress::Ready(Held {
+                fetcher: Arc::clone(self),
+                party: party.clone(),
+                objects,
+            })),
+            Lookup::Pending(settled) => Ok(Progress::Pending(settled)),
+            Lookup::Failed(failure) => Err(failure),
+        }
+    }
+
+    /// Waits for the objects. Dropping the future does not stop their fetches.
+    pub(crate) async fn fetch(
+        self: &Arc<Self>,
+        party: &Party,
+        needed: &[Archived],
+    ) -> Result<Held, Failure> {
+        loop {
+            match self.get(party, needed)? {
+                Progress::Ready(held) => return Ok(held),
+                Progress::Pending(settled) => settled.wait().await,
+            }
+        }
+    }
+
+    /// Drops the cached copy of an object that no stub names any more.
+    pub(super) fn forget(&self, id: ObjectId) {
+        let mut inner = self.lock();
+        let _object = inner.ledger.forget(id);
+        evict(inner);
+    }
+
+    /// Frees the objects of abandoned requests and those that were not used recently.
+    pub(super) fn expire(&self) {
+        let mut inner = self.lock();
+        inner.ledger.expire(clock::now());
+        evict(inner);
+    }
+
+    async fn work(self: Arc<Self>, first: Archived) {
+        let mut next = Some(first);
+        while let Some(archived) = next {
+            let id = archived.id();
+            let result = self.storage.fetch(archived).await;
+            let mut inner = self.lock();
+            inner.ledger.settle(id, result);
+            next = inner.ledger.next_fetch();
+            inner.workers -= usize::from(next.is_none());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn evict(mut inner: MutexGuard<'_, Inner>) {
+    let evicted = inner.ledger.evict(clock::now());
+    let bytes = inner.ledger.bytes();
+    inner.share.set(bytes);
+    drop(inner);
+    drop(evicted);
+}
+
+impl Held {
+    /// A copy of `users` whose reads include the objects that its stubs name.
+    pub(crate) fn attach_to(&self, users: &Users) -> Users {
+        let mut users = users.clone();
+        self.objects.iter().for_each(|object| _ = users.attach(object));
+        users
+    }
+
+    pub(crate) fn contains(&self, id: ObjectId) -> bool {
+        self.objects.iter().any(|object| object.id() == id)
+    }
+
+    pub(super) fn objects(&self) -> &[Arc<Object>] {
+        &self.objects
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let (mut inner, now) = (self.fetcher.lock(), clock::now());
+        self.objects.iter().for_each(|object| inner.ledger.release(&self.party, object.id(), now));
+    }
+}
+
+impl Item for Archived {
+    type Id = ObjectId;
+    type Value = Arc<Object>;
+
+    fn id(&self) -> ObjectId {
+        self.id()
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes()
+    }
+}
+
+/// The most fetches at a time.
+const WORKERS: usize = 32;

@@ -1,0 +1,125 @@
+//! Submits archived objects to the log, for the writes that need their rooms in memory.
+//!
+//! A load outlives the write that started it, and later writes join it. If this server stops, the archiver finishes it.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use rollcall_replica::archive::{Archived, Object, ObjectId};
+use rollcall_replica::command::{Call, Called};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::sleep;
+
+use super::Failure;
+use super::fetcher::Fetcher;
+use super::ledger::{Party, RETRY_WITHIN};
+use crate::backend::Backend;
+
+pub(crate) struct Loads {
+    fetcher: Arc<Fetcher>,
+    backend: Arc<dyn Backend>,
+    running: Mutex<HashMap<ObjectId, watch::Receiver<Outcome>>>,
+    /// The bytes of parts that may still be submitted.
+    window: Semaphore,
+}
+
+/// A load that has started.
+pub(crate) struct Load(watch::Receiver<Outcome>);
+
+type Outcome = Option<Result<(), Failure>>;
+
+impl Loads {
+    pub(super) fn new(fetcher: Arc<Fetcher>, backend: Arc<dyn Backend>) -> Self {
+        Self { fetcher, backend, running: Mutex::default(), window: Semaphore::new(WINDOW_BYTES) }
+    }
+
+    /// Whether [`Loads::start`] would join a load.
+    pub(crate) fn is_running(&self, archived: &Archived) -> bool {
+        self.running().contains_key(&archived.id())
+    }
+
+    /// Starts or joins the load of an object. `refund` is called unless this call results in a load.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        party: &Party,
+        archived: Archived,
+        refund: impl FnOnce() + Send + 'static,
+    ) -> Load {
+        let (id, mut running) = (archived.id(), self.running());
+        if let Some(outcome) = running.get(&id).cloned() {
+            if outcome.borrow().is_some() {
+                running.remove(&id);
+            }
+            refund();
+            return Load(outcome);
+        }
+        let (report, outcome) = watch::channel(None);
+        running.insert(id, outcome.clone());
+        let (loads, party) = (Arc::clone(self), party.clone());
+        tokio::spawn(async move {
+            let result = loads.run(&party, archived).await;
+            // Slow storage reports damage after the write has stopped waiting, so keep the error for its retry.
+            let is_kept =
+                matches!(result, Err(Failure::Damaged(_))) && report.receiver_count() == 1;
+            if result.is_err() {
+                refund();
+            }
+            if is_kept {
+                report.send_replace(Some(result));
+                sleep(RETRY_WITHIN).await;
+                loads.running().retain(|_, it| !it.same_channel(&report.subscribe()));
+            } else {
+                loads.running().remove(&id);
+                report.send_replace(Some(result));
+            }
+        });
+        Load(outcome)
+    }
+
+    async fn run(&self, party: &Party, archived: Archived) -> Result<(), Failure> {
+        let held = self.fetcher.fetch(party, std::slice::from_ref(&archived)).await?;
+        for pause_ms in PAUSES_MS {
+            if self.submit(&archived, &held.objects()[0]).await {
+                drop(held);
+                self.fetcher.forget(archived.id());
+                return Ok(());
+            }
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+        Err(Failure::Busy)
+    }
+
+    /// Submits the remaining parts in order, and returns whether all were applied.
+    async fn submit(&self, archived: &Archived, object: &Arc<Object>) -> bool {
+        let parts = self.backend.state().users.load_calls(object);
+        let bytes = archived.bytes().min(PART_BYTES) as u32;
+        // The semaphore is fair, so the parts keep their order.
+        let submitted = stream::iter(parts).map(|part| self.submit_part(part, bytes));
+        submitted.buffered(WINDOW_BYTES / PART_BYTES).all(std::future::ready).await
+    }
+
+    async fn submit_part(&self, part: Call, bytes: u32) -> bool {
+        let _permit = self.window.acquire_many(bytes).await;
+        matches!(self.backend.calls().call(part).await, Ok(Called::Done))
+    }
+
+    fn running(&self) -> MutexGuard<'_, HashMap<ObjectId, watch::Receiver<Outcome>>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Load {
+    /// Waits for the load. After a success, the backend's state no longer names the object.
+    pub(crate) async fn wait(mut self) -> Result<(), Failure> {
+        let outcome = self.0.wait_for(Option::is_some).await;
+        outcome.ok().and_then(|it| it.clone()).unwrap_or(Err(Failure::Busy))
+    }
+}
+
+/// The most bytes of parts that a server has in flight, so that loads do not delay other writes.
+const WINDOW_BYTES: usize = 1 << 20;
+const PART_BYTES: usize = 256 << 10;
+/// The pauses after a part was refused, usually because the archiver must first make space.
+const PAUSES_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];

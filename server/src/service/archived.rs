@@ -1,0 +1,181 @@
+//! Lets a request wait for archived data: for objects to read, for rooms to be loaded, or for space in a budget.
+//!
+//! The wait is short, because a client takes a long one for a failed server. The work continues for the retry.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use rollcall_replica::Users;
+use rollcall_replica::archive::{Archived, Blocked, Obstacle, RoomKey};
+use rollcall_shared::wire::{Error, ErrorCode};
+use tokio::time::{sleep, timeout_at};
+
+use super::link::Link;
+use super::{Service, limits};
+use crate::archive::{Failure, Held, Party, Progress};
+use crate::limits::writes::{Group, Payer};
+use crate::runtime::clock;
+
+/// A request that may have to wait.
+pub(super) struct Waiter {
+    party: Party,
+    payer: Payer,
+    started: Instant,
+    deadline: Instant,
+}
+
+impl Waiter {
+    pub(super) fn new(link: &Link, started: Instant) -> Self {
+        let party = Group::of(link.state().subject(), link.peer.ip());
+        let deadline = started + if link.sink.is_http() { HTTP_WAIT } else { WEBSOCKET_WAIT };
+        Self { party, payer: limits::payer(link, None), started, deadline }
+    }
+
+    /// Charges loads to `payer` instead of the connection as a whole.
+    pub(super) fn paid_by(self, payer: Payer) -> Self {
+        Self { payer, ..self }
+    }
+
+    /// Returns the objects if they are here, and otherwise starts their fetches. Fails once the deadline has passed.
+    pub(super) fn try_fetch(
+        &self,
+        service: &Service,
+        needed: &[Archived],
+    ) -> Result<Progress, Error> {
+        match service.archive.fetcher.get(&self.party, needed) {
+            Ok(Progress::Pending(_)) if clock::timer_now() >= self.deadline => Err(not_yet()),
+            result => result.map_err(|failure| failed(service, failure, needed)),
+        }
+    }
+
+    pub(super) async fn fetch(
+        &self,
+        service: &Service,
+        needed: &[Archived],
+    ) -> Result<Held, Error> {
+        let fetched = self.within(service.archive.fetcher.fetch(&self.party, needed)).await;
+        fetched.ok_or_else(not_yet)?.map_err(|failure| failed(service, failure, needed))
+    }
+
+    /// Returns `None` if `work` is not done by the deadline.
+    pub(super) async fn within<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        timeout_at(self.deadline.into(), work).await.ok()
+    }
+
+    /// Waits until a blocked write is worth submitting again. `needed` returns the objects that it needs in a state.
+    pub(super) async fn unblock(
+        &self,
+        service: &Service,
+        blocked: &Blocked,
+        needed: impl FnOnce(&Users) -> Vec<Archived>,
+    ) -> Result<(), Error> {
+        if blocked.by == Obstacle::Stub {
+            let needed = needed(&service.backend.state().users);
+            if self.load(service, needed).await? {
+                return Ok(());
+            }
+        }
+        // Each attempt is a log entry, so double the time between them.
+        let pause = self.started.elapsed().max(FIRST_PAUSE);
+        if blocked.by.is_temporary() && self.within(sleep(pause)).await.is_some() {
+            return Ok(());
+        }
+        Err(refusal(service, blocked))
+    }
+
+    /// Returns false if the objects cannot be loaded just now. There are none if another load has just ended.
+    async fn load(&self, service: &Service, needed: Vec<Archived>) -> Result<bool, Error> {
+        let loads = &service.archive.loads;
+        let cost = |it: &Archived| {
+            if loads.is_running(it) { 0 } else { it.bytes().max(limits::ROOM_LOAD_BYTES) }
+        };
+        let costs: Vec<_> = needed.iter().map(cost).collect();
+        limits::charge_load(service, &self.payer, costs.iter().sum())?;
+        let start = |(archived, cost): (&Archived, usize)| {
+            let (quotas, payer) = (Arc::clone(&service.quotas), self.payer.clone());
+            loads
+                .start(&self.party, archived.clone(), move || quotas.refund_load(&payer, cost))
+                .wait()
+        };
+        let started: Vec<_> = needed.iter().zip(costs).map(start).collect();
+        match self.within(try_join_all(started)).await.ok_or_else(not_yet)? {
+            Ok(_) => Ok(!needed.is_empty() || clock::timer_now() < self.deadline),
+            Err(Failure::Busy) => Ok(false),
+            Err(failure) => Err(failed(service, failure, &needed)),
+        }
+    }
+}
+
+/// The error for a write that stays blocked.
+pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Error {
+    let state = service.backend.state();
+    let rule = state.users.rules().of_name(&format!("{room}/"));
+    let archive =
+        || format!("{} ({} bytes)", rule.setting("archive_bytes"), rule.archive_bytes.unwrap_or(0));
+    let full = |key| format!("{} is full until more rooms are archived", rule.setting(key));
+    let (label, cause) = match by {
+        Obstacle::Stub => return not_yet(),
+        Obstacle::StateBudget => ("state_bytes", full("state_bytes")),
+        Obstacle::MessageBudget => ("message_bytes", full("message_bytes")),
+        Obstacle::ArchiveBytes => {
+            ("archive_bytes", format!("{room} would exceed {}; delete data or raise it", archive()))
+        }
+        Obstacle::ArchiveShare => (
+            "state_share",
+            format!(
+                "this user's entries would take more of {} than is still free; delete some or raise it",
+                archive()
+            ),
+        ),
+        Obstacle::LoadBytes => (
+            "state_bytes",
+            format!(
+                "the commit's archived rooms exceed half of {}; split it",
+                rule.setting("state_bytes")
+            ),
+        ),
+    };
+    service.context.metrics.limited(label);
+    if by.is_temporary() {
+        return overloaded(&cause);
+    }
+    Error::new(ErrorCode::TooLarge, format!("{cause} (request not applied)"))
+}
+
+/// The error for a request whose archived data is still on its way.
+pub(super) fn not_yet() -> Error {
+    overloaded("the room is being fetched from the archive")
+}
+
+fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
+    // An object may be deleted once its stub has been replaced.
+    let is_current = |room: &RoomKey| {
+        let (Some(name), state) = (room.name(), service.backend.state()) else { return true };
+        let current: Vec<_> = state.users.archived_room(&name).map(|it| it.id()).collect();
+        needed.iter().all(|it| it.room != *room || current.contains(&it.id()))
+    };
+    match failure {
+        Failure::Damaged(room) if is_current(&room) => {
+            let message = format!(
+                "the archived data of room {room} is missing or corrupt; an operator must run `rollcall archive verify`"
+            );
+            Error::new(ErrorCode::Internal, message)
+        }
+        Failure::Unreachable => overloaded("the archive's storage is unreachable"),
+        Failure::Damaged(_) => not_yet(),
+        Failure::Busy => overloaded("no memory is free for more archived data"),
+    }
+}
+
+fn overloaded(cause: &str) -> Error {
+    let message = format!("{cause}; request not applied, retry in {RETRY_AFTER_MS} ms");
+    Error::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
+}
+
+const WEBSOCKET_WAIT: Duration = Duration::from_millis(150);
+/// Just under the 3 s after which an HTTP read reports `no_quorum`.
+const HTTP_WAIT: Duration = Duration::from_millis(2900);
+const RETRY_AFTER_MS: u64 = 100;
+/// The first pause of a write that found its budget full.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);

@@ -1,0 +1,36 @@
+//! Metrics of the requests to the archive's object storage.
+
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+#[derive(Debug)]
+pub(crate) struct ArchiveMetrics {
+    requests: Family<[(&'static str, &'static str); 2], Counter>,
+    latency: Family<[(&'static str, &'static str); 1], Histogram>,
+    pub(crate) damaged: Counter,
+}
+
+impl ArchiveMetrics {
+    pub(super) fn new(to: &mut Registry) -> Self {
+        let histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 4.0, 8));
+        let latency = Family::new_with_constructor(histogram);
+        let metrics = Self { requests: Family::default(), latency, damaged: Counter::default() };
+        let help = "Requests to the archive's storage, by operation (get, put, delete or list) and result (ok, \
+            missing or error)";
+        to.register("archive_requests", help, metrics.requests.clone());
+        let help = "Duration of requests to the archive's storage, in seconds";
+        to.register("archive_request_seconds", help, metrics.latency.clone());
+        let help = "Reads of an archived object that was missing or corrupt";
+        to.register("archive_damaged_reads", help, metrics.damaged.clone());
+        metrics
+    }
+
+    pub(crate) fn requested(&self, operation: &'static str, result: &'static str, took: Duration) {
+        self.requests.get_or_create(&[("operation", operation), ("result", result)]).inc();
+        self.latency.get_or_create(&[("operation", operation)]).observe(took.as_secs_f64());
+    }
+}

@@ -1,0 +1,192 @@
+//! Slow, unreachable and damaged storage: requests fail briefly and clearly, and a room never reads as empty.
+
+use std::fs;
+use std::process::Command;
+
+use rollcall_tests::{
+    api::{Events, JSON, send},
+    http::get,
+    wire::{Client, eventually, failed},
+};
+use serde_json::{Value, json};
+
+use super::{
+    Archiving, archive_messages, archive_state, assert_overloaded, changes, filler, is_archived,
+    metric, numbers, publish, set, state_filler, write_messages, write_state,
+};
+
+/// The requests that need the state of `room`.
+fn needing_state(room: &str) -> [(&'static str, Value); 3] {
+    [
+        ("GetState", json!({ "room": room })),
+        ("Subscribe", json!({ "room": room, "state": true })),
+        ("Commit", changes([set(room, "k", 1)])),
+    ]
+}
+
+#[tokio::test]
+async fn an_outage_affects_only_the_requests_that_need_an_object() {
+    let archiving = Archiving::start().await;
+    let server = &archiving.server;
+    let mut client = Client::new(server).await;
+    let applied = client.call_as(1, "Commit", changes([set("a/doc", "old", 1)])).await;
+    let since = write_messages(server, "a/chat", 3).await[2];
+    archive_state(server, "a/doc").await;
+    archive_messages(server, "a/chat").await;
+    archiving.unmount();
+
+    let history = [
+        ("GetMessages", json!({ "room": "a/chat" })),
+        ("Subscribe", json!({ "room": "a/chat", "messages": 9 })),
+    ];
+    for (kind, payload) in needing_state("a/doc").into_iter().chain(history) {
+        assert_overloaded(&client.refused(kind, payload, "overloaded").await);
+    }
+    assert_overloaded(&get(server, "/v1/state?room=a/doc").await.expect(503));
+    assert_overloaded(&send(server, "DELETE /v1/state?room=a/doc", "", "").await.expect(503));
+    let keyed = async || {
+        let headers = format!("{JSON}Idempotency-Key: once\r\n");
+        send(server, "POST /v1/commits", &headers, &changes([set("a/doc", "new", 1)]).to_string())
+            .await
+    };
+    assert_overloaded(&keyed().await.expect(503));
+
+    assert_eq!(
+        client.request_as(1, "Commit", changes([set("a/doc", "old", 1)])).await["payload"],
+        applied
+    );
+    let resume =
+        json!({ "rooms": ["a/chat", "a/doc"], "state": true, "messages": 9, "since": since });
+    assert_eq!(client.call("Subscribe", resume).await["recovered"], true);
+    let mut events =
+        Events::open(server, &format!("room=a/chat&messages=9&cursor={since}"), "").await;
+    assert_eq!(events.expect("Subscribed").await.data["recovered"], true);
+    client.register("a/chat/ann", 1).await;
+    client.expect_push("UserConnected").await;
+    client
+        .call("SendMessage", json!({ "username": "a/chat/ann", "data": 0, "store": false }))
+        .await;
+    assert_eq!(client.expect_push("Message").await["data"], 0);
+    publish(&mut client, "a/chat", 3).await;
+    publish(&mut client, "a/chat", 4).await;
+    assert_eq!(
+        numbers(&client.call("GetMessages", json!({ "room": "a/chat", "limit": 1 })).await),
+        [4]
+    );
+    assert_eq!(
+        numbers(&client.call("Subscribe", json!({ "room": "a/chat", "messages": 2 })).await),
+        [3, 4]
+    );
+
+    archiving.mount();
+    keyed().await.expect(200);
+    assert_eq!(
+        numbers(&client.call("GetMessages", json!({ "room": "a/chat" })).await),
+        [0, 1, 2, 3, 4]
+    );
+}
+
+#[tokio::test]
+async fn full_budgets_refuse_writes_until_the_storage_is_back() {
+    let archiving = Archiving::start().await;
+    let server = &archiving.server;
+    let mut client = Client::new(server).await;
+    archiving.wait_for_marker().await;
+    archiving.unmount();
+    publish(&mut client, "a/first", 0).await;
+    let message = || json!({ "room": filler(), "data": "f".repeat(9000) });
+    let mut refused = Vec::new();
+    for (kind, payload) in [("Commit", &state_filler as &dyn Fn() -> Value), ("Publish", &message)]
+    {
+        let mut writes = (0..30).map(|_| payload());
+        let (payload, reply) = loop {
+            let payload = writes.next().expect("the budget fills");
+            let reply = client.request(kind, payload.clone()).await;
+            if reply["type"] == "Error" {
+                break (payload, reply);
+            }
+        };
+        assert_overloaded(&reply["payload"]);
+        refused.push((client.last_id(), kind, payload));
+    }
+    client.call("Publish", json!({ "room": "b", "data": 1 })).await;
+    assert_eq!(numbers(&client.call("GetMessages", json!({ "room": "a/first" })).await), [0]);
+
+    archiving.mount();
+    for (id, kind, payload) in refused {
+        client.call_as(id, kind, payload).await;
+    }
+}
+
+#[tokio::test]
+async fn a_request_waits_only_briefly_for_storage_that_hangs() {
+    let archiving = Archiving::start().await;
+    let server = &archiving.server;
+    write_state(server, "a/slow", 1, 0).await;
+    write_state(server, "a/fast", 1, 0).await;
+    archive_state(server, "a/slow").await;
+    archive_state(server, "a/fast").await;
+    // Opening a named pipe blocks until it has a writer.
+    let object = archiving.object_with("<a/slow>");
+    fs::remove_file(&object).unwrap();
+    assert!(Command::new("mkfifo").arg(&object).status().unwrap().success());
+
+    let mut client = Client::new(server).await;
+    for (kind, payload) in needing_state("a/slow") {
+        let id = client.submit(kind, payload).await;
+        client.register("a/slow/ann", 1).await;
+        assert_overloaded(&failed("overloaded", &client.reply(id).await));
+    }
+    client.call("Commit", changes([set("a/fast", "k", 1)])).await;
+    let write = changes([set("a/slow", "k", 1)]).to_string();
+    let (read, written) = tokio::join!(
+        get(server, "/v1/state?room=a/slow"),
+        send(server, "POST /v1/commits", JSON, &write)
+    );
+    assert_overloaded(&read.expect(503));
+    assert_overloaded(&written.expect(503));
+}
+
+#[tokio::test]
+async fn a_missing_or_corrupt_object_is_an_error_that_names_the_room() {
+    let archiving = Archiving::start().await;
+    let server = &archiving.server;
+    write_state(server, "a/missing", 1, 0).await;
+    write_state(server, "a/corrupt", 1, 0).await;
+    archive_state(server, "a/missing").await;
+    archive_state(server, "a/corrupt").await;
+    let paths = ["<a/missing>", "<a/corrupt>"].map(|text| archiving.object_with(text));
+    let mut contents = paths.each_ref().map(|path| fs::read(path).unwrap());
+    fs::remove_file(&paths[0]).unwrap();
+    *contents[1].last_mut().unwrap() ^= 1;
+    fs::write(&paths[1], &contents[1]).unwrap();
+
+    let mut client = Client::new(server).await;
+    for room in ["a/missing", "a/corrupt"] {
+        let mut errors = vec![get(server, &format!("/v1/state?room={room}")).await.expect(500)];
+        errors.push(get(server, &format!("/v1/events?room={room}&state=true")).await.expect(500));
+        for (kind, payload) in needing_state(room) {
+            errors.push(client.refused_after_retries(kind, payload, "internal").await);
+        }
+        assert!(
+            errors.iter().all(|it| it["message"].as_str().unwrap().contains(room)),
+            "{errors:?}"
+        );
+        assert!(is_archived(server, room).await);
+    }
+    assert!(metric(server, "rollcall_archive_damaged_reads_total").await >= 2.0);
+
+    fs::write(&paths[0], &contents[0]).unwrap();
+    let page = client.call("GetState", json!({ "room": "a/missing" })).await;
+    assert_eq!(page["entries"][0]["value"], "<a/missing>");
+}
+
+impl Archiving {
+    async fn wait_for_marker(&self) {
+        let sample = "rollcall_archive_requests_total{operation=\"get\",result=\"ok\"}";
+        eventually("the marker is read", async || {
+            (metric(&self.server, sample).await > 0.0).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+    }
+}
