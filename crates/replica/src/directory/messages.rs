@@ -240,15 +240,15 @@ impl Messages {
 
     /// The messages of one room or token subject, without direct messages.
     fn timeline(&self, scope: Scope<'_>) -> Option<&Timeline> {
-        scope.named(&self.rooms, None).next().map(|room| &room.public)
+        scope.named(&self.rooms, None).next().map(Room::public)
     }
 
     /// The number of messages in a room's history, and the send time of its newest message, even a direct one.
     pub(super) fn summary(&self, room: &Room) -> (usize, Option<u64>) {
-        let newest = room.public.revisions.newest().max(room.direct().revisions.newest());
+        let newest = room.public().revisions.newest().max(room.direct().revisions.newest());
         let newest_ms = newest.map(|it| self.listed(it).message.sent_at_ms);
         let archived_ms = room.stub.as_ref().map(|stub| stub.latest_ms);
-        (room.public.revisions.len() + room.span(false).items, newest_ms.max(archived_ms))
+        (room.public().revisions.len() + room.span(false).items, newest_ms.max(archived_ms))
     }
 
     /// The revisions of the messages after `since`, grouped by history. It covers the rooms that `scope` selects
@@ -259,7 +259,7 @@ impl Messages {
         scope: Scope<'_>,
         inbox: Option<&Username>,
     ) -> impl Iterator<Item = impl Iterator<Item = Revision>> {
-        let nested = scope.nested(&self.rooms, Date::Message, since, false).map(|it| &it.public);
+        let nested = scope.nested(&self.rooms, Date::Message, since, false).map(Room::public);
         let timelines = self.named_timelines(scope, inbox).chain(nested);
         timelines.map(move |it| it.revisions.after(since).inspect(count_visit).map(|it| it.0))
     }
@@ -271,7 +271,7 @@ impl Messages {
         inbox: Option<&Username>,
     ) -> impl Iterator<Item = &Timeline> {
         let timelines = scope.named(&self.rooms, inbox).flat_map(move |room| {
-            (!scope.nests(&room.key)).then_some(&room.public).into_iter().chain([room.direct()])
+            (!scope.nests(&room.key)).then_some(room.public()).into_iter().chain([room.direct()])
         });
         timelines.filter(|it| !it.revisions.is_empty())
     }
@@ -363,7 +363,7 @@ impl Messages {
             let head = heads.peek().map_or(since, |it| it.0);
             if let Some(room) = nested.next_if(|it| it.date(Date::Message) > head) {
                 heads.push((room.date(Date::Message), timelines.len()));
-                timelines.push(&room.public);
+                timelines.push(room.public());
             }
             let (revision, at) = heads.pop().filter(|it| it.0 > since).inspect(count_visit)?;
             let older = timelines[at].revisions.at_or_before(Revision(revision.0 - 1));

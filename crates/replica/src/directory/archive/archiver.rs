@@ -219,6 +219,12 @@ impl Archiver {
         false
     }
 
+    const fn handle_storage_failure(&mut self) {
+        if matches!(self.access, Access::Confirmed(..)) {
+            self.doubt_access();
+        }
+    }
+
     /// Pauses all work until the marker has been read again.
     const fn doubt_access(&mut self) {
         self.access = Access::Unknown { retry_at_ms: self.after(RETRY_MS), has_failed: false };

@@ -163,7 +163,9 @@ impl Users {
             let added = sizes.map_or(0, |(old, new)| {
                 new.as_str().len().saturating_sub(old.message.data.as_str().len())
             });
-            self.check_message_space(room.prefix().as_str(), added)?;
+            let key = room.prefix();
+            let [public, direct] = self.messages().timeline_bytes(key.as_str());
+            self.check_message_space(key.as_str(), added, public + direct)?;
         }
         let mut budgets: Vec<(&Rule, &str, usize)> = Vec::new();
         for (key, bytes) in write.messages() {
@@ -174,15 +176,22 @@ impl Users {
                 None => {}
             }
         }
-        budgets.into_iter().try_for_each(|(_, key, added)| self.check_message_space(key, added))
+        budgets.into_iter().try_for_each(|(_, key, added)| self.check_message_space(key, added, 0))
     }
 
-    fn check_message_space(&self, key: &str, added: usize) -> Result<(), Blocked> {
+    /// `needed` is the bytes that must be in memory for the write. The archiver cannot move the window, so more than a
+    /// quarter of the budget might never fit beside it, and then does not count.
+    fn check_message_space(&self, key: &str, added: usize, needed: usize) -> Result<(), Blocked> {
         let rule = self.rules().of_history(key);
+        let lacks_space = || {
+            let Fill { used, limit } = self.messages().fill(rule);
+            let used = if needed > limit / 4 { used.saturating_sub(needed) } else { used };
+            Fill { used, limit }.lacks(added)
+        };
         let by = match rule.archive_limit().filter(|_| added > 0) {
             Some(limit) if self.archive_used(rule) >= limit => Obstacle::ArchiveBytes,
             Some(_) if planted(Fault::ArchiveBudgetEvicts) => return Ok(()),
-            Some(_) if self.messages().fill(rule).lacks(added) => Obstacle::MessageBudget,
+            Some(_) if lacks_space() => Obstacle::MessageBudget,
             _ => return Ok(()),
         };
         Err(Blocked { room: RoomKey::new(key), by })

@@ -21,7 +21,8 @@ use crate::series::Series;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Room {
     pub(crate) key: SmolStr,
-    pub(super) public: Timeline,
+    /// `None` while memory holds no such message, which more than halves the record of an archived room.
+    pub(super) public: Option<Box<Timeline>>,
     /// Direct messages, kept separately so that a page of history never has to skip them. Most rooms have none,
     /// which is always `None`.
     pub(super) direct: Option<Box<Timeline>>,
@@ -74,22 +75,26 @@ pub(crate) struct Floors {
 }
 
 impl Room {
+    pub(super) fn public(&self) -> &Timeline {
+        self.timeline(false)
+    }
+
     pub(super) fn direct(&self) -> &Timeline {
-        static EMPTY: LazyLock<Timeline> = LazyLock::new(Timeline::default);
-        self.direct.as_deref().unwrap_or_else(|| &EMPTY)
+        self.timeline(true)
     }
 
     pub(super) fn timeline(&self, is_direct: bool) -> &Timeline {
-        if is_direct { self.direct() } else { &self.public }
+        static EMPTY: LazyLock<Timeline> = LazyLock::new(Timeline::default);
+        if is_direct { &self.direct } else { &self.public }.as_deref().unwrap_or_else(|| &EMPTY)
     }
 
     pub(super) fn timeline_mut(&mut self, is_direct: bool) -> &mut Timeline {
-        if is_direct { self.direct.get_or_insert_default() } else { &mut self.public }
+        if is_direct { &mut self.direct } else { &mut self.public }.get_or_insert_default()
     }
 
     /// The bytes of the room's retained messages, including direct ones.
     pub(crate) fn bytes(&self) -> usize {
-        self.public.bytes + self.direct().bytes
+        self.public().bytes + self.direct().bytes
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -104,7 +109,7 @@ impl Room {
     /// The revision of the room's last stored message or change.
     pub(crate) fn last_revision(&self) -> Revision {
         let Marks { changes, direct_evicted, .. } = self.marks;
-        let retained = [&self.public, self.direct()].map(|it| it.revisions.newest());
+        let retained = [self.public(), self.direct()].map(|it| it.revisions.newest());
         let archived = [false, true].map(|is_direct| self.span(is_direct).last);
         let all = retained.into_iter().flatten().chain(archived).chain(changes);
         all.fold(self.evicted.max(direct_evicted), Ord::max)
@@ -114,7 +119,7 @@ impl Room {
 impl Dated for Room {
     fn date(&self, date: Date) -> Revision {
         match date {
-            Date::Message => self.public.revisions.newest().unwrap_or_default(),
+            Date::Message => self.public().revisions.newest().unwrap_or_default(),
             Date::Archived => self.span(false).last,
             Date::Stubbed => Revision(u64::from(self.stub.is_some() || self.archived_state > 0)),
             Date::Evicted => self.evicted,
@@ -178,7 +183,7 @@ impl Messages {
         let scope = scope.into();
         let attached =
             |room: &Room| if self.is_attached(room) { room.span(false).items } else { 0 };
-        let is_short = |room: &Room| room.public.revisions.len() + attached(room) < count;
+        let is_short = |room: &Room| room.public().revisions.len() + attached(room) < count;
         let is_evicted =
             || self.last_lost > after && self.covered(scope, Date::Evicted, after).any(is_short);
         count > 0 && (is_evicted() || self.unread(scope, None, after).any(is_short))
@@ -300,7 +305,7 @@ impl Messages {
             room.marks.direct_evicted = room.marks.direct_evicted.max(last);
         } else {
             if room.evicted == Revision(0) {
-                room.marks.first_evicted = room.public.oldest().unwrap_or(first).min(first);
+                room.marks.first_evicted = room.public().oldest().unwrap_or(first).min(first);
             }
             room.evicted = room.evicted.max(last);
         }

@@ -360,7 +360,7 @@ impl Messages {
         while let Some(room) =
             self.rooms.get(key).filter(|it| it.bytes() > self.bounds.room_limit())
             && let Some(oldest) =
-                room.public.oldest().into_iter().chain(room.direct().oldest()).min()
+                room.public().oldest().into_iter().chain(room.direct().oldest()).min()
         {
             self.evict(oldest);
         }
@@ -411,6 +411,7 @@ impl Messages {
         timeline.bytes = timeline.bytes - before + after;
         self.bytes = self.bytes - before + after;
         let oldest = (oldest, timeline.oldest().unwrap_or(oldest));
+        room.public.take_if(|it| it.revisions.is_empty());
         room.direct.take_if(|it| it.revisions.is_empty());
         if let Some(at) = budget
             && self.index.budgets[at].resize(revision, (before, after), oldest)

@@ -237,7 +237,7 @@ impl Messages {
         through: Revision,
         most: usize,
     ) -> Vec<&Arc<StoredMessage>> {
-        let timelines = self.rooms.get(key).into_iter().flat_map(|it| [&it.public, it.direct()]);
+        let timelines = self.rooms.get(key).into_iter().flat_map(|it| [it.public(), it.direct()]);
         let revisions = timelines.flat_map(|timeline| {
             timeline.revisions.iter().map(|it| it.0).take_while(|it| *it <= through).take(most)
         });
@@ -248,7 +248,7 @@ impl Messages {
 
     /// The bytes of a room's public and direct messages in memory.
     pub(in crate::directory) fn timeline_bytes(&self, key: &str) -> [usize; 2] {
-        self.rooms.get(key).map_or([0; 2], |room| [room.public.bytes, room.direct().bytes])
+        self.rooms.get(key).map_or([0; 2], |room| [room.public().bytes, room.direct().bytes])
     }
 
     /// Applies a rewrite, unless the data that it copied or the previous stub has changed (A2).

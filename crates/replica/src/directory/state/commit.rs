@@ -9,7 +9,7 @@ use rollcall_shared::limits;
 use rollcall_shared::meta::Data;
 
 use super::{Entry, Owner, RoomStates, StateEvent, Value, entry_bytes, member_of};
-use crate::archive::{Blocked, Obstacle};
+use crate::archive::{Blocked, Fill, Obstacle};
 use crate::command::{Cause, Commit, EntryId, Operation, Uncommitted};
 use crate::directory::{Change, Directory, Edges, Effect, Event, MembersWrite, Messages, Rule};
 use crate::fault::{Fault, planted};
@@ -235,13 +235,15 @@ impl RoomStates {
         let mut budgets = BTreeMap::new();
         for (room, growth) in rooms {
             let rule = rules.of_room(room);
-            growth.check(self.room_bytes(room), rule.room_state_bytes, Cause::RoomBytes)?;
+            let bytes = self.room_bytes(room);
+            growth.check(bytes, rule.room_state_bytes, Cause::RoomBytes)?;
             let rules = self.rules_of(room, rules);
             let (owner, limit) = rules.state_budget(rules.of_room(room));
-            let (.., total, has_larger_room) = budgets
+            let (.., total, needed, has_larger_room) = budgets
                 .entry(&owner.prefix)
-                .or_insert_with(|| (owner, limit, Growth::default(), false));
+                .or_insert_with(|| (owner, limit, Growth::default(), 0, false));
             total.add(growth);
+            *needed += bytes;
             *has_larger_room |= growth.added > growth.removed;
         }
         for (member, growth) in members {
@@ -251,13 +253,17 @@ impl RoomStates {
                 growth.check(held, rule.room_state_bytes / MEMBER_SHARES, Cause::MemberBytes)?;
             }
         }
-        budgets.into_values().try_for_each(|(owner, limit, growth, has_larger_room)| {
+        budgets.into_values().try_for_each(|(owner, limit, growth, needed, has_larger_room)| {
             // Deleting in one room does not excuse growth in another, or a subject could keep moving others' space to
             // its own rooms.
             let is_checked = has_larger_room && !planted(Fault::NoStateShares);
             let subject = commit.subject.as_ref().filter(|_| is_checked);
             if owner.is_archived() {
-                growth.check(0, limit, Cause::BudgetBytes)?;
+                // The commit's own rooms must be in memory, so waiting for the archiver cannot make their space free.
+                growth.check(needed, limit, Cause::BudgetBytes)?;
+                if subject.is_some() && (Fill { used: needed, limit }).excess() > 0 {
+                    return Err(refusal(Cause::ShareBytes, growth.index).into());
+                }
                 let by = self.obstacle(subject, owner, growth, messages);
                 let blocked = by
                     .map(|by| Blocked { room: (&commit.changes[growth.index].0.room).into(), by });

@@ -1,6 +1,7 @@
 //! Tests of room state: commits, limits, lifetimes, retries and resuming. `model` compares random commits with a
 //! reference.
 
+mod archive;
 mod increments;
 mod model;
 mod shares;

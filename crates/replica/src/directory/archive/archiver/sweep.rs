@@ -1,7 +1,8 @@
 //! Deletes the objects that no stub names (A4).
 //!
 //! A sweep ends the round, after which no stub can start to name an earlier object. It deletes only what the previous
-//! sweep found unreferenced too, so that readers and backups of an older state keep their objects.
+//! sweep found unreferenced too, so that readers and backups of an older state keep their objects. Sweeps
+//! continue after the archive was turned off, because an earlier archiver may still complete an upload.
 
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
 use crate::command::Called;
@@ -16,8 +17,6 @@ pub(super) struct Sweeper {
     due_at_ms: u64,
     /// The unreferenced objects that the next sweep deletes.
     noted: Vec<ObjectId>,
-    /// Whether the last sweep found no object at all.
-    is_empty: bool,
     pub(super) completed_at_ms: Option<u64>,
 }
 
@@ -42,10 +41,8 @@ impl Archiver {
     /// Takes the next step of the sweep. Returns whether new work must wait for it.
     pub(super) fn sweep(&mut self, users: &Users) -> bool {
         let Some((folder, round)) = self.place else { return true };
-        self.sweeper.is_empty &= !users.uses_archive();
-        let is_due = self.sweeper.due_at_ms <= self.now_ms
-            && !self.sweeper.is_empty
-            && !users.archive.head.is_suspended(self.now_ms);
+        let is_due =
+            self.sweeper.due_at_ms <= self.now_ms && !users.archive.head.is_suspended(self.now_ms);
         self.sweeper.stage = match std::mem::take(&mut self.sweeper.stage) {
             Stage::Idle if is_due && !self.works.is_empty() => {
                 Stage::Draining(self.after(DRAIN_MS))
@@ -76,7 +73,10 @@ impl Archiver {
                 Stage::Listing(own)
             }
             (&Stage::Listing(own), Reply::Listed(listed), _) => Stage::Listed(own, listed),
-            _ => {
+            (stage, ..) => {
+                if matches!(stage, Stage::Listing(_)) {
+                    self.handle_storage_failure();
+                }
                 self.sweeper.due_at_ms = self.after((self.period_ms / 16).max(RETRY_MS));
                 Stage::Idle
             }
@@ -86,7 +86,6 @@ impl Archiver {
     /// Compares the listing with the stubs of a state that has reached the round `own`.
     fn compare(&mut self, users: &Users, own: u32, mut listed: Vec<ObjectId>) -> Stage {
         self.sweeper.due_at_ms = self.after(self.period_ms);
-        self.sweeper.is_empty = listed.is_empty();
         let mut noted = std::mem::take(&mut self.sweeper.noted);
         if let Some(ahead) = listed.iter().find(|id| id.round > own) {
             self.notify(Notice::RoundAhead(*ahead));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rollcall_shared::id::{Revision, RoomName};
 
-use super::{Access, Archiver, Notice, Owner, RETRY_MS, Reply, Task};
+use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
 use crate::command::{Call, Called};
 use crate::directory::archive::object::{self, Timelines};
 use crate::directory::archive::step::{self, Op};
@@ -142,9 +142,8 @@ impl Archiver {
             (Stage::Uploading(call), Reply::Done) => Ok(self.submit(&key, [call].into())),
             (Stage::Submitting(calls), Reply::Called(Called::Done)) => Ok(self.submit(&key, calls)),
             (stage, _) => {
-                let is_confirmed = matches!(self.access, Access::Confirmed(..));
-                if is_confirmed && !matches!(stage, Stage::Submitting(_)) {
-                    self.doubt_access();
+                if !matches!(stage, Stage::Submitting(_)) {
+                    self.handle_storage_failure();
                 }
                 self.planner.has_failed |= work.freed == 0;
                 Err(RETRY_MS)

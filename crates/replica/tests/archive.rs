@@ -1,0 +1,114 @@
+//! Measures the memory that stays for an archived room. It is a program of its own because it replaces the allocator.
+
+// The test prints its figures.
+#![allow(clippy::print_stdout)]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rollcall_replica::archive::{Archiver, Folder, Reply, Task};
+use rollcall_replica::command::{
+    Call, CallId, Called, Command, Commit, EntryId, MessageOptions, Operation, Publication,
+    Submitted,
+};
+use rollcall_replica::directory::{Bounds, Outcome};
+use rollcall_replica::{Directory, Format, Rule, Rules};
+use rollcall_shared::id::Revision;
+use rollcall_shared::meta::Data;
+
+#[test]
+fn an_archived_room_takes_at_most_700_bytes() {
+    // A name of up to 22 bytes needs no allocation. The longer ones here have the length of a UUID.
+    let document = bytes_per_room(true, false, 36);
+    let chat = bytes_per_room(false, true, 36);
+    let both = bytes_per_room(true, true, 17);
+    println!("document {document}, chat {chat}, both {both}");
+    assert!(document.max(chat).max(both) <= 700);
+}
+
+/// Archives rooms with a member's state, with messages, or with both.
+fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
+    let rule = Rule {
+        prefix: Some("docs/".into()),
+        archive_bytes: Some(1 << 40),
+        message_bytes: Some(2000),
+        state_bytes: Some(2000),
+        ..Rule::default()
+    };
+    let mut directory = Directory::new(Revision(0), Bounds::default()).in_format(Format::NEWEST);
+    apply(&mut directory, Command::Rules(Rules::new(Rule::default(), vec![rule])));
+    let (mut archiver, before) = (Archiver::new(1, Duration::from_secs(3600)), ALLOCATED.get());
+    for number in 0..ROOMS {
+        let room = format!("docs/{:0digits$}", number * 7919 % ROOMS);
+        let commit = commit(&room, has_state, has_messages);
+        let called = call(&mut directory, Call::Commit { commit, key: None });
+        assert!(matches!(called, Called::Published { .. }), "{called:?}");
+        while let Some((id, task)) = archiver.poll(300 * number as u64, directory.users()) {
+            let reply = match task {
+                Task::Get(_) => Reply::Bytes(Folder::MARKER.into()),
+                Task::List(_) => Reply::Listed(Vec::new()),
+                Task::Call(step) => Reply::Called(call(&mut directory, step)),
+                Task::Put(..) | Task::Delete(_) => Reply::Done,
+            };
+            archiver.handle(id, reply);
+        }
+    }
+    drop(archiver);
+    assert!(directory.users().archive_status().objects > ROOMS - 10);
+    ALLOCATED.get().wrapping_sub(before) / ROOMS
+}
+
+fn commit(room: &str, has_state: bool, has_messages: bool) -> Arc<Commit> {
+    let id = EntryId { room: room.parse().unwrap(), key: "text".parse().unwrap() };
+    let change = (id, Operation::Append { text: "a".into(), offset: None });
+    let (username, data) = (format!("{room}/ann").parse().unwrap(), Data::trusted("1"));
+    let message = Publication { username, user: None, data, options: MessageOptions::default() };
+    Arc::new(Commit {
+        changes: has_state.then_some(change).into_iter().collect(),
+        messages: has_messages.then_some(message).into_iter().collect(),
+        subject: "ann".parse().ok(),
+        ..Commit::default()
+    })
+}
+
+fn call(directory: &mut Directory, call: Call) -> Called {
+    let since = directory.applied();
+    let id = CallId { origin: 1, number: since.0 };
+    let submitted = Submitted { id, floor: id.number, since, at_ms: 1, call, token: None };
+    match apply(directory, Command::Call(Box::new(submitted))) {
+        Outcome::Called(_, Some(called)) => called,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn apply(directory: &mut Directory, command: Command) -> Outcome {
+    directory.apply(directory.applied().next(), command, &mut Vec::new())
+}
+
+const ROOMS: usize = 5000;
+
+thread_local! {
+    /// The bytes that this thread has allocated and not freed.
+    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+}
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: Both functions pass their arguments to the system's allocator unchanged.
+#[expect(unsafe_code, reason = "an allocator has no safe interface")]
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATED.set(ALLOCATED.get().wrapping_add(layout.size().next_multiple_of(16)));
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        ALLOCATED.set(ALLOCATED.get().wrapping_sub(layout.size().next_multiple_of(16)));
+        unsafe { System.dealloc(pointer, layout) }
+    }
+}
