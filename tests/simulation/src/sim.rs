@@ -2,6 +2,7 @@
 //!
 //! The modules `crowd` and `watch` simulate clients and subscribers. A `World` provides the servers.
 
+mod archive;
 mod backend;
 mod chaos;
 mod client;
@@ -90,6 +91,7 @@ pub struct Run {
 #[must_use]
 pub fn run(plan: Plan, logged: bool) -> Run {
     match plan.kind {
+        Kind::Archive => archive::run(plan.seed, logged),
         Kind::Gateways => Sim::<Gateways>::new(plan, logged).run(),
         _ => Sim::<Cluster>::new(plan, logged).run(),
     }

@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 59] = [
+const FAULTS: [(Fault, Kind, u64); 72] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -78,6 +78,19 @@ const FAULTS: [(Fault, Kind, u64); 59] = [
     (TtlLostInSnapshot, General, 100),
     (IncrementDropsLifetime, Gateways, 100),
     (KeyForgetsValues, Gateways, 100),
+    (StubReadsAsEmpty, Archive, 200),
+    (ConditionIgnoresStub, Archive, 200),
+    (ArchivedGapUnreported, Archive, 200),
+    (ArchiveBudgetEvicts, Archive, 200),
+    (StubBeforeUpload, Archive, 200),
+    (StaleCopyArchived, Archive, 200),
+    (ClosedRoundAccepted, Archive, 200),
+    (ForeignFolderSwept, Archive, 200),
+    (PartOfOtherObject, Archive, 200),
+    (PartialLoadVisible, Archive, 200),
+    (LoadAbandoned, Archive, 200),
+    (OrphanKept, Archive, 200),
+    (SweepDuringBackup, Archive, 200),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

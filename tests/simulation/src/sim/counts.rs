@@ -146,6 +146,18 @@ counted! {
     CutOff: "clients told to move",
     /// A second cluster incarnation was bootstrapped.
     Rebirth: "second lives",
+    /// A stub replaced a room's state or messages, or its previous stub.
+    Archived: "objects archived",
+    /// A part of an object was loaded, and further parts remained.
+    PartLoaded: "partial loads",
+    /// A write waited for a load or for space.
+    WriteBlocked: "blocked writes",
+    /// A sweep deleted an object.
+    Swept: "objects swept",
+    /// A stub was installed from a snapshot.
+    StubInstalled: "stubs installed",
+    /// A backup with objects was restored, and the old folders were deleted.
+    ArchiveRestored: "archives restored",
 }
 
 /// How often each kind of event occurred.

@@ -38,11 +38,13 @@ pub enum Kind {
     Gateways,
     /// A simulation run in which servers join, leave and change their address (R40–R43).
     Members,
+    /// The archive on unreliable object storage (docs/internals/archive.md). Only the seed of the plan applies.
+    Archive,
 }
 
 impl Kind {
     /// All kinds of simulation run, with their command-line names.
-    pub const ALL: [(&str, Self); 11] = [
+    pub const ALL: [(&str, Self); 12] = [
         ("general", Self::General),
         ("sessions", Self::Sessions),
         ("first-start", Self::FirstStart),
@@ -54,6 +56,7 @@ impl Kind {
         ("restored", Self::Restored),
         ("gateways", Self::Gateways),
         ("members", Self::Members),
+        ("archive", Self::Archive),
     ];
 }
 
@@ -183,6 +186,7 @@ impl Plan {
             7 => Kind::Restored,
             8 => Kind::Gateways,
             9 => Kind::Members,
+            10 if seed.is_multiple_of(2) => Kind::Archive,
             _ => Kind::General,
         };
         Self::directed(kind, seed, members)
@@ -195,7 +199,7 @@ impl Plan {
         let mut plan = Self::general(seed, members, &mut random);
         plan.kind = kind;
         match kind {
-            Kind::General => {}
+            Kind::General | Kind::Archive => {}
             Kind::Sessions => plan.of_sessions(&mut random),
             Kind::FirstStart => plan.of_first_start(&mut random),
             Kind::Snapshots => plan.of_snapshots(&mut random),

@@ -1,0 +1,231 @@
+//! Simulates the archive (docs/internals/archive.md): the production `Directory` and `Archiver` on unreliable storage,
+//! compared with a directory that has unlimited budgets.
+//!
+//! There is one log and no consensus. To the archive, an election or a partition is a call that fails, or that arrives
+//! late from a paused archiver, and those are injected directly.
+
+mod backups;
+mod clients;
+mod log;
+mod reads;
+mod storage;
+
+use std::collections::BTreeMap;
+use std::hash::Hasher as _;
+
+use rollcall_replica::Users;
+use rollcall_replica::archive::{Archived, ObjectId};
+use rollcall_replica::command::Command;
+
+use super::trace::Trace;
+use super::{Count, Counts, Failure, Outcome, Report, Run};
+use crate::random::Random;
+use backups::Backup;
+use clients::Waiting;
+use log::{Layout, Log};
+use storage::{Due, Process};
+
+/// One run.
+struct World {
+    random: Random,
+    now_ms: u64,
+    steps: u64,
+    is_faulty: bool,
+    log: Log,
+    /// The content of the storage, by name.
+    objects: BTreeMap<String, Vec<u8>>,
+    /// Until this time, every request to the storage fails.
+    outage_until_ms: u64,
+    /// The archivers of the current and of earlier terms, by term.
+    archivers: BTreeMap<u64, Process>,
+    /// The requests and replies in flight, by their time and a unique number.
+    in_flight: BTreeMap<(u64, u64), Due>,
+    scheduled: u64,
+    waiting: Vec<Waiting>,
+    backup: Option<Backup>,
+    /// The last state of the previous incarnation, which may still be serving reads.
+    predecessor: Option<Users>,
+    trace: Trace,
+    counts: Counts,
+    notes: Option<Vec<String>>,
+}
+
+pub(super) fn run(seed: u64, logged: bool) -> Run {
+    let mut random = Random::new(seed);
+    let mut world = World {
+        log: Log::new(&mut random),
+        random,
+        now_ms: START_MS,
+        steps: 0,
+        is_faulty: true,
+        objects: BTreeMap::new(),
+        outage_until_ms: 0,
+        archivers: BTreeMap::new(),
+        in_flight: BTreeMap::new(),
+        scheduled: 0,
+        waiting: Vec::new(),
+        backup: None,
+        predecessor: None,
+        trace: Trace::new(),
+        counts: Counts::default(),
+        notes: logged.then(Vec::new),
+    };
+    let end = world.run().map(|()| Report {
+        steps: world.steps,
+        trace: world.trace.finish(),
+        counts: world.counts.clone(),
+        committed: world.log.actual.applied().0,
+        epochs: 0,
+    });
+    Run { end, log: world.notes.unwrap_or_default() }
+}
+
+impl World {
+    fn run(&mut self) -> Outcome {
+        self.set_layout(Layout::One)?;
+        self.join_members()?;
+        self.elect();
+        while self.now_ms < START_MS + FAULTS_MS {
+            self.inject_fault()?;
+            self.start_write();
+            self.read_something()?;
+            self.continue_backup()?;
+            self.tick()?;
+        }
+        self.heal()
+    }
+
+    fn tick(&mut self) -> Outcome {
+        self.now_ms += self.random.between(20, 500);
+        self.retry_writes()?;
+        if self.random.one_in(4) {
+            self.apply(Command::Trim(self.now_ms))?;
+            self.apply(Command::ExpireRecords(self.now_ms))?;
+        }
+        self.run_storage()
+    }
+
+    fn inject_fault(&mut self) -> Outcome {
+        match self.random.below(600) {
+            0..=2 => {
+                self.outage_until_ms = self.now_ms + self.random.between(500, 15_000);
+                self.note(|| "the storage fails".to_owned());
+            }
+            3..=6 => self.pause_archiver(),
+            7..=9 => self.elect(),
+            10..=29 => return self.install_snapshot(),
+            30..=32 => return self.start_backup(),
+            33 => return self.rescue(),
+            34..=36 => {
+                let layouts = [Layout::One, Layout::Nested, Layout::Nested, Layout::Off];
+                let layout = self.pick(&layouts);
+                return self.set_layout(layout);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Ends the faults, and requires that all work finishes.
+    fn heal(&mut self) -> Outcome {
+        (self.is_faulty, self.outage_until_ms) = (false, 0);
+        self.note(|| "the faults end".to_owned());
+        self.end_backup()?;
+        self.run_for(storage::LATE_MS)?;
+        self.require("waiting writes apply", |it| it.waiting.is_empty())?;
+        self.require("loads finish", |it| !it.users().archived().any(|it| it.is_loading()))?;
+        self.require("state expires", |it| !it.log.has_overdue(it.now_ms))?;
+        self.require("objects leave old folders", |it| {
+            it.users().archive_status().old_folders.iter().all(|(_, needed)| *needed == 0)
+        })?;
+        if self.random.one_in(4) {
+            self.set_layout(Layout::Off)?;
+            self.require("the archive empties", |it| !it.users().uses_archive())?;
+        }
+        let orphans = self.orphans();
+        self.run_for(ERASE_WITHIN_MS)?;
+        if let Some(id) = self.orphans().iter().find(|id| orphans.contains(id)) {
+            return Err(self.failure("unreferenced objects disappear", format!("{id} remains")));
+        }
+        self.check_all_rooms()
+    }
+
+    fn run_for(&mut self, time_ms: u64) -> Outcome {
+        let end_ms = self.now_ms + time_ms;
+        while self.now_ms < end_ms {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Runs until `holds` is true, and fails if that takes too long.
+    fn require(&mut self, property: &str, holds: impl Fn(&Self) -> bool) -> Outcome {
+        let end_ms = self.now_ms + PROGRESS_MS;
+        while !holds(self) {
+            if self.now_ms > end_ms {
+                return Err(self.failure(property, "no progress without faults".to_owned()));
+            }
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// The objects of the current folder that no stub names.
+    fn orphans(&self) -> Vec<ObjectId> {
+        let named: Vec<_> = self.users().archived().map(|it| it.id()).collect();
+        let folder = self.users().archive_status().folder;
+        let stored = self.objects.keys().filter_map(|name| ObjectId::parse(name));
+        stored.filter(|id| Some(id.folder) == folder && !named.contains(id)).collect()
+    }
+
+    const fn users(&self) -> &Users {
+        self.log.actual.users()
+    }
+
+    fn stubs(&self) -> Vec<Archived> {
+        self.users().archived().collect()
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        self.random.pick(items).expect("there is an item").clone()
+    }
+
+    /// Whether a fault with a probability of `1 / times` happens.
+    const fn fails(&mut self, times: u64) -> bool {
+        self.is_faulty && self.random.one_in(times)
+    }
+
+    const fn count(&mut self, count: Count) {
+        self.counts.add(count);
+    }
+
+    fn note(&mut self, text: impl FnOnce() -> String) {
+        if let Some(notes) = &mut self.notes {
+            notes.push(format!("{:>10} {}", (self.now_ms - START_MS) * 1000, text()));
+        }
+    }
+
+    fn failure(&self, property: &str, what: String) -> Failure {
+        let at = (self.now_ms - START_MS) * 1000;
+        Failure { property: property.to_owned(), what, at, steps: self.steps }
+    }
+}
+
+/// The date at which a run starts, in Unix milliseconds.
+const START_MS: u64 = 1_700_000_000_000;
+const FAULTS_MS: u64 = 180_000;
+/// Loaded data stays for 10 s, so a small budget admits only a few of the waiting writes at a time.
+const PROGRESS_MS: u64 = 300_000;
+const ERASE_WITHIN_MS: u64 = 12_000;
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn archived_rooms_behave_like_rooms_in_memory() {
+        for seed in 0..10 {
+            let end = super::run(seed, false).end;
+            let replay = format!("cargo xtask simulate --plan archive --seed {seed} --trace");
+            assert!(end.is_ok(), "{end:?}\nreplay: {replay}");
+        }
+    }
+}

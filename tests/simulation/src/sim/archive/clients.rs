@@ -1,0 +1,205 @@
+//! Clients' writes, and the servers that load the objects for them.
+
+use std::sync::Arc;
+
+use rollcall_replica::archive::{Archived, Task};
+use rollcall_replica::command::{
+    Call, Command, Commit, Edit, EntryId, MessageOptions, Operation, Principal, Publication, Write,
+};
+use rollcall_shared::id::{ClientId, Device, RequestId, Revision, RoomName, Username};
+use rollcall_shared::meta::Data;
+
+use super::World;
+use super::log::blocked;
+use super::reads::RESULTS;
+use super::storage::{Due, LATE_MS};
+use crate::sim::{Count, Failure, Outcome};
+
+/// A write that has no result yet.
+pub(super) enum Waiting {
+    Call(Call),
+    Write(Write),
+}
+
+impl World {
+    /// Opens the one session, which is a member of every room with messages.
+    pub(super) fn join_members(&mut self) -> Outcome {
+        self.apply(Command::Open { client: client(), principal: Principal::Client(client()) })?;
+        for room in 0..CHAT_ROOMS {
+            let (username, device) = (member(&room_name(room)), Device::default());
+            let presence = Default::default();
+            let write = Write::Connect { username, device, presence, issued_at_s: None };
+            self.attempt(&Waiting::Write(write))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_write(&mut self) {
+        if self.waiting.len() >= WAITING {
+            // The client gives up, which may abandon a load.
+            self.waiting.remove(0);
+        }
+        let room = room_name(self.random.below(CHAT_ROOMS));
+        let write = match self.random.below(24) {
+            0..=4 => Waiting::Call(Call::Commit { commit: self.random_commit(None), key: None }),
+            5..=8 => {
+                let commit = self.random_commit(Some("ann"));
+                Waiting::Write(Write::Commit { commit, at_ms: 0, after: None })
+            }
+            9..=13 => {
+                Waiting::Call(Call::Publish { messages: vec![self.message(&room)], key: None })
+            }
+            kind @ 14..=16 => {
+                let Publication { username, data, options, .. } = self.message(&room);
+                let (device, to) = (Device::default(), (kind > 14).then(|| username.clone()));
+                let (sent_at_ms, after) = (0, None);
+                let write =
+                    Write::SendMessage { username, device, to, data, sent_at_ms, after, options };
+                Waiting::Write(write)
+            }
+            17 => {
+                let (revision, data) = (self.some_message(&room), self.value());
+                let edit = Edit { room, revision, data, is_base64: false, lock: None };
+                Waiting::Call(Call::Edit(edit))
+            }
+            18 if self.random.one_in(2) => {
+                Waiting::Call(Call::Delete { revision: self.some_message(&room), room })
+            }
+            _ => return,
+        };
+        self.waiting.push(write);
+    }
+
+    fn random_commit(&mut self, subject: Option<&str>) -> Arc<Commit> {
+        let subject = subject.and_then(|it| it.parse().ok());
+        let (mut commit, room) = (Commit { subject, ..Commit::default() }, self.some_room());
+        for _ in 0..self.random.between(1, 2) {
+            let operation = if self.random.one_in(8) {
+                Operation::Delete
+            } else {
+                let ttl_s = self.random.one_in(25).then(|| self.random.between(70, 120));
+                Operation::Set { value: self.value(), is_bytes: false, ttl_s, is_ephemeral: false }
+            };
+            commit.changes.push((self.some_entry(room.clone()), operation));
+        }
+        if self.random.one_in(3) {
+            let other = if self.random.one_in(2) { room } else { self.some_room() };
+            let id = self.some_entry(other);
+            let version = self.log.model.users().state().version(&id);
+            let revision = version.filter(|_| !self.random.one_in(3)).map(|it| it.revision());
+            commit.conditions.push((id, revision.unwrap_or_default()));
+        }
+        if self.random.one_in(8) {
+            commit.messages.push(self.message(&room_name(0)));
+        }
+        Arc::new(commit)
+    }
+
+    pub(super) fn some_room(&mut self) -> RoomName {
+        room_name(self.random.below(ROOMS))
+    }
+
+    fn some_entry(&mut self, room: RoomName) -> EntryId {
+        EntryId { room, key: format!("k{}", self.random.below(4)).parse().expect("a key") }
+    }
+
+    /// The revision of a message, usually one of the newest, because those are the ones that the archiver is copying.
+    fn some_message(&mut self, room: &RoomName) -> Revision {
+        let most = if self.random.one_in(4) { usize::MAX } else { 6 };
+        let messages = self.log.model.users().messages().page(room, None).take(most);
+        let revisions: Vec<_> = messages.map(|it| it.message.revision).collect();
+        self.random.pick(&revisions).copied().unwrap_or(Revision(1))
+    }
+
+    fn message(&mut self, room: &RoomName) -> Publication {
+        let options = MessageOptions::default();
+        Publication { username: member(room), user: None, data: self.value(), options }
+    }
+
+    /// Most values have the same size, so that a stub's totals do not reveal a change.
+    fn value(&mut self) -> Data {
+        let digits = if self.random.one_in(8) { 1_000_000 } else { 1000 };
+        Data::trusted(&self.random.between(digits, 2 * digits).to_string())
+    }
+
+    pub(super) fn retry_writes(&mut self) -> Outcome {
+        for write in std::mem::take(&mut self.waiting) {
+            if !self.attempt(&write)? {
+                self.waiting.push(write);
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits a write, and starts its loads if it is blocked. Returns whether it has a result.
+    fn attempt(&mut self, waiting: &Waiting) -> Result<bool, Failure> {
+        let (command, needed) = match waiting {
+            Waiting::Call(call) => {
+                (self.log.command(call.clone(), self.now_ms), self.users().archived_for(call))
+            }
+            Waiting::Write(write) => (self.in_session(write), self.users().archived_for(write)),
+        };
+        let result = self.apply(command)?;
+        let Some(blocked) = blocked(&result) else { return Ok(true) };
+        if !blocked.by.is_temporary() {
+            return Err(self.failure(RESULTS, format!("refused within the limits: {blocked:?}")));
+        }
+        self.count(Count::WriteBlocked);
+        if self.now_ms >= self.outage_until_ms && self.random.one_in(2) {
+            needed.iter().try_for_each(|archived| self.load(archived))?;
+        }
+        Ok(false)
+    }
+
+    fn in_session(&self, write: &Write) -> Command {
+        let mut write = write.clone();
+        if let Write::Commit { at_ms, .. } | Write::SendMessage { sent_at_ms: at_ms, .. } =
+            &mut write
+        {
+            *at_ms = self.now_ms;
+        }
+        let directory = &self.log.actual;
+        let (generation, _) = directory.live_session(&client()).expect("the session never ends");
+        let request = directory.next_id(&client()).unwrap_or(RequestId(1));
+        Command::Write { client: client(), generation, request, write, issued_at_s: None }
+    }
+
+    /// Submits an object in small parts. The server may crash between them, and the log may get one again much later.
+    fn load(&mut self, archived: &Archived) -> Outcome {
+        let (object, items) = (self.fetch(archived)?, self.random.between(1, 1 + PARTS));
+        let items = items as usize * archived.items().div_ceil(PARTS as usize);
+        for call in self.users().load_calls_of(&object, items) {
+            if self.fails(8) {
+                break;
+            }
+            if self.fails(8) {
+                let delay_ms = self.random.below(LATE_MS);
+                self.schedule(delay_ms, Due::Request(Task::Call(call.clone()), None));
+            }
+            self.send(Task::Call(call), None);
+        }
+        Ok(())
+    }
+}
+
+/// The rooms with even numbers are under the nested rule.
+pub(super) fn room_name(number: u64) -> RoomName {
+    let name = if number.is_multiple_of(2) { 'b' } else { 'a' };
+    format!("r/{name}{number}").parse().expect("a room")
+}
+
+pub(super) fn member(room: &RoomName) -> Username {
+    format!("{room}/ann").parse().expect("a username")
+}
+
+fn client() -> ClientId {
+    "ann".parse().expect("a client id")
+}
+
+pub(super) const ROOMS: u64 = 16;
+/// The first rooms also have messages.
+const CHAT_ROOMS: u64 = 6;
+/// The most writes that wait at once.
+const WAITING: usize = 6;
+/// An object is loaded in at most this many parts.
+const PARTS: u64 = 4;

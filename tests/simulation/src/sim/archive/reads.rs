@@ -1,0 +1,147 @@
+//! Reads as a server does, by attaching the objects that the state asks for, and compares with the model.
+
+use std::sync::Arc;
+
+use rollcall_replica::archive::{Archived, Object};
+use rollcall_replica::{Scope, StoredMessage, Users};
+use rollcall_shared::id::{Revision, RoomName, Username};
+use rollcall_shared::wire::Message;
+
+use super::World;
+use super::clients::{ROOMS, member, room_name};
+use crate::sim::{Count, Failure, Outcome};
+
+impl World {
+    pub(super) fn fetch(&self, archived: &Archived) -> Result<Arc<Object>, Failure> {
+        let bytes = self.objects.get(&archived.id().to_string());
+        let object = bytes.and_then(|bytes| archived.decode(bytes).ok());
+        object.ok_or_else(|| self.failure(OBJECTS, format!("missing or corrupt: {archived:?}")))
+    }
+
+    fn attached(&self, needed: impl IntoIterator<Item = Archived>) -> Result<Users, Failure> {
+        let mut users = self.users().for_readers();
+        for archived in needed {
+            assert!(users.attach(&self.fetch(&archived)?), "the stub is current");
+        }
+        Ok(users)
+    }
+
+    /// Checks the rooms whose stubs differ from `before`.
+    pub(super) fn check_changed_stubs(&mut self, before: &[Archived]) -> Outcome {
+        let after = self.stubs();
+        for added in after.iter().filter(|it| !before.contains(it)) {
+            self.count(if added.is_loading() { Count::PartLoaded } else { Count::Archived });
+            self.fetch(added)?;
+        }
+        let is_changed = |it: &&Archived| !before.contains(it) || !after.contains(it);
+        let rooms = after.iter().chain(before).filter(is_changed).filter_map(|it| it.room.name());
+        let mut rooms: Vec<_> = rooms.collect();
+        rooms.dedup();
+        rooms.iter().try_for_each(|room| self.check_room(room))
+    }
+
+    pub(super) fn check_all_rooms(&self) -> Outcome {
+        (0..ROOMS).try_for_each(|number| self.check_room(&room_name(number)))
+    }
+
+    fn check_room(&self, room: &RoomName) -> Outcome {
+        self.check_state(room)?;
+        self.check_subscription(Scope::Room(room), Some(&member(room)), Revision(0), usize::MAX)
+    }
+
+    pub(super) fn read_something(&mut self) -> Outcome {
+        let room = self.some_room();
+        let last = self.users().revision().0;
+        let revision = Revision(last.saturating_sub(self.random.below(120)));
+        let most = self.pick(&[1, 3, 20, usize::MAX]);
+        let (names, prefix) = ([member(&room)], self.pick(&["", "r/", "r/a", "r/b0/a"]));
+        let scope =
+            self.pick(&[Scope::Room(&room), Scope::Prefix(prefix), Scope::Usernames(&names)]);
+        let inbox = names.first().filter(|_| self.random.one_in(2));
+        match self.random.below(4) {
+            0 => self.check_state(&room),
+            1 => self.check_page(&room, Some(revision).filter(|it| it.0 % 3 > 0), most.min(50)),
+            _ => self.check_subscription(scope, inbox, revision, most),
+        }
+    }
+
+    fn check_state(&self, room: &RoomName) -> Outcome {
+        let users = self.attached(self.users().archived_state(room))?;
+        let [read, expected] = [&users, self.log.model.users()].map(|users| {
+            let state = users.state();
+            (state.entries(room, None, None).collect::<Vec<_>>(), state.room_bytes(room))
+        });
+        if read != expected {
+            return Err(self.failure(RESULTS, format!("{room} has {read:?}, not {expected:?}")));
+        }
+        Ok(())
+    }
+
+    fn check_page(&self, room: &RoomName, before: Option<Revision>, limit: usize) -> Outcome {
+        let users = self.attached(self.users().archived_for_page(room, before, limit))?;
+        let [read, expected] =
+            [&users, self.log.model.users()].map(|it| it.messages_page(room, before, limit));
+        let lacking = expected.messages.strip_suffix(&read.messages[..]);
+        let is_evicted = |it| self.log.may_have_evicted(it, self.now_ms);
+        let is_right = match (lacking, read.truncated) {
+            (Some(lacking), Some(_)) => lacking.iter().all(is_evicted),
+            _ => read == expected,
+        };
+        if !is_right {
+            return Err(self.failure(RESULTS, format!("{room} has {read:?}, not {expected:?}")));
+        }
+        Ok(())
+    }
+
+    /// Checks a subscription's history with its objects, and that it resumes without them only if it needs none.
+    fn check_subscription(
+        &self,
+        scope: Scope<'_>,
+        inbox: Option<&Username>,
+        since: Revision,
+        most: usize,
+    ) -> Outcome {
+        let accepts = |stored: &StoredMessage| is_subscribed(scope, inbox, &stored.message);
+        let newest =
+            |users: &Users, most| users.messages().newest(scope, inbox, since, most, accepts);
+        let has_gap = |users: &Users| users.messages().has_gap_after(since, scope, inbox);
+        let (needed, _) = self.users().messages().archived_for(scope, inbox, since, most, accepts);
+        let users = self.attached(needed)?;
+        let (read, all) = (newest(&users, most), newest(self.log.model.users(), usize::MAX));
+
+        let is_read = |it: &StoredMessage| {
+            read.binary_search_by_key(&it.message.revision, |it| it.message.revision).is_ok()
+        };
+        let first = read.first().filter(|_| read.len() == most).map(|it| it.message.revision);
+        let wanted = all.iter().filter(|it| Some(it.message.revision) >= first);
+        let (found, lacking): (Vec<_>, Vec<_>) = wanted.cloned().partition(|it| is_read(it));
+        let is_excused =
+            |it: &Arc<StoredMessage>| self.log.may_have_evicted(&it.message, self.now_ms);
+        let what = if read != found || !lacking.iter().all(is_excused) {
+            "the history differs"
+        } else if !lacking.is_empty() && !has_gap(&users) {
+            "an eviction is not reported"
+        } else if most == usize::MAX && has_gap(&users) && !self.log.evicts() {
+            "a loss is reported without an eviction"
+        } else if !has_gap(self.users()) && newest(self.users(), usize::MAX) != all {
+            "a resume would skip messages"
+        } else {
+            return Ok(());
+        };
+        let what = format!("{what} in {scope:?} after {since}: {read:?}, expected {all:?}");
+        Err(self.failure(RESULTS, what))
+    }
+}
+
+fn is_subscribed(scope: Scope<'_>, inbox: Option<&Username>, message: &Message) -> bool {
+    match scope {
+        _ if message.to.is_some() => message.to.as_ref() == inbox,
+        Scope::Prefix(prefix) => message.username.as_str().starts_with(prefix),
+        Scope::Room(room) => room.contains(&message.username),
+        Scope::Usernames(names) => names.contains(&message.username),
+        Scope::User(_) | Scope::Rooms(_) => false,
+    }
+}
+
+pub(super) const RESULTS: &str = "results equal those with unlimited budgets";
+pub(super) const OBJECTS: &str = "every stub's object exists";

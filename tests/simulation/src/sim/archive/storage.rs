@@ -1,0 +1,181 @@
+//! The archivers, and the storage and the log as they see them: requests are slow, fail, and take effect long after
+//! they were reported as failed.
+
+use std::time::Duration;
+
+use rollcall_replica::Users;
+use rollcall_replica::archive::{Archiver, Notice, ObjectId, Reply, Task, TaskId};
+
+use super::reads::OBJECTS;
+use super::{ERASE_WITHIN_MS, World};
+use crate::sim::{Count, Failure, Outcome};
+
+/// A server that was elected, and may not know yet that its term is over.
+pub(super) struct Process {
+    archiver: Archiver,
+    /// The last state that the server has published.
+    users: Users,
+    paused_until_ms: u64,
+    stops_at_ms: u64,
+}
+
+/// A request or reply in flight.
+pub(super) enum Due {
+    /// A request takes effect. The archiver of this term awaits the reply, unless it was told of a failure.
+    Request(Task, Option<(u64, TaskId)>),
+    Reply(u64, TaskId, Reply),
+}
+
+impl World {
+    /// Starts the archiver of a new term. The previous one runs on for a while.
+    pub(super) fn elect(&mut self) {
+        self.note(|| "a new archiver starts".to_owned());
+        let stops_at_ms = self.now_ms + self.random.below(LATE_MS);
+        for process in self.archivers.values_mut() {
+            process.stops_at_ms = process.stops_at_ms.min(stops_at_ms);
+        }
+        let archiver = Archiver::new(self.random.any(), Duration::from_millis(ERASE_WITHIN_MS));
+        let users = self.users().for_readers();
+        self.scheduled += 1;
+        let process = Process { archiver, users, paused_until_ms: 0, stops_at_ms: u64::MAX };
+        self.archivers.insert(self.scheduled, process);
+    }
+
+    pub(super) fn pause_archiver(&mut self) {
+        let until_ms = self.now_ms + self.random.below(LATE_MS / 2);
+        if let Some(process) = self.archivers.values_mut().next_back() {
+            process.paused_until_ms = until_ms;
+        }
+        if self.random.one_in(2) {
+            self.elect();
+        }
+    }
+
+    /// Stops all archivers, and drops the calls to their log. Their requests to the storage still take effect.
+    pub(super) fn stop_incarnation(&mut self) {
+        self.archivers.clear();
+        self.in_flight.retain(|_, due| !matches!(due, Due::Request(Task::Call(_), _)));
+    }
+
+    /// Polls the archivers and delivers what is due, until nothing more happens at this time.
+    pub(super) fn run_storage(&mut self) -> Outcome {
+        self.archivers.retain(|_, process| self.now_ms < process.stops_at_ms);
+        loop {
+            for term in self.archivers.keys().copied().collect::<Vec<_>>() {
+                self.poll_archiver(term)?;
+            }
+            let later = self.in_flight.split_off(&(self.now_ms + 1, 0));
+            let due = std::mem::replace(&mut self.in_flight, later);
+            if due.is_empty() {
+                return Ok(());
+            }
+            due.into_values().try_for_each(|it| self.deliver(it))?;
+        }
+    }
+
+    fn poll_archiver(&mut self, term: u64) -> Outcome {
+        let is_lagging = self.fails(4);
+        let Some(process) = self.archivers.get_mut(&term) else { return Ok(()) };
+        if self.now_ms < process.paused_until_ms {
+            return Ok(());
+        }
+        if !is_lagging && process.stops_at_ms == u64::MAX {
+            process.users = self.log.actual.users().for_readers();
+        }
+        let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &process.users));
+        let tasks: Vec<_> = tasks.collect();
+        // An outdated archiver may miss objects that were swept, but no archiver finds a later round than the log's.
+        let mut notices = std::iter::from_fn(|| process.archiver.poll_notice());
+        let round = self.log.actual.users().archive_status().round;
+        if notices.any(|it| matches!(it, Notice::RoundAhead(id) if id.round > round)) {
+            return Err(self.failure(OBJECTS, "an object is ahead of the round".to_owned()));
+        }
+        tasks.into_iter().for_each(|(id, task)| self.send(task, Some((term, id))));
+        Ok(())
+    }
+
+    /// Starts a request of an archiver, or of a server that ignores the result.
+    pub(super) fn send(&mut self, task: Task, sender: Option<(u64, TaskId)>) {
+        let is_out = self.now_ms < self.outage_until_ms && !matches!(task, Task::Call(_));
+        let delay_ms = self.delay_ms();
+        if !is_out && !self.fails(10) {
+            return self.schedule(delay_ms, Due::Request(task, sender));
+        }
+        if let Some((term, id)) = sender {
+            self.schedule(delay_ms, Due::Reply(term, id, Reply::Failed));
+        }
+        if !is_out && !self.random.one_in(4) {
+            let delay_ms = self.random.below(LATE_MS);
+            self.schedule(delay_ms, Due::Request(task, None));
+        }
+    }
+
+    fn delay_ms(&mut self) -> u64 {
+        if self.fails(4) { self.random.below(1500) } else { 0 }
+    }
+
+    pub(super) fn schedule(&mut self, delay_ms: u64, due: Due) {
+        self.scheduled += 1;
+        self.in_flight.insert((self.now_ms + delay_ms, self.scheduled), due);
+    }
+
+    fn deliver(&mut self, due: Due) -> Outcome {
+        match due {
+            Due::Request(task, sender) => {
+                let (reply, delay_ms) = (self.execute(task)?, self.delay_ms());
+                if let Some((term, id)) = sender {
+                    self.schedule(delay_ms, Due::Reply(term, id, reply));
+                }
+            }
+            Due::Reply(term, id, reply) => match self.archivers.get_mut(&term) {
+                Some(process) if self.now_ms < process.paused_until_ms => {
+                    let delay_ms = process.paused_until_ms - self.now_ms;
+                    self.schedule(delay_ms, Due::Reply(term, id, reply));
+                }
+                Some(process) => process.archiver.handle(id, reply),
+                None => {}
+            },
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, task: Task) -> Result<Reply, Failure> {
+        Ok(match task {
+            Task::Get(name) => {
+                self.objects.get(&name).cloned().map_or(Reply::Missing, Reply::Bytes)
+            }
+            Task::Put(name, bytes) => {
+                self.note(|| format!("put {name}"));
+                if self.objects.insert(name.clone(), bytes.clone()).is_some_and(|it| it != bytes) {
+                    return Err(self.failure(OBJECTS, format!("{name} was overwritten")));
+                }
+                Reply::Done
+            }
+            Task::Delete(name) => {
+                self.note(|| format!("delete {name}"));
+                self.count(Count::Swept);
+                self.objects.remove(&name);
+                self.check_unreferenced(&name)?;
+                Reply::Done
+            }
+            Task::List(folder) => {
+                let stored = self.objects.keys().filter_map(|name| ObjectId::parse(name));
+                Reply::Listed(stored.filter(|id| id.folder == folder).collect())
+            }
+            Task::Call(call) => Reply::Called(self.call(call)?),
+        })
+    }
+
+    fn check_unreferenced(&self, name: &str) -> Outcome {
+        let id = ObjectId::parse(name);
+        let mut states = std::iter::once(self.users()).chain(&self.predecessor);
+        if id.is_none() || states.any(|users| users.archived().any(|it| Some(it.id()) == id)) {
+            return Err(self.failure(OBJECTS, format!("{name} was deleted while in use")));
+        }
+        Ok(())
+    }
+}
+
+/// The longest delay of a request that was reported as failed. It spans several sweeps, and a load followed by
+/// archiving.
+pub(super) const LATE_MS: u64 = 40_000;
