@@ -281,16 +281,6 @@ export interface RoomList {
   more: boolean;
 }
 
-/** Returned to operators by `getRooms({ usage: true })`. `rule` is the prefix of the room's rule. */
-export interface RoomUsage {
-  messages: number;
-  message_bytes: number;
-  last_revision: number;
-  last_message_ms?: number;
-  rule?: string;
-  archived_bytes?: number;
-}
-
 export interface Sent {
   revision: number;
   ordered?: boolean;

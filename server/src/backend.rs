@@ -183,6 +183,11 @@ pub(crate) trait Backend: Send + Sync {
     /// The channel for writes outside a session.
     fn calls(&self) -> &Calls;
 
+    /// Whether a rule has `archive_bytes`, or objects remain. This is cheaper than asking [`Backend::state`].
+    fn uses_archive(&self) -> bool {
+        self.calls().uses_archive()
+    }
+
     /// Whether a lookup that arrives now can be answered from the published state without first obtaining a read
     /// point (read index).
     fn is_readable(&self) -> bool;

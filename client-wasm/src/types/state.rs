@@ -1,4 +1,4 @@
-//! The TypeScript declarations for room state, edits, bytes and feeds of several rooms.
+//! The TypeScript declarations for room state and usage, edits, bytes and feeds of several rooms.
 
 use wasm_bindgen::prelude::*;
 
@@ -8,6 +8,16 @@ const SECTION: &str = r#"
 /// <reference lib="es2015.symbol.wellknown" />
 /// <reference lib="es2018.asynciterable" />
 /// <reference lib="esnext.disposable" />
+
+/** Returned to operators by `getRooms({ usage: true })`. `rule` is the prefix of the room's rule. */
+export interface RoomUsage {
+  messages: number;
+  message_bytes: number;
+  last_revision: number;
+  last_message_ms?: number;
+  rule?: string;
+  archived_bytes?: number;
+}
 
 /** A message or state value that is not JSON. It is delivered as a `Uint8Array`; declare that as the `Data` or `Value` type. */
 export type Bytes = Uint8Array | ArrayBuffer;

@@ -492,6 +492,8 @@ export type RoomName = string;
 
 /** A room's retained messages, its last activity and the configuration rule that applies to it. */
 export type RoomUsage = {
+  /** The bytes of the room's messages and state that are in the archive; absent if there are none. */
+  archived_bytes?: number;
   /** When the newest retained message was sent, in Unix milliseconds. */
   last_message_ms?: number;
   /** The revision of the room's last stored message, presence event, edit or deletion. */

@@ -135,8 +135,7 @@ impl Calls {
         self.archive_role.clone()
     }
 
-    /// Whether the applied state uses the archive. Every write asks, and this is cheaper than taking the state.
-    pub(crate) fn uses_archive(&self) -> bool {
+    pub(super) fn uses_archive(&self) -> bool {
         self.uses_archive.load(Ordering::Relaxed)
     }
 }

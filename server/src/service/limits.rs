@@ -49,7 +49,7 @@ pub(super) fn charge_writes<'a>(
     if requests > 0 {
         charge(service, link, 1, now)?;
     }
-    let is_free = payer.is_exempt() || !service.backend.calls().uses_archive();
+    let is_free = payer.is_exempt() || !service.backend.uses_archive();
     let loaded = if is_free { 0 } else { new_rooms(service, link, writes) * ROOM_LOAD_BYTES };
     charge_load(service, &payer, loaded)?;
     let loader = (loaded > 0).then(|| payer.clone());

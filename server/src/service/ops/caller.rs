@@ -196,7 +196,7 @@ impl Caller {
         });
         let started = clock::timer_now();
         loop {
-            let kept = backend.calls().uses_archive().then(|| call.clone());
+            let kept = backend.uses_archive().then(|| call.clone());
             let called = backend.calls().call_with(call, token.clone()).await;
             match (called.map_err(results::call_refused)?, kept) {
                 (Called::Revoked, _) => return Err(login::refusal(Cause::Revoked)),

@@ -22,8 +22,7 @@ impl Shard {
     pub(super) fn submit_or_hold(&self, link: &Rc<Link>, mut pending: Pending, write: Write) {
         let (ticket, mut state) = (pending.ticket, link.state());
         let is_stored = is_stored(&write);
-        let is_kept =
-            (is_stored || ticket.after.is_some()) && self.service.backend.calls().uses_archive();
+        let is_kept = (is_stored || ticket.after.is_some()) && self.service.backend.uses_archive();
         if !is_kept {
             state.pending.push_back(pending);
             drop(state);

@@ -34,7 +34,7 @@ pub(super) async fn open(api: Api, request: Parts) -> Result<Reply, ApiError> {
         cursor.as_ref().filter(is_current).map(Cursor::revision)
     };
     // A stream that resumes must not need the archived data of a snapshot.
-    if service.backend.calls().uses_archive() {
+    if service.backend.uses_archive() {
         subscribe.since = since(&service.backend.cluster().id);
     }
     api.call(Request::Subscribe(subscribe.clone())).await?;

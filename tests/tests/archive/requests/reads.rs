@@ -172,3 +172,30 @@ async fn listings_and_metrics_include_archived_rooms() {
         assert!(metric(server, &format!("rollcall_archive_{sample}")).await >= least, "{sample}");
     }
 }
+
+#[tokio::test]
+async fn an_unfinished_snapshot_survives_archiving_and_loading() {
+    let Archiving { server, .. } = &Archiving::start().await;
+    write_state(server, "a/doc", 320, 2000).await;
+    let start = async || {
+        let mut reader = Client::with_small_buffer(server).await;
+        reader.call("Subscribe", json!({ "room": "a/doc", "state": true })).await;
+        reader
+    };
+    let from_memory = start().await;
+    archive_state(server, "a/doc").await;
+    let from_object = start().await;
+    let changed = commit(server, changes([set("a/doc", "k0319", "new")])).await;
+
+    for mut reader in [from_memory, from_object] {
+        let (mut entries, mut has_more) = (Vec::new(), true);
+        while has_more {
+            let part = reader.expect_push("StateEntries").await;
+            entries.extend(part["entries"].as_array().unwrap().iter().cloned());
+            has_more = part["more"] == true;
+        }
+        assert_eq!(entries.len(), 320);
+        assert!(entries.iter().all(|it| revision(it) < changed));
+        assert_eq!(revision(&reader.push().await["payload"]), changed);
+    }
+}

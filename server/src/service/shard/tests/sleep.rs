@@ -266,9 +266,10 @@ proptest! {
     fn every_subscription_gets_each_later_event_of_its_room_once(
         steps in prop::collection::vec((0_u8..12, 0_usize..6), 1..80),
     ) {
+        type Frames = Vec<(String, u64)>;
         let mut scene = Scene::new(Rule::default());
         let (mut rounds, mut written) = (VecDeque::new(), Vec::new());
-        let mut readers: Vec<(usize, Rc<Link>, Vec<(String, u64)>)> = Vec::new();
+        let mut readers: Vec<(usize, Rc<Link>, Frames)> = Vec::new();
         for (number, (kind, room)) in steps.into_iter().enumerate() {
             match kind {
                 0..=2 => {
