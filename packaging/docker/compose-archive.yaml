@@ -26,7 +26,10 @@ services:
     restart: unless-stopped
     # The first upload creates the bucket.
     command: [server, -s3, -dir=/data, -master.telemetry=false, -master.volumeSizeLimitMB=1024, -volume.max=64]
-    environment: *credentials
+    environment:
+      <<: *credentials
+      # The default of seven volumes delays the first uploads by 15 s.
+      WEED_MASTER_VOLUME_GROWTH_COPY_1: 1
     volumes: ["archive:/data"]
 
 volumes:

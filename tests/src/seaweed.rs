@@ -33,6 +33,8 @@ impl Seaweed {
             let mut command = Command::new(program());
             // An inherited variable could add a proxy or change any of these settings.
             command.env_clear().env("HOME", folder).envs(CREDENTIALS).args(FLAGS.split(' '));
+            // The default of seven volumes takes 15 s to create, and concurrent uploads wait meanwhile.
+            command.env("WEED_MASTER_VOLUME_GROWTH_COPY_1", "1");
             let others = OTHER_PORTS.map(|name| format!("-{name}={}", free_port()));
             command.arg(format!("-s3.port={port}")).args(others);
             command.arg(format!("-dir={}", folder.display()));

@@ -202,6 +202,25 @@ impl std::fmt::Debug for Store {
     }
 }
 
+/// Repeats a request a few times while the storage is unreachable. It is for jobs with so many requests that a rare
+/// failure would keep them from ever finishing.
+///
+/// # Errors
+/// That of the last attempt.
+pub async fn with_retries<T, F>(request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    for _ in 1..ATTEMPTS {
+        match request().await {
+            Err(Error::Unreachable(_)) => {}
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    request().await
+}
+
 /// Names can come from a backup file, so they are checked.
 fn path(name: &str) -> Result<Path, Error> {
     let invalid = || Error::Unreachable(format!("invalid object name {name:?}"));
@@ -221,6 +240,8 @@ fn or_default<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     }
 }
 
+const ATTEMPTS: usize = 4;
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const NO_ROOT: &str = "the bucket or directory does not exist; create it";
 /// The maximum number of names that a listing passes between threads at once.
 const PAGE: usize = 1000;
@@ -278,6 +299,20 @@ mod tests {
         let store = open(file.path());
         assert!(matches!(store.put("f/a", Bytes::new()).await, Err(Error::Unreachable(_))));
         assert!(matches!(store.get("f/a").await, Err(Error::Unreachable(_))));
+    }
+
+    #[tokio::test]
+    async fn only_unreachable_storage_is_tried_again() {
+        let down = || Err(Error::Unreachable(String::new()));
+        for (script, expected) in [
+            (vec![down(), Ok(()), down()], Ok(())),
+            (vec![Err(Error::Missing), Ok(())], Err(Error::Missing)),
+            (vec![down(), down(), down(), down(), Ok(())], down()),
+        ] {
+            let script = std::cell::RefCell::new(script.into_iter());
+            let request = || std::future::ready(script.borrow_mut().next().unwrap());
+            assert_eq!(with_retries(request).await, expected);
+        }
     }
 
     #[tokio::test]

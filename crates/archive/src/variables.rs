@@ -64,6 +64,7 @@ impl Variables {
         let is_secret = |name: &str| {
             ["KEY", "SECRET", "TOKEN", "PROXY_URL"].iter().any(|it| name.contains(it))
                 && !name.ends_with("_FILE")
+                && !name.ends_with("_KEY_ID")
         };
         self.0.iter().filter(|it| is_secret(&it.0)).map(|it| it.1.clone()).collect()
     }

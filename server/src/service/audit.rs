@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
-use rollcall_archive::{Error, Store};
+use rollcall_archive::{Error, Store, with_retries};
 use rollcall_replica::Users;
 use rollcall_replica::archive::{self, Archived, Folder, Kind};
 use rollcall_replica::command::Called;
@@ -70,7 +70,7 @@ impl Auditor {
             tokio::spawn(async move {
                 let space = space.acquire_many_owned(stub.size().min(SCAN_BYTES) as u32).await;
                 let _space = space.expect("the semaphore is never closed");
-                Scanned { bytes: auditor.read(&stub).await, stub, _space }
+                Scanned { bytes: auditor.read_with_retries(&stub).await, stub, _space }
             })
         });
         reads.buffer_unordered(SCAN_READS).map(|it| it.expect("a panic ends the process"))
@@ -78,7 +78,17 @@ impl Auditor {
 
     /// Reads and checks one object.
     pub(crate) async fn read(&self, stub: &Archived) -> Result<Bytes, Defect> {
-        match self.store().map_err(Defect::Unreachable)?.get(&stub.id().to_string()).await {
+        let store = self.store().map_err(Defect::Unreachable)?;
+        self.check(stub, store.get(&stub.id().to_string()).await).await
+    }
+
+    async fn read_with_retries(&self, stub: &Archived) -> Result<Bytes, Defect> {
+        let (store, name) = (self.store().map_err(Defect::Unreachable)?, stub.id().to_string());
+        self.check(stub, with_retries(|| store.get(&name)).await).await
+    }
+
+    async fn check(&self, stub: &Archived, read: Result<Bytes, Error>) -> Result<Bytes, Defect> {
+        match read {
             Ok(bytes) if stub.check(&bytes).is_ok() => Ok(bytes),
             Ok(_) => Err(Defect::Corrupt),
             Err(Error::Unreachable(cause)) => Err(Defect::Unreachable(cause)),

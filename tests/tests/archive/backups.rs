@@ -2,7 +2,7 @@
 
 use std::{fs, io::Read as _, process::Stdio};
 
-use rollcall_tests::{server::bare_command, wire::eventually};
+use rollcall_tests::{http::Metrics, server::bare_command, wire::eventually};
 use serde_json::json;
 
 use crate::rooms::{Site, assert_filled, commit, document, files, fill, folder, object_of};
@@ -43,19 +43,34 @@ async fn a_backup_restores_without_the_old_folder_and_only_if_it_is_whole() {
 #[tokio::test]
 async fn a_slow_backup_keeps_replaced_objects_until_it_ends() {
     let site = Site::new();
-    let server = site.serve("old", &["--erase-within-s=1".to_owned()]).await;
-    fill(&server, 300).await;
+    let mut rules = fs::read_to_string(site.path("rules.toml")).unwrap();
+    rules += "[[rooms]]\nprefix = 'a/'\narchive_bytes = 1073741824\nstate_bytes = 4194304\ndata_bytes = 131072";
+    fs::write(site.path("rules.toml"), rules).unwrap();
+    let server = site.serve("old", &["--erase-within-s=2".to_owned()]).await;
+    fill(&server, 30).await;
+    // These rooms come first in a backup, and exceed the buffers of its sockets.
+    for number in 0..150 {
+        let change =
+            json!({ "room": format!("a/{number}"), "key": "k", "set": "x".repeat(130_000) });
+        commit(&server, &json!({ "changes": [change] })).await;
+    }
     let mut command = bare_command(&site.path(""));
     command.args(["backup", "-", "--server", &server.url()]).stdout(Stdio::piped());
     let mut backup = command.stderr(Stdio::null()).spawn().unwrap();
     let (mut output, mut bytes) = (backup.stdout.take().unwrap(), vec![0; 8]);
     output.read_exact(&mut bytes).unwrap();
 
-    // The backup now waits for its reader. Replace the object that it reads last, and keep the archiver busy.
-    let replaced = object_of(&site.path("old/archive"), 299);
-    commit(&server, &json!({ "changes": [{ "room": document(299), "key": "text", "set": 1 }] }))
+    // The backup now waits for its reader. Replace the object that it reads last, and let four sweeps become due.
+    let replaced = object_of(&site.path("old/archive"), 29);
+    commit(&server, &json!({ "changes": [{ "room": document(29), "key": "text", "set": 1 }] }))
         .await;
-    fill_others(&server).await;
+    let age = async || Metrics::of(&server).await.value("rollcall_archive_sweep_age_seconds");
+    let overdue = age().await + 2.0;
+    eventually("sweeps are suspended", async || match age().await {
+        age if age > overdue => Ok(()),
+        age => Err(format!("the last one was {age} s ago")),
+    })
+    .await;
     assert!(replaced.exists());
     output.read_to_end(&mut bytes).unwrap();
     assert!(backup.wait().unwrap().success());
@@ -64,15 +79,7 @@ async fn a_slow_backup_keeps_replaced_objects_until_it_ends() {
 
     fs::write(site.path("slow"), bytes).unwrap();
     site.run("restore slow --data-dir new", 0).await;
-    assert_filled(&site.serve("new", &[]).await, 300).await;
-}
-
-async fn fill_others(server: &rollcall_tests::server::Server) {
-    for number in 0..300 {
-        let change =
-            json!({ "room": format!("other/{number}"), "key": "k", "set": "x".repeat(12_000) });
-        commit(server, &json!({ "changes": [change] })).await;
-    }
+    assert_filled(&site.serve("new", &[]).await, 30).await;
 }
 
 #[tokio::test]

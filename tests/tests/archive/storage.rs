@@ -1,7 +1,7 @@
 //! The object store behaves the same in a directory and on an S3 server.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use rollcall_archive::{Error, Location, Store};
+use rollcall_archive::{Error, Location, Store, with_retries};
 use rollcall_tests::server::new_directory;
 
 /// Stores `count` objects, and checks every operation on them.
@@ -10,7 +10,8 @@ async fn check(store: &Store, count: usize) {
     let mut names: Vec<_> = (0..count).map(|it| format!("f/{:02x}/{it}", it % 16)).collect();
     let put = |name: &String| {
         let name = name.clone();
-        async move { store.put(&name, name.clone().into()).await }
+        // SeaweedFS sometimes fails concurrent uploads when it replaces an internal connection.
+        async move { with_retries(|| store.put(&name, name.clone().into())).await }
     };
     stream::iter(&names).map(Ok).try_for_each_concurrent(16, put).await.unwrap();
     let large: Vec<_> = (0..3 << 20).map(|it: u32| (it % 251) as u8).collect();

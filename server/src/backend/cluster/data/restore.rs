@@ -4,8 +4,9 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::mpsc;
 
+use bytes::Bytes;
 use futures::TryStreamExt as _;
-use rollcall_archive::{Error, Location, Store};
+use rollcall_archive::{Error, Location, Store, with_retries};
 use rollcall_replica::Directory;
 use rollcall_replica::archive::Folder;
 use rollcall_storage::Folder as _;
@@ -191,10 +192,15 @@ impl Drop for Uploads {
 async fn execute(store: &Store, folder: Folder, request: Request) -> Result<usize, Error> {
     match request {
         Request::Put(name, bytes) => {
-            let size = bytes.len();
-            store.put(&name, bytes.into()).await.map(|()| size)
+            let bytes = Bytes::from(bytes);
+            with_retries(|| store.put(&name, bytes.clone())).await.map(|()| bytes.len())
         }
         Request::DeleteFolder => {
+            if let Some(root) = store.location().and_then(Location::as_directory) {
+                let removed = std::fs::remove_dir_all(root.join(folder.to_string()));
+                let error = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound);
+                return error.map_or(Ok(0), |it| Err(Error::Unreachable(it.to_string())));
+            }
             let delete = |name: String| async move { store.delete(&name).await };
             store
                 .list(&folder.to_string())
