@@ -219,7 +219,7 @@ impl Messages {
     ) -> (usize, Option<usize>) {
         let (key, bytes, is_fair) = (stored.history_key(), stored.bytes(), self.is_fair);
         // Unlike `room_mut` alone, this searches for an existing room only once.
-        let room = match self.rooms.get_mut(&*key) {
+        let room = match self.rooms.get_mut(&key) {
             Some(room) => Arc::make_mut(room),
             None => self.room_mut(&key),
         };
@@ -306,7 +306,7 @@ impl Messages {
 
     /// The oldest revision other than `spared` in the same room history (public or direct messages) as `stored`.
     fn oldest_except(&self, stored: &StoredMessage, spared: Revision) -> Option<Revision> {
-        let timeline = self.rooms.get(&*stored.history_key())?.timeline(stored.is_direct());
+        let timeline = self.rooms.get(&stored.history_key())?.timeline(stored.is_direct());
         timeline
             .oldest()
             .filter(|oldest| *oldest != spared)
@@ -400,7 +400,7 @@ impl Messages {
         let after = replacement.as_ref().map_or(0, |it| it.bytes());
         let (stored, budget) = self.index.take(revision, replacement)?;
         let before = stored.bytes();
-        let room = self.rooms.get_mut(&*stored.history_key()).expect("every message is in a room");
+        let room = self.rooms.get_mut(&stored.history_key()).expect("every message is in a room");
         let room = Arc::make_mut(room);
         let timeline = room.timeline_mut(stored.is_direct());
         let oldest = timeline.oldest().unwrap_or(revision);
