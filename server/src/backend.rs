@@ -35,7 +35,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use announcement::Announcement;
 use calls::CallPort;
-pub(crate) use calls::{Calls, WebhookView};
+pub(crate) use calls::{ArchiveRole, Calls, WebhookView};
 pub(crate) use change_interest::ChangeInterest;
 #[cfg(test)]
 pub(crate) use change_interest::MAX_SLEPT_WEIGHT;
@@ -183,6 +183,11 @@ pub(crate) trait Backend: Send + Sync {
     /// The channel for writes outside a session.
     fn calls(&self) -> &Calls;
 
+    /// Whether a rule has `archive_bytes`, or objects remain. This is cheaper than asking [`Backend::state`].
+    fn uses_archive(&self) -> bool {
+        self.calls().uses_archive()
+    }
+
     /// Whether a lookup that arrives now can be answered from the published state without first obtaining a read
     /// point (read index).
     fn is_readable(&self) -> bool;
@@ -226,8 +231,11 @@ pub(crate) trait Backend: Send + Sync {
     fn backup(&self) -> BoxFuture<'_, Option<Backup>>;
 }
 
-/// A backup file's contents, as a sequence of byte chunks.
-pub(crate) type Backup = Box<dyn Iterator<Item = Vec<u8>> + Send>;
+/// The header and the state of a backup.
+pub(crate) struct Backup {
+    pub(crate) head: rollcall_storage::backup::Backup,
+    pub(crate) directory: Directory,
+}
 
 /// The cluster's status as seen by this server.
 #[derive(Clone, Debug, PartialEq, Eq)]

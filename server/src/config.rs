@@ -8,11 +8,13 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 pub use ipnet::IpNet;
+pub use rollcall_archive::Location as ArchiveLocation;
 pub use rollcall_log_store::Address;
 pub use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
 use tokio_tungstenite::tungstenite::http::Uri;
 
+pub(crate) mod archive;
 mod broker;
 mod origins;
 pub(crate) mod pusher;
@@ -96,6 +98,12 @@ impl Config {
     /// Sets a gateway's broker. A server of the built-in cluster ignores it.
     pub fn set_broker(&mut self, broker: Broker) {
         self.tuning.broker = broker;
+    }
+
+    /// The `archive` setting, if it is given.
+    #[must_use]
+    pub const fn archive(&self) -> Option<&ArchiveLocation> {
+        self.tuning.archive.as_ref()
     }
 
     /// Whether clients of Rollcall's own protocol must authenticate. This is true if `[auth]` or the deprecated

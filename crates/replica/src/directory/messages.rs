@@ -7,8 +7,11 @@ mod index;
 mod records;
 mod retention;
 mod scope;
+mod stubs;
+mod tree;
 
 use std::borrow::Cow;
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -21,6 +24,7 @@ use super::Rules;
 use super::pages::count_visit;
 use crate::Since;
 use crate::command::{MessageOptions, Principal, Publication};
+use crate::ranking::Ranking;
 use index::Index;
 use records::{Floors, Timeline};
 #[cfg(test)]
@@ -33,6 +37,8 @@ pub use scope::Scope;
 pub(super) use scope::is_subject_key;
 pub(super) use scope::room_of;
 pub(super) use scope::subject_key;
+use stubs::Stubs;
+use tree::{Date, Dated as _, Tree};
 
 /// A message with its delivery restrictions, as retained in a room's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,9 +110,10 @@ pub struct Messages {
     is_fair: bool,
     /// Whether the username prefix for Pusher channels has been reserved.
     has_reserved: bool,
+    stubs: Stubs,
 }
 
-type Rooms = OrdMap<SmolStr, Arc<Room>>;
+type Rooms = Tree<Room>;
 
 impl StoredMessage {
     /// The size of a message without its strings.
@@ -127,7 +134,7 @@ impl StoredMessage {
         Self { message, recipients: Vec::new(), transient, except, is_locked: false }
     }
 
-    const fn is_direct(&self) -> bool {
+    pub(super) const fn is_direct(&self) -> bool {
         self.message.to.is_some()
     }
 
@@ -171,9 +178,13 @@ impl Messages {
         self.is_fair
     }
 
-    /// Drops the budgets with their eviction order, which only applying a command needs.
+    /// Drops the budgets with their eviction order, except what the archiver reads.
     pub(super) fn drop_budgets(&mut self) {
-        self.index.budgets.clear();
+        if !self.has_stubs() && !self.rules.has_archive() {
+            return self.index.budgets.clear();
+        }
+        let evicting = self.index.budgets.iter_mut().filter(|budget| budget.evicts);
+        evicting.for_each(|budget| budget.ranking = Ranking::default());
     }
 
     /// The number of retained messages.
@@ -229,13 +240,15 @@ impl Messages {
 
     /// The messages of one room or token subject, without direct messages.
     fn timeline(&self, scope: Scope<'_>) -> Option<&Timeline> {
-        scope.select(&self.rooms, None).next().map(|room| &room.public)
+        scope.named(&self.rooms, None).next().map(Room::public)
     }
 
     /// The number of messages in a room's history, and the send time of its newest message, even a direct one.
     pub(super) fn summary(&self, room: &Room) -> (usize, Option<u64>) {
-        let newest = room.public.revisions.newest().max(room.direct().revisions.newest());
-        (room.public.revisions.len(), newest.map(|it| self.listed(it).message.sent_at_ms))
+        let newest = room.public().revisions.newest().max(room.direct().revisions.newest());
+        let newest_ms = newest.map(|it| self.listed(it).message.sent_at_ms);
+        let archived_ms = room.stub.as_ref().map(|stub| stub.latest_ms);
+        (room.public().revisions.len() + room.span(false).items, newest_ms.max(archived_ms))
     }
 
     /// The revisions of the messages after `since`, grouped by history. It covers the rooms that `scope` selects
@@ -245,12 +258,22 @@ impl Messages {
         since: Revision,
         scope: Scope<'_>,
         inbox: Option<&Username>,
-    ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Revision>> {
-        let rooms = scope.select(&self.rooms, inbox);
-        let timelines = rooms.flat_map(|room| [&room.public.revisions, &room.direct().revisions]);
-        timelines
-            .filter(|it| !it.is_empty())
-            .map(move |it| it.after(since).inspect(count_visit).map(|it| it.0))
+    ) -> impl Iterator<Item = impl Iterator<Item = Revision>> {
+        let nested = scope.nested(&self.rooms, Date::Message, since, false).map(Room::public);
+        let timelines = self.named_timelines(scope, inbox).chain(nested);
+        timelines.map(move |it| it.revisions.after(since).inspect(count_visit).map(|it| it.0))
+    }
+
+    /// The non-empty timelines that a subscription reads, except the public ones of the rooms nested under a prefix.
+    fn named_timelines(
+        &self,
+        scope: Scope<'_>,
+        inbox: Option<&Username>,
+    ) -> impl Iterator<Item = &Timeline> {
+        let timelines = scope.named(&self.rooms, inbox).flat_map(move |room| {
+            (!scope.nests(&room.key)).then_some(room.public()).into_iter().chain([room.direct()])
+        });
+        timelines.filter(|it| !it.revisions.is_empty())
     }
 
     /// The history of one room or token subject below revision `before`, newest first, without direct messages.
@@ -259,9 +282,15 @@ impl Messages {
         scope: S,
         before: Option<Revision>,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
-        let timeline = self.timeline(scope.into()).into_iter();
+        let scope = scope.into();
+        let (timeline, archived) = (self.timeline(scope).into_iter(), self.attached_page(scope));
+        let end =
+            archived.partition_point(|it| before.is_none_or(|before| it.message.revision < before));
         let revisions = timeline.flat_map(move |it| it.revisions.before(before).rev());
-        revisions.inspect(count_visit).map(|it| self.listed(it.0))
+        revisions
+            .inspect(count_visit)
+            .map(|it| self.listed(it.0))
+            .chain(archived[..end].iter().rev())
     }
 
     /// The history of one room or token subject above revision `after`, oldest first, without direct messages.
@@ -270,9 +299,11 @@ impl Messages {
         scope: S,
         after: Revision,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
-        let timeline = self.timeline(scope.into()).into_iter();
+        let scope = scope.into();
+        let (timeline, archived) = (self.timeline(scope).into_iter(), self.attached_page(scope));
+        let first = archived.partition_point(|it| it.message.revision <= after);
         let revisions = timeline.flat_map(move |it| it.revisions.after(after));
-        revisions.inspect(count_visit).map(|it| self.listed(it.0))
+        archived[first..].iter().chain(revisions.inspect(count_visit).map(|it| self.listed(it.0)))
     }
 
     /// The message with this revision, if it appears in the history pages of the room or user ([`Messages::page`]).
@@ -281,7 +312,12 @@ impl Messages {
         scope: impl Into<Scope<'f>>,
         revision: Revision,
     ) -> Option<&Arc<StoredMessage>> {
-        self.timeline(scope.into())?.revisions.get(revision).map(|()| self.listed(revision))
+        let scope = scope.into();
+        let archived = self.attached_page(scope);
+        match archived.binary_search_by_key(&revision, |it| it.message.revision) {
+            Ok(at) => Some(&archived[at]),
+            Err(_) => self.timeline(scope)?.revisions.get(revision).map(|()| self.listed(revision)),
+        }
     }
 
     /// The newest `most` messages after `since` that the predicate accepts, oldest first. Only the rooms that
@@ -295,20 +331,45 @@ impl Messages {
         accepts: impl Fn(&StoredMessage) -> bool,
     ) -> Vec<Arc<StoredMessage>> {
         let accepts = |stored: &&Arc<StoredMessage>| accepts(stored);
-        let mut found: Vec<_> = match filter.into() {
+        let scope = filter.into();
+        let mut found: Vec<_> = match scope {
             _ if most == 0 => Vec::new(),
             Scope::Prefix("") => {
                 self.index.newest(since).filter(accepts).take(most).cloned().collect()
             }
-            scope => self
-                .revisions_by_room(since, scope, inbox)
-                .flat_map(|room| room.rev().map(|it| self.listed(it)).filter(accepts).take(most))
-                .cloned()
-                .collect(),
+            scope => {
+                let messages = self.newest_revisions(scope, inbox, since).map(|it| self.listed(it));
+                messages.filter(accepts).take(most).cloned().collect()
+            }
         };
-        found.sort_unstable_by_key(|stored| stored.message.revision);
-        found.drain(..found.len().saturating_sub(most));
+        found.reverse();
+        self.add_attached(&mut found, (scope, inbox), (since, most), accepts);
         found
+    }
+
+    /// The revisions after `since` that a subscription reads, newest first. A room under a prefix is visited only when
+    /// its newest message is due.
+    fn newest_revisions(
+        &self,
+        scope: Scope<'_>,
+        inbox: Option<&Username>,
+        since: Revision,
+    ) -> impl Iterator<Item = Revision> {
+        let mut nested = scope.nested(&self.rooms, Date::Message, since, false).peekable();
+        let mut timelines: Vec<_> = self.named_timelines(scope, inbox).collect();
+        let newest = timelines.iter().map(|it| it.revisions.newest().unwrap_or_default());
+        let mut heads: BinaryHeap<_> = newest.zip(0..).collect();
+        std::iter::from_fn(move || {
+            let head = heads.peek().map_or(since, |it| it.0);
+            if let Some(room) = nested.next_if(|it| it.date(Date::Message) > head) {
+                heads.push((room.date(Date::Message), timelines.len()));
+                timelines.push(room.public());
+            }
+            let (revision, at) = heads.pop().filter(|it| it.0 > since).inspect(count_visit)?;
+            let older = timelines[at].revisions.at_or_before(Revision(revision.0 - 1));
+            heads.extend(older.map(|it| (it.0, at)));
+            Some(revision)
+        })
     }
 }
 

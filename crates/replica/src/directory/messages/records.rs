@@ -9,7 +9,10 @@ use rollcall_shared::limits::RESERVED_PREFIX;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::scope::AFTER_SUBJECTS;
+use super::tree::{Date, Dated};
 use super::{Messages, Scope, StoredMessage};
+use crate::directory::archive::Stub;
 use crate::directory::{Change, ChangeKind, Event};
 use crate::fault::{Fault, planted};
 use crate::series::Series;
@@ -18,13 +21,18 @@ use crate::series::Series;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Room {
     pub(crate) key: SmolStr,
-    pub(super) public: Timeline,
+    /// `None` while memory holds no such message, which more than halves the record of an archived room.
+    pub(super) public: Option<Box<Timeline>>,
     /// Direct messages, kept separately so that a page of history never has to skip them. Most rooms have none,
     /// which is always `None`.
     pub(super) direct: Option<Box<Timeline>>,
     /// The revision of the room's last evicted message, not counting direct messages, or 0.
     pub(super) evicted: Revision,
     pub(super) marks: Marks,
+    /// The stub of the room's archived messages.
+    pub(super) stub: Option<Arc<Stub>>,
+    /// The bytes of the room's archived state.
+    pub(super) archived_state: usize,
 }
 
 /// The revisions of a room's messages. It holds no `Arc`s to the messages, because every write copies the room's record,
@@ -50,7 +58,7 @@ pub(crate) struct Marks {
     /// have been dropped.
     unknown: Revision,
     has_members: bool,
-    has_state: bool,
+    pub(super) has_state: bool,
     /// The room's position in [`Messages::droppable`], the queue of empty rooms, or 0 while it has messages, members or
     /// state.
     idle: u64,
@@ -67,26 +75,30 @@ pub(crate) struct Floors {
 }
 
 impl Room {
+    pub(super) fn public(&self) -> &Timeline {
+        self.timeline(false)
+    }
+
     pub(super) fn direct(&self) -> &Timeline {
-        static EMPTY: LazyLock<Timeline> = LazyLock::new(Timeline::default);
-        self.direct.as_deref().unwrap_or_else(|| &EMPTY)
+        self.timeline(true)
     }
 
     pub(super) fn timeline(&self, is_direct: bool) -> &Timeline {
-        if is_direct { self.direct() } else { &self.public }
+        static EMPTY: LazyLock<Timeline> = LazyLock::new(Timeline::default);
+        if is_direct { &self.direct } else { &self.public }.as_deref().unwrap_or_else(|| &EMPTY)
     }
 
     pub(super) fn timeline_mut(&mut self, is_direct: bool) -> &mut Timeline {
-        if is_direct { self.direct.get_or_insert_default() } else { &mut self.public }
+        if is_direct { &mut self.direct } else { &mut self.public }.get_or_insert_default()
     }
 
     /// The bytes of the room's retained messages, including direct ones.
     pub(crate) fn bytes(&self) -> usize {
-        self.public.bytes + self.direct().bytes
+        self.public().bytes + self.direct().bytes
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.bytes() == 0 && !self.marks.has_members && !self.marks.has_state
+        self.bytes() == 0 && self.stub.is_none() && !self.marks.has_members && !self.marks.has_state
     }
 
     /// The revision of the room's last change of this kind, or 0.
@@ -97,9 +109,23 @@ impl Room {
     /// The revision of the room's last stored message or change.
     pub(crate) fn last_revision(&self) -> Revision {
         let Marks { changes, direct_evicted, .. } = self.marks;
-        let retained = [&self.public, self.direct()].map(|it| it.revisions.newest());
-        let all = retained.into_iter().flatten().chain(changes);
+        let retained = [self.public(), self.direct()].map(|it| it.revisions.newest());
+        let archived = [false, true].map(|is_direct| self.span(is_direct).last);
+        let all = retained.into_iter().flatten().chain(archived).chain(changes);
         all.fold(self.evicted.max(direct_evicted), Ord::max)
+    }
+}
+
+impl Dated for Room {
+    fn date(&self, date: Date) -> Revision {
+        match date {
+            Date::Message => self.public().revisions.newest().unwrap_or_default(),
+            Date::Archived => self.span(false).last,
+            Date::Stubbed => Revision(u64::from(self.stub.is_some() || self.archived_state > 0)),
+            Date::Evicted => self.evicted,
+            Date::InUse => Revision(u64::from(!self.is_idle())),
+            Date::Change(kind) => self.last_change(kind),
+        }
     }
 }
 
@@ -111,7 +137,8 @@ impl Timeline {
 
 impl Messages {
     /// Whether a message after `since` may have been evicted from a room that `filter` covers, or from the direct
-    /// messages of the room of `inbox`.
+    /// messages of the room of `inbox`. An archived message counts as evicted unless its object is attached, here and
+    /// in the following functions.
     #[must_use]
     pub fn has_gap_after<'f>(
         &self,
@@ -119,19 +146,22 @@ impl Messages {
         filter: impl Into<Scope<'f>>,
         inbox: Option<&Username>,
     ) -> bool {
+        let scope = filter.into();
+        if self.unread(scope, inbox, since).next().is_some() {
+            return true;
+        }
         // Usually no message was evicted after `since`, and then no room needs checking.
         if self.last_lost <= since {
             return false;
         }
-        let scope = filter.into();
         let inbox = Scope::Usernames(inbox.map_or(&[], std::slice::from_ref));
         let direct = |it: &Room| if self.is_fair { it.marks.direct_evicted } else { it.evicted };
         self.eviction_floor > since
             || planted(Fault::GapOfOtherRoom)
             || self.is_unknown_after(since, scope)
             || self.is_unknown_after(since, inbox)
-            || self.covered(scope).any(|room| room.evicted > since)
-            || self.covered(inbox).any(|room| direct(room) > since)
+            || self.covered(scope, Date::Evicted, since).next().is_some()
+            || inbox.named(&self.rooms, None).any(|room| direct(room) > since)
     }
 
     /// Whether eviction or expiry removed a message after revision `after` from a room or user history that `scope`
@@ -150,8 +180,13 @@ impl Messages {
         after: Revision,
         count: usize,
     ) -> bool {
-        let is_short = |room: &Room| room.evicted > after && room.public.revisions.len() < count;
-        count > 0 && self.last_lost > after && self.covered(scope.into()).any(is_short)
+        let scope = scope.into();
+        let attached =
+            |room: &Room| if self.is_attached(room) { room.span(false).items } else { 0 };
+        let is_short = |room: &Room| room.public().revisions.len() + attached(room) < count;
+        let is_evicted =
+            || self.last_lost > after && self.covered(scope, Date::Evicted, after).any(is_short);
+        count > 0 && (is_evicted() || self.unread(scope, None, after).any(is_short))
     }
 
     /// Whether eviction or expiry removed a message before revision `before` from a room or user history that `scope`
@@ -162,22 +197,28 @@ impl Messages {
         scope: impl Into<Scope<'f>>,
         before: Option<Revision>,
     ) -> bool {
-        self.covered(scope.into()).any(|room| {
-            room.evicted > Revision(0) && before.is_none_or(|it| room.marks.first_evicted < it)
-        })
+        let scope = scope.into();
+        let mut unread =
+            self.unread(scope, None, Revision(0)).filter_map(|room| room.stub.as_ref());
+        self.covered(scope, Date::Evicted, Revision(0))
+            .any(|room| before.is_none_or(|it| room.marks.first_evicted < it))
+            || unread.any(|stub| stub.has_public_before(before))
     }
 
-    /// The bookkeeping records of the rooms that `scope` selects, or `None` if a change after revision `since` may have
-    /// gone untracked.
-    pub(crate) fn records_since<'a>(
+    /// Whether every change after revision `since` in the rooms that `scope` selects is reflected in their records.
+    pub(crate) fn is_tracked_since(&self, since: Revision, scope: Option<Scope<'_>>) -> bool {
+        let scope = scope.unwrap_or(Scope::Usernames(&[]));
+        self.is_fair && self.floors.start <= since && !self.is_unknown_after(since, scope)
+    }
+
+    /// The records of the rooms that `scope` selects and that had a change of this kind after revision `since`.
+    pub(crate) fn changed_since<'a>(
         &'a self,
         since: Revision,
-        scope: Option<Scope<'a>>,
-    ) -> Option<impl Iterator<Item = &'a Room>> {
-        let scope = scope.unwrap_or(Scope::Usernames(&[]));
-        let is_known =
-            self.is_fair && self.floors.start <= since && !self.is_unknown_after(since, scope);
-        is_known.then(|| self.covered(scope))
+        scope: Scope<'a>,
+        kind: ChangeKind,
+    ) -> impl Iterator<Item = &'a Room> {
+        self.covered(scope, Date::Change(kind), since)
     }
 
     /// Whether a room that `scope` selects may have had an event after revision `since` that is unknown because the
@@ -188,11 +229,18 @@ impl Messages {
             && (matches!(scope, Scope::Prefix(_)) || scope.keys().iter().any(|it| is_unknown(it)))
     }
 
-    /// The bookkeeping records of the rooms whose events a subscription to `scope` receives.
-    fn covered<'a>(&'a self, scope: Scope<'a>) -> impl Iterator<Item = &'a Room> {
+    /// The bookkeeping records of the rooms whose events a subscription to `scope` receives, and whose `date` is after
+    /// `since`.
+    fn covered<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        date: Date,
+        since: Revision,
+    ) -> impl Iterator<Item = &'a Room> {
         let omits = matches!(scope, Scope::Prefix(prefix) if self.omits_reserved(prefix));
-        let rooms = scope.select(&self.rooms, None).map(|room| &**room);
-        rooms.filter(move |room| !(omits && room.key.starts_with(RESERVED_PREFIX)))
+        let named = scope.named(&self.rooms, None);
+        let named = named.filter(move |room| !scope.nests(&room.key) && room.date(date) > since);
+        named.chain(scope.nested(&self.rooms, date, since, omits))
     }
 
     /// Whether a subscription or listing with this prefix omits Pusher channels.
@@ -236,21 +284,32 @@ impl Messages {
         if planted(Fault::EvictionNotRecorded) {
             return self.update_idle(&key);
         }
-        self.last_lost = self.last_lost.max(revision);
-        let room = Arc::make_mut(self.rooms.get_mut(&*key).expect("every message is in a room"));
-        // Take the maximum revision, because evictions can be out of order. A message that is too large to retain, or
-        // that an edit enlarged, is evicted before older ones.
-        if stored.is_direct() {
-            room.marks.direct_evicted = room.marks.direct_evicted.max(revision);
-        } else {
-            if room.evicted == Revision(0) {
-                room.marks.first_evicted = room.public.oldest().unwrap_or(revision).min(revision);
-            }
-            room.evicted = room.evicted.max(revision);
-        }
-        if room.is_idle() {
+        if self.record_loss(&key, stored.is_direct(), revision, revision).is_idle() {
             self.update_idle(&key);
         }
+    }
+
+    /// Records that a room's public or direct messages from revision `first` to `last` were evicted.
+    pub(super) fn record_loss(
+        &mut self,
+        key: &str,
+        is_direct: bool,
+        first: Revision,
+        last: Revision,
+    ) -> &Room {
+        self.last_lost = self.last_lost.max(last);
+        let room = Arc::make_mut(self.rooms.get_mut(key).expect("every message is in a room"));
+        // Take the maximum revision, because evictions can be out of order. A message that is too large to retain, or
+        // that an edit enlarged, is evicted before older ones.
+        if is_direct {
+            room.marks.direct_evicted = room.marks.direct_evicted.max(last);
+        } else {
+            if room.evicted == Revision(0) {
+                room.marks.first_evicted = room.public().oldest().unwrap_or(first).min(first);
+            }
+            room.evicted = room.evicted.max(last);
+        }
+        room
     }
 
     /// Records a message eviction while the log has no room rules, exactly as the releases without room rules do.
@@ -330,7 +389,16 @@ impl Messages {
 
     /// The rooms from `start` on, in key order.
     pub(crate) fn rooms_from(&self, start: Bound<&str>) -> impl Iterator<Item = &Room> + use<'_> {
-        self.rooms.range::<_, str>((start, Bound::Unbounded)).map(|(_, room)| &**room)
+        self.rooms.iter_from(start, None).map(|(_, room)| room)
+    }
+
+    /// The rooms from `start` on that have members, messages or state, in key order.
+    pub(crate) fn rooms_in_use(&self, start: Bound<&str>) -> impl Iterator<Item = &Room> + use<'_> {
+        let start = match start {
+            Bound::Included(key) | Bound::Excluded(key) if key >= AFTER_SUBJECTS => start,
+            _ => Bound::Included(AFTER_SUBJECTS),
+        };
+        self.rooms.iter_from(start, Some(Date::InUse)).map(|(_, room)| room)
     }
 
     /// The room records that a snapshot stores, from the key `start` on: each room's key, its last evicted revision,

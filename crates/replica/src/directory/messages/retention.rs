@@ -4,6 +4,7 @@
 //! protected up to half of the limit, and the room with the most older bytes loses a message. Until the log has room
 //! rules, the oldest message of all is evicted, as in releases without them.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use rollcall_shared::id::Revision;
@@ -15,6 +16,7 @@ use super::{FIXED_BYTES, MessageBounds, Messages, Scope, StoredMessage};
 use crate::Format;
 use crate::command::Command;
 use crate::directory::Rules;
+use crate::directory::archive::RoomKey;
 use crate::fault::{Fault, planted};
 
 /// The message retention data in a snapshot, besides the messages and the per-room records. It includes the room rules.
@@ -101,6 +103,11 @@ impl Messages {
         if self.index.budgets.is_empty() || !self.rules.retains_like(&rules) {
             self.index.reset(&rules);
         }
+        if self.has_stubs()
+            && !self.rules.iter().map(|it| &it.prefix).eq(rules.iter().map(|it| &it.prefix))
+        {
+            self.recount_from(Some(RoomKey::new("")));
+        }
         (self.bounds, self.rules) = (rules.top().message_bounds(), rules);
         self.trim(0);
     }
@@ -108,6 +115,7 @@ impl Messages {
     /// Takes one bounded step in evicting the messages that exceed the room rules' size and age limits at `now_ms`, in
     /// Unix milliseconds.
     pub(crate) fn trim(&mut self, now_ms: u64) {
+        self.continue_recount();
         for _ in 0..self.sort(TRIMMED_AT_ONCE) {
             let Some(revision) = self.expired(now_ms).or_else(|| self.excess()) else { return };
             self.evict(revision);
@@ -117,9 +125,14 @@ impl Messages {
     /// Whether message eviction has a backlog at `now_ms`, so that [`Command::Trim`] steps should follow each other
     /// quickly.
     pub(crate) fn is_trim_behind(&self, now_ms: u64) -> bool {
-        !self.index.unsorted.is_empty()
+        self.is_applying_rules()
             || self.excess().is_some()
             || self.expired(now_ms.saturating_sub(OVERDUE_MS)).is_some()
+    }
+
+    /// Whether the totals per rule are incomplete, because the rules have changed.
+    pub(crate) const fn is_applying_rules(&self) -> bool {
+        !self.index.unsorted.is_empty() || self.uncounted_from().is_some()
     }
 
     /// When the next message exceeds its age limit, in Unix milliseconds.
@@ -160,7 +173,7 @@ impl Messages {
             return;
         }
         self.bounds = bounds;
-        for key in self.rooms.clone().keys() {
+        for (key, _) in self.rooms.clone().iter_from(Bound::Unbounded, None) {
             self.trim_whole_room(key);
         }
         self.trim_oldest();
@@ -206,7 +219,7 @@ impl Messages {
     ) -> (usize, Option<usize>) {
         let (key, bytes, is_fair) = (stored.history_key(), stored.bytes(), self.is_fair);
         // Unlike `room_mut` alone, this searches for an existing room only once.
-        let room = match self.rooms.get_mut(&*key) {
+        let room = match self.rooms.get_mut(&key) {
             Some(room) => Arc::make_mut(room),
             None => self.room_mut(&key),
         };
@@ -223,6 +236,23 @@ impl Messages {
             return (room_bytes, None);
         }
         (room_bytes, self.enqueue(stored))
+    }
+
+    /// Adds a message that is older than all others of its timeline, without evicting any.
+    pub(super) fn insert_oldest(&mut self, stored: Arc<StoredMessage>) {
+        let (key, revision, bytes) =
+            (stored.history_key(), stored.message.revision, stored.bytes());
+        let timeline = self.room_mut(&key).timeline_mut(stored.is_direct());
+        let oldest = timeline.oldest().unwrap_or(revision);
+        timeline.revisions.insert(revision, ());
+        timeline.bytes += bytes;
+        (self.len, self.bytes) = (self.len + 1, self.bytes + bytes);
+        if self.index.unsorted.oldest().is_some_and(|it| it.message.revision < revision) {
+            return self.index.unsorted.push(stored);
+        }
+        let rule = self.rules.of_history(&key);
+        let budget = self.index.insert(stored, rule, oldest);
+        self.balance(budget, false);
     }
 
     fn enqueue(&mut self, stored: &Arc<StoredMessage>) -> Option<usize> {
@@ -242,7 +272,7 @@ impl Messages {
         mut room_bytes: usize,
         budget: Option<usize>,
     ) {
-        let budget = budget.map(|at| (at, &self.index.budgets[at]));
+        let budget = budget.map(|at| (at, &self.index.budgets[at])).filter(|it| it.1.evicts);
         let budget = budget.map(|(at, budget)| (at, budget.limit.max(budget.bytes - added)));
         let limit = self.rules.of_history(&stored.history_key()).room_message_bytes;
         let allowed = limit.max(room_bytes - added);
@@ -276,7 +306,7 @@ impl Messages {
 
     /// The oldest revision other than `spared` in the same room history (public or direct messages) as `stored`.
     fn oldest_except(&self, stored: &StoredMessage, spared: Revision) -> Option<Revision> {
-        let timeline = self.rooms.get(&*stored.history_key())?.timeline(stored.is_direct());
+        let timeline = self.rooms.get(&stored.history_key())?.timeline(stored.is_direct());
         timeline
             .oldest()
             .filter(|oldest| *oldest != spared)
@@ -310,7 +340,7 @@ impl Messages {
 
     /// The next message to evict because a shared byte limit (budget) is exceeded.
     fn excess(&self) -> Option<Revision> {
-        self.index.budgets.iter().find(|budget| budget.bytes > budget.limit)?.ranking.next_victim()
+        self.index.budgets.iter().find(|it| it.evicts && it.bytes > it.limit)?.ranking.next_victim()
     }
 
     /// The oldest revision in the same room history (public or direct messages) as `stored`. That history must not be
@@ -330,7 +360,7 @@ impl Messages {
         while let Some(room) =
             self.rooms.get(key).filter(|it| it.bytes() > self.bounds.room_limit())
             && let Some(oldest) =
-                room.public.oldest().into_iter().chain(room.direct().oldest()).min()
+                room.public().oldest().into_iter().chain(room.direct().oldest()).min()
         {
             self.evict(oldest);
         }
@@ -352,13 +382,17 @@ impl Messages {
     /// Evicts a retained message and returns its size in bytes.
     fn evict(&mut self, revision: Revision) -> usize {
         let (stored, _) = self.swap(revision, None).expect("only retained messages are evicted");
+        // A history has no holes, so the older archived messages go too, unless this one was only too large.
+        if self.has_stubs() && self.can_retain(&stored) {
+            self.evict_archived(&stored.history_key(), [!stored.is_direct(), stored.is_direct()]);
+        }
         self.record_eviction(&stored);
         stored.bytes()
     }
 
     /// Removes a message, or swaps it for `replacement`. Returns the old message and the index of its shared byte limit
     /// (budget).
-    fn swap(
+    pub(super) fn swap(
         &mut self,
         revision: Revision,
         replacement: Option<Arc<StoredMessage>>,
@@ -366,7 +400,7 @@ impl Messages {
         let after = replacement.as_ref().map_or(0, |it| it.bytes());
         let (stored, budget) = self.index.take(revision, replacement)?;
         let before = stored.bytes();
-        let room = self.rooms.get_mut(&*stored.history_key()).expect("every message is in a room");
+        let room = self.rooms.get_mut(&stored.history_key()).expect("every message is in a room");
         let room = Arc::make_mut(room);
         let timeline = room.timeline_mut(stored.is_direct());
         let oldest = timeline.oldest().unwrap_or(revision);
@@ -377,6 +411,7 @@ impl Messages {
         timeline.bytes = timeline.bytes - before + after;
         self.bytes = self.bytes - before + after;
         let oldest = (oldest, timeline.oldest().unwrap_or(oldest));
+        room.public.take_if(|it| it.revisions.is_empty());
         room.direct.take_if(|it| it.revisions.is_empty());
         if let Some(at) = budget
             && self.index.budgets[at].resize(revision, (before, after), oldest)
