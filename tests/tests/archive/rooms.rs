@@ -49,11 +49,15 @@ impl Site {
 
     /// Runs a command, which must exit with `code`.
     pub(crate) async fn run(&self, line: &str, code: i32) -> Finished {
-        let variables: Vec<_> = self.variables.iter().map(|it| (&*it.0, &*it.1)).collect();
-        let arguments: Vec<_> = line.split(' ').collect();
-        let finished = run_with(&arguments, &variables, self.directory.path()).await;
+        let finished = self.execute(line).await;
         assert_eq!(finished.code, Some(code), "{line}: {}{}", finished.stdout, finished.stderr);
         finished
+    }
+
+    async fn execute(&self, line: &str) -> Finished {
+        let variables: Vec<_> = self.variables.iter().map(|it| (&*it.0, &*it.1)).collect();
+        let arguments: Vec<_> = line.split(' ').collect();
+        run_with(&arguments, &variables, self.directory.path()).await
     }
 
     /// Runs a command against a server.
@@ -61,10 +65,10 @@ impl Site {
         self.run(&format!("{line} --server {}", server.url()), code).await
     }
 
-    /// Waits until `rollcall status` prints this text.
+    /// Waits until `rollcall status` prints this text, also through an election.
     pub(crate) async fn wait_for_status(&self, server: &Server, text: &str) {
         eventually(text, async || {
-            let printed = self.ask(server, "status", 0).await.stdout;
+            let printed = self.execute(&format!("status --server {}", server.url())).await.stdout;
             if printed.contains(text) { Ok(()) } else { Err(printed) }
         })
         .await;
