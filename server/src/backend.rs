@@ -31,6 +31,7 @@ use rollcall_replica::{
 };
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::wire::{MemberStatus, Role};
+pub(crate) use rollcall_storage::backup::Writer as BackupWriter;
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use announcement::Announcement;
@@ -235,6 +236,13 @@ pub(crate) trait Backend: Send + Sync {
 pub(crate) struct Backup {
     pub(crate) head: rollcall_storage::backup::Backup,
     pub(crate) directory: Directory,
+}
+
+impl Backup {
+    /// Starts encoding the backup. `salt` must be random.
+    pub(crate) fn into_writer(self, salt: u64) -> BackupWriter {
+        BackupWriter::new(salt, &self.head, self.directory)
+    }
 }
 
 /// The cluster's status as seen by this server.

@@ -51,7 +51,10 @@ impl Archive {
         match action {
             Action::Verify => verify(post(&args, "/archive/verify").await?, &args).await,
             Action::Discard { room } => {
-                let path = format!("/archive/discard?{}", parameter(("room", room.as_str())));
+                // Members whose names have no room share the history with the empty name.
+                let query =
+                    if room.is_empty() { "room=".to_owned() } else { parameter(("room", &room)) };
+                let path = format!("/archive/discard?{query}");
                 let body = post(&args, &path).await?.into_body().collect().await;
                 let body = body.ok().and_then(|it| serde_json::from_slice(&it.to_bytes()).ok());
                 let body: Value = body.ok_or_else(|| refused("the response is incomplete"))?;
@@ -126,8 +129,9 @@ fn print_object(object: &Value, action: &str, is_json: bool) -> Result<(), Failu
     if is_json {
         return output::line(object);
     }
-    let [room, kind, name, defect] = ["room", "kind", "object", "defect"]
-        .map(|key| Escaped::new(object[key].as_str().unwrap_or_default()));
+    let [room, kind, name, defect] = ["room", "kind", "object", "defect"].map(|key| {
+        Escaped::new(object[key].as_str().filter(|it| !it.is_empty()).unwrap_or("\"\""))
+    });
     output::line(format_args!("{action}{room}: {kind} object {name} is {defect}"))
 }
 

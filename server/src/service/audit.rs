@@ -9,13 +9,11 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use rollcall_archive::{Error, Store, with_retries};
 use rollcall_replica::Users;
-use rollcall_replica::archive::{self, Archived, Folder, Kind};
-use rollcall_replica::command::Called;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use rollcall_replica::archive::{Archived, Folder, Kind};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::Service;
-use crate::backend::Calls;
 
 /// Why an object cannot be used.
 pub(crate) enum Defect {
@@ -101,8 +99,19 @@ impl Auditor {
         }
     }
 
-    /// Checks that the folder's marker is readable.
-    pub(crate) async fn check_marker(&self, folder: Folder) -> Result<(), String> {
+    /// Checks that this server can read the objects of `users`, before a command's own timeout blames the server.
+    pub(crate) async fn check_access(&self, users: &Users) -> Result<(), Defect> {
+        let Some(folder) = users.archived().next().map(|it| it.id().folder) else { return Ok(()) };
+        self.probe(self.folder.unwrap_or(folder)).await.map_err(Defect::Unreachable)
+    }
+
+    /// Checks that the folder's marker is readable without a long wait.
+    pub(crate) async fn probe(&self, folder: Folder) -> Result<(), String> {
+        let late = |_| Err(format!("no response within {} ms", PROBE_TIMEOUT.as_millis()));
+        timeout(PROBE_TIMEOUT, self.check_marker(folder)).await.unwrap_or_else(late)
+    }
+
+    async fn check_marker(&self, folder: Folder) -> Result<(), String> {
         let marker = folder.marker();
         self.store()?.get(&marker).await.map(drop).map_err(|error| match error {
             Error::Missing => {
@@ -117,41 +126,8 @@ impl Auditor {
     }
 }
 
-/// Keeps sweeps from deleting objects until it is dropped. If the server stops, the suspension expires.
-pub(crate) struct Suspension {
-    _end: Option<oneshot::Sender<()>>,
-}
-
-impl Suspension {
-    /// Suspends sweeps, if the cluster has an archive. The objects of any state that is taken afterwards stay.
-    pub(crate) async fn begin(service: &Service) -> Result<Self, &'static str> {
-        if !service.backend.state().users.uses_archive() {
-            return Ok(Self { _end: None });
-        }
-        let id = getrandom::u64().map_err(|_| "the system's random number generator failed")?;
-        let calls = service.backend.calls().clone();
-        match calls.call(archive::suspend_sweeps(id, SUSPENSION_MS)).await {
-            Ok(Called::Done) => {}
-            Ok(_) => return Err("too many backups and verifications are running; retry later"),
-            Err(_) => return Err("no leader"),
-        }
-        let (end, ended) = oneshot::channel();
-        tokio::spawn(renew(calls, id, ended));
-        Ok(Self { _end: Some(end) })
-    }
-}
-
-/// A failed renewal is harmless: if a sweep then deletes an object, the reader finds it missing and fails.
-async fn renew(calls: Calls, id: u64, mut ended: oneshot::Receiver<()>) {
-    while timeout(RENEWAL_INTERVAL, &mut ended).await.is_err() {
-        let _ = calls.call(archive::suspend_sweeps(id, SUSPENSION_MS)).await;
-    }
-    let _ = calls.call(archive::suspend_sweeps(id, 0)).await;
-}
-
 /// Limits on the objects that a scan reads ahead. One object may exceed the size limit.
 const SCAN_READS: usize = 32;
 const SCAN_BYTES: u64 = 16 << 20;
-/// How long a suspension lasts without a renewal.
-const SUSPENSION_MS: u64 = 120_000;
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+/// How long a probe waits for the storage. `rollcall status` waits 2 s for its response.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);

@@ -6,6 +6,7 @@
 
 pub(crate) mod adapter;
 pub(super) mod admit;
+pub(crate) mod archive;
 pub(crate) mod caller;
 mod clear;
 mod held;

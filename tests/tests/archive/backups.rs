@@ -154,6 +154,11 @@ mod s3 {
         site.ask(&gateway, "archive verify", 0).await;
         assert_filled(&gateway, 60).await;
 
+        seaweed.process.pause();
+        for command in ["backup hung", "archive verify", "archive discard docs/059"] {
+            let error = site.ask(&gateway, command, 1).await.stderr;
+            assert!(error.contains("the archive is unreachable: no response"), "{error}");
+        }
         seaweed.process.kill();
         site.wait_for_status(&gateway, "cannot read").await;
         let error = site.ask(&gateway, "backup outage", 1).await.stderr;

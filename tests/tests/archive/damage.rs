@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use rollcall_tests::wire::{Client, eventually};
 use serde_json::{Value, json};
 
-use crate::rooms::{Site, commit, document, fill, object_of, read};
+use crate::rooms::{Site, commit, document, files, fill, object_of, read};
 
 #[tokio::test]
 async fn lost_objects_fail_backups_until_their_rooms_are_discarded() {
@@ -57,4 +58,28 @@ async fn an_unmounted_directory_is_an_outage_and_discards_nothing() {
     let status: Value =
         serde_json::from_str(&site.ask(&server, "status --json", 0).await.stdout).unwrap();
     assert_eq!(status["archive"]["servers"][0]["reachable"], false, "{status}");
+}
+
+#[tokio::test]
+async fn the_lost_history_of_members_without_a_room_can_be_discarded() {
+    let site = Site::new();
+    let server = site.serve("data", &[]).await;
+    let mut bob = Client::new(&server).await;
+    bob.register("bob", 1).await;
+    for _ in 0..5 {
+        bob.call("SendMessage", json!({ "username": "bob", "data": "x".repeat(10_500) })).await;
+    }
+    site.wait_for_status(&server, "1 object,").await;
+    eventually("the object is lost", async || {
+        let objects =
+            files(&site.path("data/archive")).into_iter().filter(|it| !it.ends_with("marker"));
+        objects.for_each(|it| fs::remove_file(it).unwrap());
+        let printed =
+            site.execute(&format!("archive verify --server {}", server.url())).await.stdout;
+        if printed.starts_with(r#""": messages object"#) { Ok(()) } else { Err(printed) }
+    })
+    .await;
+    // The trailing space adds an empty argument.
+    site.ask(&server, "archive discard ", 0).await;
+    site.ask(&server, "backup repaired", 0).await;
 }

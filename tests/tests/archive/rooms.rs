@@ -54,7 +54,8 @@ impl Site {
         finished
     }
 
-    async fn execute(&self, line: &str) -> Finished {
+    /// Runs a command, whatever its exit status.
+    pub(crate) async fn execute(&self, line: &str) -> Finished {
         let variables: Vec<_> = self.variables.iter().map(|it| (&*it.0, &*it.1)).collect();
         let arguments: Vec<_> = line.split(' ').collect();
         run_with(&arguments, &variables, self.directory.path()).await

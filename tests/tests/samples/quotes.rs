@@ -2,9 +2,10 @@
 
 use std::{fs, path::Path};
 
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
     "cli",
     "client",
+    "crates/archive",
     "crates/config-files",
     "crates/log-store",
     "crates/replica",

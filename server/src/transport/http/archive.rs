@@ -8,30 +8,26 @@ use futures::future::join_all;
 use hyper::{StatusCode, Uri};
 use rollcall_replica::Users;
 use rollcall_replica::archive::{Archived, Folder};
-use rollcall_replica::command::Called;
 use rollcall_shared::id::RoomName;
 use rollcall_shared::wire::Error;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
 use crate::net::reply::{Reply, json_text, text};
-use crate::service::Service;
-use crate::service::audit::{Auditor, Defect, Suspension, kind_name};
+use crate::service::audit::{Auditor, Defect, kind_name};
+use crate::service::ops::archive::Suspension;
 
 /// `GET /archive`: the totals, and whether this server can read the storage.
 pub(super) async fn status(exchange: Exchange) -> Reply {
     let service = exchange.service();
     let users = service.backend.state().users.clone();
     let (status, auditor) = (users.archive_status(), &Auditor::new(service, &users));
-    let check = async |folder: Folder| {
-        let late = |_| Err(format!("no response within {} ms", PROBE_TIMEOUT.as_millis()));
-        timeout(PROBE_TIMEOUT, auditor.check_marker(folder)).await.unwrap_or_else(late)
-    };
+    let check = |folder: Folder| auditor.probe(folder);
     let old = join_all(status.old_folders.iter().map(|(folder, _)| check(*folder)));
     let (access, old) = tokio::join!(join_all(status.folder.map(check)), old);
     // An unneeded folder without a marker has been deleted.
@@ -66,6 +62,9 @@ pub(super) async fn verify(Operator(operator): Operator, exchange: Exchange) -> 
     tracing::info!(by = operator, "archive verification requested");
     let users = service.backend.state().users.clone();
     let auditor = Auditor::new(service, &users);
+    if let Err(defect) = auditor.check_access(&users).await {
+        return unavailable(&defect.to_string());
+    }
     download::start("application/x-ndjson", move |parts| async move {
         let _suspension = suspension;
         report(&users, &auditor, &parts).await
@@ -118,6 +117,9 @@ pub(super) async fn discard(
     let service = exchange.service();
     let users = service.backend.state().users.clone();
     let auditor = Auditor::new(service, &users);
+    if let Err(defect) = auditor.check_access(&users).await {
+        return Ok(unavailable(&defect.to_string()));
+    }
     let (mut lost, stubs) = (Vec::new(), stubs_of(users, room.clone()).await);
     for stub in &stubs {
         match auditor.read(stub).await {
@@ -132,7 +134,7 @@ pub(super) async fn discard(
         return Ok(text(StatusCode::CONFLICT, message));
     }
     for (stub, _) in &lost {
-        if timeout(DISCARD_TIMEOUT, drop_stub(service, stub)).await != Ok(true) {
+        if !service.discard_stub(stub).await {
             return Ok(unavailable("the discard is not confirmed; run the command again"));
         }
         tracing::warn!(room, object = %stub.id(), by = operator, "archived data discarded");
@@ -151,15 +153,6 @@ async fn stubs_of(users: Users, room: String) -> Vec<Archived> {
     }
 }
 
-async fn drop_stub(service: &Service, stub: &Archived) -> bool {
-    loop {
-        match service.backend.calls().call(stub.discard()).await {
-            Ok(Called::Blocked(_)) => sleep(DISCARD_PAUSE).await,
-            result => return matches!(result, Ok(Called::Done)),
-        }
-    }
-}
-
 fn describe(stub: &Archived, defect: &Defect) -> Value {
     json!({
         "room": stub.room.as_str(),
@@ -173,9 +166,4 @@ fn unavailable(cause: &str) -> Reply {
     text(StatusCode::SERVICE_UNAVAILABLE, format!("{cause}\n"))
 }
 
-/// How long the status waits for the storage. `rollcall status` waits 2 s for the response.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// A discard is repeated after this pause, and for this long, while a partly loaded room is being removed.
-const DISCARD_PAUSE: Duration = Duration::from_millis(10);
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(4);

@@ -5,13 +5,13 @@ use std::pin::pin;
 use futures::StreamExt as _;
 use hyper::StatusCode;
 use rollcall_replica::Users;
-use rollcall_storage::backup::Writer;
 
 use super::download::{self, Aborted, Parts};
 use super::exchange::{Exchange, Operator};
-use crate::backend::Backup;
+use crate::backend::BackupWriter;
 use crate::net::reply::{Reply, text};
-use crate::service::audit::{Auditor, Defect, Scanned, Suspension, kind_name};
+use crate::service::audit::{Auditor, Defect, Scanned, kind_name};
+use crate::service::ops::archive::Suspension;
 
 /// Streams a backup that includes every write acknowledged before the request.
 pub(super) async fn serve(Operator(operator): Operator, exchange: Exchange) -> Reply {
@@ -25,29 +25,26 @@ pub(super) async fn serve(Operator(operator): Operator, exchange: Exchange) -> R
         Ok(suspension) => suspension,
         Err(cause) => return unavailable(cause),
     };
-    let Some(Backup { head, directory }) = service.backend.backup().await else {
+    let Some(backup) = service.backend.backup().await else {
         return unavailable("no leader");
     };
     let Ok(salt) = getrandom::u64() else {
         return unavailable("the system's random number generator failed");
     };
-    let users = directory.users().clone();
+    let users = backup.directory.users().clone();
     let auditor = Auditor::new(service, &users);
     // A server without access refuses at once, so that the command tries the next one.
-    let stub = users.archived().next();
-    if let Some(stub) = stub
-        && let Err(defect @ Defect::Unreachable(_)) = auditor.read(&stub).await
-    {
+    if let Err(defect) = auditor.check_access(&users).await {
         return text(StatusCode::SERVICE_UNAVAILABLE, format!("{defect}\n"));
     }
     download::start("application/octet-stream", move |parts| async move {
         let _suspension = suspension;
-        write(Writer::new(salt, &head, directory), &users, &auditor, &parts).await
+        write(backup.into_writer(salt), &users, &auditor, &parts).await
     })
 }
 
 async fn write(
-    mut writer: Writer,
+    mut writer: BackupWriter,
     users: &Users,
     auditor: &Auditor,
     parts: &Parts,

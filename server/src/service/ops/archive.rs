@@ -1,0 +1,65 @@
+//! An operator's steps in the archive: suspending sweeps, and discarding the stub of a lost object.
+
+use std::time::Duration;
+
+use rollcall_replica::archive::{self, Archived};
+use rollcall_replica::command::Called;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::backend::Calls;
+use crate::service::Service;
+
+impl Service {
+    /// Drops a stub. Returns whether the cluster confirmed that in time.
+    pub(crate) async fn discard_stub(&self, stub: &Archived) -> bool {
+        let attempts = async {
+            loop {
+                match self.backend.calls().call(stub.discard()).await {
+                    Ok(Called::Blocked(_)) => sleep(DISCARD_PAUSE).await,
+                    result => return matches!(result, Ok(Called::Done)),
+                }
+            }
+        };
+        timeout(DISCARD_TIMEOUT, attempts).await == Ok(true)
+    }
+}
+
+/// Keeps sweeps from deleting objects until it is dropped. If the server stops, the suspension expires.
+pub(crate) struct Suspension {
+    _end: Option<oneshot::Sender<()>>,
+}
+
+impl Suspension {
+    /// Suspends sweeps, if the cluster has an archive. The objects of any state that is taken afterwards stay.
+    pub(crate) async fn begin(service: &Service) -> Result<Self, &'static str> {
+        if !service.backend.state().users.uses_archive() {
+            return Ok(Self { _end: None });
+        }
+        let id = getrandom::u64().map_err(|_| "the system's random number generator failed")?;
+        let calls = service.backend.calls().clone();
+        match calls.call(archive::suspend_sweeps(id, SUSPENSION_MS)).await {
+            Ok(Called::Done) => {}
+            Ok(_) => return Err("too many backups and verifications are running; retry later"),
+            Err(_) => return Err("no leader"),
+        }
+        let (end, ended) = oneshot::channel();
+        tokio::spawn(renew(calls, id, ended));
+        Ok(Self { _end: Some(end) })
+    }
+}
+
+/// A failed renewal is harmless: if a sweep then deletes an object, the reader finds it missing and fails.
+async fn renew(calls: Calls, id: u64, mut ended: oneshot::Receiver<()>) {
+    while timeout(RENEWAL_INTERVAL, &mut ended).await.is_err() {
+        let _ = calls.call(archive::suspend_sweeps(id, SUSPENSION_MS)).await;
+    }
+    let _ = calls.call(archive::suspend_sweeps(id, 0)).await;
+}
+
+/// A discard is repeated after this pause, and for this long, while a partly loaded room is being removed.
+const DISCARD_PAUSE: Duration = Duration::from_millis(10);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a suspension lasts without a renewal.
+const SUSPENSION_MS: u64 = 120_000;
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
