@@ -279,7 +279,7 @@ fn millis(
 /// The highest configurable memory limit for the message history or state of rooms, in bytes.
 pub(super) const MAX_BUDGET_BYTES: u64 = 4 << 30;
 /// The highest configurable retention time for messages or room state, in seconds.
-pub(super) const MAX_AGE_S: u64 = 365 * 24 * 60 * 60;
+pub(super) const MAX_AGE_S: u64 = 10 * 365 * 24 * 60 * 60;
 /// The allowed values of a rate limit setting, per second.
 const RATE: RangeInclusive<u64> = 1..=1_000_000;
 /// The allowed values of a rate limit setting in bytes per second.
