@@ -74,3 +74,71 @@ pub fn injecting(calls: &str, wrong: &str) -> Vec<String> {
         .map(ToOwned::to_owned)
         .collect()
 }
+
+/// A completed system call in the `strace` output.
+#[derive(Clone, Debug)]
+pub struct Call {
+    pub name: String,
+    pub text: String,
+    pub begun: Moment,
+    pub done: Moment,
+}
+
+/// The position of an event in the `strace` output: its line number and Unix time in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    pub line: usize,
+    pub us: u64,
+}
+
+/// Parses the output of [`recording`]. A call interleaved with another thread's takes two lines.
+pub fn parse(record: &str) -> Vec<Call> {
+    let mut calls = Vec::new();
+    let mut open: Vec<(&str, Call)> = Vec::new();
+    for (line, text) in record.lines().enumerate() {
+        let Some((thread, rest)) = text.split_once(' ') else { continue };
+        let Some((time, what)) = rest.trim_start().split_once(' ') else { continue };
+        let us = time.replace('.', "").parse().expect("seconds and microseconds");
+        let now = Moment { line, us };
+        if let Some((_, rest)) = what.split_once(" resumed>") {
+            let begun = open.iter().position(|(other, _)| *other == thread);
+            let Some(begun) = begun else { continue };
+            let (_, mut call) = open.swap_remove(begun);
+            call.text += rest;
+            call.done = now;
+            calls.push(call.timed());
+            continue;
+        }
+        let Some((name, _)) = what.split_once('(') else { continue };
+        let (name, begun, done) = (name.to_owned(), now, now);
+        match what.strip_suffix(" <unfinished ...>") {
+            Some(what) => open.push((thread, Call { name, text: what.to_owned(), begun, done })),
+            None => calls.push(Call { name, text: what.to_owned(), begun, done }.timed()),
+        }
+    }
+    calls.sort_by_key(|call| call.begun.line);
+    calls
+}
+
+impl Call {
+    /// The path of the file descriptor in the system call's first argument.
+    pub fn file(&self) -> &str {
+        self.text.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |it| it.0)
+    }
+
+    /// Removes the duration that `strace` appends to a system call, and uses it to compute the call's end time. The
+    /// end time is never earlier than the timestamp of the call's last line.
+    fn timed(mut self) -> Self {
+        if let Some((text, took)) = self.text.rsplit_once(" <")
+            && let Some(took) = took.strip_suffix('>')
+            // `strace` ends a system call that the kill interrupted with `<unavailable>` or the like.
+            && let Ok(took) = took.replace('.', "").parse::<u64>()
+        {
+            self.done.us = self.done.us.max(self.begun.us + took);
+            self.text.truncate(text.len());
+            let end = self.text.trim_end_matches(" (DELAYED)").len();
+            self.text.truncate(end);
+        }
+        self
+    }
+}

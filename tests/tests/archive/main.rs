@@ -1,7 +1,11 @@
-//! The archive with real processes: its storage, its settings and the operator's commands.
+//! The archive with real processes: its storage, its settings, requests, faults and the operator's commands.
 
 mod backups;
 mod damage;
+mod faults;
+mod load;
+mod power_loss;
+mod releases;
 mod requests;
 mod rooms;
 mod settings;

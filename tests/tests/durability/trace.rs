@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, fs, path::Path, time::Instant};
 use rollcall_tests::{
     cluster::Cluster,
     server::{Server, new_directory},
-    strace::recording,
+    strace::{Call, Moment, parse, recording},
     unix_us,
     wire::Client,
 };
@@ -34,7 +34,7 @@ async fn single_server_responds_only_after_syncing_the_write() {
     }
     server.kill9();
     let calls = read(&record);
-    let replies: Vec<_> = calls.iter().filter(|call| call.is_reply_to(port)).collect();
+    let replies: Vec<_> = calls.iter().filter(|call| is_reply_to(call, port)).collect();
     assert_eq!(replies.len(), writes, "each reply is sent by itself:\n{}", format_calls(&calls));
     check_sync_order(&calls, &replies)
         .unwrap_or_else(|fault| panic!("{fault}:\n{}", format_calls(&calls)));
@@ -114,22 +114,6 @@ async fn write(client: &mut Client, name: &str, number: usize) {
     }
 }
 
-/// A completed system call in the `strace` output.
-#[derive(Clone, Debug)]
-struct Call {
-    name: String,
-    text: String,
-    begun: Moment,
-    done: Moment,
-}
-
-/// The position of an event in the `strace` output: its line number and Unix time in microseconds.
-#[derive(Clone, Copy, Debug)]
-struct Moment {
-    line: usize,
-    us: u64,
-}
-
 /// A group of journal records that was written and synced.
 #[derive(Clone, Copy, Debug)]
 struct Synced {
@@ -139,83 +123,28 @@ struct Synced {
     done: Moment,
 }
 
-impl Call {
-    /// The path of the file descriptor in the system call's first argument.
-    fn file(&self) -> &str {
-        self.text.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |it| it.0)
-    }
-
-    /// Whether the system call writes journal records, as opposed to an empty frame that only marks earlier ones as
-    /// durable.
-    fn writes_records(&self) -> bool {
-        let count = self.text.rsplit_once(" = ").and_then(|(_, count)| count.trim().parse().ok());
-        let more_than_a_mark = count.is_some_and(|count: usize| count > EMPTY_FRAME);
-        self.name == "pwrite64" && self.file().contains("/journal-") && more_than_a_mark
-    }
-
-    /// Whether the system call sends a write's response to the client on this port.
-    fn is_reply_to(&self, port: u16) -> bool {
-        let to_client = self.text.contains(&format!("->127.0.0.1:{port}]>"));
-        let outcome = ["Connected", "SequenceNumber", "Committed"];
-        to_client
-            && outcome.iter().any(|kind| self.text.contains(&format!("\\\"type\\\":\\\"{kind}")))
-    }
+/// Whether the system call writes journal records, as opposed to an empty frame that only marks earlier ones as
+/// durable.
+fn writes_records(call: &Call) -> bool {
+    let count = call.text.rsplit_once(" = ").and_then(|(_, count)| count.trim().parse().ok());
+    let more_than_a_mark = count.is_some_and(|count: usize| count > EMPTY_FRAME);
+    call.name == "pwrite64" && call.file().contains("/journal-") && more_than_a_mark
 }
 
-/// Parses an `strace` output file. A call interleaved with another thread's takes two lines.
+/// Whether the system call sends a write's response to the client on this port.
+fn is_reply_to(call: &Call, port: u16) -> bool {
+    let to_client = call.text.contains(&format!("->127.0.0.1:{port}]>"));
+    let outcome = ["Connected", "SequenceNumber", "Committed"];
+    to_client && outcome.iter().any(|kind| call.text.contains(&format!("\\\"type\\\":\\\"{kind}")))
+}
+
 fn read(record: &Path) -> Vec<Call> {
     parse(&fs::read_to_string(record).expect("strace wrote a trace"))
 }
 
-fn parse(record: &str) -> Vec<Call> {
-    let mut calls = Vec::new();
-    let mut open: Vec<(&str, Call)> = Vec::new();
-    for (line, text) in record.lines().enumerate() {
-        let Some((thread, rest)) = text.split_once(' ') else { continue };
-        let Some((time, what)) = rest.trim_start().split_once(' ') else { continue };
-        let us = time.replace('.', "").parse().expect("seconds and microseconds");
-        let now = Moment { line, us };
-        if let Some((_, rest)) = what.split_once(" resumed>") {
-            let begun = open.iter().position(|(other, _)| *other == thread);
-            let Some(begun) = begun else { continue };
-            let (_, mut call) = open.swap_remove(begun);
-            call.text += rest;
-            call.done = now;
-            calls.push(call.timed());
-            continue;
-        }
-        let Some((name, _)) = what.split_once('(') else { continue };
-        let (name, begun, done) = (name.to_owned(), now, now);
-        match what.strip_suffix(" <unfinished ...>") {
-            Some(what) => open.push((thread, Call { name, text: what.to_owned(), begun, done })),
-            None => calls.push(Call { name, text: what.to_owned(), begun, done }.timed()),
-        }
-    }
-    calls.sort_by_key(|call| call.begun.line);
-    calls
-}
-
-impl Call {
-    /// Removes the duration that `strace` appends to a system call, and uses it to compute the call's end time. The
-    /// end time is never earlier than the timestamp of the call's last line.
-    fn timed(mut self) -> Self {
-        if let Some((text, took)) = self.text.rsplit_once(" <")
-            && let Some(took) = took.strip_suffix('>')
-            // `strace` ends a system call that the kill interrupted with `<unavailable>` or the like.
-            && let Ok(took) = took.replace('.', "").parse::<u64>()
-        {
-            self.done.us = self.done.us.max(self.begun.us + took);
-            self.text.truncate(text.len());
-            let end = self.text.trim_end_matches(" (DELAYED)").len();
-            self.text.truncate(end);
-        }
-        self
-    }
-}
-
 /// Pairs each group of journal records with the disk sync that made it durable.
 fn synced(calls: &[Call]) -> Vec<Synced> {
-    let writes = calls.iter().filter(|call| call.writes_records());
+    let writes = calls.iter().filter(|call| writes_records(call));
     let sync_of = |write: &Call| {
         let is_one = |call: &&Call| call.name == "fdatasync" && call.file() == write.file();
         let after = |call: &&Call| call.begun.line > write.done.line && call.text.ends_with(" = 0");
@@ -249,7 +178,7 @@ fn assert_rename_is_synced(calls: &[Call]) {
         .find(|call| call.name.starts_with("rename") && call.text.contains("/journal-0000000001"));
     let named =
         named.unwrap_or_else(|| panic!("the journal gets no name:\n{}", format_calls(calls)));
-    let first = calls.iter().find(|call| call.writes_records()).expect("the journal was written");
+    let first = calls.iter().find(|call| writes_records(call)).expect("the journal was written");
     let between =
         |call: &&Call| call.begun.line > named.done.line && call.done.line < first.begun.line;
     let syncs = calls.iter().filter(between).filter(|call| call.name == "fsync");
@@ -290,7 +219,7 @@ fn trace_checker_detects_a_response_before_its_sync() {
 ";
     let check = |record: &str| {
         let calls = parse(record);
-        let replies: Vec<_> = calls.iter().filter(|call| call.is_reply_to(5)).collect();
+        let replies: Vec<_> = calls.iter().filter(|call| is_reply_to(call, 5)).collect();
         assert_eq!(replies.len(), 1, "{}", format_calls(&calls));
         check_sync_order(&calls, &replies)
     };

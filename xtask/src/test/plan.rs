@@ -257,7 +257,7 @@ fn integration(name: &str) -> Step {
         "gateways" | "log" => (Storage, &["etcd", "postgresql", "pgbouncer", "nats"]),
         "prometheus" => (Storage, &["etcd", "prometheus", "strace"]),
         "pods" => (Storage, &["namespaces", "postgresql", "nats"]),
-        "archive" => (Storage, &["etcd", "seaweedfs"]),
+        "archive" => (Storage, &["etcd", "seaweedfs", "strace", "javascript", "npm"]),
         "durability" => (Storage, &["strace"]),
         _ => (Quick, &[]),
     };
