@@ -151,6 +151,7 @@ export class Room {
       usage && `${plural(usage.messages, "message")} retained, ${size(usage.message_bytes)}`,
       usage?.last_message_ms && `last message ${exact(usage.last_message_ms)}`,
       state && `state ${size(state.bytes)} of ${size(state.limit_bytes)}`,
+      usage?.archived_bytes && `${size(usage.archived_bytes)} archived`,
       usage && `rule ${ruleOf(usage)}`,
     ].filter(Boolean).join(" · "));
   }

@@ -24,6 +24,7 @@ const FIGURES = {
   messages: ({ usage }) => usage?.messages,
   message_bytes: ({ usage }) => usage?.message_bytes,
   state_bytes: ({ stateBytes }) => stateBytes,
+  archived_bytes: ({ usage }) => usage?.archived_bytes,
 };
 
 export class Rooms {
@@ -127,6 +128,7 @@ export class Rooms {
     const listing = this.#listing && this.#prefix.startsWith(this.#listing.prefix) ? this.#listing : null;
     part("rooms").toggleAttribute("data-usage", this.#listing?.usage !== null);
     part("rooms").toggleAttribute("data-stored", this.#index.largest !== null);
+    part("rooms").toggleAttribute("data-archived", rows.some(({ usage }) => usage?.archived_bytes));
     part("rooms-empty").hidden = !listing?.usage || rows.length > 0 || this.#prefix !== "";
     setText(part("rooms-count"), listing === null ? "" : `${count(rows.length)}${listing.more ? "+" : ""}`);
     setText(part("rooms-note"), listing === null ? "Loading rooms…" : [
@@ -145,7 +147,7 @@ export class Rooms {
   #line(room) {
     return el("tr", { onclick: () => this.#route.go("rooms", room) },
       el("td", {}, el("button", { type: "button", title: room }, el("i", { class: "dot", "aria-hidden": "true" }), userText(room))),
-      ...["figure", "figure usage", "figure usage", "figure usage", "figure stored", "rule usage"].map((name) => el("td", { class: name })));
+      ...["figure", "figure usage", "figure usage", "figure usage", "figure stored", "figure archived", "rule usage"].map((name) => el("td", { class: name })));
   }
 
   #drawLargest() {
@@ -175,6 +177,7 @@ function fill(line, { members, usage, stateBytes }) {
     [usage && count(usage.messages)],
     [usage && size(usage.message_bytes), "retained"],
     [stateBytes && size(stateBytes), "state"],
+    [usage?.archived_bytes && size(usage.archived_bytes), "archived"],
     [usage && ruleOf(usage)],
   ];
   cells.forEach(([text, unit], column) => {

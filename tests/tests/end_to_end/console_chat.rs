@@ -66,8 +66,10 @@ async fn room_list_shows_activity_bytes_rules_and_the_largest_state() {
     let page = &Console::open_at("room-list", &server, &fragment).await.page;
     let rooms = texts("#room-list button");
     page.wait_equal("the fullest first", &rooms, "lobby|<b>doc|orders/eu").await;
-    let orders = texts("#room-list tr:last-child td:nth-child(n+4):not(.stored)");
+    let orders = texts("#room-list tr:last-child td:nth-child(n+4):not(.stored, .archived)");
     page.wait_equal("messages, bytes and rule", &orders, "1|12 KiB|\"orders/\"").await;
+    let is_hidden = "return !document.querySelector('th.archived').checkVisibility()";
+    page.wait_true("no column without archived rooms", is_hidden).await;
     let activity = "return /^(now|.* ago)$/.test(document.querySelector('#room-list tr:last-child').cells[2].innerText)";
     page.wait_true("the last message", activity).await;
     page.wait_equal("the largest state", &texts("#largest button"), "<b>doc|orders/eu").await;
@@ -83,6 +85,30 @@ async fn room_list_shows_activity_bytes_rules_and_the_largest_state() {
         .await;
     page.back().await;
     page.wait_true("the list", "return document.getElementById('rooms').checkVisibility()").await;
+    page.assert_no_console_errors().await;
+}
+
+#[tokio::test]
+async fn room_list_shows_which_rooms_are_archived() {
+    let rules = "[[rooms]]\nprefix = 'docs/'\narchive_bytes = 1048576\nstate_bytes = 32768\nroom_state_bytes = 32768\n";
+    let server = Server::with_auth(rules, &[], LONG_TIMEOUT_FLAGS);
+    let mut client = Client::new(&server).await;
+    let set = |room, bytes| json!({ "changes": [{ "room": room, "key": "k", "set": "x".repeat(bytes) }] });
+    client.call("Commit", set("docs/old", 12_000)).await;
+    // A room with members is archived last.
+    client.register("docs/new/ann", 1).await;
+    client.call("Commit", set("docs/new", 16_000)).await;
+    let page = &Console::open_at("room-archived", &server, "").await.page;
+    let rows = texts("#room-list button, #room-list .archived");
+    page.wait_equal("the archived sizes", &rows, "docs/new|–|docs/old|12 KiB").await;
+    page.click("[data-by=archived_bytes]").await;
+    page.wait_equal("the archived room first", &rows, "docs/old|12 KiB|docs/new|–").await;
+
+    page.click("#room-list button").await;
+    page.wait_equal("the archived state", &texts("#entries strong"), "k").await;
+    let facts =
+        "return document.getElementById('room-facts').textContent.includes('12 KiB archived')";
+    page.wait_true("the open room's archived size", facts).await;
     page.assert_no_console_errors().await;
 }
 
