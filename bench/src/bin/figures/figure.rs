@@ -7,7 +7,7 @@ use futures::{FutureExt as _, future::LocalBoxFuture};
 use rustix::process::Signal;
 
 use crate::{
-    attacks, burst, capacity, disk, herd, history, messages, node,
+    archive, attacks, burst, capacity, disk, herd, history, messages, node,
     outage::{self, Outage, Role},
     revocations, scale, sessions, state, store, webhooks, writes,
 };
@@ -181,6 +181,12 @@ pub(crate) const FIGURES: &[Figure] = &[
     history::RESUME,
     state::COST,
     state::MEMORY,
+    archive::MEMORY,
+    archive::ROOM_MEMORY,
+    archive::OPEN,
+    archive::chat::BESIDE,
+    archive::MILLION,
+    archive::chat::UNUSED,
     Figure {
         name: "writes-among-many",
         description: "Users join and leave an in-memory server that has 5,000 or 1,000,000 other users, on 64 \

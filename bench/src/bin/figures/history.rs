@@ -76,8 +76,9 @@ async fn memory() -> Vec<f64> {
     let measure = async |binary: &Path| {
         let servers =
             ["MESSAGE_BYTES=1073741824", "MESSAGE_BYTES=1024"].map(|it| start(binary, &[it]));
-        let (messages, bytes) =
-            bytes_per_write(&servers, |_, link, numbers| publish(link, numbers, scaled(1_000)));
+        let (messages, bytes) = bytes_per_write(servers.each_ref(), |_, link, numbers| {
+            publish(link, numbers, scaled(1_000))
+        });
         let counted = metric(&servers[0], "rollcall_messages_bytes").await / messages;
         (bytes - DATA_BYTES as f64, bytes / counted)
     };

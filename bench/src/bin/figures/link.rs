@@ -52,6 +52,36 @@ impl Link {
         }
     }
 
+    /// Like [`Self::call_all`], in batches of `batch`, and repeats the requests that get `overloaded`.
+    pub(crate) fn call_with_retries(
+        &mut self,
+        kind: &str,
+        mut payloads: impl Iterator<Item = String>,
+        response: &str,
+        batch: usize,
+    ) {
+        let mut waiting: Vec<String> = Vec::new();
+        loop {
+            waiting.extend(payloads.by_ref().take(batch - waiting.len()));
+            if waiting.is_empty() {
+                return;
+            }
+            let (first, mut refused) = (self.last_id + 1, Vec::new());
+            for _ in 0..self.send(kind, &waiting) {
+                self.read_frame();
+                if !self.is(response) {
+                    let error: Value =
+                        serde_json::from_slice(&self.frame).expect("a message is JSON");
+                    assert_eq!(error["payload"]["code"], "overloaded", "{error}");
+                    refused.push(
+                        (error["id"].as_u64().expect("a response has an id") - first) as usize,
+                    );
+                }
+            }
+            waiting = refused.into_iter().map(|at| std::mem::take(&mut waiting[at])).collect();
+        }
+    }
+
     /// Sends a request for each payload, in one write, and returns their number.
     pub(crate) fn send(
         &mut self,
@@ -89,6 +119,12 @@ impl Link {
 
     /// Receives the next message, and returns whether it has the type `kind`. Panics on an error response.
     pub(crate) fn receive(&mut self, kind: &str) -> bool {
+        self.read_frame();
+        assert!(!self.is("Error"), "received {}", String::from_utf8_lossy(&self.frame));
+        self.is(kind)
+    }
+
+    fn read_frame(&mut self) {
         let [opcode, length] = self.read();
         let length = match length {
             126 => u16::from_be_bytes(self.read()).into(),
@@ -98,16 +134,12 @@ impl Link {
         self.frame.resize(length, 0);
         self.stream.read_exact(&mut self.frame).expect("the server responds");
         self.received_bytes += length;
-        let is = |kind: &str| {
-            let rest = self.frame.get(br#"{"type":""#.len()..).unwrap_or_default();
-            rest.starts_with(kind.as_bytes()) && rest.get(kind.len()) == Some(&b'"')
-        };
-        assert!(
-            opcode == TEXT && !is("Error"),
-            "received {}",
-            String::from_utf8_lossy(&self.frame)
-        );
-        is(kind)
+        assert_eq!(opcode, TEXT, "received {}", String::from_utf8_lossy(&self.frame));
+    }
+
+    fn is(&self, kind: &str) -> bool {
+        let rest = self.frame.get(br#"{"type":""#.len()..).unwrap_or_default();
+        rest.starts_with(kind.as_bytes()) && rest.get(kind.len()) == Some(&b'"')
     }
 
     /// The payload of the last received message.

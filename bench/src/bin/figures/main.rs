@@ -3,6 +3,7 @@
 //! This module parses the command line and runs the benchmarks listed in [`figure`]. A missed target is reported
 //! but is not a failure, because the machine may be slow.
 
+mod archive;
 mod attacks;
 mod bench;
 mod burst;

@@ -157,7 +157,7 @@ fn answers(link: &mut Link) -> f64 {
 
 async fn memory() -> Vec<f64> {
     let servers = [(); 2].map(|()| start(&binary(), &[]));
-    let (entries, bytes) = bytes_per_write(&servers, |at, link, numbers| match at {
+    let (entries, bytes) = bytes_per_write(servers.each_ref(), |at, link, numbers| match at {
         0 => set(link, "room", numbers, scaled(1_000)),
         _ => set(link, "room", numbers.map(|_| 0), 1),
     });

@@ -1,5 +1,5 @@
 //! Servers without rate limits, and comparisons of their CPU time and memory, for the benchmarks whose names start with
-//! `rooms-`.
+//! `rooms-` or `archive-`.
 
 use std::{ops::Range, path::Path};
 
@@ -80,10 +80,10 @@ pub(crate) fn data() -> String {
 ///
 /// The replicated log and the history of changes share the data of recent writes, so a warm-up fills them first.
 pub(crate) fn bytes_per_write(
-    servers: &[Server; 2],
+    servers: [&Server; 2],
     write: impl Fn(usize, &mut Link, Range<u64>),
 ) -> (f64, f64) {
-    let (mut links, step) = (servers.each_ref().map(Link::open), scaled(1_000));
+    let (mut links, step) = (servers.map(Link::open), scaled(1_000));
     let mut difference_after = |steps: Range<u64>| {
         for first in steps.map(|it| it * step) {
             links
@@ -91,8 +91,7 @@ pub(crate) fn bytes_per_write(
                 .enumerate()
                 .for_each(|(at, link)| write(at, link, first..first + step));
         }
-        let [full, empty] =
-            servers.each_ref().map(|it| memory_kib(&[it.pid()]).expect("the servers run"));
+        let [full, empty] = servers.map(|it| memory_kib(&[it.pid()]).expect("the servers run"));
         (full - empty) * 1024.0
     };
     let (before, after) = (difference_after(0..70), difference_after(70..200));
