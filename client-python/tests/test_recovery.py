@@ -20,6 +20,23 @@ def alone():
     return play, link
 
 
+class Archive(unittest.TestCase):
+    def test_a_call_that_waits_for_the_archive_ends_as_overloaded(self):
+        refusal = {"code": "overloaded", "message": "archive down", "retry": True, "retry_after_ms": 100}
+        for kind in ("GetSequenceNumber", "Subscribe"):
+            for held_s in (0.15, 0.25, 0.35, 0.45):
+                play, link = alone()
+                is_feed = kind == "Subscribe"
+                call = play.session.subscribe(play.now, {"all": True})[0] if is_feed else play.call(kind, {})
+                play.settle()
+                while call not in play.done:
+                    is_asked = play.asked(link, kind)
+                    play.wait(held_s if is_asked else 0.01)
+                    if is_asked:
+                        play.answer(link, kind, "Error", refusal)
+                self.assertEqual(code(play.done[call]), "overloaded")
+
+
 class Sleep(unittest.TestCase):
     def test_a_message_waits_for_a_pong_from_after_the_sleep(self):
         play, home, _ = connected()

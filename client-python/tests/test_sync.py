@@ -109,6 +109,23 @@ class Sync(unittest.TestCase):
             self.assertEqual((tried[:3], error.code, "applied" in error.message), ([1, 2, 0], code, was_sent))
             self.assertLessEqual(now, 10)
 
+    def test_an_outage_of_the_archive_is_waited_out_on_one_server_and_named(self):
+        body = json.dumps(refusal(503, "overloaded", message="the archive is down", retry_after_ms=100)[1]).encode()
+        for timeout_s in (1, 4, 10, 10.1, 10.2):
+            attempts, now = Attempts(Call("POST", "/"), 3, 1, 0, timeout_s, Random(0)), 0
+            while not attempts.is_over(now):
+                now = max(now, attempts.ready_at)
+                held_s = max(int(attempts.preference(now).removeprefix("wait=")), 0.15)
+                self.assertLess(held_s, attempts.response_limit(now))
+                now += held_s
+                attempts.handle_response(now, "server", 503, body)
+            self.assertEqual((attempts.server, attempts.final_error().code), (1, "overloaded"))
+
+    def test_a_lost_object_fails_at_once(self):
+        client = self.serve(refusal(500, "internal", message="run `rollcall archive verify`"))
+        self.assertEqual(self.error(client.publish, 1, room="r").code, "internal")
+        self.assertIn("wait=", self.server.requests[0].headers["Prefer"])
+
     def test_threads_share_one_token_until_it_is_refused(self):
         requests = []
         client = self.serve(get_token=lambda refresh: requests.append(refresh) or f"t{len(requests)}")

@@ -24,6 +24,8 @@ export class Attempts {
   #patienceMs;
   #failures = 0;
   #mayBeApplied = false;
+  /** The last error of a server's archive, as a suffix for the message of a timeout. */
+  #cause = "";
   /** @type {Set<number>} */
   #misdirected = new Set();
   #error = failure("unreachable", "no server could be reached");
@@ -53,6 +55,14 @@ export class Attempts {
   }
 
   /**
+   * The `Prefer` header, which makes a server that waits for its archive respond before the attempt ends.
+   * @param {number} now
+   */
+  preference(now) {
+    return `wait=${Math.min(Math.floor(this.timeLimit(now) / 2000), 60)}`;
+  }
+
+  /**
    * Takes an attempt that got no response from Rollcall.
    * @param {number} now
    * @param {string} why
@@ -62,7 +72,7 @@ export class Attempts {
     this.#mayBeApplied ||= kind !== "unsent" && this.#call.method !== "GET";
     if (kind === "timeout") this.#patienceMs *= 2;
     if (kind === "lost" && this.#call.isAtMostOnce) this.#error = failure("outcome_unknown", why);
-    else if (kind !== "unsent") this.#error = failure("timeout", `no response within ${this.#timeoutMs} ms: ${why}`);
+    else if (kind !== "unsent") this.#error = failure("timeout", `no response within ${this.#timeoutMs} ms: ${why}${this.#cause}`);
     else if (this.#error.code === "unreachable") this.#error = failure("unreachable", `no server could be reached: ${why}`);
     this.#nextServer(now);
   }
@@ -84,10 +94,13 @@ export class Attempts {
       throw failure("unknown_type", `${server} has no route ${this.#call.method} ${this.#call.path.split("?")[0]}; check the URL, and upgrade all servers`);
     }
     this.#error = Object.assign(failure(code, message), field && { field }, retry_after_ms && { retry_after_ms });
+    // A lost object: nothing was applied, and every server would say the same.
+    if (code === "internal" && message.includes("rollcall archive verify")) throw this.#error;
     this.#mayBeApplied ||= UNCERTAIN_CODES.includes(code) && this.#call.method !== "GET";
     if (this.#mayBeApplied && code === this.#call.doneCode) return {};
     // Moving to another server would evade the limit.
     if (code === "rate_limited") this.readyAt = now + Math.max(retry_after_ms ?? 0, SHORTEST_DELAY_MS);
+    else if (code === "overloaded" && message.includes("archive")) this.#waitForArchive(now, message, retry_after_ms ?? 0);
     else if (retry || status === 408 || status >= 500) this.#nextServer(now);
     else throw this.#error;
     return undefined;
@@ -104,10 +117,23 @@ export class Attempts {
    */
   finalError(refusal) {
     if (!this.#mayBeApplied) return refusal ?? this.#error;
-    if (!refusal) return failure(this.#error.code === "timeout" ? "timeout" : "outcome_unknown", `${this.#error.message}; the request may have been applied`);
+    const subject = this.#error.code === "overloaded" ? "an earlier attempt" : "the request";
+    if (!refusal) return failure(this.#error.code === "timeout" ? "timeout" : "outcome_unknown", `${this.#error.message}; ${subject} may have been applied`);
     // Each attempt is checked against the room's `data_bytes`, which may have been lowered.
     const isOfRule = refusal.code === "too_large" && /\b(?:set|data)$/.test(refusal.field ?? "");
     return CONTENT_CODES.includes(refusal.code) && !isOfRule ? refusal : failure("outcome_unknown", `${refusal.message}; an earlier attempt may have been applied`);
+  }
+
+  /**
+   * The retry joins this server's fetch. One that is unanswered at the deadline would hide the cause.
+   * @param {number} now
+   * @param {string} message
+   * @param {number} afterMs
+   */
+  #waitForArchive(now, message, afterMs) {
+    this.#cause = `; a server last reported: ${message.split(";")[0]}`;
+    this.readyAt = now + Math.max(afterMs, SHORTEST_DELAY_MS);
+    if (this.deadline - this.readyAt < 2 * SHORTEST_WAIT_MS) this.readyAt = this.deadline;
   }
 
   /**
@@ -148,6 +174,8 @@ function readObject(text) {
 
 /** The first attempt gets this long, or a quarter of the timeout. Each attempt that times out doubles it. */
 const FIRST_ATTEMPT_MS = 2000;
+/** How long a server waits for its archive even with `Prefer: wait=0`. */
+const SHORTEST_WAIT_MS = 150;
 const SHORTEST_DELAY_MS = 100;
 const LONGEST_DELAY_MS = 5000;
 /** Every result has one of these. Another program's `200 {}` must not count as a success. */

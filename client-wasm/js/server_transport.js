@@ -69,7 +69,7 @@ export class Transport {
   async #attempt({ method, path, body, key }, token, attempts) {
     const server = this.#servers[attempts.server];
     /** @type {Record<string, string>} */
-    const headers = {};
+    const headers = { Prefer: attempts.preference(performance.now()) };
     if (body !== undefined) headers["Content-Type"] = "application/json";
     if (key !== undefined) headers["Idempotency-Key"] = key;
     if (token !== undefined) headers.Authorization = `Bearer ${token}`;

@@ -21,6 +21,7 @@ mod link;
 mod links;
 mod liveness;
 mod login;
+mod overload;
 mod partial;
 mod primary;
 mod probes;

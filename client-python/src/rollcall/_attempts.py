@@ -13,7 +13,11 @@ from ._wire import read_error, unsupported
 
 FIRST_ATTEMPT_S = 2.0
 """The first attempt gets this long, or a quarter of the timeout. Each attempt that times out doubles it."""
+SHORTEST_WAIT_S = 0.15
+"""How long a server waits for its archive even with `Prefer: wait=0`."""
 UNCERTAIN_CODES = ("outcome_unknown", "internal")
+DOUBTFUL_CODES = ("unauthenticated", "forbidden", "unreachable", "unknown_type", "not_found", "internal")
+"""The errors that a repetition of an applied request may get."""
 
 
 @dataclass(frozen=True)
@@ -49,6 +53,7 @@ class Attempts:
         self._random = random
         self._patience_s = min(FIRST_ATTEMPT_S, timeout_s / 4)
         self._failures = 0
+        self._archive_error: RollcallError | None = None
         self._misdirected: set[int] = set()
         self._error = RollcallError("unreachable", "no server could be reached")
 
@@ -60,6 +65,10 @@ class Attempts:
         """Like `time_limit`, once connected. A request that cannot be repeated gains nothing by giving up early."""
         return self.time_limit(now) if self._call.is_repeatable else max(self.deadline - now, 0.001)
 
+    def preference(self, now: float) -> str:
+        """The `Prefer` header, which makes a server that waits for its archive respond before the attempt ends."""
+        return f"wait={min(int(self.response_limit(now) / 2), 60)}"
+
     def handle_failure(self, now: float, why: str, was_sent: bool, is_timeout: bool = False) -> None:
         """Takes an attempt that got no response from Rollcall."""
         self.may_be_applied |= was_sent and self._call.method != "GET"
@@ -67,7 +76,7 @@ class Attempts:
         if was_sent and not (is_timeout or self._call.is_repeatable):
             self._error = RollcallError("outcome_unknown", why)
         elif was_sent:
-            self._error = RollcallError("timeout", f"no response within {self._timeout_s:g} s: {why}")
+            self._error = RollcallError("timeout", f"no response within {self._timeout_s:g} s: {why}{self._cause()}")
         elif self._error.code == "unreachable":
             self._error = RollcallError("unreachable", f"no server could be reached: {why}")
         self._next_server(now)
@@ -84,11 +93,15 @@ class Attempts:
             self._handle_foreign(now, server, status)
             return None
         self._error = error = read_error(payload)
+        if error.code == "internal" and "rollcall archive verify" in error.message:
+            raise error  # A lost object: nothing was applied, and every server would say the same.
         self.may_be_applied |= error.code in UNCERTAIN_CODES and self._call.method != "GET"
         if self.may_be_applied and error.code == self._call.done_code and not lacks_route:
             return {}
         if error.code == "rate_limited":  # Moving to another server would evade the limit.
             self.ready_at = now + max(payload.get("retry_after_ms", 0) / 1000, delay_s(0, self._random))
+        elif error.code == "overloaded" and "archive" in error.message:
+            self._wait_for_archive(now, error, payload.get("retry_after_ms", 0) / 1000)
         elif payload["retry"] or status == 408 or status >= 500:
             self._next_server(now)
         else:
@@ -104,12 +117,24 @@ class Attempts:
             return error or self._error
         if error is None:
             code = "timeout" if self._error.code == "timeout" else "outcome_unknown"
-            return RollcallError(code, f"{self._error.message}; the request may have been applied")
+            subject = "an earlier attempt" if self._error.code == "overloaded" else "the request"
+            return RollcallError(code, f"{self._error.message}; {subject} may have been applied")
         # Each attempt is checked against the room's `data_bytes`, which may have been lowered.
         is_of_rule = error.code == "too_large" and (error.field or "").rpartition(".")[2] in ("set", "data")
-        if is_of_rule or error.code in ("unauthenticated", "forbidden", "unreachable", "unknown_type", "not_found"):
+        if is_of_rule or error.code in DOUBTFUL_CODES:
             return RollcallError("outcome_unknown", f"{error}; an earlier attempt may have been applied")
         return error
+
+    def _wait_for_archive(self, now: float, error: RollcallError, after_s: float) -> None:
+        """The retry joins this server's fetch. One that is unanswered at the deadline would hide the cause."""
+        self._archive_error = error
+        self.ready_at = now + max(after_s, delay_s(0, self._random))
+        if self.deadline - self.ready_at < 2 * SHORTEST_WAIT_S:
+            self.ready_at = self.deadline
+
+    def _cause(self) -> str:
+        error = self._archive_error
+        return "" if error is None else f"; a server last reported: {error.message.partition(';')[0]}"
 
     def _handle_foreign(self, now: float, server: str, status: int) -> None:
         """Takes a response of a proxy, another program, or a release without this route."""

@@ -23,6 +23,10 @@ LARGEST_PAYLOAD = 255 * 1024
 """In bytes. Servers close the connection on a message above 256 KiB."""
 FOLLOW_COMMITS = ("DeleteMessage", "EndSession", "GetSequenceNumber")
 """These writes cannot name an earlier commit in `after`, so they wait for its result."""
+RETRY_MARGIN_S = 0.1
+"""How much longer than the previous attempt a retry may take."""
+RECENT_S = 2.0
+"""For this long, an overload may be the cause of a timeout."""
 
 
 class Calls:
@@ -39,6 +43,9 @@ class Calls:
         self._commits: OrderedDict[int, None] = OrderedDict()
         self._followers: OrderedDict[int, None] = OrderedDict()
         """The calls in `FOLLOW_COMMITS` that were made while a commit was pending."""
+        self._overloads: dict[int, RollcallError] = {}
+        """The last `overloaded` refusal of each pending subscription."""
+        self._last_overload = (-inf, "")
         self.pace = Pace()
         self._batch_of: dict[int, Batch] = {}
         self._open: Batch | None = None
@@ -108,6 +115,7 @@ class Calls:
         self._batch_of.pop(call, None)
         self._commits.pop(call, None)
         self._followers.pop(call, None)
+        self._overloads.pop(call, None)
         return self._all.pop(call, None) is not None
 
     def withdraw(self, call: int) -> bool:
@@ -153,6 +161,27 @@ class Calls:
             if is_waiting or call in self._queue or call in self._superseded or call in self._batch_of:
                 del self._all[call]
                 self._all[call] = (now + self._timeout_s, work)
+
+    def take_overload(self, now: float, request: Request, error: RollcallError, after_s: float) -> float:
+        """Returns the delay before a retry. None is made that would be unanswered at the call's deadline."""
+        self._last_overload = (now, error.message.partition(";")[0])
+        call = request.call if request.feed is None else request.feed.number
+        if call is None or call not in self._all:
+            return after_s
+        if request.feed is not None:
+            self._overloads[call] = error
+        left_s = self._all[call][0] - now
+        is_too_late = after_s + (now - request.sent_at) + RETRY_MARGIN_S > left_s
+        return max(after_s, left_s + RETRY_MARGIN_S) if is_too_late else after_s
+
+    def explain(self, now: float, call: int, error: RollcallError) -> RollcallError:
+        """The error of an expired call. It may have waited behind a request that was refused as `overloaded`."""
+        (at, cause), work = self._last_overload, self.get(call)
+        if error.code == "timeout" and call in self._overloads and isinstance(work, Feed) and work.asked_on is None:
+            return self._overloads[call]
+        if error.code == "timeout" and now - at < RECENT_S:
+            return RollcallError("timeout", f"{error.message}; the server last reported: {cause}")
+        return error
 
     def deadline(self) -> float:
         return next((at for at, _ in self._all.values()), inf)

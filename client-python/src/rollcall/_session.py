@@ -234,7 +234,7 @@ class Session(Connections):
             self._ping(link)
         self.outputs.extend(AskToken(link.id) for link in self._links.to_renew(now))
         while self._excused_until <= now and (call := self._calls.expired(now)) is not None:
-            self._done(call, self._give_up(call))
+            self._done(call, self._calls.explain(now, call, self._give_up(call)))
         while (request := self._requests.take_due(now)) is not None:
             self._retry(request, self.timeout_s)
         self._settle()
@@ -431,6 +431,8 @@ class Session(Connections):
         request.may_be_applied |= error.code == "outcome_unknown"
         self._requests.refuse(request)
         after_s = max(after_s, delay_s(request.retries, self._random))
+        if error.code == "overloaded" and payload.get("retry_after_ms"):
+            after_s = self._calls.take_overload(self._now, request, error, after_s)
         if request.feed is not None:
             # It is asked for anew, elsewhere at once if anybody serves better.
             self._requests.remove(request)

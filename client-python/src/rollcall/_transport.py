@@ -98,6 +98,7 @@ class Transport:
         if token is not None:
             headers["Authorization"] = f"Bearer {token}".encode()
         now = time.monotonic()
+        headers["Prefer"] = attempts.preference(now)
         limits = attempts.time_limit(now), attempts.response_limit(now)
         try:
             response = pool.exchange(call.method, call.path, call.body, headers, *limits)

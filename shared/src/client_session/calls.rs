@@ -247,6 +247,10 @@ impl Calls {
         }
     }
 
+    pub(super) fn deadline(&self, id: CallId) -> Option<Instant> {
+        self.calls.get(&id).map(|call| call.deadline)
+    }
+
     pub(super) fn stage(&self, id: CallId) -> Option<&Stage> {
         self.calls.get(&id).map(|call| &call.stage)
     }

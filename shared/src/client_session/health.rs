@@ -50,6 +50,11 @@ impl Health {
         (self.refused_at, self.late) = (Some(now), 0);
     }
 
+    /// Records an `overloaded` error, which ends a series of late responses.
+    pub(super) fn handle_overloaded(&mut self) {
+        self.late = 0;
+    }
+
     /// Marks the connection as unresponsive (silent) if at least one response is late. Returns whether the mark is new.
     pub(super) fn give_up_if_late(&mut self) -> bool {
         self.late > 0 && !std::mem::replace(&mut self.silent, true)

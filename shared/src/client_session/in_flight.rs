@@ -25,6 +25,8 @@ pub(super) struct InFlight {
     /// order.
     messages: Table<RequestId, ()>,
     window: Window,
+    /// The time and message of the last `overloaded` refusal that named a delay.
+    pub(super) overload: Option<(Instant, String)>,
 }
 
 /// A request in flight.

@@ -260,6 +260,7 @@ impl Session {
         error: Error,
         after: Duration,
     ) {
+        self.note_overload(link, &error, after);
         let no_quorum = error.code == Code::Refused(ErrorCode::NoQuorum);
         let (now, was_healthy) = (self.now, self.is_link_healthy(link));
         if no_quorum && let Some(ready) = self.ready_mut(link) {
@@ -331,7 +332,7 @@ impl Session {
         pending.retries = pending.retries.saturating_add(u32::from(is_attempt));
         let delay = self.backoff.delay(pending.retries, &mut self.random);
         let retry_at = self.now + delay.max(at_least);
-        self.in_flight.set_due(id, retry_at);
+        self.in_flight.set_due(id, self.retry_time(id, retry_at));
         if is_limited {
             self.pace.hold(retry_at);
         }
@@ -432,7 +433,7 @@ impl Session {
                 return;
             }
             let error = self.cancel_call(call);
-            self.finish_call(call, Err(error));
+            self.finish_call(call, Err(self.explain_timeout(error)));
         }
     }
 
@@ -464,7 +465,13 @@ impl Session {
                     self.calls.make_ready(next);
                 }
             }
-            Some(Stage::Subscribing(watch)) => drop(self.watches.remove(*watch)),
+            Some(Stage::Subscribing(watch)) => {
+                let overload = self.overload_of(*watch);
+                self.watches.remove(*watch);
+                if let Some(error) = overload {
+                    return error;
+                }
+            }
             Some(Stage::Refreshing) if matches!(self.refresh, Refresh::Fetching) => {
                 return callback_error(TIMED_OUT);
             }

@@ -48,6 +48,14 @@ test("a rate limit is waited out on the same server, unless it outlasts the call
   await assert.rejects(client.publish(MESSAGE), { code: "rate_limited", retry_after_ms: 60_000 });
 });
 
+test("an outage of the archive is waited out on the same server, and a lost object fails at once", async () => {
+  const down = refusal(503, "overloaded", { message: "the archive is down", retry_after_ms: 100 });
+  const { client, requests } = scripted([down, down, refusal(500, "internal", { message: "run `rollcall archive verify`" })]);
+  await assert.rejects(client.publish(MESSAGE), { code: "internal" });
+  assert.deepEqual(requests.map((it) => [it.url, it.headers.Prefer]), Array(3).fill([requests[0].url, "wait=1"]));
+  await assert.rejects(scripted(Array(20).fill(down), { timeout: 1000 }).client.publish(MESSAGE), { code: "overloaded", message: /archive/ });
+});
+
 test("a refusal after an unknown outcome is not reported as one", async () => {
   for (const doubt of [lost, refusal(503, "outcome_unknown"), refusal(500, "internal")]) {
     for (const last of [refusal(401, "unauthenticated"), refusal(403, "forbidden"), refusal(413, "too_large", { field: "data" }), refusal(429, "rate_limited", { retry_after_ms: 60_000 })]) {

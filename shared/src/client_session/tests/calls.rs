@@ -69,6 +69,48 @@ fn call_that_is_always_refused_fails_with_the_last_error() {
     rig.expect(&[]);
 }
 
+const ARCHIVE_DOWN: &str =
+    r#"{"code":"overloaded","message":"archive down; retry","retry":true,"retry_after_ms":100}"#;
+
+#[test]
+fn call_that_waits_for_the_archive_ends_as_overloaded() {
+    let calls: [fn(&mut Rig); 3] =
+        [|it| _ = it.sequence(), |it| _ = it.lookup("ann"), |it| _ = it.watch("a")];
+    for (call, wait_ms) in calls.iter().flat_map(|call| [150, 170, 190, 210].map(|ms| (call, ms))) {
+        let mut rig = Rig::connected();
+        call(&mut rig);
+        let (mut refused_at_ms, mut done) = (None, Vec::new());
+        for now_ms in (0..=5000).step_by(10) {
+            if refused_at_ms == Some(now_ms) {
+                rig.reply(1, 2, "Error", ARCHIVE_DOWN);
+            }
+            for line in rig.drain() {
+                if line.contains("#2 ") {
+                    refused_at_ms = Some(now_ms + wait_ms);
+                }
+                done.extend(line.starts_with("done").then_some(line));
+            }
+            rig.advance(10);
+        }
+        assert_eq!(done, ["done 1 overloaded"], "{wait_ms} ms");
+    }
+}
+
+#[test]
+fn late_refusals_of_the_archive_do_not_change_the_primary() {
+    let mut rig = Rig::cluster(3);
+    let primary = rig.primary();
+    rig.sequence();
+    let sent = rig.drain().into_iter().find(|it| it.contains("GetSequenceNumber")).unwrap();
+    let id = sent.split(['#', ' ']).nth(2).unwrap().parse().unwrap();
+    for wait_ms in [1010, 1010, 1010] {
+        rig.advance(wait_ms);
+        rig.reply(1, id, "Error", ARCHIVE_DOWN);
+        rig.advance(100);
+        assert_eq!(rig.primary(), primary);
+    }
+}
+
 #[test]
 fn sent_write_is_retried_after_its_call_timed_out() {
     let mut rig = Rig::connected();

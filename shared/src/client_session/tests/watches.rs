@@ -224,7 +224,7 @@ fn timed_out_subscribe_is_not_retried() {
         rig.refuse(1, 2, "overloaded", true);
         rig.advance(100);
     }
-    assert!(rig.drain().contains(&"done 1 timeout".to_owned()));
+    assert!(rig.drain().contains(&"done 1 overloaded".to_owned()));
     rig.refuse(1, 2, "overloaded", true);
     rig.advance(1000);
     rig.expect(&[]);

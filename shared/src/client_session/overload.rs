@@ -1,0 +1,71 @@
+//! Makes a call that a server keeps refusing as `overloaded`, as in an outage of its archive, end with that cause.
+//!
+//! The server holds each attempt for a while. One that is unanswered at the deadline would turn the refusal into a
+//! `timeout` with an unknown outcome, so it is not made.
+
+use std::time::Duration;
+
+use super::Session;
+use super::event::{Code, Error, LinkId, WatchId};
+use super::in_flight::Owner;
+use super::round_trips::MAX_TIMEOUT;
+use crate::id::RequestId;
+use crate::time::Instant;
+use crate::wire::ErrorCode;
+
+impl Session {
+    /// Notes an `overloaded` refusal that names a delay, and so comes from a responsive server.
+    pub(super) fn note_overload(&mut self, link: LinkId, error: &Error, after: Duration) {
+        if error.code == OVERLOADED && !after.is_zero() {
+            self.in_flight.overload = Some((self.now, error.message.clone()));
+            if let Some(ready) = self.ready_mut(link) {
+                ready.health.handle_overloaded();
+            }
+        }
+    }
+
+    /// When to retry a refused request: at `retry_at`, or only at its call's deadline if the response would miss that.
+    pub(super) fn retry_time(&self, id: RequestId, retry_at: Instant) -> Instant {
+        let deadline = || {
+            let pending = self.in_flight.get(id)?;
+            pending.refusal.as_ref().filter(|it| self.is_overload(it))?;
+            let call = match pending.owner {
+                Owner::Call(call) => call,
+                Owner::Watch(watch) => self.watches.call(watch)?,
+                _ => return None,
+            };
+            let answered_at = retry_at + self.now.since(pending.sent_at) + MARGIN;
+            self.calls.deadline(call).filter(|it| *it < answered_at)
+        };
+        deadline().map_or(retry_at, |it| it.max(retry_at))
+    }
+
+    /// The `overloaded` refusal after which a subscription's request waits for its retry.
+    pub(super) fn overload_of(&self, watch: WatchId) -> Option<Error> {
+        let requests = self.in_flight.select(|it| it.owner == Owner::Watch(watch));
+        let refusal = self.in_flight.get(*requests.last()?)?.refusal.clone();
+        refusal.filter(|it| it.code == OVERLOADED)
+    }
+
+    /// Adds the cause of a recent overload to a timeout, since the call may have waited behind the refused request.
+    pub(super) fn explain_timeout(&self, mut error: Error) -> Error {
+        if let Some((at, message)) = &self.in_flight.overload
+            && error.code == Code::Timeout
+            && self.now.since(*at) < 2 * MAX_TIMEOUT
+        {
+            error.message.push_str("; the server last reported: ");
+            error.message.push_str(message.split(';').next().unwrap_or_default());
+        }
+        error
+    }
+
+    /// Whether [`Session::note_overload`] has just noted this refusal.
+    fn is_overload(&self, error: &Error) -> bool {
+        error.code == OVERLOADED
+            && self.in_flight.overload.as_ref().is_some_and(|it| it.0 == self.now)
+    }
+}
+
+const OVERLOADED: Code = Code::Refused(ErrorCode::Overloaded);
+/// How much longer than the previous attempt a retry may take.
+const MARGIN: Duration = Duration::from_millis(100);
