@@ -57,14 +57,17 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
         while let Some((id, task)) = archiver.poll(clock::unix_millis(), &state.users) {
             tasks.push(async move { (id, execute(archive, backend, task).await) });
         }
+        let is_used = state.users.uses_archive();
         drop(state);
         while let Some(notice) = archiver.poll_notice() {
             log(context, &notice);
         }
-        archive.sweeps.0.store(archiver.swept_at_ms().unwrap_or(started_ms), Ordering::Relaxed);
+        // The storage of an archive that was turned off may be gone, which is no cause for an alert.
+        let swept_at_ms = if is_used { archiver.swept_at_ms().unwrap_or(started_ms) } else { 0 };
+        archive.sweeps.0.store(swept_at_ms, Ordering::Relaxed);
         tokio::select! {
             Some((id, reply)) = tasks.next() => archiver.handle(id, reply),
-            () = sleep(POLL_INTERVAL) => {}
+            () = sleep(if is_used { POLL_INTERVAL } else { UNUSED_POLL_INTERVAL }) => {}
         }
     }
 }
@@ -102,7 +105,8 @@ fn log(context: &Context, notice: &Notice) {
 
 async fn probe(archive: &Archive, backend: &dyn Backend) -> Infallible {
     loop {
-        let folder = backend.state().users.archive_status().folder;
+        let folder =
+            backend.state().users.archive_status().folder.filter(|_| backend.uses_archive());
         archive.storage.probe(folder).await;
         let is_accessible = archive.storage.access() == Some(Ok(()));
         sleep(if is_accessible { PROBE_INTERVAL } else { EXPIRY_INTERVAL }).await;
@@ -119,5 +123,7 @@ async fn expire(archive: &Archive, role: ArchiveRole) -> Infallible {
 
 /// How often an idle archiver looks at the state. Waking it for every new state would cost the node more.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The same after the archive was turned off, when only sweeps remain.
+const UNUSED_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,13 +1,14 @@
 //! Requests to the object storage, with their metrics. Tells a damaged object from unreachable storage.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use rollcall_archive::{Error, Store};
 use rollcall_replica::archive::{Archived, Folder, Object, ObjectId};
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::Failure;
 use crate::context::Context;
@@ -30,10 +31,22 @@ impl Storage {
 
     /// Reads the marker of the current folder, if there is one, and records the result.
     pub(super) async fn probe(&self, folder: Option<Folder>) {
-        let access = match folder {
-            Some(folder) => Some(self.read_marker(folder).await),
-            None => None,
+        let Some(folder) = folder else { return self.set_access(None) };
+        // Storage that hangs fails a request only much later, so report it now and keep waiting.
+        let mut read = std::pin::pin!(self.read_marker(folder));
+        let access = if let Ok(access) = timeout(PROBE_PATIENCE, &mut read).await {
+            access
+        } else {
+            let error = format!("no response within {} s", PROBE_PATIENCE.as_secs());
+            self.set_access(Some(Err(error.clone())));
+            throttled_warn!(self.context.throttled_log, "archive", "silence", %error,
+                "archive storage is not responding");
+            read.await
         };
+        self.set_access(Some(access));
+    }
+
+    fn set_access(&self, access: Option<Result<(), String>>) {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
     }
 
@@ -119,6 +132,8 @@ async fn decode(archived: Archived, bytes: Bytes) -> Option<Arc<Object>> {
     spawn_blocking(move || archived.decode(&bytes).ok()).await.expect("decoding does not panic")
 }
 
+/// How long a read of the marker may take before the storage counts as unreachable.
+const PROBE_PATIENCE: Duration = Duration::from_secs(3);
 /// An object within both of these limits takes less time to decode than to pass to another thread and back.
 const INLINE_BYTES: usize = 64 * 1024;
 const INLINE_ITEMS: usize = 128;

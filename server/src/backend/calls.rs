@@ -25,7 +25,7 @@ pub(crate) struct Calls {
 /// What this server does for the archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ArchiveRole {
-    /// No rule has `archive_bytes`, and no objects remain.
+    /// No rule has `archive_bytes` and no stubs remain. A sender with a folder stays the archiver, to sweep it.
     #[default]
     Unused,
     Reader,
@@ -172,13 +172,18 @@ impl CallPort {
             // Sending fails only if the client that requested the read has disconnected.
             let _ = reader.send(directory.clone());
         }
-        let role = match (directory.users().uses_archive(), is_sender) {
+        let uses_archive = directory.users().uses_archive();
+        let role = match (uses_archive, is_sender) {
+            (_, true) if uses_archive || directory.users().has_archive_folder() => {
+                ArchiveRole::Archiver
+            }
+            (true, _) => ArchiveRole::Reader,
             (false, _) => ArchiveRole::Unused,
-            (true, false) => ArchiveRole::Reader,
-            (true, true) => ArchiveRole::Archiver,
         };
+        if self.uses_archive.load(Ordering::Relaxed) != uses_archive {
+            self.uses_archive.store(uses_archive, Ordering::Relaxed);
+        }
         if *self.archive_role.borrow() != role {
-            self.uses_archive.store(role != ArchiveRole::Unused, Ordering::Relaxed);
             self.archive_role.send_replace(role);
         }
         let webhooks = directory.users().webhooks();

@@ -82,6 +82,19 @@ impl Users {
         self.messages().has_stubs() || self.rules().has_archive()
     }
 
+    /// Whether this cluster incarnation has created a folder, which may hold unreferenced objects.
+    #[must_use]
+    pub fn has_archive_folder(&self) -> bool {
+        self.archive.head.folder.is_some()
+    }
+
+    /// Whether a full budget would refuse the first part of this object's load.
+    #[must_use]
+    pub fn blocks_load(&self, archived: &Archived) -> bool {
+        let current = self.stub(&archived.key()).filter(|it| it.id() == archived.id());
+        current.is_some_and(|it| !it.is_loading() && !self.has_space_for(&it))
+    }
+
     /// A summary of the archive. This visits no stubs.
     #[must_use]
     pub fn archive_status(&self) -> Status {
