@@ -150,6 +150,17 @@ impl Held {
         self.objects.iter().any(|object| object.id() == id)
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.objects.iter().map(|object| object.bytes()).sum()
+    }
+
+    /// Releases the objects that `keeps` rejects.
+    pub(crate) fn retain(&mut self, keeps: impl Fn(ObjectId) -> bool) {
+        let (kept, objects) = self.objects.drain(..).partition(|object| keeps(object.id()));
+        self.objects = kept;
+        drop(Self { fetcher: Arc::clone(&self.fetcher), party: self.party.clone(), objects });
+    }
+
     pub(super) fn objects(&self) -> &[Arc<Object>] {
         &self.objects
     }

@@ -79,9 +79,16 @@ impl Loads {
     }
 
     async fn run(&self, party: &Party, archived: Archived) -> Result<(), Failure> {
-        let held = self.fetcher.fetch(party, std::slice::from_ref(&archived)).await?;
+        // A refused part still takes its space in the log, so none is sent while the budget is full.
+        let has_space = || !self.backend.state().users.blocks_load(&archived);
+        let mut held = None;
         for pause_ms in PAUSES_MS {
-            if self.submit(&archived, &held.objects()[0]).await {
+            if held.is_none() && has_space() {
+                held = Some(self.fetcher.fetch(party, std::slice::from_ref(&archived)).await?);
+            }
+            if let Some(fetched) = held.as_ref().filter(|_| has_space())
+                && self.submit(&archived, &fetched.objects()[0]).await
+            {
                 drop(held);
                 self.fetcher.forget(archived.id());
                 return Ok(());
@@ -93,8 +100,14 @@ impl Loads {
 
     /// Submits the remaining parts in order, and returns whether all were applied.
     async fn submit(&self, archived: &Archived, object: &Arc<Object>) -> bool {
-        let parts = self.backend.state().users.load_calls(object);
+        let mut parts = self.backend.state().users.load_calls(object);
         let bytes = archived.bytes().min(PART_BYTES) as u32;
+        // Only the first part can find the budget full, so the others wait for its result.
+        if let Some(first) = parts.next()
+            && !self.submit_part(first, bytes).await
+        {
+            return false;
+        }
         // The semaphore is fair, so the parts keep their order.
         let submitted = stream::iter(parts).map(|part| self.submit_part(part, bytes));
         submitted.buffered(WINDOW_BYTES / PART_BYTES).all(std::future::ready).await
@@ -121,5 +134,5 @@ impl Load {
 /// The most bytes of parts that a server has in flight, so that loads do not delay other writes.
 const WINDOW_BYTES: usize = 1 << 20;
 const PART_BYTES: usize = 256 << 10;
-/// The pauses after a part was refused, usually because the archiver must first make space.
+/// The pauses while the archiver makes space, or after a part was refused.
 const PAUSES_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use rollcall_replica::Users;
-use rollcall_replica::archive::{Archived, Blocked, Obstacle, RoomKey};
+use rollcall_replica::archive::{Archived, Blocked, Kind, Obstacle, RoomKey};
 use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::time::{sleep, timeout_at};
 
@@ -28,7 +28,9 @@ pub(super) struct Waiter {
 impl Waiter {
     pub(super) fn new(link: &Link, started: Instant) -> Self {
         let party = Group::of(link.state().subject(), link.peer.ip());
-        let deadline = started + if link.sink.is_http() { HTTP_WAIT } else { WEBSOCKET_WAIT };
+        let longest = if link.sink.is_http() { HTTP_WAIT } else { WEBSOCKET_WAIT };
+        let preferred = link.state().wait_s.map_or(longest, |it| Duration::from_secs(it.into()));
+        let deadline = started + preferred.clamp(WEBSOCKET_WAIT, longest);
         Self { party, payer: limits::payer(link, None), started, deadline }
     }
 
@@ -70,22 +72,22 @@ impl Waiter {
         blocked: &Blocked,
         needed: impl FnOnce(&Users) -> Vec<Archived>,
     ) -> Result<(), Error> {
-        if blocked.by == Obstacle::Stub {
-            let needed = needed(&service.backend.state().users);
-            if self.load(service, needed).await? {
-                return Ok(());
-            }
+        let needed = (blocked.by == Obstacle::Stub).then(|| needed(&service.backend.state().users));
+        if let Some(needed) = &needed
+            && self.load(service, needed).await?
+        {
+            return Ok(());
         }
         // Each attempt is a log entry, so double the time between them.
         let pause = self.started.elapsed().max(FIRST_PAUSE);
         if blocked.by.is_temporary() && self.within(sleep(pause)).await.is_some() {
             return Ok(());
         }
-        Err(refusal(service, blocked))
+        Err(needed.map_or_else(|| refusal(service, blocked), |it| not_loaded(service, &it)))
     }
 
     /// Returns false if the objects cannot be loaded just now. There are none if another load has just ended.
-    async fn load(&self, service: &Service, needed: Vec<Archived>) -> Result<bool, Error> {
+    async fn load(&self, service: &Service, needed: &[Archived]) -> Result<bool, Error> {
         let loads = &service.archive.loads;
         let cost = |it: &Archived| {
             if loads.is_running(it) { 0 } else { it.bytes().max(limits::ROOM_LOAD_BYTES) }
@@ -99,10 +101,10 @@ impl Waiter {
                 .wait()
         };
         let started: Vec<_> = needed.iter().zip(costs).map(start).collect();
-        match self.within(try_join_all(started)).await.ok_or_else(not_yet)? {
+        match self.within(try_join_all(started)).await.ok_or_else(|| not_loaded(service, needed))? {
             Ok(_) => Ok(!needed.is_empty() || clock::timer_now() < self.deadline),
             Err(Failure::Busy) => Ok(false),
-            Err(failure) => Err(failed(service, failure, &needed)),
+            Err(failure) => Err(failed(service, failure, needed)),
         }
     }
 }
@@ -128,6 +130,12 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
                 archive()
             ),
         ),
+        Obstacle::LoadBytes if rule.archive_bytes.is_none() => (
+            "state_bytes",
+            format!(
+                "{room} is archived, and state_bytes has no space to load it; raise it or set archive_bytes"
+            ),
+        ),
         Obstacle::LoadBytes => (
             "state_bytes",
             format!(
@@ -143,9 +151,26 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
     Error::new(ErrorCode::TooLarge, format!("{cause} (request not applied)"))
 }
 
+/// The error for a blocked write after the log has applied a later write of its connection.
+pub(super) fn overtaken() -> Error {
+    overloaded("the write must wait for the archive")
+}
+
 /// The error for a request whose archived data is still on its way.
 pub(super) fn not_yet() -> Error {
-    overloaded("the room is being fetched from the archive")
+    overloaded("the archive's storage has not delivered the room yet")
+}
+
+/// The error for a write whose objects were not loaded in time.
+fn not_loaded(service: &Service, needed: &[Archived]) -> Error {
+    let state = service.backend.state();
+    let Some(archived) = needed.iter().find(|it| state.users.blocks_load(it)) else {
+        return not_yet();
+    };
+    let key = if archived.kind == Kind::State { "state_bytes" } else { "message_bytes" };
+    service.context.metrics.limited(key);
+    let setting = state.users.rules().of_name(&format!("{}/", archived.room)).setting(key);
+    overloaded(&format!("{setting} is too full to load the room until others are archived"))
 }
 
 fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
@@ -168,6 +193,7 @@ fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
     }
 }
 
+/// Every cause mentions the archive. That tells the HTTP clients that another server would not help.
 fn overloaded(cause: &str) -> Error {
     let message = format!("{cause}; request not applied, retry in {RETRY_AFTER_MS} ms");
     Error::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)

@@ -202,10 +202,12 @@ impl Hub {
             let recovered = since.map(|_| false);
             let mut listing =
                 Listing::subscribed(number, topic.members(), recovered, users, before);
-            listing.hold(held);
             if topic.state {
                 let bytes = listing.add_state(topic.filter.rooms(), &topic.keys);
                 link.charge_extra(bytes as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
+            }
+            if let Some(held) = held {
+                listing.hold(held, &applied.users, self.service.quotas.buffered().1 / 16);
             }
             follower = listing.follower();
             self.service.respond(&link, ticket, Ok(Response::Listing(listing)));

@@ -98,6 +98,8 @@ pub(crate) struct State {
     pub(crate) pending: VecDeque<Pending>,
     /// Whether a pending write was ever kept for the archive. Otherwise none can be held back.
     pub(super) has_kept: bool,
+    /// See [`Caller::wait_s`](super::ops::caller::Caller::wait_s).
+    pub(super) wait_s: Option<u8>,
     pub(super) recent: Recent,
     /// `Subscribe` requests that wait for the `ConnectUser` with this id. They are counted in `waiting`.
     pub(crate) joins: Vec<(RequestId, Ticket, Subscribe)>,
@@ -168,7 +170,7 @@ pub(crate) struct Pending {
 /// A write that can be submitted again.
 pub(crate) struct Kept {
     pub(crate) write: Write,
-    /// Whether it changes stored messages or state, or ends the session. Such writes keep their order.
+    /// Whether it changes a room's stored messages or state, so that the archive may block it.
     pub(crate) is_stored: bool,
     /// Whether its rooms were archived when it was last submitted, so that the log will probably block it.
     pub(crate) needs_load: bool,
@@ -192,7 +194,7 @@ impl Pending {
         self.kept.as_ref().is_some_and(|it| !matches!(it.stage, Stage::Submitted))
     }
 
-    /// Whether the connection's later writes of stored data must wait behind this request.
+    /// Whether the connection's later writes must wait behind this request.
     pub(crate) fn delays_others(&self) -> bool {
         self.is_held() || self.kept.as_ref().is_some_and(|it| it.needs_load)
     }

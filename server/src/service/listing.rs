@@ -122,10 +122,12 @@ impl Listing {
         self.state_bytes.unwrap_or(0)
     }
 
-    /// Keeps the archived data that a snapshot's state includes until the snapshot is sent.
-    pub(crate) fn hold(&self, held: Option<Held>) {
-        if let Some((view, held)) = self.view.as_ref().zip(held) {
-            view.hold(held);
+    /// Keeps the archived data that a snapshot needs until it is sent. Up to `message_limit` bytes of messages count
+    /// against the connection, in place of their objects. `users` is the snapshot's state without the objects. Call this
+    /// after [`Listing::add_state`].
+    pub(crate) fn hold(&self, held: Held, users: &Users, message_limit: usize) {
+        if let Some(view) = &self.view {
+            view.hold(held, users, message_limit);
         }
     }
 

@@ -63,6 +63,7 @@ fn publish(known: &mut Known) -> Value {
 
 fn history(known: &mut Known) -> Value {
     Operation::returning::<Messages>(known, "getMessages", "Read a page of the history.")
+        .archived()
         .target()
         .query::<Revision>("before", "Return only messages below this revision.")
         .query::<Revision>("after", "Return the oldest messages above this revision instead.")
@@ -73,6 +74,7 @@ fn history(known: &mut Known) -> Value {
 fn edit(known: &mut Known) -> Value {
     let body = strict::<MessagePatch>(known);
     Operation::returning::<Edited>(known, "editMessage", "Replace the data of a message.")
+        .archived()
         .required::<Revision>("path", "revision", "The revision of the message.")
         .room()
         .body(&body, true)
@@ -82,6 +84,7 @@ fn edit(known: &mut Known) -> Value {
 
 fn delete(known: &mut Known) -> Value {
     Operation::returning::<Deleted>(known, "deleteMessage", "Delete a message from the history.")
+        .archived()
         .required::<Revision>("path", "revision", "The revision of the message.")
         .target()
         .error::<Error>("404", "The history has no such message.")
@@ -100,6 +103,7 @@ fn commit(known: &mut Known) -> Value {
     }
     let summary = "Check conditions, change room state and publish messages, all or none.";
     Operation::returning::<Committed>(known, "commit", summary)
+        .archived()
         .idempotency_key()
         .body(&body, true)
         .error::<HttpError>(
@@ -115,6 +119,7 @@ fn commit(known: &mut Known) -> Value {
 
 fn state(known: &mut Known) -> Value {
     Operation::returning::<StatePage>(known, "getState", "Read a page of a room's state.")
+        .archived()
         .room()
         .query::<String>("prefix", "Return only keys with this prefix.")
         .query::<String>("after", "The last key of the previous page.")
@@ -125,6 +130,7 @@ fn state(known: &mut Known) -> Value {
 fn clear_state(known: &mut Known) -> Value {
     let summary = "Delete a room's state entries, in several commits if there are many.";
     Operation::returning::<StateCleared>(known, "clearState", summary)
+        .archived()
         .room()
         .query::<String>("prefix", "Delete only keys with this prefix.")
         .value
@@ -166,6 +172,7 @@ fn events(known: &mut Known) -> Value {
     let prefixes = json!({ "type": "array", "items": text, "maxItems": limits::STATE_PREFIXES });
     let mut operation =
         Operation::new(known, "streamEvents", "Subscribe with Server-Sent Events.", &text)
+            .archived()
             .parameter(
                 "query",
                 "room",
@@ -272,6 +279,10 @@ impl<'a> Operation<'a> {
     fn error<T: Schema>(mut self, status: &str, description: &str) -> Self {
         self.value["responses"][status] = content(description, &T::schema(self.known));
         self
+    }
+
+    fn archived(self) -> Self {
+        self.error::<Error>("500", "A room's archived data is missing or corrupt.")
     }
 
     fn body(mut self, schema: &Value, is_required: bool) -> Self {

@@ -38,7 +38,10 @@ impl Archiving {
     async fn with(config: &str, flags: &[&str]) -> Self {
         let root = new_directory();
         let archive = format!("--archive={}", root.path().join("archive").display());
-        let flags = [&[archive.as_str(), "--heartbeat-ms=120000"], flags].concat();
+        let mut flags = [&[archive.as_str()], flags].concat();
+        if !flags.iter().any(|it| it.starts_with("--heartbeat-ms")) {
+            flags.push("--heartbeat-ms=120000");
+        }
         let server = Server::with_auth(&format!("{RULE}{config}"), &[], &flags);
         wait_for_rule(&server).await;
         Self { server, root }

@@ -5,11 +5,12 @@
 //! are all that a slow reader keeps alive, and they count against `buffer_bytes`.
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use rollcall_replica::archive::Archived;
 use rollcall_replica::command::EntryId;
@@ -20,6 +21,7 @@ use rollcall_shared::wire::StateEntry;
 
 use super::user_bytes;
 use crate::archive::Held;
+use crate::runtime::clock;
 
 /// The reading end of a view, which the response owns. It may be on a helper thread.
 pub(crate) struct View(Arc<Shared>);
@@ -51,6 +53,8 @@ struct Shared {
     unsent: Mutex<Unsent>,
     /// The last result of [`Unsent::bytes`].
     bytes: AtomicUsize,
+    /// The memory of the held objects, and the time from which it counts against the connection.
+    held: OnceLock<(usize, Instant)>,
 }
 
 struct Unsent {
@@ -90,7 +94,7 @@ impl View {
             message_bytes,
             dropped_bytes: 0,
         });
-        Self(Arc::new(Shared { unsent, bytes: AtomicUsize::new(0) }))
+        Self(Arc::new(Shared { unsent, bytes: AtomicUsize::new(0), held: OnceLock::new() }))
     }
 
     /// See [`Listing::add_state`](super::Listing::add_state).
@@ -109,8 +113,21 @@ impl View {
         rooms.iter().map(measure).sum()
     }
 
-    pub(super) fn hold(&self, held: Held) {
-        self.lock().held = Some(held);
+    /// See [`Listing::hold`](super::Listing::hold).
+    pub(super) fn hold(&self, mut held: Held, users: &Users, message_limit: usize) {
+        self.update(|unsent| {
+            if unsent.message_bytes <= message_limit {
+                let stubs =
+                    unsent.entries.iter().filter_map(|(room, _)| users.archived_state(room));
+                let state: HashSet<_> = stubs.map(|it| it.id()).collect();
+                let before = held.bytes();
+                held.retain(|id| state.contains(&id));
+                unsent.dropped_bytes += before - held.bytes();
+                unsent.users = Arc::new(held.attach_to(users));
+            }
+            _ = self.0.held.set((held.bytes(), clock::timer_now() + HELD_GRACE));
+            unsent.held = Some(held);
+        });
     }
 
     pub(super) fn follower(&self) -> Follower {
@@ -201,7 +218,10 @@ impl Follower {
 
     /// The memory that only unfinished snapshots keep alive. Readers that share a version each count it.
     pub(crate) fn bytes(&self) -> usize {
-        self.view.upgrade().map_or(0, |view| view.bytes.load(Ordering::Relaxed))
+        self.view.upgrade().map_or(0, |view| {
+            let overdue = view.held.get().filter(|(_, from)| *from <= clock::timer_now());
+            view.bytes.load(Ordering::Relaxed) + overdue.map_or(0, |(bytes, _)| *bytes)
+        })
     }
 
     /// Moves the view to `users`. `changed` must cover all changes since the previous call, or since the snapshot.
@@ -375,6 +395,9 @@ fn dropped_bytes(users: &Users) -> u64 {
     users.messages().total_bytes().saturating_sub(users.messages().bytes() as u64)
 }
 
+/// How long a snapshot's objects count only against the archive's limits. Those allow more than a connection's share,
+/// which is safe only while the reader keeps up.
+const HELD_GRACE: Duration = Duration::from_secs(5);
 /// How many entries of a snapshot with key prefixes are measured one by one, which blocks the shard. Beyond them, rooms
 /// count in full.
 const MEASURED_ENTRIES: usize = 4096;

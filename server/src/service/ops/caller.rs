@@ -38,6 +38,8 @@ pub(crate) struct Caller {
     pub(crate) grant: Option<Grant>,
     /// The Pusher app that signed the request. It takes the place of a token subject.
     pub(crate) app: Option<Subject>,
+    /// The longest wait for archived data that the request's `Prefer` header asks for, in seconds.
+    pub(crate) wait_s: Option<u8>,
 }
 
 impl Caller {
@@ -51,6 +53,7 @@ impl Caller {
             None => self.grant.clone(),
         };
         link.state().app.clone_from(&self.app);
+        link.state().wait_s = self.wait_s;
         link
     }
 

@@ -1,7 +1,7 @@
 //! Holds back a session's writes while their rooms are loaded from the archive, or while a budget is full.
 //!
 //! A write goes to the log first, which answers a retry and otherwise reports what blocks it. The connection's later
-//! writes of stored data wait behind it, so that none overtakes it unnoticed. Its other requests continue.
+//! writes wait behind it, so that all are applied in the order sent. Its reads continue.
 
 use std::rc::Rc;
 
@@ -21,20 +21,18 @@ impl Shard {
     /// Submits a write, or holds it back. While the archive is in use, it is kept until it has a result.
     pub(super) fn submit_or_hold(&self, link: &Rc<Link>, mut pending: Pending, write: Write) {
         let (ticket, mut state) = (pending.ticket, link.state());
-        let is_stored = is_stored(&write);
-        let is_kept = (is_stored || ticket.after.is_some()) && self.service.backend.uses_archive();
-        if !is_kept {
+        let is_behind = state.has_kept && state.pending.iter().any(Pending::delays_others);
+        if !is_behind && !self.service.backend.uses_archive() {
             state.pending.push_back(pending);
             drop(state);
             return self.send_write(link, ticket, write);
         }
-        let is_behind = is_stored && state.pending.iter().any(Pending::delays_others);
+        let is_stored = is_stored(&write);
         pending.kept =
             Some(Box::new(Kept { write, is_stored, needs_load: false, stage: Stage::Ready }));
         state.pending.push_back(pending);
         state.has_kept = true;
         let at = state.pending.len() - 1;
-        let is_behind = is_behind || follows_held(&state, at);
         drop(state);
         if !is_behind && !self.release(link, at) {
             self.continue_writes(link);
@@ -62,7 +60,7 @@ impl Shard {
                 kept.stage = Stage::Blocked(blocked.clone())
             }
             Written::Early if follows_held => kept.stage = Stage::Ready,
-            Written::Applied(_) if kept.is_stored => {
+            Written::Applied(_) => {
                 // These would now be applied out of order, so their client must decide.
                 let overtaken: Vec<_> =
                     (0..at).rev().filter(|it| state.pending[*it].is_held()).collect();
@@ -70,7 +68,7 @@ impl Shard {
                     overtaken.into_iter().filter_map(|it| state.remove_pending(it)).collect();
                 drop(state);
                 for Pending { ticket, .. } in overtaken.into_iter().rev() {
-                    self.service.respond(link, ticket, Err(archived::not_yet()));
+                    self.service.respond(link, ticket, Err(archived::overtaken()));
                 }
                 return false;
             }
@@ -155,7 +153,8 @@ impl Shard {
             }
         }
         kept.stage = Stage::Submitted;
-        kept.needs_load = !self.service.backend.state().users.archived_for(&kept.write).is_empty();
+        kept.needs_load = kept.is_stored
+            && !self.service.backend.state().users.archived_for(&kept.write).is_empty();
         let (write, needs_load) = (kept.write.clone(), kept.needs_load);
         drop(state);
         self.send_write(link, ticket, write);
@@ -183,8 +182,7 @@ const fn is_stored(write: &Write) -> bool {
         Write::Commit { .. }
         | Write::Edit { .. }
         | Write::Delete { .. }
-        | Write::DeleteOwn { .. }
-        | Write::Close => true,
+        | Write::DeleteOwn { .. } => true,
         _ => false,
     }
 }

@@ -385,6 +385,7 @@ async fn the_terminations_of_a_pusher_app_count_against_its_rate_limit() {
             url_choice: link.url_choice,
             grant: None,
             app: app.parse().ok(),
+            wait_s: None,
         };
         // Ask to terminate a user's connections, and poll once. `None` means that the request passed the rate limit
         // and is waiting for the backend.

@@ -40,4 +40,4 @@ pub(super) async fn apply(
 }
 
 const REQUEST_HEADERS: &str =
-    "Authorization, Cache-Control, Content-Type, Idempotency-Key, Last-Event-ID";
+    "Authorization, Cache-Control, Content-Type, Idempotency-Key, Last-Event-ID, Prefer";

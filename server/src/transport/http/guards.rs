@@ -40,7 +40,8 @@ pub(super) async fn api(
         Err(error) => Err(error),
     };
     let reply = match caller {
-        Ok(caller) => {
+        Ok(mut caller) => {
+            caller.wait_s = preferred_wait_s(request.headers());
             let api = Api { exchange: exchange.clone(), caller };
             let reader = request.method().is_safe().then(|| api.clone());
             request.extensions_mut().insert(api);
@@ -64,6 +65,12 @@ pub(super) async fn api(
         service.context.metrics.answered(Some(kind), error, started.elapsed());
     }
     reply
+}
+
+/// Reads `Prefer: wait=N` (RFC 7240). A preference that is not understood is ignored.
+fn preferred_wait_s(headers: &hyper::HeaderMap) -> Option<u8> {
+    let mut preferences = headers.get("prefer")?.to_str().ok()?.split(',');
+    preferences.find_map(|it| it.trim().strip_prefix("wait=")?.parse().ok())
 }
 
 pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Next) -> Reply {
@@ -150,7 +157,13 @@ async fn authenticate(
         return Err(Error::new(ErrorCode::Forbidden, error_texts::OTHER_HOST));
     }
     let url_choice = UrlChoice::new(remote.local, &service.context, headers);
-    Ok(Caller { address: SocketAddr::new(from, remote.peer.port()), url_choice, grant, app: None })
+    Ok(Caller {
+        address: SocketAddr::new(from, remote.peer.port()),
+        url_choice,
+        grant,
+        app: None,
+        wait_s: None,
+    })
 }
 
 /// The path of the liveness check, which has its own rate limit.

@@ -180,7 +180,7 @@ impl<'a> AppRequest<'a> {
         let url_choice =
             UrlChoice::new(exchange.remote.local, &exchange.service().context, &head.headers);
         let app = Subject::new(&[PREFIX, &app.id].concat()).ok();
-        Caller { address: *from, url_choice, grant: None, app }
+        Caller { address: *from, url_choice, grant: None, app, wait_s: None }
     }
 }
 

@@ -5,14 +5,14 @@ use std::process::Command;
 
 use rollcall_tests::{
     api::{Events, JSON, send},
-    http::get,
+    http::{get, get_as_operator},
     wire::{Client, eventually, failed},
 };
 use serde_json::{Value, json};
 
 use super::{
-    Archiving, archive_messages, archive_state, assert_overloaded, changes, filler, is_archived,
-    metric, numbers, publish, set, state_filler, write_messages, write_state,
+    Archiving, RULE, UNLIMITED, archive_messages, archive_state, assert_overloaded, changes, files,
+    filler, is_archived, metric, numbers, publish, set, state_filler, write_messages, write_state,
 };
 
 /// The requests that need the state of `room`.
@@ -139,12 +139,56 @@ async fn a_request_waits_only_briefly_for_storage_that_hangs() {
     }
     client.call("Commit", changes([set("a/fast", "k", 1)])).await;
     let write = changes([set("a/slow", "k", 1)]).to_string();
-    let (read, written) = tokio::join!(
-        get(server, "/v1/state?room=a/slow"),
-        send(server, "POST /v1/commits", JSON, &write)
-    );
+    let mut patient = std::pin::pin!(async {
+        tokio::join!(
+            get(server, "/v1/state?room=a/slow"),
+            send(server, "POST /v1/commits", JSON, &write)
+        )
+    });
+    let impatient = async {
+        for _ in 0..2 {
+            let response =
+                send(server, "GET /v1/state?room=a/slow", "Prefer: wait=0\r\n", "").await;
+            assert_overloaded(&response.expect(503));
+        }
+    };
+    tokio::select! {
+        _ = &mut patient => panic!("`Prefer: wait` did not shorten the wait"),
+        () = impatient => {}
+    }
+    let (read, written) = patient.await;
     assert_overloaded(&read.expect(503));
     assert_overloaded(&written.expect(503));
+}
+
+#[tokio::test]
+async fn storage_that_hangs_is_reported_before_its_requests_fail() {
+    let archiving = Archiving::start().await;
+    archiving.wait_for_marker().await;
+    let marker = files(archiving.root.path()).remove(0);
+    let pipe = archiving.root.path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    fs::rename(pipe, marker).unwrap();
+    archiving.server.wait_for_log("archive storage is not responding").await;
+    assert!(metric(&archiving.server, "rollcall_archive_unreachable").await > 0.0);
+}
+
+#[tokio::test]
+async fn the_objects_of_an_unread_snapshot_count_against_its_connection() {
+    let flags = ["--buffer-bytes=2097152", "--heartbeat-ms=5000"];
+    let Archiving { server, .. } = &super::writes::with_users(&flags).await;
+    write_state(server, "a/one", 300, 2000).await;
+    archive_state(server, "a/one").await;
+    let mut client = Client::with_small_buffer(server).await;
+    client.call("Hello", json!({ "token": "ann" })).await;
+    // The first part of the response arrives, and the client reads no more.
+    client.call("Subscribe", json!({ "room": "a/one", "state": true })).await;
+    eventually("the connection is closed", async || {
+        let metrics = get_as_operator(server, "/metrics").await.text();
+        let is_closed = metrics.contains("rollcall_limited_total{limit=\"buffer_bytes\"} 1");
+        is_closed.then_some(()).ok_or_else(String::new)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -179,6 +223,39 @@ async fn a_missing_or_corrupt_object_is_an_error_that_names_the_room() {
     fs::write(&paths[0], &contents[0]).unwrap();
     let page = client.call("GetState", json!({ "room": "a/missing" })).await;
     assert_eq!(page["entries"][0]["value"], "<a/missing>");
+}
+
+#[tokio::test]
+async fn a_load_does_not_start_while_its_budget_is_full() {
+    let archiving = Archiving::start().await;
+    let server = &archiving.server;
+    write_state(server, "a/doc", 1, 0).await;
+    archive_state(server, "a/doc").await;
+    // State that is about to expire is never archived, so it keeps the budget over seven eighths full.
+    let pinned = |n| json!({ "room": format!("a/pinned{n}"), "key": "k", "set": "p".repeat(16_000), "ttl_s": 59 });
+    for n in 0..55 {
+        super::commit(server, changes([pinned(n)])).await;
+    }
+    let mut client = Client::new(server).await;
+    let error = client.refused("Commit", changes([set("a/doc", "k", 1)]), "overloaded").await;
+    assert!(error["message"].as_str().unwrap().contains("state_bytes"), "{error}");
+    assert!(metric(server, "rollcall_archive_cache_bytes").await < 1.0, "the object was fetched");
+}
+
+#[tokio::test]
+async fn objects_are_still_deleted_after_the_archive_is_turned_off() {
+    let archiving = Archiving::with(UNLIMITED, &["--erase-within-s=2"]).await;
+    let server = &archiving.server;
+    write_state(server, "a/doc", 1, 0).await;
+    archive_state(server, "a/doc").await;
+    let unarchived = RULE.replace("state_bytes = 1000000", "state_bytes = 9000000");
+    server.rewrite(rollcall_tests::server::CONFIG, &unarchived);
+    server.reload().await;
+    eventually("only the marker remains", async || match files(archiving.root.path()) {
+        found if found.len() == 1 => Ok(()),
+        found => Err(format!("{found:?}")),
+    })
+    .await;
 }
 
 impl Archiving {

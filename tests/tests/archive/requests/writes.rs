@@ -14,7 +14,7 @@ use super::{
 };
 
 /// A server on which `ann` and `bob` are users of a few rooms. Each token is its subject.
-async fn with_users(flags: &[&str]) -> Archiving {
+pub(super) async fn with_users(flags: &[&str]) -> Archiving {
     let rights = "{ rooms = ['a/one', 'a/two', 'a/new'] }";
     let line = |name| format!("'{}' = {{ sub = '{name}', rights = {rights} }}\n", sha256(name));
     Archiving::with(&format!("{UNLIMITED}[auth.tokens]\n{}{}", line("ann"), line("bob")), flags)
@@ -105,6 +105,34 @@ async fn pipelined_writes_keep_their_order_behind_a_load() {
     }
     let page = get(server, "/v1/state?room=a/doc").await.expect(200);
     assert_eq!(page["entries"][0]["value"], "<a/doc>123456789");
+}
+
+#[tokio::test]
+async fn no_kind_of_write_overtakes_one_that_waits_for_a_load() {
+    let Archiving { server, .. } = &Archiving::start().await;
+    write_state(server, "a/doc", 1, 0).await;
+    archive_state(server, "a/doc").await;
+    let mut client = Client::new(server).await;
+    client.register("chat/ann", 1).await;
+    let mut ids = Vec::new();
+    for (kind, payload) in [
+        ("Commit", changes([set("a/doc", "k", 1)])),
+        ("SendMessage", json!({ "username": "chat/ann", "data": 1 })),
+        ("SendMessage", json!({ "username": "chat/ann", "data": 2, "store": false })),
+        ("ConnectUser", json!({ "username": "chat/bob" })),
+        ("DisconnectUser", json!({ "username": "chat/ann" })),
+    ] {
+        ids.push(client.submit(kind, payload).await);
+    }
+    let mut revisions = Vec::new();
+    for id in ids.split_off(1) {
+        let reply = client.reply(id).await;
+        assert_ne!(reply["type"], "Error", "{reply}");
+        revisions.push(revision(&reply["payload"]));
+    }
+    // On a busy machine, the commit may have been refused.
+    let committed = client.reply(ids[0]).await["payload"]["revisions"][0].as_u64();
+    assert!(revisions.is_sorted() && committed < Some(revisions[0]), "{committed:?} {revisions:?}");
 }
 
 #[tokio::test]

@@ -100,7 +100,13 @@ async fn a_socket_of_a_removed_pusher_app_is_not_served() {
 async fn an_http_caller_that_logged_in_before_the_reload_has_the_new_permissions() {
     let it = Fixture::new();
     let grant = it.link.state().grant.clone();
-    let caller = Caller { address: it.link.peer, url_choice: it.link.url_choice, grant, app: None };
+    let caller = Caller {
+        address: it.link.peer,
+        url_choice: it.link.url_choice,
+        grant,
+        app: None,
+        wait_s: None,
+    };
     for (tokens, refusal) in [
         (token(WATCH_ALL), None),
         (token("{ watch = [] }"), Some(ErrorCode::Forbidden)),

@@ -115,8 +115,13 @@ async fn in_format_4_an_http_write_is_checked_at_a_read_point() {
     run(async {
         let it = Fixture::new(Format(4), true).await;
         let grant = it.link.state().grant.clone();
-        let caller =
-            Caller { address: it.link.peer, url_choice: it.link.url_choice, grant, app: None };
+        let caller = Caller {
+            address: it.link.peer,
+            url_choice: it.link.url_choice,
+            grant,
+            app: None,
+            wait_s: None,
+        };
         let request = Request::GetSequenceNumber(GetSequenceNumber::new());
         let mut call = Box::pin(caller.call(&it.shard, request));
         assert!(poll!(&mut call).is_pending());
