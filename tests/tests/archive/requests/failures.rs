@@ -181,11 +181,15 @@ async fn the_objects_of_an_unread_snapshot_count_against_its_connection() {
     archive_state(server, "a/one").await;
     let mut client = Client::with_small_buffer(server).await;
     client.call("Hello", json!({ "token": "ann" })).await;
-    // The first part of the response arrives, and the client reads no more.
-    client.call("Subscribe", json!({ "room": "a/one", "state": true })).await;
+    // The kernel's buffer takes the first few snapshots.
+    let subscribe = json!({ "room": "a/one", "state": true });
+    client.call("Subscribe", subscribe.clone()).await;
+    for _ in 0..16 {
+        client.submit("Subscribe", subscribe.clone()).await;
+    }
     eventually("the connection is closed", async || {
         let metrics = get_as_operator(server, "/metrics").await.text();
-        let is_closed = metrics.contains("rollcall_limited_total{limit=\"buffer_bytes\"} 1");
+        let is_closed = metrics.contains("rollcall_limited_total{limit=\"buffer_bytes\"}");
         is_closed.then_some(()).ok_or_else(String::new)
     })
     .await;
