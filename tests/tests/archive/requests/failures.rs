@@ -165,7 +165,8 @@ async fn a_request_waits_only_briefly_for_storage_that_hangs() {
 async fn storage_that_hangs_is_reported_before_its_requests_fail() {
     let archiving = Archiving::start().await;
     archiving.wait_for_marker().await;
-    let marker = files(archiving.root.path()).remove(0);
+    let marker =
+        files(archiving.root.path()).into_iter().find(|it| it.ends_with("marker")).unwrap();
     let pipe = archiving.root.path().join("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::rename(pipe, marker).unwrap();
@@ -255,8 +256,8 @@ async fn objects_are_still_deleted_after_the_archive_is_turned_off() {
     let unarchived = RULE.replace("state_bytes = 1000000", "state_bytes = 9000000");
     server.rewrite(rollcall_tests::server::CONFIG, &unarchived);
     server.reload().await;
-    eventually("only the marker remains", async || match files(archiving.root.path()) {
-        found if found.len() == 1 => Ok(()),
+    eventually("only markers remain", async || match files(archiving.root.path()) {
+        found if found.iter().all(|it| it.to_string_lossy().ends_with("marker")) => Ok(()),
         found => Err(format!("{found:?}")),
     })
     .await;
