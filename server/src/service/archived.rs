@@ -130,12 +130,22 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
                 archive()
             ),
         ),
-        Obstacle::LoadBytes if rule.archive_bytes.is_none() => (
-            "state_bytes",
+        Obstacle::NewRoom => (
+            "archive_bytes",
             format!(
-                "{room} is archived, and state_bytes has no space to load it; raise it or set archive_bytes"
+                "members cannot start a history in {room}, because {} is nearly used up; delete data or raise it",
+                archive()
             ),
         ),
+        Obstacle::NoSpace => {
+            let setting = state.users.rules().state_budget(rule).0.setting("state_bytes");
+            (
+                "state_bytes",
+                format!(
+                    "the archived state of {room} does not fit into {setting}; raise it, or set archive_bytes"
+                ),
+            )
+        }
         Obstacle::LoadBytes => (
             "state_bytes",
             format!(

@@ -71,8 +71,9 @@ async fn the_lost_history_of_members_without_a_room_can_be_discarded() {
     }
     site.wait_for_status(&server, "1 object,").await;
     eventually("the object is lost", async || {
-        let objects =
-            files(&site.path("data/archive")).into_iter().filter(|it| !it.ends_with("marker"));
+        let objects = files(&site.path("data/archive"))
+            .into_iter()
+            .filter(|it| !it.to_string_lossy().ends_with("marker"));
         objects.for_each(|it| fs::remove_file(it).unwrap());
         let printed =
             site.execute(&format!("archive verify --server {}", server.url())).await.stdout;

@@ -135,5 +135,6 @@ async fn dev_archives_with_the_rule_that_init_shows() {
         dev.interrupt();
         assert_eq!(dev.finished().await.code, Some(0));
     }
-    assert_eq!(files(&site.path("data/archive")).len(), 1, "the folder has its marker");
+    let markers = files(&site.path("data/archive")).into_iter().filter(|it| it.ends_with("marker"));
+    assert_eq!(markers.count(), 1, "there is one folder");
 }

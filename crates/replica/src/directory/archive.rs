@@ -5,6 +5,7 @@
 
 mod archiver;
 mod object;
+mod rules;
 mod step;
 mod stub;
 mod writes;
@@ -56,6 +57,10 @@ pub(super) struct Head {
     backups: Vec<(u64, u64)>,
     /// The number of applied steps. They take no revision, so only this reveals them.
     pub(super) steps: u64,
+    /// The newest claims that this log has made in the folder, oldest first.
+    claims: Vec<ObjectId>,
+    /// When a sweep was last able to delete, or else the folder was created, in Unix milliseconds.
+    deleted_at_ms: u64,
 }
 
 /// A summary of the archive for operators.
@@ -291,6 +296,7 @@ impl Archive {
 
 impl Head {
     fn leave_folder(&mut self) {
+        self.claims.clear();
         self.old_folders.extend(self.folder.take());
         self.old_folders.drain(..self.old_folders.len().saturating_sub(OLD_FOLDERS));
     }
@@ -299,6 +305,14 @@ impl Head {
     fn accepts(&self, id: ObjectId) -> bool {
         self.folder == Some(id.folder)
             && (self.round == id.round || planted(Fault::ClosedRoundAccepted))
+    }
+
+    /// Whether only a copy of this cluster can have written this object (A8).
+    fn is_foreign(&self, id: ObjectId) -> bool {
+        let is_forgotten = self.claims.len() == CLAIMS && id.round < self.claims[0].round;
+        self.folder == Some(id.folder)
+            && (id.round > self.round
+                || id.is_claim() && !is_forgotten && !self.claims.contains(&id))
     }
 
     fn is_suspended(&self, now_ms: u64) -> bool {
@@ -313,5 +327,7 @@ const LOADED_MS: u64 = 10_000;
 const PART_ITEMS: usize = 1000;
 /// The number of earlier folders that operators are told about.
 const OLD_FOLDERS: usize = 64;
+/// The number of claims that the log remembers. Changing it requires a new log format.
+const CLAIMS: usize = 16;
 /// The most items of a room that one log command removes from memory. Changing it requires a new log format.
 pub(super) const REMOVED_AT_ONCE: usize = 4096;

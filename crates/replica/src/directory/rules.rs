@@ -313,6 +313,7 @@ impl Directory {
     /// As much of these room rules as the log's format can store, unless that is in effect already.
     pub(crate) fn missing_rules(&self, rules: &Rules) -> Option<Rules> {
         let (users, rules) = (&self.users, rules.in_format(self.format()));
+        let rules = users.keeping_archives(rules)?;
         (users.supports_rules() && !(users.has_rules() && *users.rules() == rules)).then_some(rules)
     }
 }

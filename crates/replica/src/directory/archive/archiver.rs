@@ -30,7 +30,7 @@ pub struct Archiver {
     random: u64,
     /// The folder that this archiver creates if there is none.
     proposed: Folder,
-    /// The folder and round of the last polled state.
+    /// The folder and round of the last polled state that had a folder.
     place: Option<(Folder, u32)>,
     access: Access,
     works: BTreeMap<Key, Work>,
@@ -85,8 +85,8 @@ pub enum Reply {
 pub enum Notice {
     /// This stub's object is missing or corrupt.
     Damaged(Archived),
-    /// The folder has an object of a later round, so this may be a copy of the cluster. Nothing was deleted.
-    RoundAhead(ObjectId),
+    /// A copy of this cluster wrote this object, so the cluster has left its folder.
+    SharedFolder(ObjectId),
     /// The folder's marker cannot be read or written, so nothing is archived.
     MarkerUnreadable(Folder),
 }
@@ -143,7 +143,8 @@ impl Archiver {
     pub fn poll(&mut self, now_ms: u64, users: &Users) -> Option<(TaskId, Task)> {
         if self.tasks.is_empty() {
             self.now_ms = now_ms;
-            self.place = users.archive.head.folder.map(|it| (it, users.archive.head.round));
+            let head = &users.archive.head;
+            self.place = head.folder.map(|it| (it, head.round)).or(self.place);
             self.settle(users);
             if self.has_access(users) && !self.sweep(users) {
                 self.plan(users);
@@ -189,7 +190,7 @@ impl Archiver {
 
     /// Whether the marker was read since the last failure. If not, reads it, or creates the folder.
     fn has_access(&mut self, users: &Users) -> bool {
-        let folder = self.place.map(|it| it.0);
+        let folder = users.archive.head.folder;
         let (has_failed, is_due) = match self.access {
             Access::Confirmed(confirmed, until_ms)
                 if folder == Some(confirmed)
@@ -209,6 +210,9 @@ impl Archiver {
             _ if !is_due => return false,
             Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(folder.marker())),
             None if users.uses_archive() => {
+                if users.archive.head.old_folders.contains(&self.proposed) {
+                    self.proposed = Folder(self.next_random());
+                }
                 let folder = self.proposed;
                 let put = Task::Put(folder.marker(), Folder::MARKER.to_vec());
                 self.start(Owner::WriteMarker(folder), put);
@@ -249,7 +253,8 @@ impl Archiver {
     /// A new name in the current folder and round.
     fn next_id(&mut self) -> ObjectId {
         let (folder, round) = self.place.expect("work starts only once there is a folder");
-        ObjectId { folder, round, number: self.next_random() }
+        let id = ObjectId { folder, round, number: self.next_random() };
+        if id.is_claim() { self.next_id() } else { id }
     }
 
     /// SplitMix64, which repeats no value within 2⁶⁴ calls.
@@ -263,7 +268,7 @@ impl Archiver {
 
 /// The pause after a failure.
 const RETRY_MS: u64 = 250;
-/// How long a marker that was read is trusted. A directory that was unmounted still accepts uploads.
+/// How long a marker that was read is trusted.
 const MARKER_MS: u64 = 10_000;
 /// The most notices that wait for the driver.
 const NOTICES: usize = 64;

@@ -9,7 +9,8 @@ use rollcall_shared::id::Revision;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Archived, Blocked, Folder, Head, Items, Key, Kind, Object, ObjectId, Obstacle, RoomKey, Stub,
+    Archived, Blocked, CLAIMS, Folder, Head, Items, Key, Kind, Object, ObjectId, Obstacle, RoomKey,
+    Stub,
 };
 use crate::command::{Call, Called};
 use crate::directory::Users;
@@ -49,6 +50,15 @@ pub(super) enum Op {
     },
     /// Drops the stub of a lost object.
     Discard(Key, ObjectId),
+    /// Records a claim before it is stored, and whether its sweep may delete.
+    Claim {
+        id: ObjectId,
+        deletes: bool,
+    },
+    /// Confirms that this object is foreign, which an outdated archiver cannot tell.
+    Foreign(ObjectId),
+    /// Leaves the folder of this foreign object.
+    Leave(ObjectId),
 }
 
 /// Replaces a room's message stub and its oldest messages in memory by a new stub.
@@ -97,7 +107,7 @@ impl Step {
 
     /// Whether the step carries or removes messages or state values.
     pub(crate) fn needs_erasure(&self) -> bool {
-        !matches!(*self.0, Op::Folder(_) | Op::Round(..) | Op::Suspend { .. } | Op::Move { .. })
+        matches!(*self.0, Op::State(..) | Op::Messages(_) | Op::Load { .. } | Op::Discard(..))
     }
 }
 
@@ -133,7 +143,14 @@ impl Users {
         match op {
             Op::Folder(folder) => {
                 require(head.folder.is_none() && !head.old_folders.contains(folder))?;
-                self.head_mut().folder = Some(*folder);
+                let head = self.head_mut();
+                (head.folder, head.deleted_at_ms) = (Some(*folder), at_ms);
+            }
+            Op::Claim { id, deletes } => self.claim(*id, deletes.then_some(at_ms))?,
+            Op::Foreign(id) => require(head.is_foreign(*id))?,
+            Op::Leave(id) => {
+                require(head.is_foreign(*id))?;
+                self.head_mut().leave_folder();
             }
             Op::Round(folder, round) => {
                 require((head.folder, head.round) == (Some(*folder), *round))?;
@@ -170,6 +187,16 @@ impl Users {
 
     fn head_mut(&mut self) -> &mut Head {
         Arc::make_mut(&mut self.archive.head)
+    }
+
+    fn claim(&mut self, id: ObjectId, deleted_at_ms: Option<u64>) -> Option<()> {
+        let head = &self.archive.head;
+        require((head.folder, head.round) == (Some(id.folder), id.round))?;
+        let head = self.head_mut();
+        head.claims.push(id);
+        head.claims.drain(..head.claims.len().saturating_sub(CLAIMS));
+        head.deleted_at_ms = deleted_at_ms.unwrap_or(head.deleted_at_ms);
+        Some(())
     }
 
     fn suspend(&mut self, backup: u64, for_ms: u64, at_ms: u64) -> Called {

@@ -126,8 +126,15 @@ impl ObjectId {
     pub fn parse(name: &str) -> Option<Self> {
         let folder = name.split_once('/')?.0.parse().ok()?;
         let (round, number) = name.rsplit_once('/')?.1.split_once('-')?;
+        let number = number.strip_suffix(".marker").unwrap_or(number);
         let (round, number) = (round.parse().ok()?, u64::from_str_radix(number, 16).ok()?);
         Some(Self { folder, round, number }).filter(|id| id.to_string() == name)
+    }
+
+    /// Whether this is a claim: an empty object by which a sweep shows that its cluster uses the folder (A8).
+    #[must_use]
+    pub const fn is_claim(self) -> bool {
+        self.number <= u32::MAX as u64
     }
 
     /// The same name in another folder.
@@ -141,6 +148,9 @@ impl ObjectId {
 impl fmt::Display for ObjectId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { folder, round, number } = self;
+        if self.is_claim() {
+            return write!(f, "{folder}/{round}-{number:08x}.marker");
+        }
         write!(f, "{folder}/{:02x}/{round}-{number:016x}", number % 256)
     }
 }

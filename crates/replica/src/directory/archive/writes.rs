@@ -35,8 +35,12 @@ pub enum Obstacle {
     ArchiveBytes,
     /// The commit's subject holds more of `archive_bytes` than is still free.
     ArchiveShare,
-    /// The state that the commit must load is too large for the room's `state_bytes`.
+    /// The rooms that the commit must load exceed half of their `state_bytes`.
     LoadBytes,
+    /// The room's state does not fit into `state_bytes`, and without `archive_bytes` nothing will make space.
+    NoSpace,
+    /// The last eighth of `archive_bytes` is not for the first message of a member in a new room.
+    NewRoom,
 }
 
 /// The stored data that a write reads or adds.
@@ -134,13 +138,23 @@ impl Users {
                 });
             let (_, rooms, bytes) = &mut budgets[at];
             (*rooms, *bytes) = (*rooms + 1, *bytes + archived.bytes());
-            // Without `archive_bytes`, nothing will make space.
-            let is_stuck = !owner.is_archived()
-                && archived.stub.loaded.is_none()
-                && !self.has_space_for(archived);
-            if is_stuck || *rooms > 1 && *bytes > limit / 2 {
-                return Err(Blocked { room: archived.room.clone(), by: Obstacle::LoadBytes });
-            }
+            let by = if *rooms > 1 && *bytes > limit / 2 {
+                Obstacle::LoadBytes
+            } else if owner.is_archived() || archived.is_loading() || self.has_space_for(archived) {
+                continue;
+            } else {
+                Obstacle::NoSpace
+            };
+            return Err(Blocked { room: archived.room.clone(), by });
+        }
+        let is_over_share = |archived: &&Archived| {
+            let (rule, subject) = (self.rule_of(&archived.room), commit.subject.as_ref());
+            rule.is_archived()
+                && !archived.is_loading()
+                && subject.is_some_and(|it| self.state().is_over_share(it, rule, self.rules()))
+        };
+        if let Some(archived) = needed.iter().find(is_over_share) {
+            return Err(Blocked { room: archived.room.clone(), by: Obstacle::StateBudget });
         }
         let first = needed.into_iter().next();
         first.map_or(Ok(()), |it| Err(Blocked { room: it.room, by: Obstacle::Stub }))
@@ -168,8 +182,12 @@ impl Users {
             self.check_message_space(key.as_str(), added, public + direct)?;
         }
         let mut budgets: Vec<(&Rule, &str, usize)> = Vec::new();
+        let is_member = write.sent.is_some() || write.commit.is_some_and(|it| it.subject.is_some());
         for (key, bytes) in write.messages() {
             let rule = self.rules().of_history(key);
+            if is_member && self.is_closed_to_members(key, rule) {
+                return Err(Blocked { room: RoomKey::new(key), by: Obstacle::NewRoom });
+            }
             match budgets.iter_mut().find(|it| std::ptr::eq(it.0, rule)) {
                 Some(budget) => budget.2 += bytes,
                 None if rule.is_archived() => budgets.push((rule, key, bytes)),
@@ -177,6 +195,14 @@ impl Users {
             }
         }
         budgets.into_iter().try_for_each(|(_, key, added)| self.check_message_space(key, added, 0))
+    }
+
+    /// Whether members may not start this history. Messages have no shares, and a room's first one counts 64 KiB, so one
+    /// member could otherwise quickly use up the space of the existing rooms.
+    fn is_closed_to_members(&self, key: &str, rule: &Rule) -> bool {
+        rule.archive_limit().is_some_and(|limit| self.archive_used(rule) >= limit - limit / 8)
+            && !self.messages().has_in_memory(key)
+            && self.stubs_of(RoomKey::new(key)).next().is_none()
     }
 
     /// `needed` is the bytes that must be in memory for the write. The archiver cannot move the window, so more than a

@@ -219,6 +219,9 @@ impl RoomStates {
         let rules = messages.rules();
         let mut rooms = BTreeMap::<_, Growth>::new();
         let mut members = BTreeMap::<_, Growth>::new();
+        // An entry with a lifetime can keep its whole room in memory, so it needs a share just as growth does.
+        let mut entries = plan.values().filter_map(|it| it.after.as_deref());
+        let pins = entries.any(|it| it.owner.is_some() || it.expires_at_ms.is_some());
         for (id, Planned { before, after, index }) in plan {
             let (removed, added) =
                 (entry_bytes(id, before.as_deref()), entry_bytes(id, after.as_deref()));
@@ -256,7 +259,8 @@ impl RoomStates {
         budgets.into_values().try_for_each(|(owner, limit, growth, needed, has_larger_room)| {
             // Deleting in one room does not excuse growth in another, or a subject could keep moving others' space to
             // its own rooms.
-            let is_checked = has_larger_room && !planted(Fault::NoStateShares);
+            let is_checked =
+                (has_larger_room || pins && owner.is_archived()) && !planted(Fault::NoStateShares);
             let subject = commit.subject.as_ref().filter(|_| is_checked);
             if owner.is_archived() {
                 // The commit's own rooms must be in memory, so waiting for the archiver cannot make their space free.

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use rollcall_shared::id::{RoomName, StateKey};
+use rollcall_shared::id::{RoomName, StateKey, Subject};
 
 use super::{Entry, Room, RoomStates, StoredEntry, own_budget, reindex};
 use crate::command::EntryId;
@@ -86,9 +86,26 @@ impl RoomStates {
         self.stubs.loading.iter()
     }
 
-    /// The archived rooms in which something expires by `time_ms`, the earliest first.
-    pub(in crate::directory) fn expiring(&self, time_ms: u64) -> impl Iterator<Item = &RoomName> {
-        self.stubs.by_expiry.iter().take_while(move |it| it.0 <= time_ms).map(|it| &it.1)
+    /// The archived rooms after `last` in which something expires by `time_ms`, each with that time, the earliest first.
+    pub(in crate::directory) fn expiring(
+        &self,
+        last: Option<(u64, RoomName)>,
+        time_ms: u64,
+    ) -> impl Iterator<Item = &(u64, RoomName)> {
+        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
+        self.stubs.by_expiry.range((start, Bound::Unbounded)).take_while(move |it| it.0 <= time_ms)
+    }
+
+    /// Whether `subject` must wait for the archiver before it loads another room under `rule`. It could otherwise fill
+    /// the budget with rooms that it keeps in memory.
+    pub(in crate::directory) fn is_over_share(
+        &self,
+        subject: &Subject,
+        rule: &Rule,
+        rules: &Rules,
+    ) -> bool {
+        let fill = self.fill(rule, rules);
+        fill.excess() > 0 && fill.used + self.shares.held(subject, rule) > fill.limit
     }
 
     /// The rooms in memory whose names start with `prefix`.

@@ -84,11 +84,10 @@ impl World {
         }
         let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &process.users));
         let tasks: Vec<_> = tasks.collect();
-        // An outdated archiver may miss objects that were swept, but no archiver finds a later round than the log's.
+        // An outdated archiver may miss objects that were swept, but must not take its successor for a copy.
         let mut notices = std::iter::from_fn(|| process.archiver.poll_notice());
-        let round = self.log.actual.users().archive_status().round;
-        if notices.any(|it| matches!(it, Notice::RoundAhead(id) if id.round > round)) {
-            return Err(self.failure(OBJECTS, "an object is ahead of the round".to_owned()));
+        if notices.any(|it| matches!(it, Notice::SharedFolder(_))) {
+            return Err(self.failure(OBJECTS, "an own object counts as foreign".to_owned()));
         }
         tasks.into_iter().for_each(|(id, task)| self.send(task, Some((term, id))));
         Ok(())

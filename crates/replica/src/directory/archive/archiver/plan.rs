@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use rollcall_shared::id::{Revision, RoomName};
 
 use super::Archiver;
-use crate::directory::archive::{Archived, Key, Kind, RoomKey};
+use crate::directory::archive::{Archived, Fill, Folder, Key, Kind, RoomKey};
 use crate::directory::{Movable, Rule, Rules, Users};
 use crate::fault::{Fault, planted};
 
@@ -20,8 +20,11 @@ pub(super) struct Planner {
     /// The running scan of all stubs, with the last one that it visited.
     scan: Option<Option<Key>>,
     scanned_at_ms: Option<u64>,
-    /// The rules that the last scan started with.
+    /// The rules and the folder that the last scan started with.
     rules: Rules,
+    folder: Option<Folder>,
+    /// The last expiring room that was visited, so that rooms that cannot be loaded do not hide later ones.
+    expiring: Option<(u64, RoomName)>,
     /// Whether work that a scan may have started has failed since.
     pub(super) has_failed: bool,
 }
@@ -138,17 +141,22 @@ impl Archiver {
 
     /// Loads the state in which something is about to expire, so that it does so with the usual events.
     fn load_expiring(&mut self, users: &Users) {
-        let rooms = users.state().expiring(self.after(LEAD_MS)).take(SCANNED_AT_ONCE);
-        for key in rooms.map(|room| (RoomKey::from(room), Kind::State)) {
+        let mut last = self.planner.expiring.take();
+        let mut rooms = users.state().expiring(last.clone(), self.after(LEAD_MS));
+        for _ in 0..SCANNED_AT_ONCE {
             if !self.has_capacity(CHORES) {
-                return;
+                break;
             }
+            let Some(next) = rooms.next() else { return };
+            last = Some(next.clone());
+            let key = (RoomKey::from(&next.1), Kind::State);
             let archived = users.stub(&key).filter(|it| it.stub.loaded.is_none());
             if let Some(archived) = archived.filter(|it| self.is_free(&key) && self.fits(users, it))
             {
                 self.load(archived);
             }
         }
+        self.planner.expiring = last;
     }
 
     /// Visits the next stubs, to expire their messages, load them after the archive was turned off, or copy them.
@@ -157,7 +165,10 @@ impl Archiver {
         let period_ms = self.period_ms / 2;
         let period_ms = if planner.has_failed { period_ms.min(CHECK_MS) } else { period_ms };
         let is_due = planner.scanned_at_ms.is_none_or(|it| self.now_ms.abs_diff(it) >= period_ms);
-        if planner.scan.is_none() && is_due || planner.rules != *users.rules() {
+        let folder = users.archive.head.folder;
+        let has_changed = planner.rules != *users.rules() || planner.folder != folder;
+        if planner.scan.is_none() && is_due || has_changed {
+            planner.folder = folder;
             (planner.scan, planner.scanned_at_ms) = (Some(None), Some(self.now_ms));
             (planner.rules, planner.has_failed) = (users.rules().clone(), false);
             planner.candidates.clear();
@@ -184,23 +195,28 @@ impl Archiver {
         let is_too_large = stub.spans.iter().any(|span| span.bytes > rule.room_message_bytes);
         if archived.kind == Kind::Messages && (has_expired || is_too_large || stub.has_evicted) {
             self.rewrite_messages(users, archived.room, Revision(0));
-        } else if !rule.is_archived() && self.fits(users, &archived) {
+        } else if !rule.is_archived() && self.fill_after(users, &archived).excess() == 0 {
             self.load(archived);
         } else if self.place.is_some_and(|(folder, _)| folder != stub.id.folder) {
             self.copy(archived);
         }
     }
 
-    /// Whether the archiver's own load of an object leaves space for the loads of clients.
+    /// Whether expiring state may be loaded. Where the archiver can make space, it leaves some for the loads of clients.
     fn fits(&self, users: &Users, archived: &Archived) -> bool {
-        let rule = users.rule_of(&archived.room);
-        let fill = users.fill(rule, archived.kind);
-        let used = fill.used + self.pending(users, rule, archived.kind).1;
-        if rule.is_archived() {
-            used <= fill.limit - fill.limit / 16 * 3
+        let Fill { used, limit } = self.fill_after(users, archived);
+        if users.rule_of(&archived.room).is_archived() {
+            used - archived.bytes() <= limit - limit / 16 * 3
         } else {
-            used + archived.bytes() <= fill.limit
+            used <= limit
         }
+    }
+
+    /// How full an object's budget is after its load and the running ones.
+    fn fill_after(&self, users: &Users, archived: &Archived) -> Fill {
+        let rule = users.rule_of(&archived.room);
+        let Fill { used, limit } = users.fill(rule, archived.kind);
+        Fill { used: used + self.pending(users, rule, archived.kind).1 + archived.bytes(), limit }
     }
 
     /// The bytes that the running works will remove from the budget of `rule`, and add to it.

@@ -3,6 +3,9 @@
 //! A sweep ends the round, after which no stub can start to name an earlier object. It deletes only what the previous
 //! sweep found unreferenced too, so that readers and backups of an older state keep their objects. Sweeps
 //! continue after the archive was turned off, because an earlier archiver may still complete an upload.
+//!
+//! A copy of the cluster would take the other's objects for garbage. Each sweep therefore stores a claim that only its
+//! own log knows, and one that finds an unknown claim closes the folder for both clusters (A8).
 
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
 use crate::command::Called;
@@ -15,26 +18,40 @@ use crate::fault::{Fault, planted};
 pub(super) struct Sweeper {
     stage: Stage,
     due_at_ms: u64,
-    /// The unreferenced objects that the next sweep deletes.
-    noted: Vec<ObjectId>,
+    /// The unreferenced objects that the next sweep deletes. `None` before the first sweep.
+    noted: Option<Vec<ObjectId>>,
     pub(super) completed_at_ms: Option<u64>,
 }
 
-/// The stages after `Draining` know the round that the sweep starts.
+/// The stages after `Draining` know the sweep's claim, which names its folder and the round that it starts.
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
     Idle,
     /// Running works may finish until this time, because the new round would refuse their stubs.
     Draining(u64),
-    Starting(u32),
-    Listing(u32),
-    Listed(u32, Vec<ObjectId>),
+    Starting(ObjectId),
+    Listing(ObjectId),
+    Listed(ObjectId, Vec<ObjectId>),
+    /// The claim is logged, and then stored.
+    Claiming(ObjectId, Garbage),
+    /// This foreign object is confirmed by the log. Then the folder is closed, and then left.
+    Confirming(ObjectId),
+    Closing(ObjectId),
+    Leaving,
     Deleting {
         rest: Vec<ObjectId>,
         in_flight: usize,
         has_failed: bool,
     },
+}
+
+/// The unreferenced objects of one listing.
+#[derive(Debug)]
+struct Garbage {
+    noted: Vec<ObjectId>,
+    new: Vec<ObjectId>,
+    next_sweep_ms: u64,
 }
 
 impl Archiver {
@@ -52,59 +69,92 @@ impl Archiver {
             }
             Stage::Idle | Stage::Draining(_) if is_due => {
                 self.start(Owner::Sweep, Task::Call(Op::Round(folder, round).into()));
-                Stage::Starting(round.saturating_add(1))
+                let (round, number) = (round.saturating_add(1), self.next_random() >> 32);
+                Stage::Starting(ObjectId { folder, round, number })
             }
             Stage::Draining(_) => Stage::Idle,
-            Stage::Listed(own, listed) if own <= round => self.compare(users, own, listed),
+            Stage::Listed(own, listed) if own.round <= round => self.compare(users, own, listed),
             stage => stage,
         };
         self.delete_some();
         match self.sweeper.stage {
             Stage::Draining(_) | Stage::Starting(_) => true,
-            Stage::Listing(own) | Stage::Listed(own, _) => round < own,
-            Stage::Idle | Stage::Deleting { .. } => false,
+            Stage::Confirming(_) | Stage::Closing(_) | Stage::Leaving => true,
+            Stage::Listing(own) | Stage::Listed(own, _) => round < own.round,
+            Stage::Idle | Stage::Claiming(..) | Stage::Deleting { .. } => false,
         }
     }
 
     pub(super) fn advance_sweep(&mut self, reply: Reply) {
-        self.sweeper.stage = match (&self.sweeper.stage, reply, self.place) {
-            (&Stage::Starting(own), Reply::Called(Called::Done), Some((folder, _))) => {
-                self.start(Owner::Sweep, Task::List(folder));
-                Stage::Listing(own)
+        let (task, stage) = match (std::mem::take(&mut self.sweeper.stage), reply) {
+            (Stage::Starting(own), Reply::Called(Called::Done)) => {
+                (Some(Task::List(own.folder)), Stage::Listing(own))
             }
-            (&Stage::Listing(own), Reply::Listed(listed), _) => Stage::Listed(own, listed),
-            (stage, ..) => {
-                if matches!(stage, Stage::Listing(_)) {
-                    self.handle_storage_failure();
+            (Stage::Listing(own), Reply::Listed(listed)) => (None, Stage::Listed(own, listed)),
+            (Stage::Claiming(own, garbage), Reply::Called(Called::Done)) => {
+                (Some(Task::Put(own.to_string(), Vec::new())), Stage::Claiming(own, garbage))
+            }
+            (Stage::Claiming(_, Garbage { noted, new, next_sweep_ms }), Reply::Done) => {
+                (self.sweeper.noted, self.sweeper.due_at_ms) = (Some(new), next_sweep_ms);
+                (None, Stage::Deleting { rest: noted, in_flight: 0, has_failed: false })
+            }
+            (Stage::Confirming(id), Reply::Called(Called::Done)) => {
+                // No cluster reaches this round, so the claim is foreign to all of them.
+                let last = ObjectId { round: u32::MAX, number: 0, ..id };
+                (Some(Task::Put(last.to_string(), Vec::new())), Stage::Closing(id))
+            }
+            (Stage::Closing(id), Reply::Done) => {
+                self.notify(Notice::SharedFolder(id));
+                (Some(Task::Call(Op::Leave(id).into())), Stage::Leaving)
+            }
+            (stage, _) => {
+                match stage {
+                    Stage::Listing(_) | Stage::Closing(_) => self.handle_storage_failure(),
+                    Stage::Leaving => self.sweeper.noted = None,
+                    _ => {}
                 }
                 self.sweeper.due_at_ms = self.after((self.period_ms / 16).max(RETRY_MS));
-                Stage::Idle
+                (None, Stage::Idle)
             }
         };
+        self.sweeper.stage = stage;
+        if let Some(task) = task {
+            self.start(Owner::Sweep, task);
+        }
     }
 
-    /// Compares the listing with the stubs of a state that has reached the round `own`.
-    fn compare(&mut self, users: &Users, own: u32, mut listed: Vec<ObjectId>) -> Stage {
-        self.sweeper.due_at_ms = self.after(self.period_ms);
-        let mut noted = std::mem::take(&mut self.sweeper.noted);
-        if let Some(ahead) = listed.iter().find(|id| id.round > own) {
-            self.notify(Notice::RoundAhead(*ahead));
-            return Stage::Idle;
+    /// Compares the listing with the stubs and claims of a state that has reached the round of `own`.
+    fn compare(&mut self, users: &Users, own: ObjectId, mut listed: Vec<ObjectId>) -> Stage {
+        if let Some(&id) = listed.iter().find(|id| users.archive.head.is_foreign(**id)) {
+            self.start(Owner::Sweep, Task::Call(Op::Foreign(id).into()));
+            return Stage::Confirming(id);
         }
-        listed.retain(|id| id.round < own && self.place.is_some_and(|it| it.0 == id.folder));
+        listed.retain(|id| id.round < own.round && id.folder == own.folder);
         listed.sort_unstable();
         listed.dedup();
         let mut is_named = vec![false; listed.len()];
         for at in users.archived().filter_map(|it| listed.binary_search(&it.id()).ok()) {
             is_named[at] = true;
         }
+        let deletes = self.sweeper.noted.is_some();
+        let noted = self.sweeper.noted.as_deref_mut().unwrap_or_default();
         noted.sort_unstable();
         let unnamed = listed.into_iter().zip(is_named).filter(|it| !it.1).map(|it| it.0);
         let is_noted =
             |id: &ObjectId| noted.binary_search(id).is_ok() && !planted(Fault::OrphanKept);
-        let (rest, new) = unnamed.partition(is_noted);
-        self.sweeper.noted = new;
-        Stage::Deleting { rest, in_flight: 0, has_failed: false }
+        let (noted, new) = unnamed.partition(is_noted);
+        let next_sweep_ms =
+            if deletes { self.after(self.period_ms) } else { self.second_sweep_ms(users) };
+        self.start(Owner::Sweep, Task::Call(Op::Claim { id: own, deletes }.into()));
+        Stage::Claiming(own, Garbage { noted, new, next_sweep_ms })
+    }
+
+    /// When a term first deletes. That depends on the last deletion, so that short terms cannot put it off. If this is a
+    /// copy, the original sweeps half a period earlier, and so finds the copy's claim in time.
+    fn second_sweep_ms(&self, users: &Users) -> u64 {
+        let deleted_at_ms = users.archive.head.deleted_at_ms.min(self.now_ms);
+        let due_at_ms = deleted_at_ms.saturating_add((self.period_ms / 2).saturating_mul(3));
+        due_at_ms.max(self.after(self.period_ms.min(SECOND_SWEEP_MS)))
     }
 
     fn delete_some(&mut self) {
@@ -129,12 +179,14 @@ impl Archiver {
         *in_flight -= 1;
         if !matches!(reply, Reply::Done | Reply::Missing) {
             *has_failed = true;
-            self.sweeper.noted.push(id);
+            self.sweeper.noted.get_or_insert_default().push(id);
         }
     }
 }
 
 /// How long a sweep waits for running works.
 const DRAIN_MS: u64 = 10_000;
+/// The least time between the first two sweeps of a term, unless the period is shorter.
+const SECOND_SWEEP_MS: u64 = 60_000;
 /// The most deletions in flight.
 const DELETES: usize = 16;

@@ -10,8 +10,8 @@ use crate::command::{Call, Called};
 use crate::directory::archive::object::{self, Timelines};
 use crate::directory::archive::step::{self, Op};
 use crate::directory::archive::{
-    Archived, Items, Key, Kind, Object, ObjectId, PART_ITEMS, REMOVED_AT_ONCE, Rewrite, RoomKey,
-    Span, Stub,
+    Archived, Folder, Items, Key, Kind, Object, ObjectId, PART_ITEMS, REMOVED_AT_ONCE, Rewrite,
+    RoomKey, Span, Stub,
 };
 use crate::directory::{Movable, Users};
 use crate::fault::{Fault, planted};
@@ -33,7 +33,9 @@ pub(super) struct Work {
 enum Stage {
     Fetching(Archived, Purpose),
     /// The call follows once the object is durable (A1).
-    Uploading(Call),
+    Uploading(Folder, Call),
+    /// The marker is read again, because a directory that was unmounted still accepts uploads.
+    Confirming(Call),
     /// These calls follow the one in flight.
     Submitting(VecDeque<Call>),
     /// The work is done, and until this time the published state may not show that yet.
@@ -139,7 +141,11 @@ impl Archiver {
                 self.use_fetched(&archived, purpose, bytes).ok_or_else(|| self.damaged(archived))
             }
             (Stage::Fetching(archived, _), Reply::Missing) => Err(self.damaged(archived)),
-            (Stage::Uploading(call), Reply::Done) => Ok(self.submit(&key, [call].into())),
+            (Stage::Uploading(folder, call), Reply::Done) => {
+                self.start(Owner::Work(key.clone()), Task::Get(folder.marker()));
+                Ok(Stage::Confirming(call))
+            }
+            (Stage::Confirming(call), Reply::Bytes(_)) => Ok(self.submit(&key, [call].into())),
             (Stage::Submitting(calls), Reply::Called(Called::Done)) => Ok(self.submit(&key, calls)),
             (stage, _) => {
                 if !matches!(stage, Stage::Submitting(_)) {
@@ -228,7 +234,7 @@ impl Archiver {
         if planted(Fault::StubBeforeUpload) {
             self.start(Owner::Work(key.clone()), Task::Call(call.clone()));
         }
-        Stage::Uploading(call)
+        Stage::Uploading(id.folder, call)
     }
 
     fn submit(&mut self, key: &Key, mut calls: VecDeque<Call>) -> Stage {

@@ -1,6 +1,8 @@
 //! Tests of the archive's limits, costs and formats, on storage that answers at once. The simulator's `archive` plan
 //! covers its races.
 
+mod safeguards;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -154,7 +156,8 @@ fn archived_state_expires_with_its_events() {
     rig.run(11);
     assert_eq!((rig.archived().len(), rig.app.events()), (0, vec!["delete d/a:x".to_owned()]));
     rig.run(40);
-    assert_eq!(rig.objects.len(), 1, "only the marker remains");
+    assert!(rig.objects.keys().all(|it| it.ends_with("marker")), "{:?}", rig.objects.keys());
+    assert!(rig.objects.len() <= 3, "old claims are deleted too");
 }
 
 #[test]
@@ -295,25 +298,9 @@ fn a_damaged_object_is_reported_and_keeps_its_stub_until_it_is_discarded() {
 }
 
 #[test]
-fn a_sweep_deletes_nothing_beside_an_object_of_a_later_round() {
-    let mut rig = Rig::with_stub();
-    let mut ahead = rig.app.users().archived().next().unwrap().id();
-    ahead.round += 100;
-    rig.objects.insert(ahead.to_string(), Vec::new());
-    rig.load("d/a");
-    rig.commit(changing([delete("d/a:x")]));
-    rig.run(60);
-    assert_eq!(
-        (rig.objects.len(), rig.archiver.poll_notice()),
-        (3, Some(Notice::RoundAhead(ahead)))
-    );
-}
-
-#[test]
 fn nothing_is_archived_without_the_marker() {
     let mut rig = Rig::with_stub();
     rig.objects.retain(|name, _| !name.ends_with("marker"));
-    rig.run(11);
     rig.commit(changing([sized("d/b:x", 900)]));
     rig.run(5);
     assert_eq!(rig.commit(changing([sized("d/c:x", 900)])), Some(Obstacle::StateBudget));

@@ -1,0 +1,208 @@
+//! Tests that a copied cluster, a changed rule, frequent restarts or one user cause no loss or outage.
+
+use super::*;
+
+impl Rig {
+    /// A second cluster, started from a copy of this one's data directory.
+    fn copy(&self) -> Self {
+        let mut app = App::new();
+        (app.directory, app.now_ms) = (self.app.directory.clone(), self.app.now_ms);
+        app.apply(&Command::Begin);
+        let archiver = Archiver::new(1 << 50, Duration::from_secs(40));
+        Self { app, archiver, objects: BTreeMap::new(), most_visits: 0 }
+    }
+
+    fn restart(&mut self, erase_within_s: u64) {
+        self.archiver = Archiver::new(self.app.now_ms, Duration::from_secs(erase_within_s));
+    }
+
+    /// Runs `other` on this rig's storage.
+    fn lend(&mut self, other: &mut Self, action: impl FnOnce(&mut Self)) {
+        std::mem::swap(&mut self.objects, &mut other.objects);
+        action(other);
+        std::mem::swap(&mut self.objects, &mut other.objects);
+    }
+
+    fn archive(&mut self, entry: &str) {
+        assert_eq!(self.commit(changing([sized(entry, 900)])), None);
+        self.run(2);
+    }
+
+    fn assert_intact(&self, rooms: usize) {
+        let names = self.app.users().archived().map(|it| it.id().to_string());
+        assert_eq!(names.filter(|it| self.objects.contains_key(it)).count(), rooms);
+    }
+
+    /// Does what a leader with these `[[rooms]]` rules does.
+    fn configure(&mut self, rules: Vec<Rule>) {
+        for _ in 0..20 {
+            let wanted = Rules::new(Rule::default(), rules.clone());
+            if let Some(missing) = self.app.directory.missing_rules(&wanted) {
+                self.app.apply(&Command::Rules(missing));
+            }
+            self.run(1);
+        }
+    }
+
+    fn set_rules(&mut self, rules: Vec<Rule>) {
+        self.app.apply(&Command::Rules(Rules::new(Rule::default(), rules)));
+    }
+}
+
+#[test]
+fn an_outdated_copy_deletes_nothing_of_the_stopped_original_however_often_it_restarts() {
+    let mut rig = Rig::with_stub();
+    let mut copy = rig.copy();
+    rig.archive("d/b:x");
+    rig.run(200);
+    rig.lend(&mut copy, |copy| {
+        copy.run(2);
+        assert!(matches!(copy.archiver.poll_notice(), Some(Notice::SharedFolder(_))));
+        for _ in 0..30 {
+            copy.restart(40);
+            copy.run(30);
+        }
+        copy.assert_intact(1);
+    });
+    rig.assert_intact(2);
+}
+
+#[test]
+fn two_running_copies_move_to_separate_folders_even_if_the_later_one_is_ahead() {
+    for (delay_s, extra_rounds) in (0..12).flat_map(|it| [(it, 0), (it, 20)]) {
+        let mut rig = Rig::with_stub();
+        rig.run(20 + delay_s);
+        let (mut copy, shared) = (rig.copy(), rig.app.users().archive_status().folder);
+        rig.archive("d/b:x");
+        copy.app.now_ms = rig.app.now_ms;
+        rig.lend(&mut copy, |copy| {
+            for seed in 0..extra_rounds {
+                copy.archiver = Archiver::new((seed + 2) << 50, Duration::from_secs(40));
+                while let Some((id, task)) = copy.archiver.poll(copy.app.now_ms, copy.app.users()) {
+                    let reply = copy.execute(task);
+                    copy.archiver.handle(id, reply);
+                }
+            }
+            copy.archive("d/c:x");
+        });
+        rig.run(2);
+        for _ in 0..60 {
+            rig.run(1);
+            rig.lend(&mut copy, |copy| copy.run(1));
+        }
+        rig.assert_intact(2);
+        rig.lend(&mut copy, |copy| copy.assert_intact(2));
+        let [first, second] = [&rig, &copy].map(|it| it.app.users().archive_status());
+        assert!(first.folder != second.folder && first.folder != shared && second.folder != shared);
+        assert_eq!((first.old_folders[0].1, second.old_folders[0].1), (0, 0));
+    }
+}
+
+#[test]
+fn terms_shorter_than_the_period_of_sweeps_still_delete() {
+    let mut rig = Rig::with_stub();
+    let name = rig.app.users().archived().next().unwrap().id().to_string();
+    rig.load("d/a");
+    rig.commit(changing([delete("d/a:x")]));
+    for _ in 0..12 {
+        rig.restart(1200);
+        rig.run(100);
+    }
+    assert!(!rig.objects.contains_key(&name));
+    assert_eq!(rig.app.users().archive_status().old_folders, []);
+}
+
+#[test]
+fn an_archive_stays_on_until_its_messages_fit_and_its_rule_until_it_is_empty() {
+    let mut rig = Rig::new(archived(4000));
+    for room in 0..40 {
+        assert!(matches!(rig.publish(&format!("d/{}/ann", room % 4)), Called::Published { .. }));
+        rig.run(1);
+    }
+    let rules = rig.app.users().rules().clone();
+    let off = |budget| vec![Rule { archive_bytes: None, ..archived(budget) }];
+    let shorter = Rule { prefix: Some(String::new()), message_age_ms: 1, ..archived(4000) };
+    for wanted in [Vec::new(), off(4000), vec![shorter], Vec::new()] {
+        rig.configure(wanted);
+        assert_eq!(rig.app.users().rules().of_name("d/0/ann"), rules.of_name("d/0/ann"));
+    }
+    rig.configure(off(100_000));
+    assert_eq!((rig.app.users().uses_archive(), rig.app.users().messages().len()), (false, 40));
+    rig.configure(Vec::new());
+    assert_eq!(rig.app.users().rules().iter().count(), 0);
+}
+
+#[test]
+fn turning_the_archive_off_leaves_a_quarter_of_the_budget_to_clients() {
+    let mut rig = Rig::new(archived(1000));
+    (0..6).for_each(|room| rig.archive(&format!("d/{room}:x")));
+    rig.configure(vec![Rule { archive_bytes: None, ..archived(4000) }]);
+    assert_eq!(rig.archived(), ["d/3", "d/4", "d/5"]);
+    assert_eq!(rig.commit(changing([delete("d/3:x")])), Some(Obstacle::Stub));
+    assert_eq!(rig.commit(changing([sized("d/new:x", 900)])), None);
+    assert_eq!(rig.commit(changing([delete("d/3:x")])), Some(Obstacle::NoSpace));
+}
+
+#[test]
+fn rooms_that_cannot_be_loaded_do_not_stop_the_expiry_of_others() {
+    let aging = |prefix: &str, budget| Rule {
+        prefix: Some(prefix.into()),
+        state_age_ms: Some(100_000),
+        ..archived(budget)
+    };
+    let mut rig = Rig::new(aging("d/", 1 << 30));
+    for room in 0..4100 {
+        rig.commit(changing([sized(&format!("d/{room}:x"), 400)]));
+    }
+    rig.set_rules(vec![aging("d/", 300), aging("e/", 1000)]);
+    rig.run(10);
+    rig.archive("e/a:x");
+    assert_eq!(rig.archived().len(), 4101);
+    rig.set_rules(vec![Rule { archive_bytes: None, ..aging("d/", 300) }, aging("e/", 1000)]);
+    rig.app.wait(100_000);
+    rig.run(4);
+    assert_eq!(rig.archived().len(), 4100);
+}
+
+#[test]
+fn a_member_cannot_block_loads_by_keeping_its_rooms_in_memory() {
+    for loads_first in [false, true] {
+        let mut rig = Rig::new(archived(1300));
+        let eve = |change| Commit { subject: "eve".parse().ok(), ..changing([change]) };
+        for room in 0..20 {
+            assert_eq!(rig.commit(eve(sized(&format!("d/{room}:x"), 600))), None);
+            rig.commit(changing([sized(&format!("d/{room}:y"), 400)]));
+            rig.run(2);
+        }
+        rig.set_rules(vec![archived(16_000)]);
+        rig.run(2);
+        let pin = |room| eve(set_for(&format!("d/{room}:x"), &"1".repeat(279), Some(59), false));
+        if loads_first {
+            (0..14).for_each(|room| rig.load(&format!("d/{room}")));
+        }
+        for room in 0..14 {
+            if rig.commit(pin(room)) == Some(Obstacle::Stub) {
+                rig.load(&format!("d/{room}"));
+                rig.commit(pin(room));
+            }
+        }
+        assert_eq!(rig.commit(pin(15)), Some(Obstacle::StateBudget));
+        rig.run(12);
+        rig.load("d/19");
+        assert_eq!(rig.commit(changing([delete("d/19:y")])), None);
+    }
+}
+
+#[test]
+fn members_leave_the_last_eighth_of_archive_bytes_to_existing_rooms() {
+    let limit = 8 * Rule::ARCHIVED_ROOM_BYTES;
+    let mut rig = Rig::new(Rule { archive_bytes: Some(limit), ..archived(1000) });
+    (0..7).for_each(|room| rig.archive(&format!("d/{room}:x")));
+    let mut send = |name: &str, subject: Option<&str>| {
+        let subject = subject.and_then(|it| it.parse().ok());
+        rig.commit(Commit { subject, messages: vec![message(name)], ..Commit::default() })
+    };
+    assert_eq!(send("d/new/eve", Some("eve")), Some(Obstacle::NewRoom));
+    assert_eq!(send("d/0/ann", Some("ann")), None);
+    assert_eq!(send("d/new/app", None), None);
+}
