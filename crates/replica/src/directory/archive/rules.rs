@@ -20,6 +20,11 @@ impl Users {
                     new.archive_bytes = old.archive_bytes;
                     new.message_bytes = new.message_bytes.or(old.message_bytes);
                     new.state_bytes = new.state_bytes.or(old.state_bytes);
+                    // A configuration from before the archive also has the retention from before it.
+                    new.message_age_ms = new.message_age_ms.max(old.message_age_ms);
+                    new.room_message_bytes = new.room_message_bytes.max(old.room_message_bytes);
+                    new.state_age_ms =
+                        new.state_age_ms.zip(old.state_age_ms).map(|(new, old)| new.max(old));
                 }
                 None if heir.is_archived() && retains_as_much(heir, old) => {}
                 None => rules.push(old.clone()),

@@ -122,7 +122,8 @@ fn an_archive_stays_on_until_its_messages_fit_and_its_rule_until_it_is_empty() {
     let rules = rig.app.users().rules().clone();
     let off = |budget| vec![Rule { archive_bytes: None, ..archived(budget) }];
     let shorter = Rule { prefix: Some(String::new()), message_age_ms: 1, ..archived(4000) };
-    for wanted in [Vec::new(), off(4000), vec![shorter], Vec::new()] {
+    let outdated = Rule { message_age_ms: 1, room_message_bytes: 1, ..off(4000).remove(0) };
+    for wanted in [Vec::new(), off(4000), vec![shorter], vec![outdated], Vec::new()] {
         rig.configure(wanted);
         assert_eq!(rig.app.users().rules().of_name("d/0/ann"), rules.of_name("d/0/ann"));
     }
