@@ -121,6 +121,12 @@ class Sync(unittest.TestCase):
                 attempts.handle_response(now, "server", 503, body)
             self.assertEqual((attempts.server, attempts.final_error().code), (1, "overloaded"))
 
+    def test_a_server_that_cannot_reach_the_archive_is_left_for_the_next(self):
+        body = json.dumps(refusal(503, "overloaded", message="the archive's storage is unreachable")[1]).encode()
+        attempts = Attempts(Call("POST", "/"), 3, 1, 0, 10, Random(0))
+        attempts.handle_response(0, "server", 503, body)
+        self.assertEqual(attempts.server, 2)
+
     def test_a_lost_object_fails_at_once(self):
         client = self.serve(refusal(500, "internal", message="run `rollcall archive verify`"))
         self.assertEqual(self.error(client.publish, 1, room="r").code, "internal")

@@ -131,6 +131,8 @@ export class Attempts {
    * @param {number} afterMs
    */
   #waitForArchive(now, message, afterMs) {
+    // Only this server's credentials or route may be at fault.
+    if (message.includes("unreachable")) this.server = (this.server + 1) % this.#servers;
     this.#cause = `; a server last reported: ${message.split(";")[0]}`;
     this.readyAt = now + Math.max(afterMs, SHORTEST_DELAY_MS);
     if (this.deadline - this.readyAt < 2 * SHORTEST_WAIT_MS) this.readyAt = this.deadline;

@@ -128,6 +128,8 @@ class Attempts:
     def _wait_for_archive(self, now: float, error: RollcallError, after_s: float) -> None:
         """The retry joins this server's fetch. One that is unanswered at the deadline would hide the cause."""
         self._archive_error = error
+        if "unreachable" in error.message:  # Only this server's credentials or route may be at fault.
+            self.server = (self.server + 1) % self._servers
         self.ready_at = now + max(after_s, delay_s(0, self._random))
         if self.deadline - self.ready_at < 2 * SHORTEST_WAIT_S:
             self.ready_at = self.deadline

@@ -56,6 +56,12 @@ test("an outage of the archive is waited out on the same server, and a lost obje
   await assert.rejects(scripted(Array(20).fill(down), { timeout: 1000 }).client.publish(MESSAGE), { code: "overloaded", message: /archive/ });
 });
 
+test("a server that cannot reach the archive is left for the next", async () => {
+  const { client, requests } = scripted([refusal(503, "overloaded", { message: "the archive's storage is unreachable", retry_after_ms: 100 })]);
+  await client.publish(MESSAGE);
+  assert.deepEqual(requests.map((it) => new URL(it.url).port), ["2", "3"]);
+});
+
 test("a refusal after an unknown outcome is not reported as one", async () => {
   for (const doubt of [lost, refusal(503, "outcome_unknown"), refusal(500, "internal")]) {
     for (const last of [refusal(401, "unauthenticated"), refusal(403, "forbidden"), refusal(413, "too_large", { field: "data" }), refusal(429, "rate_limited", { retry_after_ms: 60_000 })]) {
