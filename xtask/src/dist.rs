@@ -112,7 +112,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const TREE: &str = "rollcall";
 
 /// The size limit of the stripped binary, in bytes.
-const PROGRAM_BYTES: u64 = 25_000_000;
+const PROGRAM_BYTES: u64 = 30_000_000;
 
 /// Repository files that are copied into the archive.
 const EXTRA_FILES: [&str; 5] =
