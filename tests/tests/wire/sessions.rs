@@ -1,14 +1,23 @@
 //! Tests of sessions: the `Hello`/`Welcome` handshake, resuming, `GetStatus`, and the state that a session's
 //! connections share.
 
-use rollcall_tests::{random_client_id, server::Server, wire::Client};
+use rollcall_tests::{
+    random_client_id,
+    server::Server,
+    wire::{Client, eventually},
+};
 use serde_json::{Value, json};
 
 #[tokio::test]
 async fn welcome_has_all_fields_with_their_defaults() {
     let server = Server::start();
-    let mut client = Client::new(&server).await;
-    let welcome = client.call("Hello", json!({})).await;
+    // A gateway can serve before it knows the coordinator.
+    let (client, welcome) = eventually("a leader", async || {
+        let mut client = Client::new(&server).await;
+        let welcome = client.call("Hello", json!({})).await;
+        if welcome["leader"].is_null() { Err(welcome.to_string()) } else { Ok((client, welcome)) }
+    })
+    .await;
     assert_eq!(welcome["node"], 1);
     assert_eq!(welcome["client"], client.id());
     assert_eq!(welcome["version"], 1);
