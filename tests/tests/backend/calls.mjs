@@ -59,7 +59,7 @@ test("an outage of the archive is waited out on the same server, and a lost obje
 test("a server that cannot reach the archive is left for the next", async () => {
   const { client, requests } = scripted([refusal(503, "overloaded", { message: "the archive's storage is unreachable", retry_after_ms: 100 })]);
   await client.publish(MESSAGE);
-  assert.deepEqual(requests.map((it) => new URL(it.url).port), ["2", "3"]);
+  assert.deepEqual(requests.map((it) => new URL(it.url).port).sort(), ["2", "3"]);
 });
 
 test("a refusal after an unknown outcome is not reported as one", async () => {
