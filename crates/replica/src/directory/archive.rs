@@ -325,7 +325,7 @@ impl Head {
 const LOADED_MS: u64 = 10_000;
 /// The most items in one part of a load.
 const PART_ITEMS: usize = 1000;
-/// The number of earlier folders that operators are told about.
+/// The maximum number of earlier folders that the archive status lists.
 const OLD_FOLDERS: usize = 64;
 /// The number of claims that the log remembers. Changing it requires a new log format.
 const CLAIMS: usize = 16;
