@@ -99,7 +99,7 @@ pub(crate) async fn script(name: &str) -> (Command, TempDir) {
     for (from, to) in [
         ("tests/archive/clients/.", "."),
         ("../target/npm", "node_modules"),
-        ("tests/released_clients/bundle.mjs", "released/index.js"),
+        ("tests/client_compatibility/bundle.mjs", "released/index.js"),
         ("releases/f04dab1a/provider", "released/provider"),
     ] {
         let mut copy = Command::new("cp");

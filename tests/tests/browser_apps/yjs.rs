@@ -86,7 +86,7 @@ async fn fill(project: &TempDir) {
     for (from, to) in [
         (tests.join("tests/browser_apps/yjs/."), "."),
         (target("npm"), "node_modules"),
-        (tests.join("tests/released_clients/bundle.mjs"), "released/index.js"),
+        (tests.join("tests/client_compatibility/bundle.mjs"), "released/index.js"),
         (tests.join("releases/f04dab1a/provider"), "released/provider"),
     ] {
         succeed(Command::new("cp").arg("-R").arg(from).arg(project.path().join(to))).await;

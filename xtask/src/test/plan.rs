@@ -252,7 +252,7 @@ fn integration(name: &str) -> Step {
         "identity" => (Clients, &["virtualenv", "javascript"]),
         "npm" => (Clients, &["metro"]),
         "python" => (Clients, &["python"]),
-        "released_clients" => (Clients, &["virtualenv", "packaged"]),
+        "client_compatibility" => (Clients, &["virtualenv", "packaged"]),
         "scenarios" => (Clients, &["virtualenv", "metro", "nginx"]),
         "gateways" | "log" => (Storage, &["etcd", "postgresql", "pgbouncer", "nats"]),
         "prometheus" => (Storage, &["etcd", "prometheus", "strace"]),
