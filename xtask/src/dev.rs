@@ -77,4 +77,4 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
 }
 
 /// The commit of the latest release.
-pub(crate) const RELEASED: &str = "f04dab1a";
+pub(crate) const RELEASED: &str = "bccc726c";
