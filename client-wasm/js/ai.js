@@ -1,5 +1,5 @@
 // @ts-self-types="./ai.d.ts"
 // Entry of `rollcall-client/ai`. Pages and route handlers both import it, so it imports neither client.
 
-export { startRun, stopRun } from "./ai_run.js";
-export { RollcallChatTransport } from "./ai_transport.js";
+export { startRun, stopRun } from "./ai/run.js";
+export { RollcallChatTransport } from "./ai/transport.js";

@@ -1,7 +1,7 @@
 // What `rollcall-client/server` resolves to under the `browser` condition alone. A bundler cannot resolve the import
 // below, so the build fails and prints its text. Test runners that set the condition, such as Jest, never reach it.
 
-import { isBrowser } from "./server_guard.js";
+import { isBrowser } from "./server/guard.js";
 
 export * from "./server.js";
 

@@ -21,7 +21,7 @@ use crate::workspace::Workspace;
 use bundle::Bundler;
 use syntax::Script;
 
-/// The names and contents of a directory's files.
+/// The relative paths and contents of a directory's files.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
 /// Reads the named files from a directory, and fails if it contains any others.
@@ -79,14 +79,25 @@ fn build(workspace: &Workspace) -> Result<Files> {
 pub(crate) fn modules(workspace: &Workspace) -> Result<Files> {
     tools::wasm_target(workspace)?;
     let mut files = bindings(&compile(workspace)?)?;
-    for entry in fs::read_dir(workspace.root.join("client-wasm/js"))? {
+    add_sources(&workspace.root.join("client-wasm/js"), "", &mut files)?;
+    Ok(files)
+}
+
+/// Adds the modules and declarations in `dir` and its folders, with `prefix` before their paths.
+fn add_sources(dir: &Path, prefix: &str, files: &mut Files) -> Result {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if !name.starts_with('.') && [".js", ".d.ts"].iter().any(|end| name.ends_with(end)) {
-            files.insert(name, fs::read(entry.path())?);
+        if name.starts_with('.') {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            add_sources(&entry.path(), &format!("{prefix}{name}/"), files)?;
+        } else if [".js", ".d.ts"].iter().any(|end| name.ends_with(end)) {
+            files.insert(format!("{prefix}{name}"), fs::read(entry.path())?);
         }
     }
-    Ok(files)
+    Ok(())
 }
 
 /// Adds the directive that tells some runtimes where a module's types are.
@@ -198,8 +209,8 @@ fn short_import(name: &str) -> Option<String> {
     (hash.len() == 16).then(|| format!("_{}", &hash[11..]))
 }
 
-/// Makes `dir` contain exactly `files`. Unchanged files keep their modification time, so that they trigger no
-/// rebuild.
+/// Makes `dir` contain exactly `files`. Unchanged files directly in `dir` keep their modification time, so that they
+/// trigger no rebuild.
 pub(crate) fn sync_dir(dir: &Path, files: &Files) -> Result {
     fs::create_dir_all(dir)?;
     for entry in fs::read_dir(dir)? {
@@ -214,6 +225,7 @@ pub(crate) fn sync_dir(dir: &Path, files: &Files) -> Result {
     for (name, content) in files {
         let path = dir.join(name);
         if fs::read(&path).ok().as_ref() != Some(content) {
+            fs::create_dir_all(path.parent().unwrap_or(dir))?;
             fs::write(path, content)?;
         }
     }
@@ -254,7 +266,7 @@ mod tests {
         fs::create_dir_all(dir.join("stale")).expect("the directory is writable");
         fs::write(dir.join("stale.js"), "old").expect("the directory is writable");
         let files =
-            Files::from([("a.js".into(), b"one".to_vec()), ("b.js".into(), b"two".to_vec())]);
+            Files::from([("a.js".into(), b"one".to_vec()), ("b/c.js".into(), b"two".to_vec())]);
         sync_dir(&dir, &files).expect("the directory is writable");
         let time = |name: &str| {
             fs::metadata(dir.join(name)).and_then(|data| data.modified()).expect("was written")
@@ -267,7 +279,8 @@ mod tests {
             .map(|entry| entry.expect("the directory is readable").file_name())
             .collect();
         names.sort();
-        assert_eq!(names, ["a.js", "b.js"]);
+        assert_eq!(names, ["a.js", "b"]);
+        assert_eq!(fs::read(dir.join("b/c.js")).expect("the file was written"), b"two");
         fs::remove_dir_all(&dir).expect("the directory is removable");
     }
 

@@ -333,15 +333,14 @@ async fn the_published_types_accept_correct_code_only() {
 fn project() -> TempDir {
     let project = TempDir::with_prefix_in("react-", target("tools/javascript"));
     let project = project.expect("`cargo xtask test browser_apps` installs the tools");
-    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/browser_apps/react").into();
+    let sources = target("../tests/tests/browser_apps/react");
     for (from, to) in
         [(sources, ""), (target("npm/rollcall-client"), "node_modules/rollcall-client")]
     {
         let to = project.path().join(to);
         fs::create_dir_all(&to).expect("the project is writable");
-        for file in fs::read_dir(from).expect("the package is built").flatten() {
-            fs::copy(file.path(), to.join(file.file_name())).expect("the project is writable");
-        }
+        let copy = std::process::Command::new("cp").arg("-R").arg(from.join(".")).arg(to).status();
+        assert!(copy.expect("cp starts").success(), "the package is built");
     }
     project
 }

@@ -86,10 +86,9 @@ fn project_with_peer_dependencies() -> TempDir {
         .expect("the step `javascript` has run");
     let package = project.path().join("node_modules/rollcall-client");
     fs::create_dir_all(&package).expect("writable");
-    for entry in fs::read_dir(path("target/npm/rollcall-client")).expect("the package was built") {
-        let entry = entry.expect("readable");
-        fs::copy(entry.path(), package.join(entry.file_name())).expect("writable");
-    }
+    let mut copy = std::process::Command::new("cp");
+    let copied = copy.arg("-R").arg(path("target/npm/rollcall-client/.")).arg(package).status();
+    assert!(copied.expect("cp starts").success(), "the package was built");
     fs::write(project.path().join("package.json"), MODULE).expect("writable");
     project
 }

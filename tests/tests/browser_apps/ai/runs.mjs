@@ -45,13 +45,15 @@ async function replay(t, chunks) {
 }
 
 test("the entry imports neither client", () => {
-  const files = new Set(["./ai.js"]);
+  const entry = import.meta.resolve("rollcall-client/ai");
+  const files = new Set([entry]);
   for (const file of files) {
     if (file === "ai") continue;
-    const source = readFileSync(new URL(file, import.meta.resolve("rollcall-client/ai")), "utf8");
-    for (const [, name] of source.matchAll(/^(?:import|export) .* from "(.*)";$/gm)) files.add(name);
+    const source = readFileSync(new URL(file), "utf8");
+    for (const [, name] of source.matchAll(/^(?:import|export) .* from "(.*)";$/gm)) files.add(name.startsWith(".") ? new URL(name, file).href : name);
   }
-  assert.deepEqual([...files].filter((name) => !name.startsWith("./ai")).sort(), ["./arguments.js", "./values.js", "ai"]);
+  const names = [...files].map((file) => file.replace(new URL(".", entry).href, "./"));
+  assert.deepEqual(names.filter((name) => !name.startsWith("./ai")).sort(), ["./arguments.js", "./values.js", "ai"]);
 });
 
 describe("devices", { concurrency: 4 }, () => {

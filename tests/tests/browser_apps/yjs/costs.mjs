@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
 import { decodeBytes } from "./node_modules/rollcall-client/bytes.js";
-import { contentsOfDocument, contentsOfUpdate, estimateBytes, mergeUpdates, subtract } from "./node_modules/rollcall-client/yjs_updates.js";
+import { contentsOfDocument, contentsOfUpdate, estimateBytes, mergeUpdates, subtract } from "./node_modules/rollcall-client/yjs/updates.js";
 import { connect, intercept, open, randomFrom, sleep, storedBytes, until } from "./support.mjs";
 
 const calls = { integrate: 0, write: 0 };

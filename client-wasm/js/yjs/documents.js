@@ -1,15 +1,15 @@
 // Follows a Yjs document and its subdocuments: passes their changes to the writer, and applies the stored updates.
 
 import * as Y from "yjs";
-import { failure } from "./arguments.js";
-import { PREFIX, concatenate, subdocumentPrefix } from "./yjs_log.js";
-import { findMissing } from "./yjs_plan.js";
-import { isFormattingCleanup, lacksDeletedContent } from "./yjs_updates.js";
+import { failure } from "../arguments.js";
+import { PREFIX, concatenate, subdocumentPrefix } from "./log.js";
+import { findMissing } from "./plan.js";
+import { isFormattingCleanup, lacksDeletedContent } from "./updates.js";
 
-/** @import { Compactor } from "./yjs_compactor.js" */
-/** @import { Stored, UpdateLog } from "./yjs_log.js" */
-/** @import { Document } from "./yjs_plan.js" */
-/** @import { Writer } from "./yjs_writer.js" */
+/** @import { Compactor } from "./compactor.js" */
+/** @import { Stored, UpdateLog } from "./log.js" */
+/** @import { Document } from "./plan.js" */
+/** @import { Writer } from "./writer.js" */
 /**
  * A subdocument opens with its `load()`. `last` is the content at `destroy`, after which no change is observed.
  * @typedef {Document & { isOpen: boolean, isApplying: boolean, unobserve: () => void, last?: Y.Snapshot }} Followed

@@ -1,11 +1,11 @@
 // The producer's commits, over HTTP. Each requires the revision of the lease, so a producer that has lost it changes nothing.
 
-import { TEMPORARY_CODES, failure } from "./arguments.js";
-import { LEASE, STOP, SUMMARY, boundary, partKey } from "./ai_log.js";
-import { delay } from "./ai_wait.js";
+import { TEMPORARY_CODES, failure } from "../arguments.js";
+import { LEASE, STOP, SUMMARY, boundary, partKey } from "./log.js";
+import { delay } from "./wait.js";
 
 /** @import { RunApi } from "rollcall-client/ai" */
-/** @import { Summary } from "./ai_log.js" */
+/** @import { Summary } from "./log.js" */
 /** @typedef {{ key: string } & Record<string, unknown>} Item A condition or a change, without its room. */
 /** @typedef {{ parts: number, length: number, bytes: number }} Tail The number of parts, and the size of the last one. */
 

@@ -1,13 +1,13 @@
 // Keeps an open chat in step with its room. `useChat` resumes only when it mounts, and a transport cannot change its messages.
 
-import { TEMPORARY_CODES, failure } from "./arguments.js";
-import { toMessage } from "./ai_message.js";
-import { Waiters, delay } from "./ai_wait.js";
+import { TEMPORARY_CODES, failure } from "../arguments.js";
+import { toMessage } from "./message.js";
+import { Waiters, delay } from "./wait.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { Rollcall } from "rollcall-client" */
 /** @import { FollowedChat } from "rollcall-client/ai" */
-/** @import { RunCursor, RunFeed, SeenRun } from "./ai_feed.js" */
+/** @import { RunCursor, RunFeed, SeenRun } from "./feed.js" */
 
 export class Follower {
   /** @type {SeenRun | undefined} The last run that the chat has begun to read. Without one, it is due the room's current run. */

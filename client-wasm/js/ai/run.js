@@ -1,14 +1,14 @@
 // The producer of a run: it reads the model's stream, paces the writes and decides how the run ends.
 
-import { describe, invalid, readStrictOptions, toName } from "./arguments.js";
-import { LogReader, LogWriter, wellFormed } from "./ai_log.js";
-import { toMessage } from "./ai_message.js";
-import { RunStore, WRITE_LENGTH, codeOf, requestStop } from "./ai_store.js";
-import { Waiters } from "./ai_wait.js";
+import { describe, invalid, readStrictOptions, toName } from "../arguments.js";
+import { LogReader, LogWriter, wellFormed } from "./log.js";
+import { toMessage } from "./message.js";
+import { RunStore, WRITE_LENGTH, codeOf, requestStop } from "./store.js";
+import { Waiters } from "./wait.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { PipeOptions, RunApi, RunEnd, RunOptions, RunStatus } from "rollcall-client/ai" */
-/** @import { Chunk } from "./ai_log.js" */
+/** @import { Chunk } from "./log.js" */
 /** @typedef {{ status: RunEnd["status"], error?: unknown, shown?: string }} Ending Devices receive only `shown` of an error. */
 
 /**

@@ -2,7 +2,7 @@
 
 import { createContext, useContext } from "react";
 
-/** @import { Connection } from "./react_connection.js" */
+/** @import { Connection } from "./connection.js" */
 
 export const Context = createContext(/** @type {Connection | null} */ (null));
 

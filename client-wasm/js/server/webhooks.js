@@ -1,8 +1,8 @@
 // Verifies webhook requests according to the Standard Webhooks specification.
 
-import { describe, failure, invalid, readStrictOptions } from "./arguments.js";
-import { decodeBytes, isBytes } from "./bytes.js";
-import { fromBase64, hmac, toBase64, utf8 } from "./server_crypto.js";
+import { describe, failure, invalid, readStrictOptions } from "../arguments.js";
+import { decodeBytes, isBytes } from "../bytes.js";
+import { fromBase64, hmac, toBase64, utf8 } from "./crypto.js";
 
 /**
  * @param {unknown} request

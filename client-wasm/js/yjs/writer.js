@@ -1,14 +1,14 @@
 // Decides when to write local changes and when to retry, and knows which of them are stored.
 
-import { failure } from "./arguments.js";
-import { PART_BYTES, PREFIX } from "./yjs_log.js";
-import { findMissing, planDifference } from "./yjs_plan.js";
-import { mergeUpdates } from "./yjs_updates.js";
+import { failure } from "../arguments.js";
+import { PART_BYTES, PREFIX } from "./log.js";
+import { findMissing, planDifference } from "./plan.js";
+import { mergeUpdates } from "./updates.js";
 
 /** @import { Rollcall } from "rollcall-client" */
-/** @import { Failure } from "./arguments.js" */
-/** @import { UpdateLog, Write } from "./yjs_log.js" */
-/** @import { Document } from "./yjs_plan.js" */
+/** @import { Failure } from "../arguments.js" */
+/** @import { UpdateLog, Write } from "./log.js" */
+/** @import { Document } from "./plan.js" */
 /**
  * Changes that are written together.
  * @typedef {object} Batch

@@ -1,10 +1,10 @@
 // Editors keep the viewers' awareness states in one ephemeral entry, because a viewer cannot write its own and a `listen`
 // handle cannot ask for it. This module also has the encoding of all awareness entries.
 
-import { EMPTY_UPDATE, PREFIX } from "./yjs_log.js";
+import { EMPTY_UPDATE, PREFIX } from "./log.js";
 
 /** @import { SharedState } from "rollcall-client" */
-/** @import { Report } from "./yjs_channel.js" */
+/** @import { Report } from "./channel.js" */
 /**
  * @typedef {object} Host
  * @property {() => Report[]} viewers
@@ -87,7 +87,7 @@ function select(viewers) {
 const withoutClocks = (list) => JSON.stringify(Array.isArray(list) && list.map((report) => ({ ...report, clock: undefined })));
 
 /**
- * Like `VERSIONS` in yjs_log.js, an entry passes for a part with an empty update. The JSON follows that update.
+ * Like `VERSIONS` in log.js, an entry passes for a part with an empty update. The JSON follows that update.
  * @param {unknown} content
  */
 export function encodeEntry(content) {

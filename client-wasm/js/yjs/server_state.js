@@ -1,7 +1,7 @@
-// A document's entries, read and written over HTTP. It offers as much of a handle's `state` as yjs_log.js uses.
+// A document's entries, read and written over HTTP. It offers as much of a handle's `state` as log.js uses.
 
-import { failure } from "./arguments.js";
-import { LOCK, PREFIX, parseKey } from "./yjs_log.js";
+import { failure } from "../arguments.js";
+import { LOCK, PREFIX, parseKey } from "./log.js";
 
 /** @typedef {{ key: string, value: unknown, revision: number }} Entry */
 /** @typedef {{ key: string, revision: number }} Condition */

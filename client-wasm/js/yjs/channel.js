@@ -2,11 +2,11 @@
 // is present. A `listen` handle cannot ask for the states, so editors also keep a resting one in an ephemeral entry,
 // and those of the viewers in another.
 
-import { setState } from "./yjs_awareness.js";
-import { AWARENESS_PREFIX, VIEWERS, ViewerList, decodeEntry, encodeEntry } from "./yjs_viewers.js";
+import { setState } from "./awareness.js";
+import { AWARENESS_PREFIX, VIEWERS, ViewerList, decodeEntry, encodeEntry } from "./viewers.js";
 
 /** @import { Rollcall, Room, RoomMessage, StateEvent } from "rollcall-client" */
-/** @import { Awareness, State } from "./yjs_awareness.js" */
+/** @import { Awareness, State } from "./awareness.js" */
 /** @typedef {{ client?: Rollcall, device?: string, room?: string }} Session */
 /**
  * One client's state. Editors of version 0.3 send neither `clock` nor `page`. A `viewer` cannot write an entry.

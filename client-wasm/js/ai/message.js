@@ -3,7 +3,7 @@
 import { readUIMessageStream } from "ai";
 
 /** @import { UIMessage, UIMessageChunk } from "ai" */
-/** @import { Chunk } from "./ai_log.js" */
+/** @import { Chunk } from "./log.js" */
 
 /**
  * Builds an answer as `useChat` does.

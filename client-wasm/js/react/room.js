@@ -1,12 +1,12 @@
 // What `useRoom` returns for one room: a feed's snapshot, and functions that keep their identity.
 
-import { failure } from "./arguments.js";
-import { revisionIn, toObject } from "./react_feed.js";
-import { FollowedKeys } from "./state_prefixes.js";
+import { failure } from "../arguments.js";
+import { revisionIn, toObject } from "./feed.js";
+import { FollowedKeys } from "../state_prefixes.js";
 
 /** @import { Room } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
-/** @import { Feed, Snapshot } from "./react_feed.js" */
+/** @import { Feed, Snapshot } from "./feed.js" */
 
 export class RoomResults {
   #actions;

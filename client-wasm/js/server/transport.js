@@ -1,12 +1,12 @@
-// Runs HTTP calls with `fetch` and timers. server_attempts.js decides about retries.
+// Runs HTTP calls with `fetch` and timers. attempts.js decides about retries.
 
-import { describe, invalid } from "./arguments.js";
-import { nodeAbortController } from "./jsdom.js";
-import { Attempts } from "./server_attempts.js";
+import { describe, invalid } from "../arguments.js";
+import { nodeAbortController } from "../jsdom.js";
+import { Attempts } from "./attempts.js";
 
-/** @import { Failure, Options } from "./arguments.js" */
-/** @import { Call } from "./server_attempts.js" */
-/** @import { Credentials } from "./server_tokens.js" */
+/** @import { Failure, Options } from "../arguments.js" */
+/** @import { Call } from "./attempts.js" */
+/** @import { Credentials } from "./tokens.js" */
 
 /** Sends each call to the servers in turn, until it has a result or its time is up. */
 export class Transport {

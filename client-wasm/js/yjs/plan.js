@@ -1,10 +1,10 @@
 // Chooses what to write: the difference between a document and its stored updates, and the steps of compaction.
 
 import * as Y from "yjs";
-import { MAX_DELETES_PER_COMMIT, PART_BYTES, concatenate } from "./yjs_log.js";
-import { contentsOfDocument, estimateBytes, mergeUpdates, subtract } from "./yjs_updates.js";
+import { MAX_DELETES_PER_COMMIT, PART_BYTES, concatenate } from "./log.js";
+import { contentsOfDocument, estimateBytes, mergeUpdates, subtract } from "./updates.js";
 
-/** @import { Stored, UpdateLog, Write } from "./yjs_log.js" */
+/** @import { Stored, UpdateLog, Write } from "./log.js" */
 /**
  * The main document or a subdocument.
  * @typedef {object} Document

@@ -4,11 +4,11 @@
 // write that needs several commits holds `yjs/lock`, so an update that is incomplete while the lock is free can never be
 // completed. Only the keys that `parseKey` accepts hold content.
 
-import { failure } from "./arguments.js";
-import { contentsOfUpdate, subtract } from "./yjs_updates.js";
+import { failure } from "../arguments.js";
+import { contentsOfUpdate, subtract } from "./updates.js";
 
 /** @import { SharedState, StateChange } from "rollcall-client" */
-/** @import { Contents } from "./yjs_updates.js" */
+/** @import { Contents } from "./updates.js" */
 /** @typedef {{ count: number, parts: Map<string, Uint8Array>, status: "incomplete" | "complete" | "invalid", contents?: Contents }} Stored */
 /**
  * @typedef {object} Write

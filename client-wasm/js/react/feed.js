@@ -1,7 +1,7 @@
 // One room or notification handle as an external store for React: immutable snapshots, shared by its subscribers.
 
-import { TEMPORARY_CODES, failure, invalid } from "./arguments.js";
-import { findLoss } from "./values.js";
+import { TEMPORARY_CODES, failure, invalid } from "../arguments.js";
+import { findLoss } from "../values.js";
 
 /** @import { Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomEdit } from "rollcall-client" */
 /** @import { RoomMessage, RoomState } from "rollcall-client/react" */

@@ -1,11 +1,11 @@
 // Decides when to compact. It runs beside the writer, so a long merge does not delay edits.
 
-import { planCompaction } from "./yjs_plan.js";
-import { TEMPORARY } from "./yjs_writer.js";
+import { planCompaction } from "./plan.js";
+import { TEMPORARY } from "./writer.js";
 
-/** @import { Failure } from "./arguments.js" */
-/** @import { UpdateLog } from "./yjs_log.js" */
-/** @import { Document } from "./yjs_plan.js" */
+/** @import { Failure } from "../arguments.js" */
+/** @import { UpdateLog } from "./log.js" */
+/** @import { Document } from "./plan.js" */
 
 export class Compactor {
   #log;

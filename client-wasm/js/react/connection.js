@@ -2,10 +2,10 @@
 
 // Imported by package name, so that Node.js (component tests) gets its own entry.
 import { Rollcall } from "rollcall-client";
-import { Feed, metaKey } from "./react_feed.js";
+import { Feed, metaKey } from "./feed.js";
 
 /** @import { ConnectOptions, Meta } from "rollcall-client" */
-/** @import { Source } from "./react_feed.js" */
+/** @import { Source } from "./feed.js" */
 /** @typedef {{ owner: object, feed: Feed, meta: Meta, json: string, isReleased: boolean }} Claim The `meta` option of a mounted hook. */
 
 export class Connection {

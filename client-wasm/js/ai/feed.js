@@ -1,12 +1,12 @@
 // The runs of one room, as a device sees them. All readers of a client share one subscription, so a run is transferred once.
 
-import { failure } from "./arguments.js";
-import { LEASE, LogReader, SUMMARY, partKey } from "./ai_log.js";
-import { Waiters } from "./ai_wait.js";
+import { failure } from "../arguments.js";
+import { LEASE, LogReader, SUMMARY, partKey } from "./log.js";
+import { Waiters } from "./wait.js";
 
 /** @import { Feed, Rollcall, SharedState } from "rollcall-client" */
 /** @import { RunStatus } from "rollcall-client/ai" */
-/** @import { Chunk, Summary } from "./ai_log.js" */
+/** @import { Chunk, Summary } from "./log.js" */
 
 /**
  * A copy of a run, which stays readable after the next run has replaced it in the room.

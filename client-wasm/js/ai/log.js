@@ -3,7 +3,7 @@
 // A record is MARK, a head, MARK, and then the text of any number of deltas. So a delta usually adds only its own text.
 // A head is a chunk as JSON, or the number of an earlier, short head. The first record holds the prompt.
 
-import { describe, invalid } from "./arguments.js";
+import { describe, invalid } from "../arguments.js";
 
 /** @typedef {{ type: string } & Record<string, any>} Chunk */
 /** @typedef {{ id: string, parts: number, status: "active" | "done" | "stopped" | "failed", error?: string }} Summary */

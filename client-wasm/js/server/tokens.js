@@ -1,10 +1,10 @@
 // Signs tokens, and supplies the back end's own. No error here quotes a secret, a key or a token.
 
-import { checkJson, describe, failure, invalid, readStrictOptions, requestToken, toName } from "./arguments.js";
-import { isBytes } from "./bytes.js";
-import { fromBase64, hmac, toBase64, utf8 } from "./server_crypto.js";
+import { checkJson, describe, failure, invalid, readStrictOptions, requestToken, toName } from "../arguments.js";
+import { isBytes } from "../bytes.js";
+import { fromBase64, hmac, toBase64, utf8 } from "./crypto.js";
 
-/** @import { Options } from "./arguments.js" */
+/** @import { Options } from "../arguments.js" */
 /** @typedef {(options: Options) => Promise<string>} Signer */
 
 export const SIGNER_OPTIONS = ["secret", "privateKey", "keyId", "issuer", "audience"];

@@ -1,15 +1,15 @@
 // The `ChatTransport`: prompts and stops go to the application's route, and answers come from the room.
 
 import { HttpChatTransport } from "ai";
-import { describe, failure, invalid, readStrictOptions, toName } from "./arguments.js";
-import { RunCursor, RunFeed } from "./ai_feed.js";
-import { Follower } from "./ai_follower.js";
-import { toChunks } from "./ai_message.js";
-import { abortable } from "./ai_wait.js";
+import { describe, failure, invalid, readStrictOptions, toName } from "../arguments.js";
+import { RunCursor, RunFeed } from "./feed.js";
+import { Follower } from "./follower.js";
+import { toChunks } from "./message.js";
+import { abortable } from "./wait.js";
 
 /** @import { ChatTransport, UIMessage, UIMessageChunk } from "ai" */
 /** @import { FollowedChat, RollcallChatTransportOptions } from "rollcall-client/ai" */
-/** @import { SeenRun } from "./ai_feed.js" */
+/** @import { SeenRun } from "./feed.js" */
 /** @typedef {Parameters<ChatTransport<UIMessage>["sendMessages"]>[0]} SendOptions */
 /** @typedef {{ chatId: string, abortSignal?: AbortSignal, trigger?: string, isOutdated?: boolean }} Request A later message outdates a resume. */
 

@@ -1,16 +1,16 @@
-// Reads, changes and seeds a Yjs document over HTTP, for back ends. It follows the same rules as an editor, in yjs_log.js.
+// Reads, changes and seeds a Yjs document over HTTP, for back ends. It follows the same rules as an editor, in log.js.
 
 import * as Y from "yjs";
-import { describe, failure, invalid, toName } from "./arguments.js";
-import { Documents } from "./yjs_documents.js";
-import { LOCK_TTL_S, SEED, UpdateLog } from "./yjs_log.js";
-import { planCompaction, planDifference } from "./yjs_plan.js";
-import { RemoteState } from "./yjs_server_state.js";
+import { describe, failure, invalid, toName } from "../arguments.js";
+import { Documents } from "./documents.js";
+import { LOCK_TTL_S, SEED, UpdateLog } from "./log.js";
+import { planCompaction, planDifference } from "./plan.js";
+import { RemoteState } from "./server_state.js";
 
-/** @import { Failure } from "./arguments.js" */
-/** @import { Write } from "./yjs_log.js" */
-/** @import { Document } from "./yjs_plan.js" */
-/** @import { Api } from "./yjs_server_state.js" */
+/** @import { Failure } from "../arguments.js" */
+/** @import { Write } from "./log.js" */
+/** @import { Document } from "./plan.js" */
+/** @import { Api } from "./server_state.js" */
 
 /**
  * @param {Api} api

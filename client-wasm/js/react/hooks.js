@@ -1,0 +1,152 @@
+// The provider and the hooks. Rendering has no side effects: connections and joins start in effects, so nothing
+// happens on a server or in a render that React discards.
+"use client";
+
+import { createElement, useEffect, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
+import { readOptions, requestToken, toNames } from "../arguments.js";
+import { Connection } from "./connection.js";
+import { Context, toKey, useConnection } from "./context.js";
+import { CONNECTING, IDLE, metaKey, toObject } from "./feed.js";
+import { RoomResults } from "./room.js";
+
+/** @import { FeedState, NotificationOptions, RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
+/** @import { Source } from "./feed.js" */
+/** @typedef {{ source: Source | null, key: string, meta?: RoomOptions["meta"], onMessage?: ((message: RoomMessage, room?: any) => void) | undefined }} Wanted What a hook wants of one room. */
+
+/** @param {RollcallProviderProps} props */
+export function RollcallProvider({ children, client, getToken, ...options }) {
+  const latestGetToken = useLatest(getToken);
+  const connection = useMemo(
+    () => new Connection(client, { ...options, servers: options.servers ?? [], getToken: getToken && ((request) => latestGetToken.current && requestToken(latestGetToken.current, request)) }),
+    [client, toKey(options), Boolean(getToken)],
+  );
+  useEffect(() => connection.subscribe(() => {}), [connection]);
+  // Signing in usually renders the provider again.
+  useEffect(() => connection.checkSignIn());
+  return createElement(Context.Provider, { value: connection }, children);
+}
+
+export function useRollcall() {
+  const connection = useConnection();
+  return useSyncExternalStore(connection.subscribe, () => connection.client, () => null);
+}
+
+/**
+ * @param {string | null | undefined} room
+ * @param {RoomOptions} [options]
+ * @returns {RoomState}
+ */
+export function useRoom(room, options) {
+  return useRoomStates([readRoom("useRoom", room, options)])[0];
+}
+
+/**
+ * @param {readonly string[]} rooms
+ * @param {RoomsOptions | ((room: string) => RoomsOptions)} [options]
+ * @returns {Record<string, RoomState>}
+ */
+export function useRooms(rooms, options) {
+  const names = [...new Set(toNames(rooms, "rooms"))];
+  const states = useRoomStates(
+    names.map((room) => {
+      const { onMessage, ...wanted } = readRoom("useRooms", room, typeof options === "function" ? options(room) : options);
+      return { ...wanted, onMessage: (message) => onMessage?.(message, room) };
+    }),
+  );
+  return useMemo(() => toObject(names.map((room, at) => [room, states[at]])), [states]);
+}
+
+/**
+ * @param {string} hook
+ * @param {string | null | undefined} room
+ * @param {RoomsOptions} [options]
+ * @returns {Wanted}
+ */
+function readRoom(hook, room, options) {
+  // An invalid `meta` is reported as `error`, so it must not be checked while rendering.
+  const meta = options?.meta;
+  /** @type {RoomsOptions} */
+  const { as, history = 0, device, keepOnReload = false, state = false, statePrefixes, onMessage } = readOptions(hook, meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
+  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state, ...(statePrefixes !== undefined && { state: true, statePrefixes }) };
+  return { source, key: toKey(source), meta, onMessage };
+}
+
+/** @param {Wanted[]} wanted */
+function useRoomStates(wanted) {
+  const connection = useConnection();
+  const snapshots = useFeeds(wanted);
+  // Keeps a room's functions and result identical while other rooms come, go and change.
+  const known = useMemo(() => /** @type {Map<string, RoomResults>} */ (new Map()), [connection]);
+  const keys = toKey(wanted.map(({ key }) => key));
+  useEffect(() => {
+    for (const key of known.keys()) if (!wanted.some((room) => room.key === key)) known.delete(key);
+  }, [known, keys]);
+  useEffect(() => {
+    const releases = wanted.map(({ key, meta }) => meta && connection.claimMeta(known, key, meta));
+    return () => releases.forEach((release) => release?.());
+  }, [known, keys, toKey(wanted.map(({ meta }) => metaKey(meta)))]);
+  return useMemo(
+    () =>
+      wanted.map(({ key, source }, at) => {
+        const results = known.get(key) ?? new RoomResults(() => connection.find(key), source?.statePrefixes);
+        known.set(key, results);
+        return results.of(snapshots[at]);
+      }),
+    [known, snapshots],
+  );
+}
+
+/**
+ * @param {NotificationOptions} [options]
+ * @returns {FeedState}
+ */
+export function useNotifications(options) {
+  /** @type {NotificationOptions} */
+  const { history = 0, user, onMessage } = readOptions("useNotifications", options, ["history", "user", "onMessage"]);
+  const source = { history, user };
+  const [{ messages, truncated, status, error, deleteMessage, retry }] = useRoomStates([{ source, key: toKey(source), onMessage }]);
+  return useMemo(() => ({ messages, truncated, status, error, deleteMessage, retry }), [messages, truncated, status, error, deleteMessage, retry]);
+}
+
+/**
+ * Subscribes to feeds, and returns their snapshots. All components with an equal source share one feed.
+ * @param {Wanted[]} wanted
+ */
+function useFeeds(wanted) {
+  const connection = useConnection();
+  const latest = useLatest({ connection, wanted });
+  const store = useMemo(() => {
+    const initial = wanted.map(({ source }) => (source ? CONNECTING : IDLE));
+    let snapshots = initial;
+    // After a transition, React unsubscribes some time after it has committed the next room's handler.
+    const current = (/** @type {string} */ key) => (latest.current.connection === connection ? latest.current.wanted.find((room) => room.key === key) : undefined);
+    return {
+      initial: () => initial,
+      subscribe(/** @type {() => void} */ onChange) {
+        const stops = wanted.map(({ source, key }) => source && connection.feed(key, source).subscribe({ onChange, onMessage: (message) => current(key)?.onMessage?.(message) }));
+        return () => stops.forEach((stop) => stop?.());
+      },
+      read() {
+        const next = wanted.map(({ key }, at) => connection.find(key)?.snapshot ?? initial[at]);
+        if (next.some((snapshot, at) => snapshot !== snapshots[at])) snapshots = next;
+        return snapshots;
+      },
+    };
+  }, [connection, toKey(wanted.map(({ key }) => key))]);
+  return useSyncExternalStore(store.subscribe, store.read, store.initial);
+}
+
+/**
+ * A ref to the value of the last committed render.
+ * @template T
+ * @param {T} value
+ */
+function useLatest(value) {
+  const ref = useRef(value);
+  useInsertionEffect(() => {
+    ref.current = value;
+  });
+  return ref;
+}
+
+const ROOM_OPTIONS = ["as", "history", "meta", "device", "keepOnReload", "state", "statePrefixes", "onMessage"];
