@@ -36,7 +36,7 @@ pub(crate) fn stderr_line(text: impl fmt::Display) {
 /// Prints a failure to standard error and returns its exit status, as listed in `docs/reference/cli.md`.
 pub(crate) fn failure(failure: &Failure) -> ExitCode {
     let (status, text) = match failure {
-        Failure::Refused(text) => (1, text.clone()),
+        Failure::Refused(text) | Failure::StoreResumed(text) => (1, text.clone()),
         Failure::Usage(text) => (2, format!("{text}\n\nFor more information, try '--help'.")),
         Failure::Unreachable(text) => (3, text.clone()),
         Failure::Clap(error) => {

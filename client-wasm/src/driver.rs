@@ -378,6 +378,9 @@ impl Core {
                 _ => {}
             }
         }
+        if self.session.poll_welcome() {
+            self.emit("welcome", || host::object(&[]));
+        }
         while let Some(error) = self.session.poll_error() {
             self.emit("error", || host::error(&error));
             // Fail a pending `connect` if no user is signed in. Only a client with the `lazy` option waits for a

@@ -160,12 +160,14 @@ pub(crate) fn json(text: &str) -> JsValue {
     JSON::parse(text).unwrap_or(JsValue::UNDEFINED)
 }
 
-/// Creates a JavaScript `Error` with a string `code` and, if an argument is invalid, its name as `field`.
+/// Creates a JavaScript `Error` with a string `code` and, if the error has them, its `field` and `reason`.
 pub(crate) fn error(error: &Error) -> JsValue {
     let thrown: JsValue = js_sys::Error::new(&error.message).into();
     set(&thrown, "code", &error.code.as_str().into());
-    if let Some(field) = &error.field {
-        set(&thrown, "field", &field.as_str().into());
+    for (name, value) in [("field", &error.field), ("reason", &error.reason)] {
+        if let Some(value) = value {
+            set(&thrown, name, &value.as_str().into());
+        }
     }
     thrown
 }

@@ -99,7 +99,7 @@ fn typed(tag: &str, payload: &str) -> JsValue {
 }
 
 /// The event names that `on` accepts.
-pub(crate) const EVENTS: [&str; 9] = [
+pub(crate) const EVENTS: [&str; 10] = [
     "state",
     "failover",
     "resync",
@@ -107,6 +107,7 @@ pub(crate) const EVENTS: [&str; 9] = [
     "registrationrenewed",
     "registrationlost",
     "userchanged",
+    "welcome",
     "message",
     "error",
 ];
@@ -158,6 +159,8 @@ export interface RollcallError extends Error {
   code: ErrorCode;
   /** The invalid argument. For `unauthenticated`: "exp" if the token expired, "iat" if it was revoked, "token" if it is invalid. */
   field?: string;
+  /** Tells apart a server's errors with the same code, such as "storage_full". Treat an unknown value like "other". */
+  reason?: string;
 }
 
 export type Json = string | number | boolean | null | readonly Json[] | { readonly [key: string]: Json };
@@ -546,6 +549,8 @@ export interface RollcallEvents {
   registrationlost: { username: string; device: string; code: ErrorCode };
   /** A user signed in or out. The previous user's rooms, feeds and subscriptions have ended. */
   userchanged: Record<string, never>;
+  /** A server accepted the client, on a new connection or with a new token. Its permissions may have changed. */
+  welcome: Record<string, never>;
   /** A raw protocol message. It may contain the client id and the token, which are secrets. */
   message: { direction: "out" | "in"; text: string; at_ms: number };
   /** `getToken` failed, or a server rejected its token. The client retries with backoff. */

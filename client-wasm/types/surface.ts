@@ -30,7 +30,7 @@ export type OfOptions = Holds<Equal<keyof ConnectOptions,
   | "token" | "wasmUrl">>;
 export type OfEvents = Holds<Equal<keyof RollcallEvents,
   "state" | "failover" | "resync" | "sessionreplaced" | "registrationrenewed" | "registrationlost" | "userchanged"
-  | "message" | "error">>;
+  | "welcome" | "message" | "error">>;
 
 // Connecting --------------------------------------------------------------------------------------------------------
 

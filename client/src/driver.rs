@@ -23,6 +23,7 @@ use crate::fork::Process;
 use crate::identity::Identity;
 use crate::inbox::{Feed, Inbox};
 use crate::memberships::{Membership, Memberships};
+use crate::reasons::{self, Reasons};
 use crate::socket::{Socket, SocketEvent};
 use crate::{Cursor, Event};
 
@@ -87,6 +88,7 @@ pub(crate) struct SessionInfo {
     /// The error with which a server last rejected the client. Cleared when a server accepts it.
     pub(crate) refusal: Option<crate::Error>,
     pub(crate) user_changes: u64,
+    pub(crate) reasons: Reasons,
 }
 
 /// Spawns the driver task and returns its channels for commands, events and session status.
@@ -104,6 +106,7 @@ pub(crate) fn spawn(
         last_failure: String::new(),
         refusal: None,
         user_changes: 0,
+        reasons: Reasons::default(),
     });
     let weak_events = events.downgrade();
     let start = tokio::time::Instant::now();
@@ -311,6 +314,7 @@ impl Driver {
         }
         if let Some(error) = self.session.poll_error() {
             tracing::warn!(%error, "authentication failed; retrying");
+            self.record_reason(&error);
             let _ = self.events.send(Err(error.into()));
         }
         // The session emits no event when it makes another connection its primary one, so check for that change
@@ -364,6 +368,9 @@ impl Driver {
 
     #[warn(clippy::wildcard_enum_match_arm)]
     fn dispatch_event(&mut self, event: SessionEvent) {
+        if let Some(error) = reasons::error_in(&event) {
+            self.record_reason(error);
+        }
         let client_event = match event {
             SessionEvent::Done { call, result } => return self.done(call, result),
             SessionEvent::Change { watch, change } => return self.deliver(watch, change),
@@ -413,6 +420,14 @@ impl Driver {
         };
         // `send` fails only if there are no listeners.
         let _ = self.events.send(Ok(client_event));
+    }
+
+    fn record_reason(&self, error: &Error) {
+        // No task waits for a reason, so none is woken.
+        self.info.send_if_modified(|info| {
+            info.reasons.record(error);
+            false
+        });
     }
 
     fn publish(&self, state: State) {

@@ -41,6 +41,8 @@ use crate::{Builder, Code, Cursor, Error, ErrorCode, Event, Join, Registration, 
 /// - `unreachable`: the request was not sent, because no server could be reached in time.
 /// - `closed`: the client is closed, or this process inherited it through `fork`.
 /// - Any other error that the server returns, such as `unauthenticated` or `forbidden`.
+///
+/// [`Client::reason_of`] tells apart the causes that share a code.
 #[derive(Clone, Debug)]
 pub struct Client {
     commands: mpsc::Sender<Command>,
@@ -70,6 +72,15 @@ impl Client {
     /// Returns a builder for a client with a token, timeouts or other settings.
     pub fn builder() -> Builder {
         Builder::default()
+    }
+
+    /// The server's [reason](crate::error_reason) for an error of this client, such as `storage_full`.
+    ///
+    /// Returns `None` if the client made the error or the server is older than 0.5.0. The client keeps the reasons of
+    /// its last 1,024 distinct errors.
+    #[must_use]
+    pub fn reason_of(&self, error: &Error) -> Option<String> {
+        self.info.borrow().reasons.of(error).map(str::to_owned)
     }
 
     pub(crate) fn start(config: Config, client_id: ClientId, options: DriverOptions) -> Self {

@@ -71,6 +71,7 @@ mod optimistic;
 pub mod order;
 mod pending;
 mod publish;
+mod reasons;
 mod refresh;
 mod registration;
 mod reload;
@@ -103,6 +104,7 @@ pub use rollcall_shared::meta::{Data, Meta};
 pub use rollcall_shared::session::{
     ChangeKind, Code, Cursor, Error, State, WatchChange, WatchEvent,
 };
+pub use rollcall_shared::wire::error_reason;
 pub use room::{Join, Room, Speaker};
 pub use room_change::{RoomChange, RoomEventKind};
 pub use room_events::{Listener, RoomEvents};

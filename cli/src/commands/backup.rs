@@ -10,6 +10,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Response, StatusCode};
 use rollcall_server::data::{self, Verifier};
+use rollcall_shared::wire::error_reason::NO_LEADER;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -97,13 +98,12 @@ impl Backup {
             match response.status() {
                 StatusCode::OK if is_stdout(&file) => return print(response, &args).await,
                 StatusCode::OK => return save(response, &file, &args).await,
-                StatusCode::SERVICE_UNAVAILABLE => {
-                    error = Some(match client::refusal(server, response).await {
-                        Failure::Refused(text) if text.ends_with("no leader") => {
-                            Failure::Refused(format!("{server} has no leader (no_quorum)"))
-                        }
-                        other => other,
-                    });
+                _ if response
+                    .headers()
+                    .get("rollcall-reason")
+                    .is_some_and(|it| it == NO_LEADER) =>
+                {
+                    error = Some(Failure::Refused(format!("{server} has no leader (no_quorum)")));
                 }
                 StatusCode::UNAUTHORIZED => return Err(client::refusal(server, response).await),
                 // The error response may come from another program listening at that address, so try the next

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use clap::Args;
-use rollcall_server::{STORE_RESUMED, data, resume_store};
+use rollcall_server::{data, resume_store};
 
 use super::gateway::LogArgs;
 use crate::output::failure::Failure;
@@ -47,9 +47,7 @@ impl Resume {
 
 /// Replaces this process with a new gateway if it stopped because its store was resumed. Otherwise returns the failure.
 pub(crate) fn restart_if_resumed(failure: Failure, arguments: &[OsString]) -> Failure {
-    if let (Failure::Refused(text), [program, arguments @ ..]) = (&failure, arguments)
-        && text.ends_with(STORE_RESUMED)
-    {
+    if let (Failure::StoreResumed(_), [program, arguments @ ..]) = (&failure, arguments) {
         tracing::info!(target: TARGET, "store resumed; restarting");
         let error = Command::new(program).args(arguments).exec();
         tracing::error!(target: TARGET, %error, "restart failed");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use rollcall_server::config::{self, Config};
-use rollcall_server::{Server, StartError};
+use rollcall_server::{RunError, Server, StartError};
 use rollcall_shared::id::NodeId;
 use tokio::sync::oneshot;
 
@@ -161,7 +161,7 @@ impl ServerArgs {
         loop {
             tokio::select! {
                 ended = &mut run => {
-                    ended.map_err(|error| Failure::Refused(format!("server {id}: {error}")))?;
+                    ended.map_err(|error| run_failure(&error, format!("server {id}: {error}")))?;
                     tracing::info!(target: TARGET, "server stopped");
                     return Ok(());
                 }
@@ -270,6 +270,10 @@ fn even_cluster_note(members: usize) -> Option<String> {
 fn start_failure(id: NodeId, error: &StartError) -> Failure {
     let text = format!("server {id}: {error}");
     if error.is_of_settings() { Failure::Usage(text) } else { Failure::Refused(text) }
+}
+
+fn run_failure(error: &RunError, text: String) -> Failure {
+    if error.is_store_resumed() { Failure::StoreResumed(text) } else { Failure::Refused(text) }
 }
 
 /// Resolves when standard input closes. The blocking reads run on a dedicated thread.

@@ -9,6 +9,8 @@ use clap::error::{ContextKind, ContextValue};
 pub(crate) enum Failure {
     /// The cluster refused a request, or a server failed to start. Exit status 1.
     Refused(String),
+    /// A gateway stopped because its log store was resumed. Exit status 1, unless it restarts.
+    StoreResumed(String),
     /// The command line, an environment variable or the configuration file is invalid. Exit status 2.
     Usage(String),
     /// A clap error or help request, with clap's own message and exit status (2 or 0).
@@ -65,7 +67,10 @@ impl From<io::Error> for Failure {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Refused(text) | Self::Usage(text) | Self::Unreachable(text) => f.write_str(text),
+            Self::Refused(text)
+            | Self::StoreResumed(text)
+            | Self::Usage(text)
+            | Self::Unreachable(text) => f.write_str(text),
             Self::Clap(error) => error.fmt(f),
             Self::OutputClosed => f.write_str("standard output is closed"),
         }

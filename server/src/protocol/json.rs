@@ -26,7 +26,7 @@ use crate::runtime::clock;
 use crate::service::link::{Link, Parts, Sink, Ticket};
 use crate::service::output::{Notice, Response};
 use crate::service::shard::Shard;
-use crate::service::{authorize, limits};
+use crate::service::{authorize, error_texts, limits};
 use crate::telemetry::requests::Transport;
 use parts::{Envelope, ListingResponse};
 
@@ -83,7 +83,7 @@ impl Protocol for Native {
                 let _ = charge();
                 self.context.metrics.answered(kind, Some(error.code), started.elapsed());
                 service.record_refusal(link, kind, &error);
-                return self.send(link, id, tag::ERROR, &error);
+                return self.send(link, id, tag::ERROR, &error_texts::outgoing(error));
             }
         };
         let Incoming { id, kind, after, part_bytes, .. } = incoming;
@@ -132,7 +132,7 @@ impl Sink for Native {
     fn respond(&self, link: &Link, request: RequestId, result: Result<Response, Error>) {
         let id = Some(request);
         match result {
-            Err(error) => self.send(link, id, tag::ERROR, &error),
+            Err(error) => self.send(link, id, tag::ERROR, &error_texts::outgoing(error)),
             Ok(Response::Welcome(it)) => self.send(link, id, tag::WELCOME, &*it),
             Ok(Response::Written(it)) => link.send(self.encode_written(request, &it)),
             Ok(Response::Messages(it)) => self.send_page(link, id, tag::MESSAGES, &it),

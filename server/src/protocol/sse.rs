@@ -15,6 +15,7 @@ use rollcall_shared::wire::{Error, tag};
 use super::json::events;
 use super::json::parts::{Envelope, ListingResponse};
 use crate::backend::Announcement;
+use crate::service::error_texts;
 use crate::service::link::{Closing, Link, Sink};
 use crate::service::listing::Head;
 use crate::service::output::{Notice, Response};
@@ -94,7 +95,7 @@ impl Sink for Sse {
 /// A complete SSE response body that makes `EventSource` reconnect later. An SSE comment gives the cause.
 pub(crate) fn retry_later(error: &Error) -> String {
     let wait_ms = error.retry_after_ms.unwrap_or(0).max(RETRY_MS);
-    format!("retry: {wait_ms}\n: {}\n\n", json::text(error))
+    format!("retry: {wait_ms}\n: {}\n\n", json::text(&error_texts::outgoing(error.clone())))
 }
 
 /// An SSE event with one part of a subscription's initial snapshot. Only the last part has an id, so an interrupted

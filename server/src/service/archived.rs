@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use rollcall_replica::Users;
 use rollcall_replica::archive::{Archived, Blocked, Kind, Obstacle, RoomKey};
-use rollcall_shared::wire::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 use tokio::time::{sleep, timeout_at};
 
+use super::error_texts::because;
 use super::link::Link;
 use super::{Service, limits};
 use crate::archive::{Failure, Held, Party, Progress};
@@ -123,7 +124,7 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
             "state_share",
             format!(
                 "this user keeps more of {} in memory than is still free, counting each room with its ephemeral or \
-                 expiring entries as a whole",
+                 expiring entries as a whole, until more rooms are archived",
                 rule.setting("state_bytes")
             ),
         ),
@@ -172,19 +173,22 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
     };
     service.context.metrics.limited(label);
     if by.is_temporary() {
-        return overloaded(&cause);
+        return pending(&cause);
     }
-    Error::new(ErrorCode::TooLarge, format!("{cause} (request not applied)"))
+    // Deleting data does not help a commit that must be split.
+    let reason =
+        if *by == Obstacle::LoadBytes { error_reason::OTHER } else { error_reason::STORAGE_FULL };
+    because(ErrorCode::TooLarge, reason, format!("{cause} (request not applied)"))
 }
 
 /// The error for a blocked write after the log has applied a later write of its connection.
 pub(super) fn overtaken() -> Error {
-    overloaded("the write must wait for the archive")
+    pending("the write must wait for the archive")
 }
 
 /// The error for a request whose archived data is still on its way.
 pub(super) fn not_yet() -> Error {
-    overloaded("the archive's storage has not delivered the room yet")
+    pending("the archive's storage has not delivered the room yet")
 }
 
 /// The error for a write whose objects were not loaded in time.
@@ -196,7 +200,7 @@ fn not_loaded(service: &Service, needed: &[Archived]) -> Error {
     let key = if archived.kind == Kind::State { "state_bytes" } else { "message_bytes" };
     service.context.metrics.limited(key);
     let setting = state.users.rules().of_name(&format!("{}/", archived.room)).setting(key);
-    overloaded(&format!("{setting} is too full to load the room until others are archived"))
+    pending(&format!("{setting} is too full to load the room until others are archived"))
 }
 
 fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
@@ -211,18 +215,25 @@ fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
             let message = format!(
                 "the archived data of room {room} is missing or corrupt; an operator must run `rollcall archive verify`"
             );
-            Error::new(ErrorCode::Internal, message)
+            because(ErrorCode::Internal, error_reason::ARCHIVE_DAMAGED, message)
         }
-        Failure::Unreachable => overloaded("the archive's storage is unreachable"),
+        Failure::Unreachable => {
+            overloaded(error_reason::ARCHIVE_UNREACHABLE, "the archive's storage is unreachable")
+        }
         Failure::Damaged(_) => not_yet(),
-        Failure::Busy => overloaded("no memory is free for more archived data"),
+        Failure::Busy => pending("no memory is free for more archived data"),
     }
 }
 
-/// Every cause mentions the archive. That tells the HTTP clients that another server would not help.
-fn overloaded(cause: &str) -> Error {
+fn pending(cause: &str) -> Error {
+    overloaded(error_reason::ARCHIVE_PENDING, cause)
+}
+
+/// Every cause contains "archive", and that of an unreachable storage also "unreachable". The HTTP clients of 0.4.0
+/// search for these words, and for "rollcall archive verify".
+fn overloaded(reason: &str, cause: &str) -> Error {
     let message = format!("{cause}; request not applied, retry in {RETRY_AFTER_MS} ms");
-    Error::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
+    because(ErrorCode::Overloaded, reason, message).retry_after_ms(RETRY_AFTER_MS)
 }
 
 const WEBSOCKET_WAIT: Duration = Duration::from_millis(150);

@@ -5,11 +5,7 @@ use std::time::Duration;
 use rollcall_replica::command::Refusal;
 use rollcall_replica::{NoSession, Refused};
 use rollcall_shared::id::{Device, Username};
-use rollcall_shared::wire::{Error, ErrorCode};
-
-/// The error for a read on a server without a leader.
-pub(crate) const NOT_READABLE: &str =
-    "this server has no contact with a leader and its state may be stale; try another server";
+use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 
 /// The error for a request before authentication.
 pub(crate) const NO_TOKEN: &str = "authentication required; send Hello with a token first";
@@ -21,14 +17,39 @@ pub(crate) const NOT_ENCODED: &str = "name is not percent-encoded UTF-8";
 /// The error for a second token that belongs to another principal.
 pub(crate) const OTHER_PRINCIPAL: &str =
     "this connection is authenticated as another principal; open one connection per principal";
-/// The error for a registration over the limit.
-pub(crate) const REGISTRATION_LIMIT: &str =
-    "registration limit reached; request not applied, retry after removing a registration";
 
-/// The error for a name with an invisible character.
-pub(crate) fn invisible_character(character: char) -> String {
+/// Creates an error with a value of [`error_reason`].
+pub(crate) fn because(code: ErrorCode, reason: &str, message: impl Into<String>) -> Error {
+    Error::new(code, message).reason(reason.to_owned())
+}
+
+/// The error as a transport sends it. Clients take an error without a reason for an older server's, and search its
+/// message, which can contain any room's name.
+pub(crate) fn outgoing(mut error: Error) -> Error {
+    error.reason.get_or_insert_with(|| error_reason::OTHER.to_owned());
+    error
+}
+
+/// The error for a read on a server without a leader.
+pub(crate) fn not_readable() -> Error {
+    let message =
+        "this server has no contact with a leader and its state may be stale; try another server";
+    because(ErrorCode::NoQuorum, error_reason::NO_LEADER, message)
+}
+
+/// The error for a registration over the limit.
+pub(crate) fn registration_limit() -> Error {
+    let message =
+        "registration limit reached; request not applied, retry after removing a registration";
+    because(ErrorCode::Overloaded, error_reason::REGISTRATION_LIMIT, message)
+}
+
+/// The error for a name with an invisible character. Clients before 0.5.0 search the message for its escape.
+pub(crate) fn invisible_character(field: &str, character: char, is_in_room: bool) -> Error {
     let code = character.escape_unicode();
-    format!("contains the invisible character {code}; remove it")
+    let place = if is_in_room { " from the room's name" } else { "" };
+    Error::in_field(field, format!("contains the invisible character {code}; remove it{place}"))
+        .reason(is_in_room.then(|| error_reason::INVISIBLE_IN_ROOM.to_owned()))
 }
 
 /// The error for a request over the rate limit that `setting` configures.
@@ -40,27 +61,30 @@ pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
 }
 
 /// The error for a write that was not applied or whose outcome is unknown.
-pub(crate) const fn not_applied(why: Refused) -> (ErrorCode, &'static str) {
+pub(crate) fn not_applied(why: Refused) -> Error {
     match why {
         Refused::NoSession(NoSession::Forbidden) => {
-            (ErrorCode::Forbidden, "this client id belongs to another principal")
+            Error::new(ErrorCode::Forbidden, "this client id belongs to another principal")
         }
-        Refused::NoSession(NoSession::Full) => (
+        Refused::NoSession(NoSession::Full) => Error::new(
             ErrorCode::Overloaded,
             "too many sessions (max_sessions); request not applied, retry later",
         ),
-        Refused::NoQuorum => (
+        Refused::NoQuorum => because(
             ErrorCode::NoQuorum,
+            error_reason::NO_LEADER,
             "this server has no leader; request not applied, try another server",
         ),
-        Refused::Unsupported => (
+        Refused::Unsupported => because(
             ErrorCode::NoQuorum,
+            error_reason::UPGRADE_PENDING,
             "this request needs every server to be upgraded and online once; request not applied",
         ),
-        Refused::Overloaded => {
-            (ErrorCode::Overloaded, "too many pending writes; request not applied, retry later")
-        }
-        Refused::OutcomeUnknown => (
+        Refused::Overloaded => Error::new(
+            ErrorCode::Overloaded,
+            "too many pending writes; request not applied, retry later",
+        ),
+        Refused::OutcomeUnknown => Error::new(
             ErrorCode::OutcomeUnknown,
             "lost contact with the leader before it responded; retry with the same request id",
         ),

@@ -20,7 +20,9 @@ use std::sync::Arc;
 
 use rollcall_replica::{StoredMessage, Users};
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
-use rollcall_shared::wire::{Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe};
+use rollcall_shared::wire::{
+    Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe, error_reason,
+};
 use tokio::sync::Semaphore;
 
 use super::authorize::{may_register, may_subscribe, narrow};
@@ -29,7 +31,7 @@ use super::listing::{Earlier, Listing};
 use super::login::check_revocation;
 use super::output::Response;
 use super::topic::{Topic, further_rooms, names_of, size_of_filter, sort_rooms};
-use super::{Service, limits};
+use super::{Service, error_texts, limits};
 use crate::backend::{ChangeInterest, State};
 use archived::Fetched;
 use backlog::Backlog;
@@ -298,6 +300,9 @@ impl Hub {
 
     fn check_limits(&self, link: &Link, subscribe: &Subscribe, bytes: usize) -> Result<(), Error> {
         let (state, tuning) = (link.state(), &self.service.context.config.tuning);
+        let over_limit = |message: String| {
+            error_texts::because(ErrorCode::Overloaded, error_reason::SUBSCRIPTION_LIMIT, message)
+        };
         let rooms = state.further_rooms + further_rooms(&subscribe.filter);
         if state.subscriptions.len() + rooms >= tuning.link_subscriptions {
             self.service.context.metrics.limited("subscriptions");
@@ -305,7 +310,7 @@ impl Hub {
                 "limit of {} subscriptions per connection reached (`link_subscriptions`); each room counts as one",
                 tuning.link_subscriptions
             );
-            return Err(Error::new(ErrorCode::Overloaded, message));
+            return Err(over_limit(message));
         }
         if state.subscribed_names + names_of(&subscribe.filter) > tuning.link_usernames {
             self.service.context.metrics.limited("names");
@@ -313,7 +318,7 @@ impl Hub {
             let message = format!(
                 "limit of {max} subscribed usernames per connection reached (`link_usernames`)"
             );
-            return Err(Error::new(ErrorCode::Overloaded, message));
+            return Err(over_limit(message));
         }
         let subject = state.grant.as_ref().and_then(|grant| grant.subject.as_ref());
         if !self.service.quotas.has_capacity(link.peer.ip(), subject, state.subscribed_bytes, bytes)
@@ -323,7 +328,7 @@ impl Hub {
                 "memory limit reached (`buffer_bytes`): this subscription needs {bytes} bytes; \
                  unsubscribe from other names, or subscribe by prefix"
             );
-            return Err(Error::new(ErrorCode::Overloaded, message));
+            return Err(over_limit(message));
         }
         Ok(())
     }

@@ -7,8 +7,7 @@ use rollcall_replica::User;
 use rollcall_replica::command::{Action, Cost, Idempotency, Write};
 use rollcall_shared::id::{Device, RoomName, Username};
 use rollcall_shared::wire::{
-    Error, ErrorCode, Filter, GetMessages, GetRooms, GetState, Request, RequestKind, Subscribe,
-    page_size,
+    Error, Filter, GetMessages, GetRooms, GetState, Request, RequestKind, Subscribe, page_size,
 };
 
 use super::link::{Link, Pending};
@@ -177,7 +176,7 @@ fn check_registration_limits(
     }
     if is_at_limit {
         service.context.metrics.limited("registrations");
-        return Err(Error::new(ErrorCode::Overloaded, error_texts::REGISTRATION_LIMIT));
+        return Err(error_texts::registration_limit());
     }
     service.quotas.register(link.peer.ip()).map_err(|wait| {
         service.context.metrics.limited("registrations");

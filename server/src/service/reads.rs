@@ -12,7 +12,7 @@ use rollcall_replica::archive::Archived;
 use rollcall_replica::{ClientInput, ReadId, StoredMessage, Users};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::wire::{
-    Error, ErrorCode, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
+    Error, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
 };
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -121,7 +121,7 @@ impl Reads {
                 (Reader::Client(read), _) if !links.contains(&read.link) => {}
                 (Reader::Client(read), None) => {
                     read.stop_waiting();
-                    let error = Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE);
+                    let error = error_texts::not_readable();
                     self.service.respond(&read.link, read.ticket, Err(error));
                 }
                 (Reader::Client(read @ Read { query: Query::Subscribe(_), .. }), Some(state)) => {

@@ -35,8 +35,7 @@ impl Service {
                     let text = "Pusher apps are not served until every server is upgraded and has been online";
                     self.context.throttled_log.warn("reserve", text);
                 }
-                let (code, message) = error_texts::not_applied(why);
-                Err(Error::new(code, message))
+                Err(error_texts::not_applied(why))
             }
         }
     }

@@ -222,13 +222,16 @@ pub struct Error {
     pub message: String,
     /// The argument or request field that caused the error, if any.
     pub field: Option<String>,
+    /// The server's [reason](wire::error_reason), which tells apart the causes that share a code. It is absent if the
+    /// client made the error, or the server is older than 0.5.0.
+    pub reason: Option<String>,
 }
 
 impl Error {
     /// Creates an error with a code and a message.
     #[must_use]
     pub fn new(code: Code, message: &str) -> Self {
-        Self { code, message: message.to_owned(), field: None }
+        Self { code, message: message.to_owned(), field: None, reason: None }
     }
 
     /// Creates an `invalid_argument` error for the argument `field`.
@@ -238,6 +241,7 @@ impl Error {
             code: Code::Refused(ErrorCode::InvalidArgument),
             message,
             field: Some(field.to_owned()),
+            reason: None,
         }
     }
 }
@@ -245,7 +249,8 @@ impl Error {
 /// Converts a server's error response.
 impl From<wire::Error> for Error {
     fn from(error: wire::Error) -> Self {
-        Self { code: Code::Refused(error.code), message: error.message, field: error.field }
+        let wire::Error { code, message, field, reason, .. } = error;
+        Self { code: Code::Refused(code), message, field, reason }
     }
 }
 

@@ -172,6 +172,7 @@ impl Session {
         if !self.accept_login(id, greeting, text) {
             return;
         }
+        self.login.is_welcomed = true;
         let expires_at =
             greeting.token_expires_in_ms.map(|ms| self.now + Duration::from_millis(ms));
         if let Some(ready) = self.ready_mut(id) {

@@ -19,6 +19,8 @@ pub(super) struct Login {
     /// Whether the token callback has returned no token since the last user was accepted.
     awaits_sign_in: bool,
     switch: Option<Switch>,
+    /// Whether a server has accepted the client since the last [`Session::poll_welcome`].
+    pub(super) is_welcomed: bool,
 }
 
 #[derive(Debug)]
@@ -64,6 +66,12 @@ impl Error {
 }
 
 impl Session {
+    /// Whether a server has accepted the client since the last call, on a new connection or with a new token. The
+    /// client's permissions may then have changed. Call this after polling the session's other events and actions.
+    pub fn poll_welcome(&mut self) -> bool {
+        std::mem::take(&mut self.login.is_welcomed)
+    }
+
     /// Records the user and the token lifetime from a `Welcome`. Returns `false` if it belongs to another user, in
     /// which case the connection has been closed.
     pub(super) fn accept_login(&mut self, id: LinkId, greeting: &Greeting, welcome: &str) -> bool {

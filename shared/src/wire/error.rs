@@ -17,6 +17,8 @@ objects! {
         pub field: Option<String>,
         /// How long to wait before a retry, in milliseconds.
         pub retry_after_ms: Option<u64>,
+        /// Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`. Servers before 0.5.0 omit it.
+        pub reason: Option<String>,
     }
 }
 
@@ -24,7 +26,14 @@ impl Error {
     /// Creates an error that is not tied to a field.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let retry = code.is_retryable();
-        Self { code, message: message.into(), retry, field: None, retry_after_ms: None }
+        Self {
+            code,
+            message: message.into(),
+            retry,
+            field: None,
+            retry_after_ms: None,
+            reason: None,
+        }
     }
 
     /// Creates an `invalid_argument` error for a payload field.
@@ -32,6 +41,34 @@ impl Error {
         let error = Self::new(ErrorCode::InvalidArgument, message);
         Self { field: Some(field.into()), ..error }
     }
+}
+
+/// The values of an error's `reason`. Later releases may add values, also for errors that now have `other`.
+pub mod error_reason {
+    /// The code says all that a program needs to know.
+    pub const OTHER: &str = "other";
+    /// `overloaded`: the request waits for archived data or for the archiver. Retry on the same server.
+    pub const ARCHIVE_PENDING: &str = "archive_pending";
+    /// `overloaded`: this server cannot reach the archive's storage. Another server may.
+    pub const ARCHIVE_UNREACHABLE: &str = "archive_unreachable";
+    /// `internal`: a room's archived data is missing or corrupt. The request was not applied, and a retry fails too.
+    pub const ARCHIVE_DAMAGED: &str = "archive_damaged";
+    /// `overloaded`: a retry succeeds only after a registration has ended.
+    pub const REGISTRATION_LIMIT: &str = "registration_limit";
+    /// `overloaded`: a retry succeeds only after a subscription has ended.
+    pub const SUBSCRIPTION_LIMIT: &str = "subscription_limit";
+    /// `too_large`: the write fits only after stored data has been deleted or a limit has been raised.
+    pub const STORAGE_FULL: &str = "storage_full";
+    /// `no_quorum`: this server has no contact with a leader or its log store. Another server may.
+    pub const NO_LEADER: &str = "no_leader";
+    /// `no_quorum`: the request needs every server to be upgraded.
+    pub const UPGRADE_PENDING: &str = "upgrade_pending";
+    /// `not_found`: the server has no such HTTP route.
+    pub const UNKNOWN_ROUTE: &str = "unknown_route";
+    /// `invalid_argument`: the room, which may be the first part of a username, has an invisible character.
+    pub const INVISIBLE_IN_ROOM: &str = "invisible_in_room";
+    /// Any code: a request that takes several steps failed after some were applied.
+    pub const PARTLY_APPLIED: &str = "partly_applied";
 }
 
 impl From<Fault> for Error {

@@ -74,6 +74,8 @@ objects! {
         pub field: Option<String>,
         /// How long to wait before a retry, in milliseconds.
         pub retry_after_ms: Option<u64>,
+        /// Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`. Servers before 0.5.0 omit it.
+        pub reason: Option<String>,
     }
 }
 
@@ -81,12 +83,12 @@ impl HttpError {
     /// The error for an idempotency key that was reused with a different request body.
     pub fn conflict(message: impl Into<String>) -> Self {
         let (code, message) = ("conflict".to_owned(), message.into());
-        Self { code, message, retry: false, field: None, retry_after_ms: None }
+        Self { code, message, retry: false, field: None, retry_after_ms: None, reason: None }
     }
 }
 
 impl From<Error> for HttpError {
-    fn from(Error { code, message, retry, field, retry_after_ms }: Error) -> Self {
-        Self { code: code.as_str().to_owned(), message, retry, field, retry_after_ms }
+    fn from(Error { code, message, retry, field, retry_after_ms, reason }: Error) -> Self {
+        Self { code: code.as_str().to_owned(), message, retry, field, retry_after_ms, reason }
     }
 }

@@ -10,6 +10,7 @@ use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode};
 use rollcall_client::Roots;
 use rollcall_shared::json::Json;
+use rollcall_shared::wire::error_reason::PARTLY_APPLIED;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -155,7 +156,9 @@ impl Api {
         Failed {
             failure: Failure::Refused(text),
             retry_after: is_temporary.then_some(wait.max(PAUSE)),
-            may_be_applied: is_of_proxy || error["code"] == "outcome_unknown",
+            may_be_applied: is_of_proxy
+                || error["code"] == "outcome_unknown"
+                || (is_temporary && error["reason"] == PARTLY_APPLIED),
         }
     }
 

@@ -5,7 +5,7 @@ use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::json::{Members, Object, quote};
 use rollcall_shared::meta::Meta;
 use rollcall_shared::wire::Message;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::pusher::data;
 use crate::pusher::names::{Channel, Kind, delivered_event, user_id};
@@ -16,6 +16,11 @@ pub(super) enum Refusal {
     Invalid(String),
     Unauthorized(String),
     OverLimit(String),
+    /// Like `OverLimit`, for an error that has a `reason`.
+    Explained {
+        message: String,
+        reason: String,
+    },
 }
 
 /// A refused message from a Pusher client, with the data needed for the error response.
@@ -45,8 +50,10 @@ impl Refusal {
     }
 
     pub(super) fn message(&self) -> &str {
-        let (Self::Invalid(message) | Self::Unauthorized(message) | Self::OverLimit(message)) =
-            self;
+        let (Self::Invalid(message)
+        | Self::Unauthorized(message)
+        | Self::OverLimit(message)
+        | Self::Explained { message, .. }) = self;
         message
     }
 
@@ -54,7 +61,7 @@ impl Refusal {
         match self {
             Self::Invalid(_) => Reason::Invalid,
             Self::Unauthorized(_) => Reason::Signature,
-            Self::OverLimit(_) => Reason::Limit,
+            Self::OverLimit(_) | Self::Explained { .. } => Reason::Limit,
         }
     }
 }
@@ -64,18 +71,26 @@ impl Rejection {
     /// `pusher:subscription_error` to the channel, while the Java and .NET SDKs report only `pusher:error`.
     pub(super) fn frames(&self) -> Vec<String> {
         let message = self.refusal.message();
+        let with_reason = |mut data: Value| {
+            if let Refusal::Explained { reason, .. } = &self.refusal {
+                data["reason"] = json!(reason);
+            }
+            data
+        };
+        let error =
+            |text: &str| error_frame(&with_reason(json!({ "message": text, "code": self.code })));
         let (Action::Subscription, Some(channel)) = (self.action, &self.channel) else {
-            return vec![error(self.code, message)];
+            return vec![error(message)];
         };
         let (kind, status) = match self.refusal {
             Refusal::Invalid(_) => ("InvalidRequest", 400),
             Refusal::Unauthorized(_) => ("AuthError", 401),
-            Refusal::OverLimit(_) => ("LimitReached", 403),
+            Refusal::OverLimit(_) | Refusal::Explained { .. } => ("LimitReached", 403),
         };
-        let data = json!({ "type": kind, "error": message, "status": status });
+        let data = with_reason(json!({ "type": kind, "error": message, "status": status }));
         vec![
             frame("pusher:subscription_error", Some(channel.as_str()), &data.to_string(), None),
-            error(self.code, &format!("subscription to {channel} refused: {message}")),
+            error(&format!("subscription to {channel} refused: {message}")),
         ]
     }
 
@@ -86,7 +101,11 @@ impl Rejection {
 }
 
 pub(super) fn error(code: Option<u16>, message: &str) -> String {
-    json!({ "event": "pusher:error", "data": { "message": message, "code": code } }).to_string()
+    error_frame(&json!({ "message": message, "code": code }))
+}
+
+fn error_frame(data: &Value) -> String {
+    json!({ "event": "pusher:error", "data": data }).to_string()
 }
 
 pub(super) fn established(socket_id: &str, activity_timeout_s: u64) -> String {

@@ -12,7 +12,9 @@ use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{Device, RequestId, Revision, SubscriptionId, Username};
 use rollcall_shared::limits::WINDOW;
 use rollcall_shared::meta::Meta;
-use rollcall_shared::wire::{Error, ErrorCode, Presence, SendMessage, Unsubscribe, WriteReply};
+use rollcall_shared::wire::{
+    Error, ErrorCode, Presence, SendMessage, Unsubscribe, WriteReply, error_reason,
+};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -176,7 +178,9 @@ impl Adapter<'_> {
             // earlier ones.
             match join_all(results).await.pop().and_then(Result::ok) {
                 None => Some(Err(unavailable())),
-                Some(Err(error)) if error.message == error_texts::REGISTRATION_LIMIT => {
+                Some(Err(error))
+                    if error.reason.as_deref() == Some(error_reason::REGISTRATION_LIMIT) =>
+                {
                     Some(Err(error.retry(false)))
                 }
                 Some(Err(error)) if error.retry => None,

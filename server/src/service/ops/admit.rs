@@ -256,6 +256,12 @@ fn check_sender(publish: &Publish) -> Result<(), Error> {
 }
 
 fn check_visible(field: &str, name: &str) -> Result<(), Error> {
-    visible::first_invisible(name)
-        .map_or(Ok(()), |it| Err(Error::in_field(field, error_texts::invisible_character(it))))
+    let Some(character) = visible::first_invisible(name) else { return Ok(()) };
+    let room = match field {
+        "room" => name,
+        "username" => name.rsplit_once('/').map_or("", |(room, _)| room),
+        _ => "",
+    };
+    let is_in_room = visible::first_invisible(room).is_some();
+    Err(error_texts::invisible_character(field, character, is_in_room))
 }

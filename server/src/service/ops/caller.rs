@@ -153,7 +153,7 @@ impl Caller {
             let call = Call::Publish { messages: take_entry(&mut messages), key: None };
             self.commit(shard, call).await.map_err(|error| {
                 let is_unknown = is_started || error.code == ErrorCode::OutcomeUnknown;
-                if is_unknown { results::partly_delivered() } else { error }
+                if is_unknown { results::partly_delivered(is_started) } else { error }
             })?;
             is_started = true;
         }
@@ -275,7 +275,7 @@ fn take_entry(messages: &mut Vec<Publication>) -> Vec<Publication> {
 }
 
 fn not_readable() -> Error {
-    Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE)
+    error_texts::not_readable()
 }
 
 /// Receives one request's result and passes it to a channel without encoding it.

@@ -6,6 +6,7 @@ use rollcall_shared::id::{RoomName, StateKey};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{
     Commit, Error, ErrorCode, Publish, Request, StateChange, StateCleared, StateOperation,
+    error_reason,
 };
 use tokio::time::sleep;
 
@@ -69,7 +70,7 @@ fn interrupted(error: Error, deleted: u64) -> Error {
         "{}; {deleted} entries were deleted before this error, so repeat the request for the rest",
         error.message
     );
-    error.message(message)
+    error.message(message).reason(error_reason::PARTLY_APPLIED.to_owned())
 }
 
 /// The deletions in one commit. With the longest room and keys, they are within the size of a request.

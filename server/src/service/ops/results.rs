@@ -7,7 +7,7 @@ use rollcall_replica::{NoSession, Refused};
 use rollcall_shared::id::{RequestId, Revision};
 use rollcall_shared::wire::{
     Committed, Deleted, Edited, Error, ErrorCode, Published, Registered, RequestKind, Sent,
-    SequenceNumber, SessionEnded, WriteReply,
+    SequenceNumber, SessionEnded, WriteReply, error_reason,
 };
 
 use crate::service::link::{Link, Pending};
@@ -59,7 +59,7 @@ pub(in crate::service) fn complete(
         )),
         Written::Full => {
             service.context.metrics.limited("registrations");
-            Err(Error::new(ErrorCode::Overloaded, error_texts::REGISTRATION_LIMIT))
+            Err(error_texts::registration_limit())
         }
     };
     service.respond(link, pending.ticket, result);
@@ -76,8 +76,7 @@ pub(in crate::service) fn refuse(service: &Service, link: &Link, id: RequestId, 
         let warning = "session limit reached; refusing new sessions. Raise max_sessions";
         service.context.throttled_log.warn("sessions", warning);
     }
-    let (code, message) = error_texts::not_applied(reason);
-    service.respond(link, pending.ticket, Err(Error::new(code, message)));
+    service.respond(link, pending.ticket, Err(error_texts::not_applied(reason)));
 }
 
 /// Converts the result of a write without a session into the response to its request.
@@ -155,17 +154,19 @@ pub(super) fn revoked_meanwhile() -> Error {
 
 /// The error for a write without a session that was not applied or whose outcome is unknown.
 pub(super) fn call_refused(reason: Refused) -> Error {
-    let (code, message) = error_texts::not_applied(reason);
+    let error = error_texts::not_applied(reason);
     let unknown = "lost contact with the leader, so the request may have been applied; a publish or \
                    commit is safe to retry if it has an Idempotency-Key";
-    Error::new(code, if reason == Refused::OutcomeUnknown { unknown } else { message })
+    if reason == Refused::OutcomeUnknown { error.message(unknown) } else { error }
 }
 
-/// The error for a Pusher trigger (publish) request whose events may have been only partly delivered.
-pub(super) fn partly_delivered() -> Error {
+/// The error for a Pusher trigger (publish) request whose events may have been only partly delivered. `is_started`
+/// means that some certainly were.
+pub(super) fn partly_delivered(is_started: bool) -> Error {
     let message = "the cluster stopped confirming writes, so some events may have been delivered; a \
                    retry would deliver those again";
     Error::new(ErrorCode::OutcomeUnknown, message)
+        .reason(is_started.then(|| error_reason::PARTLY_APPLIED.to_owned()))
 }
 
 fn response(service: &Service, applied: Applied, pending: &Pending) -> Result<Response, Error> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rollcall_replica::command::{Editor, Write};
 use rollcall_shared::id::Device;
-use rollcall_shared::wire::{Error, ErrorCode, Request};
+use rollcall_shared::wire::{Error, Request};
 
 use super::admit::Input;
 use crate::auth::Grant;
@@ -27,8 +27,7 @@ impl Shard {
             return self.admit_and_submit(link, ticket, request);
         }
         let catch_up = async |shard: &Self, _: &Rc<Link>| {
-            let error = || Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE);
-            shard.is_readable().await.then_some(()).ok_or_else(error)
+            shard.is_readable().await.then_some(()).ok_or_else(error_texts::not_readable)
         };
         self.pause_for(link, ticket, catch_up, move |shard, link, ()| {
             shard.admit_and_submit(link, ticket, request)

@@ -121,8 +121,10 @@ impl Shard {
         if link.state().is_unconfirmed {
             return self.confirm_write(link).await;
         }
-        let (code, message) = error_texts::not_applied(Refused::NoQuorum);
-        self.is_readable().await.then_some(()).ok_or_else(|| Error::new(code, message))
+        self.is_readable()
+            .await
+            .then_some(())
+            .ok_or_else(|| error_texts::not_applied(Refused::NoQuorum))
     }
 
     /// Sends a checked message unless it is a retry or out of order, and responds.

@@ -84,7 +84,7 @@ impl Shard {
 
     async fn check_and_restrict(&self, link: &Link) -> Result<(), Error> {
         if !self.is_readable().await {
-            return Err(not_applied(Refused::NoQuorum));
+            return Err(error_texts::not_applied(Refused::NoQuorum));
         }
         let state = self.service.backend.state();
         let grant = link.state().grant.clone().filter(|it| has_revocation(it, &state.users));
@@ -104,7 +104,7 @@ impl Shard {
             // The registrations that the token no longer permits could not be removed. Close the connection, which
             // would otherwise keep them alive.
             link.close(Closing::AfterQueue(CloseCode::TryLater));
-            not_applied(why)
+            error_texts::not_applied(why)
         })
     }
 
@@ -168,9 +168,4 @@ impl Shard {
 
 fn has_revocation(grant: &Grant, users: &Users) -> bool {
     grant.subject.as_ref().is_some_and(|subject| users.revocations().contains(subject))
-}
-
-fn not_applied(why: Refused) -> Error {
-    let (code, message) = error_texts::not_applied(why);
-    Error::new(code, message)
 }

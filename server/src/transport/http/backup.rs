@@ -5,37 +5,40 @@ use std::pin::pin;
 use futures::StreamExt as _;
 use hyper::StatusCode;
 use rollcall_replica::Users;
+use rollcall_shared::wire::error_reason::{NO_LEADER, OTHER};
 
 use super::download::{self, Aborted, Parts};
+use super::error::text_error;
 use super::exchange::{Exchange, Operator};
 use crate::backend::BackupWriter;
-use crate::net::reply::{Reply, text};
+use crate::net::reply::Reply;
 use crate::service::audit::{Auditor, Defect, Scanned, kind_name};
 use crate::service::ops::archive::Suspension;
 
 /// Streams a backup that includes every write acknowledged before the request.
 pub(super) async fn serve(Operator(operator): Operator, exchange: Exchange) -> Reply {
-    let unavailable = |cause| text(StatusCode::SERVICE_UNAVAILABLE, format!("{cause}\n"));
+    let unavailable =
+        |reason, cause: &str| text_error(StatusCode::SERVICE_UNAVAILABLE, reason, cause);
     if !exchange.is_readable().await {
-        return unavailable("no leader");
+        return unavailable(NO_LEADER, "no leader");
     }
     tracing::info!("backup requested by {operator}");
     let service = exchange.service();
     let suspension = match Suspension::begin(service).await {
         Ok(suspension) => suspension,
-        Err(cause) => return unavailable(cause),
+        Err(cause) => return unavailable(OTHER, cause),
     };
     let Some(backup) = service.backend.backup().await else {
-        return unavailable("no leader");
+        return unavailable(NO_LEADER, "no leader");
     };
     let Ok(salt) = getrandom::u64() else {
-        return unavailable("the system's random number generator failed");
+        return unavailable(OTHER, "the system's random number generator failed");
     };
     let users = backup.directory.users().clone();
     let auditor = Auditor::new(service, &users);
     // A server without access refuses at once, so that the command tries the next one.
     if let Err(defect) = auditor.check_access(&users).await {
-        return text(StatusCode::SERVICE_UNAVAILABLE, format!("{defect}\n"));
+        return unavailable(OTHER, &defect.to_string());
     }
     download::start("application/octet-stream", move |parts| async move {
         let _suspension = suspension;

@@ -3,7 +3,7 @@
 use axum::response::IntoResponse;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
-use rollcall_shared::wire::{Error, ErrorCode, HttpError};
+use rollcall_shared::wire::{Error, ErrorCode, HttpError, error_reason};
 
 use crate::net::reply::{Reply, in_json, text};
 use crate::service::error_texts;
@@ -27,7 +27,8 @@ impl ApiError {
     /// The error as a plain text response, for a refused WebSocket handshake.
     pub(super) fn into_text(self) -> Reply {
         let retry = self.error.retry.then_some([(RETRY_AFTER, "1")]);
-        (retry, text(self.status, self.error.message + "\n")).into_response()
+        let Error { message, reason, .. } = error_texts::outgoing(self.error);
+        (retry, text_error(self.status, &reason.unwrap_or_default(), &message)).into_response()
     }
 }
 
@@ -50,9 +51,11 @@ impl From<Error> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Reply {
-        let Self { status, error } = self;
+        let (status, error) = (self.status, error_texts::outgoing(self.error));
         let body = match status {
-            StatusCode::CONFLICT => HttpError::conflict(&error.message).field(error.field.clone()),
+            StatusCode::CONFLICT => HttpError::conflict(&error.message)
+                .field(error.field.clone())
+                .reason(error.reason.clone()),
             _ => error.clone().into(),
         };
         let mut reply = in_json(status, &body);
@@ -68,8 +71,15 @@ impl IntoResponse for ApiError {
     }
 }
 
+/// An error response of a route that responds in plain text. A header carries the reason.
+pub(super) fn text_error(status: StatusCode, reason: &str, message: &str) -> Reply {
+    ([("rollcall-reason", reason)], text(status, format!("{message}\n"))).into_response()
+}
+
 pub(super) fn unknown_route() -> Reply {
-    let error = Error::new(ErrorCode::NotFound, "no such route; see docs/reference/http-api.md");
+    // The HTTP clients before 0.5.0 search for "no such route".
+    let message = "no such route; see docs/reference/http-api.md";
+    let error = error_texts::because(ErrorCode::NotFound, error_reason::UNKNOWN_ROUTE, message);
     ApiError::from(error).into_response()
 }
 

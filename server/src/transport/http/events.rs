@@ -10,7 +10,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 use rollcall_shared::client_session::Cursor;
 use rollcall_shared::id::StateKey;
-use rollcall_shared::wire::{Error, ErrorCode, Filter, Request, RoomSet, Subscribe};
+use rollcall_shared::wire::{Error, Filter, Request, RoomSet, Subscribe};
 
 use super::error::ApiError;
 use super::exchange::{Api, Host};
@@ -40,7 +40,7 @@ pub(super) async fn open(api: Api, request: Parts) -> Result<Reply, ApiError> {
     api.call(Request::Subscribe(subscribe.clone())).await?;
     let cluster = service.backend.cluster().id;
     if cluster.is_empty() {
-        return Err(Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE).into());
+        return Err(error_texts::not_readable().into());
     }
     let admission = upgrade::admit(&request.headers, &api.exchange.remote, service)?;
     subscribe.since = since(&cluster);

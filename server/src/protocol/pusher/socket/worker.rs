@@ -390,7 +390,10 @@ impl From<Error> for Failure {
 }
 
 fn over_limit(error: Error) -> Refusal {
-    Refusal::OverLimit(error.message)
+    match error.reason {
+        Some(reason) => Refusal::Explained { message: error.message, reason },
+        None => Refusal::OverLimit(error.message),
+    }
 }
 
 /// How long a new Pusher connection waits for the cluster to have a leader.

@@ -2,7 +2,7 @@
 
 use rollcall_replica::command::{Cause, Commit, EntryId, Uncommitted};
 use rollcall_shared::limits::{EPHEMERAL_ENTRIES, STATE_VALUE_BYTES};
-use rollcall_shared::wire::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 
 use crate::service::{Service, error_texts};
 
@@ -47,7 +47,7 @@ fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
     };
     let too_large = |limit, message: String| {
         service.context.metrics.limited(limit);
-        Error::new(ErrorCode::TooLarge, message)
+        error_texts::because(ErrorCode::TooLarge, error_reason::STORAGE_FULL, message)
     };
     let room_limit =
         || format!("{} ({} bytes)", rule.setting("room_state_bytes"), rule.room_state_bytes);
@@ -105,7 +105,8 @@ fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
             let message = format!(
                 "a session may own at most {EPHEMERAL_ENTRIES} ephemeral entries; delete some"
             );
-            Error::in_field("ephemeral", message).code(ErrorCode::TooLarge)
+            error_texts::because(ErrorCode::TooLarge, error_reason::STORAGE_FULL, message)
+                .field("ephemeral".to_owned())
         }
         Cause::NotMember | Cause::Condition(_) => error_texts::unexpected(),
     }
