@@ -816,6 +816,8 @@ export type ServerMessage = {
     field?: string;
     /** A human-readable cause of the error, and its fix. */
     message: string;
+    /** Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`. Servers before 0.5.0 omit it. */
+    reason?: string;
     /** Whether the same request may succeed later. */
     retry: boolean;
     /** How long to wait before a retry, in milliseconds. */
