@@ -20,6 +20,13 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
         self.client = await Rollcall.connect(sys.argv[1], timeout=15)
         self.addAsyncCleanup(self.client.close)
 
+    async def test_an_error_has_the_reason_of_the_server(self) -> None:
+        cases = (("é\u200b", "é", "room", "invisible_in_room"), ("é", "é\u200b", "as_", "other"))
+        for room, name, field, reason in cases:
+            with self.assertRaises(RollcallError) as raised:
+                await self.client.join(room, as_=name)
+            self.assertEqual((raised.exception.field, raised.exception.reason), (field, reason))
+
     async def test_appending_half_a_character_is_refused_with_its_cause(self) -> None:
         feed = await self.client.listen("halves", state=True)
         for text in ("Done \ud83c", "\udf89", "\ud83c\udf89"):

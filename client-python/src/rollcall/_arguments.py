@@ -131,10 +131,14 @@ def join_error(error: RollcallError, room: str, member: str) -> RollcallError:
     if error.field not in ("username", "prefix", "inbox", "messages"):
         return error
     if error.code != "invalid_argument":
-        return RollcallError(error.code, error.message, "as_" if error.field in ("username", "inbox") else "room")
+        argument = "as_" if error.field in ("username", "inbox") else "room"
+        return RollcallError(error.code, error.message, argument, error.reason)
     parts = {"as_": member, "room": room}
     if len(f"{room}/{member}".encode()) > NAME_BYTES:
         argument = max(parts, key=lambda it: len(parts[it].encode()))
         return invalid(argument, f"shorter (room and as_ share {NAME_BYTES - 1} bytes)", parts[argument])
-    argument = min(parts, key=lambda it: (parts[it].isprintable(), parts[it].isascii()))
-    return invalid(argument, "a name without invisible characters", parts[argument])
+    likely = min(parts, key=lambda it: (parts[it].isprintable(), parts[it].isascii()))
+    argument = "room" if error.reason == "invisible_in_room" else likely
+    refusal = invalid(argument, "a name without invisible characters", parts[argument])
+    refusal.reason = error.reason
+    return refusal

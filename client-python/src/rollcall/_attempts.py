@@ -9,7 +9,7 @@ from typing import Any
 
 from ._links import delay_s
 from ._types import RollcallError
-from ._wire import read_error, unsupported
+from ._wire import read_error, reason_of, unsupported
 
 FIRST_ATTEMPT_S = 2.0
 """The first attempt gets this long, or a quarter of the timeout. Each attempt that times out doubles it."""
@@ -86,21 +86,24 @@ class Attempts:
         payload = read_object(body)
         if payload is not None and status == 200:
             return payload
-        lacks_route = status == 405 or (status == 404 and b"no such route" in body)
+        error = read_error(payload) if payload and {"code", "message", "retry"} <= payload.keys() else None
+        reason = None if error is None else reason_of(error)
+        lacks_route = status == 405 or reason == "unknown_route"
         if self._call.feature and lacks_route:
             raise unsupported(self._call.feature)
-        if payload is None or not {"code", "message", "retry"} <= payload.keys():
+        if payload is None or error is None:
             self._handle_foreign(now, server, status)
             return None
-        self._error = error = read_error(payload)
-        if error.code == "internal" and "rollcall archive verify" in error.message:
+        self._error = error
+        if reason == "archive_damaged":
             raise error  # A lost object: nothing was applied, and every server would say the same.
-        self.may_be_applied |= error.code in UNCERTAIN_CODES and self._call.method != "GET"
+        is_uncertain = error.code in UNCERTAIN_CODES or (reason == "partly_applied" and bool(payload["retry"]))
+        self.may_be_applied |= is_uncertain and self._call.method != "GET"
         if self.may_be_applied and error.code == self._call.done_code and not lacks_route:
             return {}
         if error.code == "rate_limited":  # Moving to another server would evade the limit.
             self.ready_at = now + max(payload.get("retry_after_ms", 0) / 1000, delay_s(0, self._random))
-        elif error.code == "overloaded" and "archive" in error.message:
+        elif reason in ("archive_pending", "archive_unreachable"):
             self._wait_for_archive(now, error, payload.get("retry_after_ms", 0) / 1000)
         elif payload["retry"] or status == 408 or status >= 500:
             self._next_server(now)
@@ -128,7 +131,7 @@ class Attempts:
     def _wait_for_archive(self, now: float, error: RollcallError, after_s: float) -> None:
         """The retry joins this server's fetch. One that is unanswered at the deadline would hide the cause."""
         self._archive_error = error
-        if "unreachable" in error.message:  # Only this server's credentials or route may be at fault.
+        if reason_of(error) == "archive_unreachable":  # Only this server's credentials or route may be at fault.
             self.server = (self.server + 1) % self._servers
         self.ready_at = now + max(after_s, delay_s(0, self._random))
         if self.deadline - self.ready_at < 2 * SHORTEST_WAIT_S:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from copy import copy
 from typing import Any, overload
 
 from . import _arguments as arguments
@@ -131,7 +132,7 @@ class BaseClient(Driver):
             self._last_refresh = self._start(self._try_refresh())
         await asyncio.wait([self._last_refresh])
         if self._session.user_changes != user_changes:
-            raise RollcallError(*USER_CHANGED.args)
+            raise copy(USER_CHANGED)
         return await attempt()
 
     async def _try_refresh(self) -> None:

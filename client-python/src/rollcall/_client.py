@@ -8,6 +8,7 @@ import ssl
 import time
 import zlib
 from collections.abc import AsyncIterator, Iterable
+from copy import copy
 from random import SystemRandom
 from types import TracebackType
 from typing import Any, Literal, overload
@@ -95,7 +96,7 @@ class Rollcall(BaseClient):
             raise
         if session.ended is not None:
             await client.close()
-            raise RollcallError(*session.ended.args)
+            raise copy(session.ended)
         return client
 
     async def get_user_address(self, usernames: Name | Iterable[Name]) -> UserAddress:

@@ -63,7 +63,7 @@ def commit(
                 payload.setdefault(argument, []).append(converted_checked(convert(item, room), default))
             except RollcallError as error:
                 path = f"{argument}[{index}]" + (f".{error.field}" if error.field else "")
-                raise RollcallError(error.code, error.message, path) from None
+                raise RollcallError(error.code, error.message, path, error.reason) from None
     return payload
 
 

@@ -12,6 +12,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from copy import copy
 from math import inf
 from typing import Any
 
@@ -206,7 +207,7 @@ class Driver:
         if isinstance(done.result, RollcallError) and done.result.code == "unreachable":
             future.set_exception(RollcallError("unreachable", f"{done.result.message}: {self._last_failure}"))
         elif isinstance(done.result, RollcallError):
-            future.set_exception(RollcallError(*done.result.args))
+            future.set_exception(copy(done.result))
         else:
             future.set_result(done.result)
 

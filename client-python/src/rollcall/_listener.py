@@ -11,6 +11,7 @@ import inspect
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from copy import copy
 from dataclasses import replace
 from types import TracebackType
 from math import inf
@@ -151,7 +152,7 @@ class Listener:
         if (state := self._states.get(arguments.name("room", room))) is None:
             raise arguments.invalid("room", "one of this handle's rooms", room)
         if state._room in self._lost:
-            raise RollcallError(*self._lost[state._room].args)
+            raise copy(self._lost[state._room])
         return state
 
     async def history(
@@ -273,7 +274,7 @@ class Listener:
                     return self._lose(self._read, change)
                 return self._scope.apply(self._read, change, self._feed.read_is_new)
         if self._ended is not None:
-            raise RollcallError(*self._ended.args)
+            raise copy(self._ended)
         raise StopAsyncIteration
 
     def _lose(self, roster: Roster[Member], lost: Lost) -> Lost:

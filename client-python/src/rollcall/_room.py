@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from copy import copy
 from typing import Any, overload
 
 from . import _arguments as arguments
@@ -134,7 +135,7 @@ class Room(Listener):
         self._client._check_usable()
         if self not in self._membership.handles:
             if self._ended and self._ended.code == "forbidden":
-                raise RollcallError(*self._ended.args)
+                raise copy(self._ended)
             why = self._ended.message if self._ended else f"this handle has left room {self._room!r}"
             raise RollcallError("not_owner", f"{why}; call join() again")
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from copy import copy
 from types import TracebackType
 
 from ._connections import USER_CHANGED
 from ._driver import Driver
 from ._feed import Feed, FeedEvent
 from ._roster import Roster
-from ._types import Change, Deleted, Edited, Evicted, Lost, Message, RollcallError, User, UserDisconnected
+from ._types import Change, Deleted, Edited, Evicted, Lost, Message, User, UserDisconnected
 
 
 class Subscription:
@@ -89,7 +90,7 @@ class Subscription:
             if self._feed.ended is not None:
                 if self._feed.is_unwanted:
                     return None
-                raise RollcallError(*self._feed.ended.args)
+                raise copy(self._feed.ended)
             self._news.clear()
             await self._news.wait()
 

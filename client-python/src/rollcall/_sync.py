@@ -34,7 +34,7 @@ from ._types import (
     User,
 )
 from ._values import JsonEncoder, default_of, encode_checked, value_field
-from ._wire import unsupported, without_none
+from ._wire import reason_of, unsupported, without_none
 
 LONGEST_TIMEOUT_S = 500
 """Servers remember an idempotency key for 600 s. A later retry would be applied again."""
@@ -115,7 +115,8 @@ class SyncRollcall:
             return self._publish_bytes([payload], key)[0]
         except RollcallError as error:
             field = error.field and error.field.removeprefix("messages[0].")
-            raise RollcallError(error.code, error.message, "data" if field == "messages" else field) from None
+            field = "data" if field == "messages" else field
+            raise RollcallError(error.code, error.message, field, error.reason) from None
 
     def publish_batch(
         self, messages: Iterable[Publication], *, idempotency_key: str | None = None, at_most_once: bool = False
@@ -236,7 +237,7 @@ class SyncRollcall:
         try:
             found = self._read(f"/v1/users/{name}")
         except RollcallError as error:
-            if error.code == "not_found" and "no such route" not in error.message:
+            if error.code == "not_found" and reason_of(error) != "unknown_route":
                 return None
             raise
         return next(iter(users(read_users(found["users"]))), None)
@@ -369,7 +370,7 @@ def batch_entry(index: int, message: object) -> dict[str, Any]:
     try:
         return arguments.publication(**vars(message))
     except RollcallError as error:
-        raise RollcallError(error.code, error.message, f"messages[{index}].{error.field}") from None
+        raise RollcallError(error.code, error.message, f"messages[{index}].{error.field}", error.reason) from None
 
 
 def with_query(path: str, **query: object) -> str:

@@ -10,6 +10,7 @@ import threading
 import time
 from base64 import urlsafe_b64decode
 from collections.abc import Callable
+from copy import copy
 from functools import cache
 from math import inf
 from random import SystemRandom
@@ -137,14 +138,14 @@ class Transport:
         if token is not None and now < token.due_at:
             return token.value
         if token is None and now < tokens.retry_at:
-            raise RollcallError(*self._token_failure.args)
+            raise copy(self._token_failure)
         try:
             value = header_token(call_back(get_token, tokens.refresh))
         except Exception as error:
             tokens.failed(time.monotonic())
             self._token_failure = callback_error(describe(error))
             if token is None:
-                raise RollcallError(*self._token_failure.args) from error
+                raise copy(self._token_failure) from error
             return token.value
         # A token that seems expired is still sent: this machine's clock may be wrong, and servers allow some skew.
         left_s = expiry(value) - time.time()

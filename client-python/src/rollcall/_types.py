@@ -18,14 +18,17 @@ class RollcallError(Exception):
 
     `code` is a protocol error code such as `username_taken`, or one of `timeout` (a write may have been applied),
     `unreachable` (the request was not sent) and `closed`. `field` names the offending argument, if any. For a
-    refused token it is `exp` (expired), `iat` (revoked) or `token` (invalid).
+    refused token it is `exp` (expired), `iat` (revoked) or `token` (invalid). `reason` tells apart a server's errors
+    with the same code, such as `storage_full`; treat an unknown value like `other`.
     """
 
-    def __init__(self, code: str, message: str, field: str | None = None) -> None:
+    def __init__(self, code: str, message: str, field: str | None = None, reason: str | None = None) -> None:
+        # Programs may unpack `args`, so it keeps three items.
         super().__init__(code, message, field)
         self.code = code
         self.message = message
         self.field = field
+        self.reason = reason
 
     def __str__(self) -> str:
         where = f" ({self.field})" if self.field else ""

@@ -76,4 +76,17 @@ def read_members(payload: dict[str, Any]) -> dict[int, str]:
 
 
 def read_error(payload: dict[str, Any]) -> RollcallError:
-    return RollcallError(payload["code"], payload["message"], payload.get("field"))
+    return RollcallError(payload["code"], payload["message"], payload.get("field"), payload.get("reason"))
+
+
+def reason_of(error: RollcallError) -> str | None:
+    """The reason for a server's error. A server before 0.5.0 sends none, so it is derived from the message."""
+    if error.reason is not None:
+        return error.reason
+    if error.code == "not_found" and "no such route" in error.message:
+        return "unknown_route"
+    if error.code == "internal" and "rollcall archive verify" in error.message:
+        return "archive_damaged"
+    if error.code == "overloaded" and "archive" in error.message:
+        return "archive_unreachable" if "unreachable" in error.message else "archive_pending"
+    return None
