@@ -7,6 +7,7 @@ mod compatibility;
 mod console;
 mod declarations;
 mod imports;
+mod products;
 mod project;
 mod shell;
 
@@ -52,6 +53,7 @@ const EDGES: [(&str, &[&str]); 17] = [
         &[
             "rollcall-shared",
             "rollcall-replica",
+            "rollcall-storage",
             "rollcall-client",
             "rollcall-client-wasm",
             "rollcall-loadgen",

@@ -1,0 +1,212 @@
+//! Keeps the products of `client-wasm/js` apart, so that an application loads and installs only what its entry needs.
+//!
+//! A product is a folder and its entry files beside it. All other files are the core.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::project::{File, project_files};
+
+struct Product {
+    name: &'static str,
+    /// The paths that other products may import, without extensions.
+    entries: &'static [&'static str],
+    /// How the paths of its other modules start.
+    modules: &'static str,
+    /// The products and `npm:` packages that it may import, besides the core.
+    imports: &'static [&'static str],
+    /// Those of which it may import only types.
+    types: &'static [&'static str],
+}
+
+/// A file belongs to the first product that matches.
+static PRODUCTS: [Product; 5] = [
+    Product {
+        name: "server",
+        entries: &["server", "server_browser"],
+        modules: "server/",
+        imports: &[],
+        types: &[],
+    },
+    Product {
+        name: "ai",
+        entries: &["ai"],
+        modules: "ai/",
+        imports: &["npm:ai"],
+        types: &["server"],
+    },
+    Product {
+        name: "yjs",
+        entries: &["yjs"],
+        modules: "yjs/",
+        imports: &["npm:yjs"],
+        types: &["server", "npm:y-protocols"],
+    },
+    Product {
+        name: "react-yjs",
+        entries: &["react_yjs"],
+        modules: "react/yjs.js",
+        imports: &["react", "yjs", "npm:react", "npm:yjs"],
+        types: &[],
+    },
+    Product {
+        name: "react",
+        entries: &["react"],
+        modules: "react/",
+        imports: &["npm:react"],
+        types: &[],
+    },
+];
+static CORE: Product =
+    Product { name: "core", entries: &[], modules: "", imports: &["npm:polywasm"], types: &[] };
+
+const WITHOUT_WEBASSEMBLY: [&str; 3] = ["server", "ai", "yjs"];
+/// The files that the build generates from the Rust code.
+const WEBASSEMBLY: [&str; 3] = ["rollcall_bindings.js", "rollcall_wasm.js", "rollcall_bg.wasm"];
+
+/// The text of each file, by its path in `client-wasm/js`.
+type Sources = BTreeMap<String, String>;
+
+#[test]
+fn javascript_products_import_only_what_they_may() {
+    assert_eq!(violations(&sources()), [""; 0]);
+}
+
+#[test]
+fn wrong_javascript_imports_are_found() {
+    let sources = sources();
+    for (file, code, expected) in [
+        ("room.js", r#"import { a } from "./yjs.js";"#, "room.js: core may not import yjs"),
+        ("room.js", r#"/** @import { A } from "rollcall-client/ai" */"#, "core may not import ai"),
+        ("room.js", "await import('react');", "core may not import npm:react"),
+        ("ai/run.js", "export {\n  a,\n} from \"../server.js\";", "ai may not import server"),
+        ("ai/run.js", r#"/** @type {import("../server/client.js").A} */"#, "is private to server"),
+        ("react/hooks.js", r#"import "./yjs.js";"#, "react may not import react-yjs"),
+        ("react/yjs.js", r#"import "../yjs/log.js";"#, "yjs/log.js is private to yjs"),
+        ("yjs/log.js", r#"import "y-protocols/awareness";"#, "may not import npm:y-protocols"),
+        ("yjs/log.js", r#"import "rollcall-client";"#, "yjs/log.js loads WebAssembly"),
+        ("server/crypto.js", r#"import "../loader.js";"#, "server.js loads WebAssembly"),
+        ("values.js", r#"import "./rollcall_wasm.js";"#, "ai.js loads WebAssembly"),
+        ("room.js", r#"import "./gone.js";"#, "gone.js does not exist"),
+        ("vue/hooks.js", "", "vue/hooks.js: its folder is not in PRODUCTS"),
+    ] {
+        let mut changed = sources.clone();
+        changed.entry(file.to_owned()).or_default().push_str(code);
+        let found = violations(&changed);
+        assert!(found.iter().any(|it| it.contains(expected)), "{code} in {file}: {found:?}");
+    }
+}
+
+fn sources() -> Sources {
+    let source = |File { path, text }| {
+        Some((path.strip_prefix("client-wasm/js").ok()?.display().to_string(), text))
+    };
+    project_files().into_iter().filter_map(source).collect()
+}
+
+fn violations(sources: &Sources) -> Vec<String> {
+    let imports: BTreeMap<_, _> =
+        sources.iter().map(|(file, text)| (file.as_str(), imports(file, text))).collect();
+    let mut found = Vec::new();
+    for (file, list) in &imports {
+        let own = product(file);
+        if own.name == CORE.name && file.contains('/') {
+            found.push(format!("{file}: its folder is not in PRODUCTS"));
+        }
+        let problems = list.iter().filter_map(|import| problem(file, import, sources));
+        found.extend(problems.map(|problem| format!("{file}: {problem}")));
+        if WITHOUT_WEBASSEMBLY.contains(&own.name) && loads_webassembly(file, &imports) {
+            found.push(format!("{file} loads WebAssembly"));
+        }
+    }
+    found
+}
+
+/// Why `file` may not have this import.
+fn problem(file: &str, Import { target, is_type }: &Import, sources: &Sources) -> Option<String> {
+    let (own, other) = (product(file), product(target));
+    let is_package = target.starts_with("npm:");
+    let is_generated = WEBASSEMBLY.contains(&target.as_str()) || target == "protocol.js";
+    if !(is_package || is_generated || sources.contains_key(target)) {
+        return Some(format!("{target} does not exist"));
+    }
+    let name = if is_package { target.as_str() } else { other.name };
+    if [own.name, CORE.name].contains(&name) {
+        return None;
+    }
+    if !(own.imports.contains(&name) || (*is_type && own.types.contains(&name))) {
+        return Some(format!("{} may not import {name}", own.name));
+    }
+    let is_sibling =
+        target.split_once('/').is_some_and(|(it, _)| file.starts_with(&format!("{it}/")));
+    let is_visible = is_package || is_sibling || other.entries.contains(&stem(target));
+    (!is_visible).then(|| format!("{target} is private to {name}"))
+}
+
+fn loads_webassembly(file: &str, imports: &BTreeMap<&str, Vec<Import>>) -> bool {
+    let (mut seen, mut next) = (BTreeSet::new(), vec![file]);
+    while let Some(file) = next.pop() {
+        if seen.insert(file) {
+            let loaded = imports.get(file).into_iter().flatten().filter(|it| !it.is_type);
+            next.extend(loaded.map(|it| it.target.as_str()));
+        }
+    }
+    WEBASSEMBLY.iter().any(|it| seen.contains(it))
+}
+
+fn product(file: &str) -> &'static Product {
+    let owns = |it: &&Product| it.entries.contains(&stem(file)) || file.starts_with(it.modules);
+    PRODUCTS.iter().find(owns).unwrap_or(&CORE)
+}
+
+fn stem(file: &str) -> &str {
+    file.split('.').next().unwrap_or(file)
+}
+
+struct Import {
+    /// A path in `client-wasm/js`, or `npm:` and the name of a package.
+    target: String,
+    is_type: bool,
+}
+
+/// The static and dynamic imports of a file, and the files that it names relative to its own URL.
+fn imports(file: &str, text: &str) -> Vec<Import> {
+    let mut found = Vec::new();
+    for line in text.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+        let is_statement = ["import", "export", "}", "/** @import", "* @import"]
+            .iter()
+            .any(|start| line.starts_with(start));
+        for (at, quote) in line.match_indices(['"', '\'', '`']) {
+            let (before, rest) = (line[..at].trim_end(), &line[at + 1..]);
+            let is_import = before == "import"
+                || before.ends_with("import(")
+                || (is_statement && before.ends_with(" from"))
+                || (before.ends_with("new URL(") && rest.contains("import.meta.url"));
+            let specifier = rest.split(quote).next().unwrap_or(rest);
+            // `server_browser.js` imports an error message, to fail a browser build.
+            if is_import && !specifier.contains(' ') {
+                let is_comment = before.starts_with('*') || before.rfind("/*") > before.rfind("*/");
+                let is_type = is_comment || file.ends_with(".d.ts");
+                found.push(Import { target: resolve(file, specifier), is_type });
+            }
+        }
+    }
+    found
+}
+
+fn resolve(file: &str, specifier: &str) -> String {
+    match specifier.split('/').collect::<Vec<_>>().as_slice() {
+        ["rollcall-client"] => "rollcall.js".to_owned(),
+        ["rollcall-client", entry] => format!("{}.js", stem(entry).replace('-', "_")),
+        parts @ ["." | "..", ..] => {
+            let mut path: Vec<_> = file.split('/').collect();
+            path.pop();
+            for part in parts.iter().filter(|part| **part != ".") {
+                if *part != ".." || path.pop().is_none() {
+                    path.push(part);
+                }
+            }
+            path.join("/")
+        }
+        _ => format!("npm:{}", specifier.split('/').next().unwrap_or(specifier)),
+    }
+}
