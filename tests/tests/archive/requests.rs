@@ -2,6 +2,7 @@
 
 mod failures;
 mod reads;
+mod reasons;
 mod servers;
 mod writes;
 

@@ -10,6 +10,7 @@ mod herd;
 mod older_clients;
 mod outages;
 mod partial;
+mod reasons;
 mod rooms;
 mod server_urls;
 mod spread;

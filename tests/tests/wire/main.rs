@@ -37,6 +37,7 @@ mod publishing;
 mod pusher;
 mod pushes;
 mod quotas;
+mod reasons;
 mod refusals;
 mod reload;
 mod retention;

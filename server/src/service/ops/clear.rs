@@ -75,3 +75,16 @@ fn interrupted(error: Error, deleted: u64) -> Error {
 
 /// The deletions in one commit. With the longest room and keys, they are within the size of a request.
 const STEP_ENTRIES: usize = 500;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::archived;
+
+    #[test]
+    fn an_error_after_a_deletion_no_longer_says_that_nothing_was_applied() {
+        for (deleted, reason) in [(0, "archive_pending"), (500, "partly_applied")] {
+            assert_eq!(interrupted(archived::not_yet(), deleted).reason.as_deref(), Some(reason));
+        }
+    }
+}
