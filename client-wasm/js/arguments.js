@@ -3,7 +3,7 @@
 
 import { findLoss } from "./values.js";
 
-/** @typedef {Error & { code: string, field?: string }} Failure */
+/** @typedef {Error & { code: string, field?: string, reason?: string }} Failure */
 /** @typedef {Record<string, unknown>} Options */
 
 /**

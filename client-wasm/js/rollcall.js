@@ -97,6 +97,7 @@ const CONNECT_OPTIONS = ["servers", "token", "getToken", "key", "clientId", "tim
 
 let blocked;
 const SERVERS = new WeakMap();
+const EXPLAINED = new WeakSet();
 
 Rollcall.connect = async function (given) {
   const options = readOptions("connect", given, CONNECT_OPTIONS);
@@ -135,7 +136,9 @@ function explained(client, opening) {
 
 function explain(error, servers) {
   // Concurrent joins can share an error, which must be extended only once.
-  if (error.code === "unreachable" && error.message.endsWith("could be reached")) error.message += `: ${reason(servers)}`;
+  if (error.code !== "unreachable" || !globalThis.WebSocket || EXPLAINED.has(error)) return error;
+  EXPLAINED.add(error);
+  error.message += `: ${reason(servers)}`;
   return error;
 }
 

@@ -83,8 +83,9 @@ async function registerAndSubscribe(membership, registration, start) {
 function blameArgument(error, room) {
   const argument = ARGUMENT_OF.get(error.field ?? "");
   if (!argument) return error;
-  // Only the server knows which invisible characters it refuses. Its message has the code point.
-  const isInRoom = [...room].some((character) => error.message.includes(`u{${character.codePointAt(0)?.toString(16)}}`));
+  // Only the server knows which invisible characters it refuses. Before 0.5.0, its message alone has the cause.
+  const isQuoted = (/** @type {string} */ character) => error.message.includes(`u{${character.codePointAt(0)?.toString(16)}}`);
+  const isInRoom = error.reason ? error.reason === "invisible_in_room" : [...room].some(isQuoted);
   const field = isInRoom ? "room" : argument;
   return Object.assign(error, { field, message: `${field}: ${error.message}` });
 }

@@ -15,7 +15,7 @@ type Targeted<T> = Input<Omit<T, "room" | "user">> & Target;
 export type ErrorCode = Wire.ErrorCode | "timeout" | "unreachable";
 
 /** The error that failed calls reject with. After `timeout` or `outcome_unknown`, a write may have been applied. */
-export interface RollcallError extends Error, Pick<Received<"Error">, "field" | "retry_after_ms"> {
+export interface RollcallError extends Error, Pick<Received<"Error">, "field" | "reason" | "retry_after_ms"> {
   code: ErrorCode;
 }
 

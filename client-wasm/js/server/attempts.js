@@ -90,17 +90,18 @@ export class Attempts {
     if (status === 200 && RESULT_FIELDS.some((name) => name in payload)) return payload;
     const { code, message, field, retry, retry_after_ms } = payload;
     if (typeof code !== "string" || typeof message !== "string" || typeof retry !== "boolean") return void this.#handleForeign(now, server, status);
-    if (status === 405 || (status === 404 && message.includes("no such route"))) {
+    const reason = payload.reason ?? guessReason(code, message);
+    if (status === 405 || reason === "unknown_route") {
       throw failure("unknown_type", `${server} has no route ${this.#call.method} ${this.#call.path.split("?")[0]}; check the URL, and upgrade all servers`);
     }
-    this.#error = Object.assign(failure(code, message), field && { field }, retry_after_ms && { retry_after_ms });
+    this.#error = Object.assign(failure(code, message), field && { field }, payload.reason && { reason }, retry_after_ms && { retry_after_ms });
     // A lost object: nothing was applied, and every server would say the same.
-    if (code === "internal" && message.includes("rollcall archive verify")) throw this.#error;
-    this.#mayBeApplied ||= UNCERTAIN_CODES.includes(code) && this.#call.method !== "GET";
+    if (reason === "archive_damaged") throw this.#error;
+    this.#mayBeApplied ||= (UNCERTAIN_CODES.includes(code) || (retry && reason === "partly_applied")) && this.#call.method !== "GET";
     if (this.#mayBeApplied && code === this.#call.doneCode) return {};
     // Moving to another server would evade the limit.
     if (code === "rate_limited") this.readyAt = now + Math.max(retry_after_ms ?? 0, SHORTEST_DELAY_MS);
-    else if (code === "overloaded" && message.includes("archive")) this.#waitForArchive(now, message, retry_after_ms ?? 0);
+    else if (reason === "archive_pending" || reason === "archive_unreachable") this.#waitForArchive(now, reason, retry_after_ms ?? 0);
     else if (retry || status === 408 || status >= 500) this.#nextServer(now);
     else throw this.#error;
     return undefined;
@@ -127,13 +128,13 @@ export class Attempts {
   /**
    * The retry joins this server's fetch. One that is unanswered at the deadline would hide the cause.
    * @param {number} now
-   * @param {string} message
+   * @param {string} reason
    * @param {number} afterMs
    */
-  #waitForArchive(now, message, afterMs) {
+  #waitForArchive(now, reason, afterMs) {
     // Only this server's credentials or route may be at fault.
-    if (message.includes("unreachable")) this.server = (this.server + 1) % this.#servers;
-    this.#cause = `; a server last reported: ${message.split(";")[0]}`;
+    if (reason === "archive_unreachable") this.server = (this.server + 1) % this.#servers;
+    this.#cause = `; a server last reported: ${this.#error.message.split(";")[0]}`;
     this.readyAt = now + Math.max(afterMs, SHORTEST_DELAY_MS);
     if (this.deadline - this.readyAt < 2 * SHORTEST_WAIT_MS) this.readyAt = this.deadline;
   }
@@ -160,6 +161,18 @@ export class Attempts {
     const longest = Math.min(SHORTEST_DELAY_MS * 2 ** (this.#failures / this.#servers - 1), LONGEST_DELAY_MS);
     this.readyAt += Math.min(SHORTEST_DELAY_MS + Math.random() * (longest - SHORTEST_DELAY_MS), this.#timeoutMs / 8);
   }
+}
+
+/**
+ * Derives the reason from the message of a server before 0.5.0, which sends none.
+ * @param {string} code
+ * @param {string} message
+ */
+function guessReason(code, message) {
+  if (code === "not_found" && message.includes("no such route")) return "unknown_route";
+  if (code === "internal" && message.includes("rollcall archive verify")) return "archive_damaged";
+  if (code !== "overloaded" || !message.includes("archive")) return undefined;
+  return message.includes("unreachable") ? "archive_unreachable" : "archive_pending";
 }
 
 /**

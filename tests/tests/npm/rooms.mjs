@@ -247,3 +247,9 @@ test("errors name half of a surrogate pair, a token that is an object, and a sub
   const getToken = () => ({ token: "a" });
   await assert.rejects(Rollcall.connect({ servers: [process.env.SERVER], getToken, timeout: 1000 }), { message: /got an object/ });
 });
+
+test("an error has the server's reason, which decides the argument of join that is blamed", async () => {
+  const client = await connect();
+  await assert.rejects(client.join("é\u200b", { as: "é" }), { field: "room", reason: "invisible_in_room" });
+  await assert.rejects(client.join("é", { as: "é\u200b" }), { field: "as", reason: "other" });
+});
