@@ -5,7 +5,7 @@ import { PART_BYTES, PREFIX } from "./log.js";
 import { findMissing, planDifference } from "./plan.js";
 import { mergeUpdates } from "./updates.js";
 
-/** @import { Rollcall } from "rollcall-client" */
+/** @import { Rollcall, RollcallEvents } from "rollcall-client" */
 /** @import { Failure } from "../arguments.js" */
 /** @import { UpdateLog, Write } from "./log.js" */
 /** @import { Document } from "./plan.js" */
@@ -51,6 +51,8 @@ export class Writer {
   #pause;
   /** @type {{ edit: number, result: Promise<boolean> } | undefined} What `stop` has sent. */
   #lastAttempt;
+  /** @type {(() => void) | undefined} Ends the wait for a token with more permissions. */
+  #stopListening;
 
   /** @param {Host} host */
   constructor(host) {
@@ -269,22 +271,36 @@ export class Writer {
   #setRefusal(refusal) {
     const [was, is] = [this.#refusal, refusal].map((it) => it?.code === "forbidden");
     this.#refusal = refusal;
-    if (was !== is) this.#host.client?.[is ? "on" : "off"]("message", this.#onProtocolMessage);
+    const { client } = this.#host;
+    if (was === is || !client) return;
+    // The timer lets a refusal that arrived with the new token start its pause first.
+    if (is) this.#stopListening = onWelcome(client, () => setTimeout(() => this.resume()));
+    else this.#stopListening?.();
   }
-
-  /**
-   * A server confirms each new token with a `Welcome`.
-   * @param {{ direction: string, text: string }} message
-   */
-  #onProtocolMessage = ({ direction, text }) => {
-    // The timer lets a refusal that arrived with it start its pause first.
-    if (direction === "in" && text.includes('"type":"Welcome"')) setTimeout(() => this.resume());
-  };
 
   /** @param {number} ms */
   #pauseFor(ms) {
     clearTimeout(this.#pause?.timer);
     this.#pause = ms === Infinity ? { ms } : { ms, timer: setTimeout(() => this.resume(), ms) };
+  }
+}
+
+/**
+ * Calls `listener` whenever a server accepts a token of the client. Returns a function that stops this.
+ * @param {Rollcall} client
+ * @param {() => void} listener
+ */
+function onWelcome(client, listener) {
+  try {
+    client.on("welcome", listener);
+    return () => client.off("welcome", listener);
+  } catch {
+    // A client before 0.5.0 refuses that event, and shows a new token only in its trace.
+    const onTrace = (/** @type {RollcallEvents["message"]} */ { direction, text }) => {
+      if (direction === "in" && text.includes('"type":"Welcome"')) listener();
+    };
+    client.on("message", onTrace);
+    return () => client.off("message", onTrace);
   }
 }
 

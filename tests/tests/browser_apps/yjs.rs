@@ -23,6 +23,11 @@ async fn the_provider_follows_y_websocket_and_serves_viewers() {
 }
 
 #[tokio::test]
+async fn a_new_token_resumes_a_forbidden_write() {
+    run("tokens.mjs").await;
+}
+
+#[tokio::test]
 async fn saved_edits_reach_a_newcomer() {
     run("saving.mjs").await;
 }
