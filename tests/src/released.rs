@@ -1,24 +1,27 @@
-//! Storage compatibility checks. Loads the data that releases 6aee268 and f04dab1a recorded in `tests/data`, and
-//! checks that the current server reports the same state for it as those releases did.
+//! Storage compatibility checks. Loads the data that releases recorded in `tests/data`, and checks that the current
+//! server reports the same state for it as those releases did.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     fs,
     io::Read as _,
     path::{Path, PathBuf},
+    sync::OnceLock,
 };
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
     api::{self, JSON},
+    command::run,
     pusher::{self, Socket},
     server::{Server, new_directory},
     tokens::{self, Issuer},
     webhooks::{HEALTHY, Receiver, caught_up},
-    wire::{Client, failed, revision},
+    wire::{Client, eventually, failed, revision},
 };
 
 /// The directory with the recorded data of a storage format, such as `3` or `2-extended`.
@@ -44,12 +47,19 @@ pub fn lay_out(from: &Path, to: &Path) {
     }
 }
 
+/// The names and contents of the objects in a recorded archive.
+pub fn objects(file: &Path) -> impl Iterator<Item = (String, Vec<u8>)> + use<> {
+    let objects: BTreeMap<String, String> = serde_json::from_slice(&unpack(file)).expect("JSON");
+    objects.into_iter().map(|(name, it)| (name, BASE64_STANDARD.decode(it).expect("base64")))
+}
+
 /// Test data: a server's state recorded in storage format 4 or later, with the webhook endpoints, the Pusher app and
 /// the room rules that were configured at the time.
 #[derive(Debug)]
 pub struct Recording {
     expected: Value,
     issuer: Issuer,
+    backend_token: OnceLock<String>,
     receivers: [Receiver; 3],
     files: TempDir,
 }
@@ -74,12 +84,21 @@ impl Recording {
         ];
         fs::write(files.path().join("rollcall.toml"), config.concat()).expect("writable");
         fs::write(keys, tokens::keys(&[&issuer])).expect("writable");
-        Self { expected, issuer, receivers, files }
+        Self { expected, issuer, backend_token: OnceLock::new(), receivers, files }
     }
 
     /// The `--config` flag that gives a server the configuration with which the test data was recorded.
     pub fn flag(&self) -> String {
         format!("--config={}", self.files.path().join("rollcall.toml").display())
+    }
+
+    /// Runs all checks on one server.
+    pub async fn assert_whole(&self, server: &Server) {
+        self.assert_webhooks(server).await;
+        self.assert_state(server).await;
+        self.assert_archive(server).await;
+        self.assert_writes(server).await;
+        self.assert_owners(server).await;
     }
 
     /// Checks that each webhook endpoint receives all the events that were undelivered in the recorded test data.
@@ -108,10 +127,7 @@ impl Recording {
     pub async fn assert_state(&self, server: &Server) {
         let expected = &self.expected;
         self.assert_retries(server).await;
-        for (path, recorded) in expected["reads"].as_object().into_iter().flatten() {
-            let found = self.get(server, path).await;
-            assert!(includes(&found, recorded), "{path}: {found} instead of {recorded}");
-        }
+        self.assert_reads(server, &expected["reads"]).await;
         for subject in list(&expected["revoked"]) {
             let hello = json!({ "token": self.token(text(subject)) });
             let error =
@@ -139,6 +155,48 @@ impl Recording {
         }
         socket.send("pusher:unsubscribe", json!({ "channel": "presence-lobby" })).await;
         socket.expect_nothing().await;
+    }
+
+    /// Waits until the recorded loads and copies have been finished, and checks that every object is intact.
+    pub async fn assert_archive(&self, server: &Server) {
+        // The recordings before format 6 have no archive.
+        let Some(loading) = self.expected["loading"].as_array() else { return };
+        eventually("the archiver finishes the recorded work", async || {
+            for room in loading.iter().map(text) {
+                let page = self.get(server, &format!("/v1/rooms?usage=true&prefix={room}/")).await;
+                if page["rooms"][0]["usage"].get("archived_bytes").is_some() {
+                    return Err(page.to_string());
+                }
+            }
+            let status = self.get(server, "/archive").await;
+            let mut old = status["old_folders"].as_array().into_iter().flatten();
+            if old.all(|it| it["objects"] == 0) { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
+        let (url, token) = (server.url(), self.backend_token());
+        let verified =
+            run(&["archive", "verify", "--json", "--server", &url, "--token", token]).await;
+        assert_eq!(verified.code, Some(0), "{verified:?}");
+        let summary: Value = serde_json::from_str(&verified.stdout).expect("JSON");
+        assert!(summary["checked"].as_u64() > Some(0), "{summary}");
+    }
+
+    /// Makes new writes as members, whose results depend on recorded locks, holdings and archived data. This changes
+    /// the state, so it must follow [`Self::assert_state`].
+    pub async fn assert_writes(&self, server: &Server) {
+        for write in self.expected["writes"].as_array().into_iter().flatten() {
+            let token =
+                self.sign(text(&write["subject"]), &json!({ "register": ["*"], "watch": ["*"] }));
+            let mut member = resume(server, text(&write["client"]), &token).await;
+            let (kind, payload) = (text(&write["type"]), write["payload"].clone());
+            if let Some(code) = write["code"].as_str() {
+                member.refused_after_retries(kind, payload, code).await;
+            } else {
+                let response = member.call(kind, payload).await;
+                assert!(includes(&response, &write["response"]), "{write}: {response}");
+            }
+            self.assert_reads(server, &write["reads"]).await;
+        }
     }
 
     /// Checks that the recorded ephemeral entries and the members' limits still have their owners. This removes the
@@ -189,7 +247,7 @@ impl Recording {
             assert_eq!(error["field"], retry["field"], "{retry}");
         }
         for keyed in list(&self.expected["keys"]) {
-            let (token, key) = (self.token("backend"), text(&keyed["key"]));
+            let (token, key) = (self.backend_token(), text(&keyed["key"]));
             let headers =
                 format!("{JSON}Authorization: Bearer {token}\r\nIdempotency-Key: {key}\r\n");
             let request = format!("POST {}", keyed["path"].as_str().unwrap_or("/v1/messages"));
@@ -200,16 +258,25 @@ impl Recording {
         }
     }
 
+    async fn assert_reads(&self, server: &Server, reads: &Value) {
+        for (path, recorded) in reads.as_object().into_iter().flatten() {
+            let found = self.get(server, path).await;
+            assert!(includes(&found, recorded), "{path}: {found} instead of {recorded}");
+        }
+    }
+
     async fn get(&self, server: &Server, path: &str) -> Value {
-        let headers = format!("Authorization: Bearer {}\r\n", self.token("backend"));
+        let headers = format!("Authorization: Bearer {}\r\n", self.backend_token());
         api::send(server, &format!("GET {path}"), &headers, "").await.expect(200)
     }
 
+    /// One token serves all requests, because signing is slow in a debug build.
+    fn backend_token(&self) -> &str {
+        self.backend_token.get_or_init(|| self.token("backend"))
+    }
+
     async fn log_in(&self, server: &Server, subject: &str, id: &str) -> Client {
-        let mut client = Client::with_id(server, id).await;
-        let welcome = client.call("Hello", json!({ "token": self.token(subject) })).await;
-        client.skip_ids_to(welcome["next_id"].as_u64().expect("a request id"));
-        client
+        resume(server, id, &self.token(subject)).await
     }
 
     fn token(&self, subject: &str) -> String {
@@ -218,10 +285,22 @@ impl Recording {
             "register": all, "look_up": all, "watch": all, "publish": all, "publish_users": all, "numbers": true,
             "admin": true,
         });
+        self.sign(subject, &rights)
+    }
+
+    fn sign(&self, subject: &str, rights: &Value) -> String {
         let now = tokens::now();
         self.issuer
             .sign(&json!({ "sub": subject, "iat": now, "exp": now + 3600, "rollcall": rights }))
     }
+}
+
+/// Continues the recorded session of the client `id`.
+async fn resume(server: &Server, id: &str, token: &str) -> Client {
+    let mut client = Client::with_id(server, id).await;
+    let welcome = client.call("Hello", json!({ "token": token })).await;
+    client.skip_ids_to(welcome["next_id"].as_u64().expect("a request id"));
+    client
 }
 
 /// Whether `found` equals `recorded`, apart from the fields that later releases have added to its objects.

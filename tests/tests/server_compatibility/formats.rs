@@ -6,14 +6,16 @@ use std::{collections::BTreeSet, fs, path::Path};
 use rollcall_replica::{Format, wire};
 use rollcall_tests::{
     cluster::Cluster,
-    command::run,
+    command::{run, run_with},
     http::get_as_operator,
-    released::{Recording, data, lay_out, unpack},
+    released::{Recording, data, lay_out, objects, unpack},
     server::{Server, StorageMode, new_directory},
     webhooks::{HEALTHY, Receiver, Request},
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
+
+mod replay;
 
 /// Flags that keep the stored sessions from expiring during a test.
 const LONG_GRACE: &[&str] = &["--session-grace-ms", "3600000"];
@@ -27,6 +29,17 @@ async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
         StorageMode::In(home.join(id.to_string()))
     })
     .await
+}
+
+/// Unpacks the archive of the sample data directories, and returns the flag that names it.
+fn archive_of(format: &str, home: &Path) -> String {
+    let archive = home.join("archive");
+    for (name, bytes) in objects(&data(format).join("archive.json.gz")) {
+        let file = archive.join(name);
+        fs::create_dir_all(file.parent().expect("a folder")).expect("the parent is writable");
+        fs::write(file, bytes).expect("the file is writable");
+    }
+    format!("--archive={}", archive.display())
 }
 
 /// Restores the sample backup for this storage format version, checks its number of users, and starts a server on
@@ -80,24 +93,33 @@ async fn backups_of_formats_2_and_3_are_restored() {
 
 #[tokio::test]
 async fn data_directories_of_format_4_open_whole() {
-    directories_open_whole("4").await;
+    directories_open_whole("4", &[]).await;
 }
 
 #[tokio::test]
 async fn data_directories_of_format_5_open_whole() {
-    directories_open_whole("5").await;
+    directories_open_whole("5", &[]).await;
 }
 
-async fn directories_open_whole(format: &str) {
+#[tokio::test]
+async fn data_directories_and_the_archive_of_format_6_open_whole() {
+    let home = new_directory();
+    directories_open_whole("6", &[&archive_of("6", home.path())]).await;
+}
+
+async fn directories_open_whole(format: &str, flags: &[&str]) {
     let (home, recording) = (new_directory(), Recording::new(format, "servers.json.gz"));
-    let mut cluster = cluster_of(format, home.path(), &[&recording.flag()]).await;
+    let mut cluster =
+        cluster_of(format, home.path(), &[&[&*recording.flag()], flags].concat()).await;
     recording.assert_webhooks(cluster.server(1)).await;
     for id in 1..=3 {
         recording.assert_state(cluster.server(id)).await;
     }
+    recording.assert_archive(cluster.server(1)).await;
     // The data directories now also hold log entries written by this build.
     cluster.crash_and_restart_all().await;
     recording.assert_state(cluster.server(1)).await;
+    recording.assert_writes(cluster.server(1)).await;
     recording.assert_owners(cluster.server(1)).await;
 }
 
@@ -156,14 +178,27 @@ async fn room_rules_are_added_to_released_data_one_server_at_a_time() {
 }
 
 #[tokio::test]
-async fn backups_of_formats_4_and_5_are_restored_whole() {
-    for format in ["4", "5"] {
+async fn backups_of_formats_4_to_6_are_restored_whole() {
+    for (format, users) in [("4", 11), ("5", 11), ("6", 45)] {
         let (home, recording) = (new_directory(), Recording::new(format, "backup.json.gz"));
-        let server = restored(format, 11, home.path(), &[&recording.flag()]).await;
-        recording.assert_webhooks(&server).await;
-        recording.assert_state(&server).await;
-        recording.assert_owners(&server).await;
+        let server = restored(format, users, home.path(), &[&recording.flag()]).await;
+        recording.assert_whole(&server).await;
     }
+}
+
+/// Unlike a backup, a rescued state leaves its objects in the archive.
+#[tokio::test]
+async fn a_rescued_state_of_format_6_is_restored_with_its_archive() {
+    let (home, recording) = (new_directory(), Recording::new("6", "servers.json.gz"));
+    let (file, archive) = (home.path().join("rescued"), archive_of("6", home.path()));
+    fs::write(file, unpack(&data("6").join("rescued.gz"))).expect("the file is writable");
+    let restored =
+        run_with(&["restore", "rescued", "--data-dir=data", &archive], &[], home.path()).await;
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    let config = recording.flag();
+    let flags = [LONG_GRACE, &[&config, &archive]].concat();
+    let server = Server::with_storage(StorageMode::In(home.path().join("data")), &flags);
+    recording.assert_whole(&server).await;
 }
 
 #[tokio::test]
@@ -198,7 +233,7 @@ async fn a_backup_of_format_1_is_restored() {
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    (1..=5).map(Format).for_each(check_frames);
+    (1..=6).map(Format).for_each(check_frames);
 }
 
 fn check_frames(format: Format) {
@@ -214,5 +249,5 @@ fn check_frames(format: Format) {
         kinds.insert(printed.split([' ', '(']).next().unwrap_or_default().to_owned());
         rest = more;
     }
-    assert_eq!(kinds.len(), if [2, 5].contains(&format.0) { 19 } else { 18 }, "{kinds:?}");
+    assert_eq!(kinds.len(), if [2, 5, 6].contains(&format.0) { 19 } else { 18 }, "{kinds:?}");
 }
