@@ -11,7 +11,6 @@ use rollcall_storage::{OpenError, Refused};
 
 use crate::auth::AuthError;
 use crate::backend::folder::FolderError;
-use crate::backend::gateway::STORE_RESUMED;
 use crate::config::InvalidConfig;
 use crate::net::cluster_secret::SecretError;
 use crate::net::tls::TlsError;
@@ -214,15 +213,6 @@ pub enum RunError {
     Storage,
     /// A gateway can no longer use its log store.
     Log(String),
-}
-
-impl RunError {
-    /// Whether a gateway stopped because its log store was resumed, and only needs a restart.
-    #[must_use]
-    pub fn is_store_resumed(&self) -> bool {
-        // The enum is exhaustive, so this cause cannot get a variant.
-        matches!(self, Self::Log(why) if why == STORE_RESUMED)
-    }
 }
 
 impl fmt::Display for RunError {

@@ -12,10 +12,20 @@ use tokio::time::sleep;
 
 use super::checkpoint::Checkpoint;
 use super::startup::Base;
+use crate::error::RunError;
 
-/// The message of the [`RunError::Log`](crate::RunError::Log) with which a gateway exits when its blocked log store
+/// The message of the [`RunError::Log`] with which a gateway exits when its blocked log store
 /// becomes usable again. The gateway can then be restarted.
 pub const STORE_RESUMED: &str = "the store is usable again; restart this gateway";
+
+impl RunError {
+    /// Whether a gateway stopped because its log store was resumed, and only needs a restart.
+    #[must_use]
+    pub fn is_store_resumed(&self) -> bool {
+        // The enum is exhaustive, so this cause cannot get a variant.
+        matches!(self, Self::Log(why) if why == STORE_RESUMED)
+    }
+}
 
 /// The key of the log store record that halts all gateways of a cluster incarnation after a rollback.
 pub(super) fn fence(base: &Base) -> String {
