@@ -4,7 +4,7 @@
 /** @typedef {{ username: string, addresses: Address[] }} User */
 /** @typedef {{ users: User[], revision: number }} Snapshot */
 /** @typedef {Address & { type: string, username: string, online?: boolean, origin?: string, room?: string, to?: string, published?: true, deleted?: number, edited?: number, user?: string, store?: false, ordered?: false, data?: unknown, sent_at_ms?: number, edit_revision?: number }} Change */
-/** @typedef {{ name: string, room?: string, addresses: Address[] }} Member */
+/** @typedef {Address & { name: string, room?: string, addresses: Address[] }} Member */
 /** @typedef {Address & { type: string, name: string, to?: string, own?: true, history?: true, lost?: true, store?: false, room?: string, data?: unknown, sent_at_ms?: number, edit_revision?: number }} RoomEvent */
 
 export class Roster {
@@ -80,7 +80,7 @@ export class Roster {
    */
   #set(username, addresses) {
     const before = this.#members.get(username);
-    const after = addresses.length > 0 ? [{ ...this.#identify(username), ...addresses.at(-1), addresses }] : [];
+    const after = addresses.length > 0 ? [{ ...this.#identify(username), ...addresses[addresses.length - 1], addresses }] : [];
     if (after[0]) this.#members.set(username, after[0]);
     else this.#members.delete(username);
     if (!this.#copy) this.#list = undefined;

@@ -254,7 +254,7 @@ export async function sharing(rollcall: Rollcall): Promise<void> {
   board.on("state", ({ value }) => exactly<{ done: boolean } | undefined>()(value));
   board.on("edited", ({ edited }) => exactly<number>()(edited));
   await board.edit((await board.send(new Uint8Array(1))).revision, new ArrayBuffer(1));
-  await rollcall.commit({ changes: [{ room: "a", key: "k", set: new Uint8Array(1) }], messages: [{ user: "ann", data: null }] });
+  await rollcall.commit({ changes: [{ room: "a", key: "k", set: new Uint8Array(1) }], messages: [{ user: "ann", data: null, store: false }] });
   exactly<Json | undefined>()((await rollcall.getState({ room: "a" })).entries[0]?.value);
   await rollcall.getMessages({ user: "ann", after: 0 });
   const feed = await rollcall.listen<Uint8Array>(["a", "b"], { user: true, state: true });

@@ -5,6 +5,7 @@ import { decodeBytes, encodeBytes, isBytes } from "../bytes.js";
 import { Credentials, SIGNER_OPTIONS } from "./tokens.js";
 import { Transport, sleep } from "./transport.js";
 
+/** @import { User } from "rollcall-client/server" */
 /** @import { Failure, Options } from "../arguments.js" */
 
 export class RollcallServer {
@@ -135,7 +136,7 @@ export class RollcallServer {
   async getMembers(options) {
     const query = readPayload("getMembers", options, ["room", "after", "limit"]);
     if ("after" in query) query.after = `${query.room}/${toName("after", query.after)}`;
-    /** @type {{ users: { username: string }[] }} */
+    /** @type {{ users: User[], more: boolean, revision: number }} */
     const { users, ...page } = await this.#read("/v1/presence", query);
     return { members: users.map((user) => ({ name: nameIn(query.room, user.username), ...user })), ...page };
   }

@@ -11,7 +11,7 @@ import { PREFIX, UpdateLog, VERSIONS } from "./log.js";
 import { RemoteState } from "./server_state.js";
 import { Writer } from "./writer.js";
 
-/** @import { Room, StateEvent } from "rollcall-client" */
+/** @import { Feed, Room, StateEvent } from "rollcall-client" */
 /** @import { Failure } from "../arguments.js" */
 /** @import { Session } from "./channel.js" */
 
@@ -38,12 +38,13 @@ export class YjsProvider extends Y.AbstractConnector {
   #mismatches = new Set();
 
   /**
-   * @param {Room<any, any>} handle
+   * @param {Room<any, any> | Feed<any, any>} handle
    * @param {Y.Doc} doc
    * @param {unknown} [options]
    */
   constructor(handle, doc, options) {
-    const room = unwrap(handle);
+    // A feed lacks `send` and `name`, and is recognized by that.
+    const room = /** @type {Room<any, any>} */ (unwrap(handle));
     if (typeof room?.on !== "function" || !room.state) throw invalid("room", `must be the result of await join(name, { state: true }), got ${describe(room)}`);
     if (!(doc instanceof Y.Doc)) throw invalid("doc", `must be a Y.Doc from the application's only copy of yjs, got ${describe(doc)}`);
     // This throws unless the handle follows all of the document's keys.

@@ -126,7 +126,7 @@ export type StateChange<Value = AppValue, Given = JsonLike, Key = StateKey<Value
   | { delete: true; set?: undefined; append?: undefined }
 ) : never;
 
-type CommitMessage<Where, Given> = (Where | Target) & Omit<Publication, "room" | "user" | "data"> & { data: Writable<AppMessage, Given> };
+type CommitMessage<Where, Given> = (Where | Target) & Omit<Publication, "room" | "user" | "data"> & { data: Writable<AppMessage, Given> } & Partial<StoreOption>;
 
 /** Conditions, changes and messages that apply all or not at all. */
 export interface Commit<Value = AppValue, Where = { room: string }> {
