@@ -1,5 +1,5 @@
 //! The `types` step of `cargo xtask test`: checks in strict TypeScript that correct uses of the npm package compile
-//! and that incorrect ones are rejected.
+//! and that incorrect ones are rejected, and that the declarations match the code.
 //!
 //! The test programs are in `client-wasm/types`. The `npm` module builds the package, and the `javascript` module
 //! installs the compiler.
@@ -23,6 +23,10 @@ const SOURCES: [&str; 7] = [
     "tsconfig.json",
 ];
 
+/// The program in `client-wasm/types/conformance`.
+const CONFORMANCE: [&str; 6] =
+    ["intended.js", "main.js", "options.js", "program.js", "samples.js", "signatures.js"];
+
 /// Compiler flags for the two environments to check: Node.js module resolution without DOM types, and bundler
 /// resolution with them.
 const ENVIRONMENTS: [&[&str]; 2] = [
@@ -43,7 +47,25 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
             .run(&project)
             .map_err(|error| format!("{error}\n   the programs are in client-wasm/types"))?;
     }
-    import(&project)
+    import(&project)?;
+    conformance(workspace)
+}
+
+/// Compares each entry's code with its declarations.
+fn conformance(workspace: &Workspace) -> Result {
+    // Next to the tools, the program and the package can import TypeScript and the peer dependencies.
+    let project = javascript::package(workspace, "../conformance");
+    let sources = workspace.root.join("client-wasm/types/conformance");
+    let mut files = web::read_all(&sources, &CONFORMANCE)?;
+    files.insert("package.json".to_owned(), MANIFEST.as_bytes().to_vec());
+    web::sync_dir(&project, &files)?;
+    npm::install(workspace, &project)?;
+    let advice =
+        "correct the code or its declaration, or see client-wasm/types/conformance/intended.js";
+    Task::new(javascript::NODE.program(workspace)?)
+        .arg("main.js")
+        .run(&project)
+        .map_err(|error| format!("{error}\n   {advice}").into())
 }
 
 /// Runs a Node.js script that imports the package by name and calls it, and checks the output.

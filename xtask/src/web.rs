@@ -24,7 +24,7 @@ use syntax::Script;
 /// The relative paths and contents of a directory's files.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
-/// Reads the named files from a directory, and fails if it contains any others.
+/// Reads the named files from a directory, and fails if it directly contains any others.
 pub(crate) fn read_all(dir: &Path, names: &[&str]) -> Result<Files> {
     let mut files = Files::new();
     for name in names {
@@ -33,7 +33,7 @@ pub(crate) fn read_all(dir: &Path, names: &[&str]) -> Result<Files> {
             fs::read(dir.join(name)).map_err(|e| format!("{name}: {e}"))?,
         );
     }
-    let listed = fs::read_dir(dir)?.count();
+    let listed = fs::read_dir(dir)?.flatten().filter(|it| it.path().is_file()).count();
     if listed != names.len() {
         return Err(format!("{} has {listed} files; {names:?} lacks some", dir.display()).into());
     }

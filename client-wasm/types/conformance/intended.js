@@ -1,0 +1,29 @@
+// The differences between the package and its declarations that are meant to exist.
+
+export const INTENDED = [
+  // The package's own modules call these parts of the bindings. Applications should not.
+  ...["rollcall.js", "node.js", "react_native.js"].map((file) => `${file} initSync is not declared`),
+  ...["Rollcall.device", "Rollcall.sendRequest", "Rollcall.subscribePair", "Watch.detach", "Watch.fork"].map((name) => `client ${name} is not declared`),
+
+  // One class serves all handles, and each declaration has only what works for its kind.
+  ...["Room.stateOf", "Feed.stateOf", "RoomsFeed.state", "RoomsFeed.edit", "RoomsFeed.delete"].map((name) => `client ${name} is not declared`),
+  ...["Room", "Feed"].map((name) => `client ${name}.on event lost is not declared`),
+  "client RoomsFeed.history argument 1 is optional only in the source",
+
+  // The source's type is wider than its values, because a helper also serves other methods.
+  ...["Room", "Feed"].map((name) => `client ${name}.next result cannot be this object`),
+  ...["set", "append", "delete"].map((name) => `client SharedState.${name} result.value is not declared`),
+  "ai RollcallChatTransport.sendMessages result cannot be null",
+
+  // wasm-bindgen adds this method outside the class.
+  "client Watch.[Symbol.asyncIterator] result.[Symbol.dispose] is missing",
+
+  // These pass their options to the handle's method, which is compared itself.
+  ...["send", "history", "editMessage", "setState", "appendState", "incrementState"].map((name) => `react RoomState.${name}(options) reading options is not implemented`),
+  "react RoomState.update(registration) reading options is not implemented",
+  "react RoomState.commit(commit) reading options is not implemented",
+
+  // Applications may implement these interfaces, so a further member or `readonly` would break released programs.
+  ...["awareness", "meta", "destroy"].map((name) => `yjs Awareness.${name} is not declared`),
+  "react RoomState.optimisticState is read-only only in the source",
+];
