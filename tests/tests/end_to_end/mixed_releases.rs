@@ -15,6 +15,9 @@ use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 /// The browser client's files that differ between a released server and this one, apart from the entry file.
 const DIFFERENT: [&str; 3] = ["rollcall_bindings.js", "rollcall_bg.wasm", "room.js"];
 
+/// The releases whose client is one bundle and a module with a content hash in its name.
+const BUNDLED: [&str; 2] = ["f04dab1a", "bccc726c"];
+
 #[tokio::test]
 async fn the_entry_file_works_wherever_its_other_requests_go() {
     let mut setup = Setup::start("mixed-new").await;
@@ -51,12 +54,14 @@ async fn pages_of_releases_work_wherever_their_requests_go() {
 }
 
 #[tokio::test]
-async fn the_bundle_of_f04dab1a_works_when_all_other_requests_reach_upgraded_servers() {
+async fn released_bundles_work_when_all_other_requests_reach_upgraded_servers() {
     let mut setup = Setup::start("mixed-bundle").await;
-    // The page may not use the standalone client here, so the server must have the bundle's own module.
-    assert_eq!(setup.load("f04dab1a", 0, "none").await, "current");
-    // A build of f04dab1a by another compiler has a module that no upgraded server knows.
-    assert_eq!(setup.load("f04dab1a", 99, "standalone").await, "current");
+    for release in BUNDLED {
+        // The page may not use the standalone client here, so the server must have the bundle's own module.
+        assert_eq!(setup.load(release, 0, "none").await, "current", "{release}");
+        // A build by another compiler has a module that no upgraded server knows.
+        assert_eq!(setup.load(release, 99, "standalone").await, "current", "{release}");
+    }
 }
 
 /// The ways to split the client's files between two releases: each entry lists the files that come from the server
@@ -150,8 +155,9 @@ async fn balance<B>(
             .filter(|it| it.status == 200)
             .map(|it| it.body)
     } else {
-        // No server of f04dab1a is left once it has sent the entry file.
-        released(other, file).filter(|_| other != "f04dab1a" || (!is_hashed && query.is_none()))
+        // No server of such a release is left once it has sent the entry file.
+        released(other, file)
+            .filter(|_| !BUNDLED.contains(&other) || (!is_hashed && query.is_none()))
     };
     let kind = if file.ends_with("wasm") { "application/wasm" } else { "text/javascript" };
     // Omit the CORS header from a 404 response, as a real server does.

@@ -4,7 +4,7 @@
 //! therefore keep the content that they had in 6aee268, from `client-wasm/released`. Two files are extended so that
 //! they also work with the entry file of 4d150c8.
 //!
-//! Release f04dab1a names its files by their content, so they are served unchanged.
+//! Later releases name their files by their content, so they are served unchanged.
 
 use std::fs;
 use std::path::Path;
@@ -22,9 +22,13 @@ pub(super) fn files(dir: &Path) -> Result<Files> {
     let room = room(text(&older, "room.js")?, text(&files, "room.js")?)?;
     files.insert("rollcall_bindings.js".to_owned(), bindings.into());
     files.insert("room.js".to_owned(), room.into());
-    files.extend(unpack(&dir.join("f04dab1a"))?);
-    let entry = files.remove("rollcall.js").ok_or("release f04dab1a lacks rollcall.js")?;
-    files.insert(hashed_name("rollcall", &entry, "js"), entry);
+    for release in ["f04dab1a", "bccc726c"] {
+        files.extend(unpack(&dir.join(release))?);
+        let entry = files
+            .remove("rollcall.js")
+            .ok_or_else(|| format!("release {release} lacks rollcall.js"))?;
+        files.insert(hashed_name("rollcall", &entry, "js"), entry);
+    }
     Ok(files)
 }
 
