@@ -369,6 +369,7 @@ fn every_released_variable_is_read() {
         include_str!("../../../tests/releases/4d150c8/variables.txt"),
         include_str!("../../../tests/releases/6aee268/variables.txt"),
         include_str!("../../../tests/releases/f04dab1a/variables.txt"),
+        include_str!("../../../tests/releases/bccc726c/variables.txt"),
     ];
     let command = command();
     let settings = settings(&command);

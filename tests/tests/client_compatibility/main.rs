@@ -1,11 +1,12 @@
-//! The frozen TypeScript, React, Yjs, Python and HTTP programs of `tests/releases` work with the current code, and so do
-//! the frozen browser clients.
+//! The frozen TypeScript, React, Yjs, AI, Python and HTTP programs of `tests/releases` work with the current code, and
+//! so do the frozen clients.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
+use futures::future::join_all;
 use rollcall_tests::{
     packaged,
     released::lay_out,
@@ -15,26 +16,44 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const RELEASES: [&str; 3] = ["4d150c8", "6aee268", "f04dab1a"];
+const RELEASES: [&str; 4] = ["4d150c8", "6aee268", "f04dab1a", "bccc726c"];
 const MODULE: &str = r#"{ "type": "module", "exports": "./index.js" }"#;
+
+/// The names under which a project has the current npm package and that of bccc726c.
+const CURRENT: &str = "rollcall-client";
+const RELEASED: &str = "released";
 
 #[tokio::test]
 async fn the_python_programs_work() {
     let programs = RELEASES.map(|release| (release, "program.py"));
-    for (release, file) in programs.into_iter().chain([("f04dab1a", "worker.py")]) {
+    let workers = ["f04dab1a", "bccc726c"].map(|release| (release, "worker.py"));
+    for (release, file) in programs.into_iter().chain(workers) {
         let (server, mut python) = (server_for(release), python(&format!("{release}/{file}")));
         assert_eq!(within(release, output(python.arg(server.url()))).await, "ok\n");
     }
 }
 
 #[tokio::test]
+async fn the_python_package_of_bccc726c_works() {
+    let directory = new_directory();
+    lay_out(&path("tests/releases/bccc726c/python"), &directory.path().join("rollcall"));
+    for file in ["program.py", "worker.py"] {
+        let (server, mut python) = (server_for("bccc726c"), python(&format!("bccc726c/{file}")));
+        python.env("PYTHONPATH", directory.path()).arg(server.url());
+        assert_eq!(within(file, output(&mut python)).await, "ok\n");
+    }
+}
+
+#[tokio::test]
 async fn the_python_package_keeps_its_names_and_parameters() {
-    assert_eq!(output(&mut python("f04dab1a/signatures.py")).await, "ok\n");
+    for program in ["f04dab1a/signatures.py", "bccc726c/signatures.py"] {
+        assert_eq!(output(&mut python(program)).await, "ok\n");
+    }
 }
 
 #[tokio::test]
 async fn the_http_back_ends_work() {
-    for program in ["6aee268/backend.py", "f04dab1a/backend.py"] {
+    for program in ["6aee268/backend.py", "f04dab1a/backend.py", "bccc726c/backend.py"] {
         // Set no timeout here. The Python script has its own, so that it always stops the server that it starts.
         let (mut python, directory) = (python(program), new_directory());
         assert_eq!(output(python.arg(binary()).current_dir(&directory)).await, "ok\n");
@@ -43,20 +62,17 @@ async fn the_http_back_ends_work() {
 
 #[tokio::test]
 async fn the_typescript_programs_compile_and_work() {
-    for release in RELEASES {
+    for release in ["4d150c8", "6aee268", "f04dab1a"] {
         // Create the test project inside the directory where the npm package is installed, so that it can import the
         // package.
         let project =
             tempfile::tempdir_in(packaged::folder()).expect("the step `packaged` has run");
-        compile(project.path(), release, "program.ts").await;
-        run(project.path(), release, "program.js").await;
+        compile(project.path(), release, &["program.ts"], &[]).await;
+        run(project.path(), release, "program.js", &[]).await;
         if release == "f04dab1a" {
             // The same program as a tab that has stayed open during an upgrade.
-            let package = project.path().join("node_modules/rollcall-client");
-            lay_out(&path("client-wasm/released/f04dab1a"), &package);
-            fs::write(package.join("package.json"), MODULE).expect("writable");
-            fs::write(package.join("index.js"), include_str!("bundle.mjs")).expect("writable");
-            run(project.path(), release, "program.js").await;
+            install_bundle(release, &project.path().join("node_modules").join(CURRENT));
+            run(project.path(), release, "program.js", &[]).await;
         }
     }
 }
@@ -65,32 +81,79 @@ async fn the_typescript_programs_compile_and_work() {
 async fn the_react_applications_compile_and_work() {
     for release in ["6aee268", "f04dab1a"] {
         let project = project_with_peer_dependencies();
-        let render = include_str!("render.mjs");
-        fs::write(project.path().join("render.mjs"), render).expect("writable");
-        compile(project.path(), release, "app.tsx").await;
-        run(project.path(), release, "render.mjs").await;
+        compile(project.path(), release, &["app.tsx"], &[]).await;
+        run(project.path(), release, "render.mjs", &[]).await;
     }
 }
 
 #[tokio::test]
 async fn the_yjs_editor_compiles_and_works() {
     let project = project_with_peer_dependencies();
-    compile(project.path(), "f04dab1a", "editor.ts").await;
-    run(project.path(), "f04dab1a", "editor.js").await;
+    compile(project.path(), "f04dab1a", &["editor.ts"], &[]).await;
+    run(project.path(), "f04dab1a", "editor.js", &[]).await;
 }
 
-/// Creates a project inside the directory where React and Yjs are installed, so that both the project and its copy of
-/// the npm package can import them.
+/// One test has all of these programs, so that the compiler reads the declarations of their libraries once.
+#[tokio::test]
+async fn the_programs_of_bccc726c_work_with_its_package_and_the_current_one() {
+    let project = project_with_peer_dependencies();
+    let (project, release) = (project.path(), "bccc726c");
+    let files = ["check.ts", "program.ts", "backend.ts", "editor.ts", "chat.ts", "app.tsx"];
+    // The declarations of the AI SDK need those of Node.js, which are not installed.
+    compile(project, release, &files, &["--skipLibCheck"]).await;
+    let released = project.join("node_modules").join(RELEASED);
+    install_bundle(release, &released);
+    lay_out(&path("tests/releases/bccc726c/javascript"), &released);
+
+    run(project, release, "render.mjs", &[]).await;
+    for package in [CURRENT, RELEASED] {
+        for program in ["program.js", "backend.js"] {
+            run(project, release, program, &[package]).await;
+        }
+    }
+    let pairs = [[CURRENT, CURRENT], [CURRENT, RELEASED], [RELEASED, CURRENT]];
+    for program in ["editor.js", "chat.js"] {
+        join_all(pairs.iter().map(|packages| run(project, release, program, packages))).await;
+    }
+}
+
+/// This program declares `AppTypes`, which would apply to any other program in its project.
+#[tokio::test]
+async fn the_react_native_program_compiles_and_works() {
+    let project = project_with_peer_dependencies();
+    compile(project.path(), "bccc726c", &["check.ts", "native.ts"], &[]).await;
+    run(project.path(), "bccc726c", "native.js", &[]).await;
+}
+
+/// Creates a project inside the directory where React, Yjs and the AI SDK are installed, so that both the project and
+/// its copy of the npm package can import them.
 fn project_with_peer_dependencies() -> TempDir {
     let project = tempfile::tempdir_in(path("target/tools/javascript"))
         .expect("the step `javascript` has run");
-    let package = project.path().join("node_modules/rollcall-client");
-    fs::create_dir_all(&package).expect("writable");
-    let mut copy = std::process::Command::new("cp");
-    let copied = copy.arg("-R").arg(path("target/npm/rollcall-client/.")).arg(package).status();
-    assert!(copied.expect("cp starts").success(), "the package was built");
+    copy(&path("target/npm/rollcall-client"), &project.path().join("node_modules").join(CURRENT));
     fs::write(project.path().join("package.json"), MODULE).expect("writable");
+    fs::write(project.path().join("render.mjs"), include_str!("render.mjs")).expect("writable");
     project
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("writable");
+    for entry in fs::read_dir(from).expect("the package was built") {
+        let entry = entry.expect("readable");
+        if entry.path().is_dir() {
+            copy(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).expect("writable");
+        }
+    }
+}
+
+/// Writes an npm package whose main entry is the release's browser bundle. Any other module is an entry too.
+fn install_bundle(release: &str, package: &Path) {
+    let manifest = r#"{ "type": "module", "exports": { ".": "./index.js", "./*": "./*.js" } }"#;
+    lay_out(&path("client-wasm/released").join(release), package);
+    fs::write(package.join("package.json"), manifest).expect("writable");
+    fs::write(package.join("index.js"), include_str!("bundle.mjs")).expect("writable");
 }
 
 #[tokio::test]
@@ -111,8 +174,9 @@ async fn the_released_browser_client_shares_a_room_with_newer_features() {
 
 /// Starts a server with the configuration that the release's programs expect.
 fn server_for(release: &str) -> Server {
-    let config = fs::read_to_string(path(&format!("tests/releases/{release}/rollcall.toml")));
-    config.map_or_else(|_| Server::start(), |config| Server::with_auth(&config, &[], &[]))
+    let read = |file| fs::read_to_string(path(&format!("tests/releases/{release}/{file}")));
+    let Ok(config) = read("rollcall.toml") else { return Server::start() };
+    Server::with_auth(&config, &[("secret.txt", &read("secret.txt").unwrap_or_default())], &[])
 }
 
 fn python(program: &str) -> Command {
@@ -130,17 +194,20 @@ fn node(project: &Path) -> Command {
     node
 }
 
-async fn compile(project: &Path, release: &str, file: &str) {
-    fs::copy(path(&format!("tests/releases/{release}/{file}")), project.join(file))
-        .expect("writable");
+async fn compile(project: &Path, release: &str, files: &[&str], flags: &[&str]) {
+    for file in files {
+        fs::copy(path(&format!("tests/releases/{release}/{file}")), project.join(file))
+            .expect("writable");
+    }
     let tsc = path("target/tools/javascript/node_modules/typescript/bin/tsc");
     let options = "--strict --target es2022 --module nodenext --jsx react-jsx".split(' ');
-    output(node(project).arg(tsc).args(options).arg(file)).await;
+    output(node(project).arg(tsc).args(options).args(flags).args(files)).await;
 }
 
-async fn run(project: &Path, release: &str, file: &str) {
-    let server = server_for(release);
-    assert_eq!(within(file, output(node(project).args([file, &server.url()]))).await, "ok\n");
+async fn run(project: &Path, release: &str, file: &str, packages: &[&str]) {
+    let (server, mut node) = (server_for(release), node(project));
+    node.args([file, &server.url()]).args(packages);
+    assert_eq!(within(&format!("{file} {packages:?}"), output(&mut node)).await, "ok\n");
 }
 
 fn path(relative: &str) -> PathBuf {
@@ -149,6 +216,6 @@ fn path(relative: &str) -> PathBuf {
 
 async fn output(command: &mut Command) -> String {
     let output = command.kill_on_drop(true).output().await.expect("the program starts");
-    assert!(output.status.success(), "{output:?}");
+    assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
 }

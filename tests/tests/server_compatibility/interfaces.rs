@@ -17,14 +17,14 @@ use rollcall_tests::{
 use serde_json::json;
 use tokio::process::Command;
 
-const RELEASES: [&str; 3] = ["4d150c8", "6aee268", "f04dab1a"];
+const RELEASES: [&str; 4] = ["4d150c8", "6aee268", "f04dab1a", "bccc726c"];
 
 fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
 }
 
 /// Reads each past release's copy of the test input `name`.
-fn frozen(name: &str) -> [String; 3] {
+fn frozen(name: &str) -> [String; RELEASES.len()] {
     RELEASES.map(|release| read(&format!("releases/{release}/{name}")))
 }
 

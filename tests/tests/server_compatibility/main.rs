@@ -12,6 +12,9 @@ mod program;
 #[path = "../../releases/6aee268/program.rs"]
 mod program_6aee268;
 #[allow(deprecated)]
+#[path = "../../releases/bccc726c/program.rs"]
+mod program_bccc726c;
+#[allow(deprecated)]
 #[path = "../../releases/f04dab1a/program.rs"]
 mod program_f04dab1a;
 #[allow(deprecated)]
@@ -21,6 +24,9 @@ mod types;
 #[rustfmt::skip]
 #[path = "../../releases/6aee268/types/mod.rs"]
 mod types_6aee268;
+#[allow(warnings, clippy::all, reason = "only compiled")]
+#[path = "../../releases/bccc726c/types.rs"]
+mod types_bccc726c;
 #[allow(warnings, clippy::all, reason = "generated, and only compiled")]
 #[rustfmt::skip]
 #[path = "../../releases/f04dab1a/types/mod.rs"]
@@ -46,6 +52,14 @@ async fn the_rust_program_with_an_embedded_server_works() {
 async fn the_rust_program_with_room_state_works() {
     let server = Server::with_auth(include_str!("../../releases/f04dab1a/rollcall.toml"), &[], &[]);
     within("the program", program_f04dab1a::run(server.url())).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_with_increments_and_partial_feeds_works() {
+    let secret = ("secret.txt", include_str!("../../releases/bccc726c/secret.txt"));
+    let config = include_str!("../../releases/bccc726c/rollcall.toml");
+    let server = Server::with_auth(config, &[secret], &[]);
+    within("the program", program_bccc726c::run(server.url())).await.expect("the program succeeds");
 }
 
 #[test]
