@@ -1,5 +1,4 @@
-//! Gateways open the log stores and data directories of releases 4d150c8, 6aee268 and f04dab1a, which are recorded
-//! in `tests/data`.
+//! Gateways open the log stores and data directories of earlier releases, which are recorded in `tests/data`.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -9,6 +8,7 @@ use rollcall_tests::{
     http::Metrics,
     postgres::Postgres,
     released::{Recording, data, lay_out, unpack},
+    seaweed::Seaweed,
     server::{Server, StorageMode, new_directory},
     wire::Client,
 };
@@ -113,62 +113,74 @@ async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
 
 /// Starts a gateway on a recorded log store and data directory, and checks that it serves the recorded state. Repeats
 /// the check on a replacement gateway with an empty data directory.
-async fn opens_whole(format: &str, kind: &str, store: &str) {
+async fn opens_whole(format: &str, kind: &str, store: &str, flags: &[&str]) {
     let recording = Recording::new(format, &format!("gateway/{kind}/state.json.gz"));
     let (_directory, keeps) = data_directory(format, kind);
-    let first = start(store, keeps, &[&recording.flag()]).await;
+    let config = recording.flag();
+    let flags = [&[config.as_str()], flags].concat();
+    let first = start(store, keeps, &flags).await;
     recording.assert_webhooks(&first).await;
     recording.assert_state(&first).await;
+    recording.assert_archive(&first).await;
     stop(first).await;
-    let second = start(store, StorageMode::OnDisk, &[&recording.flag()]).await;
+    let second = start(store, StorageMode::OnDisk, &flags).await;
     recording.assert_state(&second).await;
+    recording.assert_writes(&second).await;
     recording.assert_owners(&second).await;
 }
 
 #[tokio::test]
 async fn an_etcd_and_a_data_directory_of_format_4_open_whole() {
-    opens_whole("4", "etcd", &released_etcd("4").await.address("it")).await;
+    opens_whole("4", "etcd", &released_etcd("4").await.address("it"), &[]).await;
 }
 
 #[tokio::test]
 async fn an_etcd_and_a_data_directory_of_format_5_open_whole() {
-    opens_whole("5", "etcd", &released_etcd("5").await.address("it")).await;
+    opens_whole("5", "etcd", &released_etcd("5").await.address("it"), &[]).await;
 }
 
 #[tokio::test]
 async fn a_postgresql_and_a_data_directory_of_format_4_open_whole() {
-    opens_whole("4", "postgres", &released_postgres("4").await.address("it")).await;
+    opens_whole("4", "postgres", &released_postgres("4").await.address("it"), &[]).await;
 }
 
 #[tokio::test]
 async fn a_postgresql_and_a_data_directory_of_format_5_open_whole() {
-    opens_whole("5", "postgres", &released_postgres("5").await.address("it")).await;
+    opens_whole("5", "postgres", &released_postgres("5").await.address("it"), &[]).await;
 }
 
 #[tokio::test]
 async fn a_backup_of_format_4_is_restored_into_gateways() {
-    is_restored_into_gateways("4").await;
+    is_restored_into_gateways("4", None).await;
 }
 
 #[tokio::test]
 async fn a_backup_of_format_5_is_restored_into_gateways() {
-    is_restored_into_gateways("5").await;
+    is_restored_into_gateways("5", None).await;
 }
 
 /// The revisions in the backups are far ahead of this machine's clock, from which new revisions are normally derived.
-async fn is_restored_into_gateways(format: &str) {
+async fn is_restored_into_gateways(format: &str, bucket: Option<&Seaweed>) {
     let (etcd, home, recording) =
         (Etcd::start(1).await, new_directory(), Recording::new(format, "backup.json.gz"));
     fs::write(home.path().join("backup"), unpack(&data(format).join("backup.gz"))).unwrap();
-    let restored = run_with(&["restore", "backup", "--data-dir", "data"], &[], home.path()).await;
+    let mut restore = vec!["restore", "backup", "--data-dir", "data"];
+    restore.extend(bucket.iter().flat_map(|_| ["--archive", Seaweed::LOCATION]));
+    let variables = bucket.map(Seaweed::variables).unwrap_or_default();
+    let variables: Vec<_> = variables.iter().map(|it| (it.0.as_str(), it.1.as_str())).collect();
+    let restored = run_with(&restore, &variables, home.path()).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
-    let (store, flag) = (etcd.address("it"), recording.flag());
-    let first = start(&store, StorageMode::In(home.path().join("data")), &[&flag]).await;
+    let (store, mut flags) = (etcd.address("it"), bucket.map(Seaweed::flags).unwrap_or_default());
+    flags.push(recording.flag());
+    let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+    let first = start(&store, StorageMode::In(home.path().join("data")), &flags).await;
     recording.assert_webhooks(&first).await;
     first.wait_for_log(SNAPSHOT_WRITTEN).await;
     stop(first).await;
-    let second = start(&store, StorageMode::OnDisk, &[&flag]).await;
+    let second = start(&store, StorageMode::OnDisk, &flags).await;
     recording.assert_state(&second).await;
+    recording.assert_archive(&second).await;
+    recording.assert_writes(&second).await;
     recording.assert_owners(&second).await;
 }
 
@@ -193,4 +205,36 @@ async fn a_failed_trim_is_counted_and_retried() {
     assert!(gateway.wait_for_log("log trim failed").await.contains("not today"));
     postgres.execute("DROP TRIGGER deny ON rollcall.entry");
     becomes_positive(&gateway, TRIMS).await;
+}
+
+/// Gateways with an archive need a bucket.
+mod s3 {
+    use rollcall_tests::released::objects;
+
+    use super::*;
+
+    async fn opens_with_its_archive(kind: &str, store: &str) {
+        let seaweed = Seaweed::start().await;
+        let bucket = seaweed.store();
+        for (name, bytes) in objects(&data("6").join(format!("gateway/{kind}/archive.json.gz"))) {
+            bucket.put(&name, bytes.into()).await.unwrap();
+        }
+        let flags = seaweed.flags();
+        opens_whole("6", kind, store, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    }
+
+    #[tokio::test]
+    async fn an_etcd_a_data_directory_and_an_archive_of_format_6_open_whole() {
+        opens_with_its_archive("etcd", &released_etcd("6").await.address("it")).await;
+    }
+
+    #[tokio::test]
+    async fn a_postgresql_a_data_directory_and_an_archive_of_format_6_open_whole() {
+        opens_with_its_archive("postgres", &released_postgres("6").await.address("it")).await;
+    }
+
+    #[tokio::test]
+    async fn a_backup_of_format_6_is_restored_into_gateways() {
+        is_restored_into_gateways("6", Some(&Seaweed::start().await)).await;
+    }
 }

@@ -1,4 +1,4 @@
-//! Gateways read and write the frames and subjects of release f04dab1a, which `tests/data/README.md` describes.
+//! Gateways read and write the frames and subjects of earlier releases, which `tests/data/README.md` describes.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
@@ -12,8 +12,12 @@ use crate::telemetry::metrics::Metrics;
 
 #[test]
 fn released_frames_keep_their_encoding_and_subjects() {
-    let packed = include_bytes!("../../../../../tests/data/format-5/broker.json.gz");
-    let recorded: Value = serde_json::from_reader(GzDecoder::new(&packed[..])).unwrap();
+    check(include_bytes!("../../../../../tests/data/format-5/broker.json.gz"));
+    check(include_bytes!("../../../../../tests/data/format-6/broker.json.gz"));
+}
+
+fn check(packed: &[u8]) {
+    let recorded: Value = serde_json::from_reader(GzDecoder::new(packed)).unwrap();
     let key = Key::new(recorded["key"].as_str().unwrap());
     let subjects = Subjects::new(recorded["deployment"].as_u64().unwrap());
     let relay = Relay::new(&Metrics::new("", ""));

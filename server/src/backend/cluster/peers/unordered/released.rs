@@ -1,4 +1,4 @@
-//! The lane reads and writes the frames that release f04dab1a sent, which `tests/data/README.md` describes.
+//! The lane reads and writes the frames that earlier releases sent, which `tests/data/README.md` describes.
 
 use std::collections::HashSet;
 use std::io::Read as _;
@@ -10,10 +10,14 @@ use crate::telemetry::metrics::Metrics;
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    let packed = include_bytes!("../../../../../../tests/data/format-5/unordered.gz");
+    check(Format(5), include_bytes!("../../../../../../tests/data/format-5/unordered.gz"));
+    check(Format(6), include_bytes!("../../../../../../tests/data/format-6/unordered.gz"));
+}
+
+fn check(format: Format, packed: &[u8]) {
     let (mut all, relay) = (Vec::new(), Relay::new(&Metrics::new("", "")));
-    GzDecoder::new(&packed[..]).read_to_end(&mut all).unwrap();
-    let (lane, mailbox) = (Lane::new(&relay, Format(5)), relay.attach());
+    GzDecoder::new(packed).read_to_end(&mut all).unwrap();
+    let (lane, mailbox) = (Lane::new(&relay, format), relay.attach());
     mailbox.listen(&Scope::Everything, true);
     let (mut rest, mut kinds, mut messages) = (&all[..], HashSet::new(), 0);
     while let Some((length, more)) = rest.split_first_chunk() {
@@ -21,7 +25,7 @@ fn released_frames_decode_and_encode_unchanged() {
         (released, rest) = more.split_at(u32::from_le_bytes(*length) as usize);
         assert!(lane.owns(released));
         lane.receive(released).unwrap();
-        let (head, _) = Format(5).read::<Head>(&released[MARKER.len()..]).unwrap();
+        let (head, _) = format.read::<Head>(&released[MARKER.len()..]).unwrap();
         kinds.insert(std::mem::discriminant(&head));
         let again = mailbox.pop().map(|it| lane.encode(Outgoing::Message(it)));
         messages += usize::from(again.is_some());
