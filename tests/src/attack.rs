@@ -58,7 +58,7 @@ impl Attack {
     pub fn begin(self, target: &Target, count: usize) -> JoinSet<()> {
         let mut attackers = JoinSet::new();
         for number in 0..count {
-            let (address, tokens) = (target.server.address(), target.tokens());
+            let (address, tokens) = (target.server.address(), target.tokens.clone());
             attackers.spawn(async move {
                 loop {
                     self.until_closed(address, number, &tokens).await;
@@ -71,7 +71,7 @@ impl Attack {
 
     /// Runs one attacker until the server closes its connection.
     pub async fn run(self, target: &Target, number: usize) {
-        self.until_closed(target.server.address(), number, &target.tokens()).await;
+        self.until_closed(target.server.address(), number, &target.tokens).await;
     }
 
     /// Panics on any error other than a connection that the server closed.
@@ -159,7 +159,8 @@ impl Attack {
 #[derive(Debug)]
 pub struct Target {
     pub server: Server,
-    issuer: Issuer,
+    /// Signed once, because signing blocks the test while the deadlines of its connections run.
+    tokens: Tokens,
 }
 
 #[derive(Clone, Debug)]
@@ -175,22 +176,19 @@ impl Target {
         let files = [("keys.json", &*keys(&[&issuer]))];
         let flags = [&["--trust-proxy", "127.0.0.0/8"], flags].concat();
         let server = Server::with_auth("[auth]\nkeys = \"keys.json\"\n", &files, &flags);
-        Self { server, issuer }
+        let [good, forged] = [issuer, Issuer::new("k")].map(|it| Self::signed_by(&it));
+        Self { server, tokens: Tokens { good, forged } }
     }
 
     /// A valid token that allows registering and watching any name, without admin permission.
     pub fn token(&self) -> String {
-        Self::signed_by(&self.issuer)
+        self.tokens.good.clone()
     }
 
     fn signed_by(issuer: &Issuer) -> String {
         let rights = json!({ "register": ["*"], "watch": ["*"] });
         let exp = crate::tokens::now() + 3600;
         issuer.sign(&json!({ "sub": "somebody", "exp": exp, "rollcall": rights }))
-    }
-
-    fn tokens(&self) -> Tokens {
-        Tokens { good: self.token(), forged: Self::signed_by(&Issuer::new("k")) }
     }
 }
 

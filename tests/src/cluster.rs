@@ -1,7 +1,9 @@
 //! A test cluster of `rollcall serve` processes whose peer connections pass through proxies, so that a test can
 //! partition them.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::Path, process::ExitStatus};
+use std::{
+    collections::BTreeMap, net::SocketAddr, path::Path, process::ExitStatus, time::Duration,
+};
 
 use serde_json::{Value, json};
 
@@ -11,7 +13,8 @@ use crate::{
     proxy::{Network, Proxy},
     roaming::{ServerEndpoint, request_once},
     server::{LONG_TIMEOUT_FLAGS, Server, StorageMode, free_port, log_flag},
-    wire::eventually,
+    slow_line::SlowLine,
+    wire::{Client, eventually},
 };
 
 /// Servers 1 to n, in memory by default. Dropping the cluster kills them.
@@ -21,7 +24,7 @@ pub struct Cluster {
     /// One proxy for each ordered pair of servers, keyed by dialer and target.
     routes: BTreeMap<(u64, u64), Proxy>,
     /// The thread that runs the proxies. Declared last, so that it outlives the servers.
-    _network: Network,
+    network: Network,
 }
 
 #[derive(Debug)]
@@ -105,7 +108,7 @@ impl Cluster {
             (id, Member { server, state: State::Running })
         };
         let members = ports.iter().map(begin).collect();
-        let mut cluster = Self { members, routes: BTreeMap::new(), _network: Network::new() };
+        let mut cluster = Self { members, routes: BTreeMap::new(), network: Network::new() };
         for member in cluster.members.values_mut() {
             member.server.listens().await;
         }
@@ -175,7 +178,7 @@ impl Cluster {
             server.listens().await;
             members.insert(id, Member { server, state: State::Running });
         }
-        let cluster = Self { members, routes: BTreeMap::new(), _network: Network::new() };
+        let cluster = Self { members, routes: BTreeMap::new(), network: Network::new() };
         cluster.wait_ready().await;
         cluster
     }
@@ -207,7 +210,7 @@ impl Cluster {
         for ((_, to), route) in &routes {
             route.set_target(members[to].server.address());
         }
-        Self { members, routes, _network: network }
+        Self { members, routes, network }
     }
 
     /// Waits until every running server reports that it is ready.
@@ -286,6 +289,11 @@ impl Cluster {
         let reply = request_once(self.endpoint(id), "GetStatus", &json!({})).await?;
         assert_eq!(reply["type"], "Status", "GetStatus was answered {reply}");
         Some(reply["payload"].clone())
+    }
+
+    /// The `Status` payload of a running server, even if it responds slowly.
+    pub async fn expect_status(&self, id: u64) -> Value {
+        Client::anonymous(self.server(id)).await.call("GetStatus", json!({})).await
     }
 
     /// Waits until all running servers agree on a leader, and returns its id.
@@ -446,6 +454,21 @@ impl Cluster {
     /// Stalls the connection between two servers after `bytes` more bytes.
     pub fn stall_after(&self, one: u64, other: u64, bytes: u64) {
         self.routes_between(&[one], &[other]).for_each(|route| route.stall_after(bytes));
+    }
+
+    /// Reconnects two servers over a line of this bandwidth. Unlike a partition, it delays data without closing the
+    /// connection, provided that each message crosses it well within the `suspect` timeout of 400 ms.
+    pub async fn slow_down(&self, one: u64, other: u64, bytes_per_s: u32) {
+        let line = SlowLine::new(Duration::ZERO, bytes_per_s);
+        for (from, to) in [(one, other), (other, one)] {
+            let _on_network_thread = self.network.runtime().enter();
+            self.redirect(from, to, line.open(self.address(to)));
+        }
+        self.stall(one, other);
+        eventually("the servers use the slow line", async || {
+            (line.downloaded() > 0).then_some(()).ok_or_else(|| self.log(one))
+        })
+        .await;
     }
 
     /// Number of bytes exchanged between two servers.

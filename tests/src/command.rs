@@ -114,6 +114,25 @@ impl Running {
         }
     }
 
+    /// Reads standard error up to the end of the next line that contains `words`, and returns that line.
+    pub async fn error_line_with(&mut self, words: &str) -> String {
+        let stderr = self.child.stderr.as_mut().expect("standard error is open");
+        let mut text = Vec::new();
+        loop {
+            // Read single bytes, so that later lines remain for `finished`.
+            let Ok(Ok(byte)) = timeout(TEST_TIMEOUT, stderr.read_u8()).await else {
+                panic!("no {words:?} in {}", String::from_utf8_lossy(&text));
+            };
+            if byte == b'\n'
+                && let Some(line) =
+                    String::from_utf8_lossy(&text).lines().find(|it| it.contains(words))
+            {
+                return line.to_owned();
+            }
+            text.push(byte);
+        }
+    }
+
     /// Closes the reading end of the command's standard error.
     pub fn close_errors(&mut self) {
         self.child.stderr = None;

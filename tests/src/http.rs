@@ -14,7 +14,7 @@ use tokio::{
 use crate::{
     raw::{RawLink, upgrade_request},
     server::Server,
-    wire::within,
+    wire::{eventually, within},
 };
 
 /// An HTTP response, with header names in lower case.
@@ -171,6 +171,15 @@ impl Metrics {
     /// Scrapes a server's metrics.
     pub async fn of(server: &Server) -> Self {
         Self(get_as_operator(server, "/metrics").await.text())
+    }
+
+    /// Waits until the value of a sample satisfies `is_expected`.
+    pub async fn wait_for(server: &Server, sample: &str, is_expected: impl Fn(f64) -> bool) {
+        eventually(sample, async || {
+            let value = Self::of(server).await.value(sample);
+            if is_expected(value) { Ok(()) } else { Err(value.to_string()) }
+        })
+        .await;
     }
 
     /// Whether the scrape contains a sample with this name and these labels.

@@ -20,6 +20,7 @@ pub mod model;
 pub mod nats;
 pub mod nginx;
 pub mod packaged;
+pub mod port;
 pub mod postgres;
 pub mod process;
 pub mod program;

@@ -37,8 +37,12 @@ impl Network {
 
     /// Opens a proxy. Its connections wait until [`Proxy::set_target`] sets the target.
     pub fn open(&self) -> Proxy {
-        let runtime = self.runtime.as_ref().expect("the runtime exists until drop");
-        Proxy::open(runtime.handle())
+        Proxy::open(self.runtime())
+    }
+
+    /// The runtime on which the proxies run.
+    pub(crate) fn runtime(&self) -> &Handle {
+        self.runtime.as_ref().expect("the runtime exists until drop").handle()
     }
 }
 
@@ -392,9 +396,7 @@ mod tests {
     #[tokio::test]
     async fn connection_closes_if_the_target_is_not_listening() {
         let (_network, proxy, _dialler, _target) = connection().await;
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
-        proxy.set_target(listener.local_addr().expect("the socket is bound"));
-        drop(listener);
+        proxy.set_target((Ipv4Addr::LOCALHOST, crate::port::free_port()).into());
         let mut dialler = TcpStream::connect(proxy.address()).await.expect("the proxy accepts");
         let end = within("the close", dialler.read(&mut [0])).await;
         assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");

@@ -53,6 +53,18 @@ impl RawLink {
         link
     }
 
+    /// Upgrades to WebSocket and sends `frames` while the server is paused, so that they meet even the shortest
+    /// deadline however late the test runs.
+    pub async fn upgrade_with(server: &Server, frames: &[u8]) -> Self {
+        server.stop().await;
+        let mut link = Self::connect(server).await;
+        link.send(&[upgrade_request("").as_bytes(), frames].concat()).await;
+        server.resume();
+        let head = link.head().await;
+        assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
+        link
+    }
+
     /// Sends raw bytes, ignoring errors because the server may have closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes).await;

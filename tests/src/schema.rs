@@ -6,6 +6,13 @@ use std::{collections::HashMap, sync::LazyLock};
 use jsonschema::Validator;
 use serde_json::{Value, json};
 
+/// Compiles the validators, which would otherwise block a test at its first message, while server timers run.
+pub(crate) fn prepare() {
+    if cfg!(debug_assertions) {
+        LazyLock::force(&MESSAGES);
+    }
+}
+
 /// Validates a message against the schema for its type.
 #[track_caller]
 pub fn check(message: &Value) {
@@ -29,9 +36,12 @@ pub fn check_answer(name: &str, body: &Value) {
 /// Validates an array of the compact envelope against the JSON Schema.
 #[track_caller]
 pub fn check_compact(array: &Value) {
-    let document = read(include_str!("../../docs/reference/schema/rollcall.schema.json"));
-    let forms = ["CompactMessage", "CompactState"].map(|name| &document["$defs"][name]);
-    assert_valid(&compile(&json!({ "oneOf": forms })), array);
+    static COMPACT: LazyLock<Validator> = LazyLock::new(|| {
+        let document = read(include_str!("../../docs/reference/schema/rollcall.schema.json"));
+        let forms = ["CompactMessage", "CompactState"].map(|name| &document["$defs"][name]);
+        compile(&json!({ "oneOf": forms }))
+    });
+    assert_valid(&COMPACT, array);
 }
 
 /// A validator for each message type.

@@ -1,15 +1,14 @@
-//! Runs one `rollcall serve` as a child process: starts it, finds its port, and stops or kills it.
+//! Runs one `rollcall serve` as a child process: starts it, and stops or kills it.
 //!
 //! The server's log is captured and printed if the test fails. [`crate::wire`] and [`crate::http`] provide the
 //! clients.
 
 use std::{
-    collections::BTreeSet,
     hash::{BuildHasher, Hasher},
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Mutex, PoisonError, mpsc},
+    sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
@@ -17,7 +16,8 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::{TEST_TIMEOUT, process, tokens, wire::eventually};
+pub use crate::port::free_port;
+use crate::{TEST_TIMEOUT, port::Port, process, tokens, wire::eventually};
 use log::{Log, RESTART_MARKER, follow_lines};
 
 pub(crate) mod log;
@@ -42,6 +42,8 @@ struct Plan {
     /// A wrapper command such as `strace`, which must exec the server so that the process id stays the same.
     wrapper: Vec<String>,
     directory: TempDir,
+    /// Keeps other tests from taking the port while the server is down, unless the test reserved it.
+    _port: Option<Port>,
 }
 
 /// Where a server stores its state.
@@ -59,7 +61,7 @@ pub enum StorageMode {
 struct Endpoint {
     id: u64,
     ip: Ipv4Addr,
-    /// The listen port; 0 until the server has picked a free one.
+    /// The listen port. [`Plan::new`] replaces 0 with a free one.
     port: u16,
 }
 
@@ -108,16 +110,14 @@ impl Server {
         Self::launch(endpoint, new_directory(), flags)
     }
 
-    /// Starts a server that advertises `url` to clients. It prints that URL instead of its port, so the port is
-    /// chosen here.
+    /// Starts a server that advertises `url` to clients.
     pub fn advertised(url: &str, flags: &[&str]) -> Self {
-        let endpoint = Endpoint { port: free_port(), ..Endpoint::FREE };
-        Self::launch(endpoint, new_directory(), &[&["--advertise", url], flags].concat())
+        Self::launch(Endpoint::FREE, new_directory(), &[&["--advertise", url], flags].concat())
     }
 
     /// Starts a cluster member that advertises `url`. [`Self::listens`] waits for it to listen.
     pub fn begin_advertised(id: u64, url: &str, flags: Vec<String>) -> Self {
-        let endpoint = Endpoint { id, port: free_port(), ..Endpoint::FREE };
+        let endpoint = Endpoint { id, ..Endpoint::FREE };
         let flags = owned(&["--advertise", url]).into_iter().chain(flags).collect();
         Self::spawn(Plan::new(endpoint, new_directory(), flags))
     }
@@ -137,19 +137,24 @@ impl Server {
         Self::launch(Endpoint::FREE, directory, &[&["--config", CONFIG], flags].concat())
     }
 
-    /// Overwrites the configuration file or another file in its directory.
+    /// Replaces the configuration file or another file in its directory. The server never sees a partial file.
     pub fn rewrite(&self, name: &str, text: &str) {
-        let file = self.plan.directory.path().join(name);
-        std::fs::write(file, text).expect("the file is writable");
+        let [new, file] = ["rewritten", name].map(|it| self.plan.directory.path().join(it));
+        std::fs::write(&new, text).expect("the directory is writable");
+        std::fs::rename(new, file).expect("the file can be replaced");
     }
 
-    /// Sends SIGHUP, waits until the server logs the configuration reload, and returns the last log line.
+    /// Sends SIGHUP, waits until the server logs the configuration reload, and returns the log from that message on.
+    /// Afterwards, [`Self::log`] has every line that the server logged earlier.
     pub async fn reload(&self) -> String {
-        let count = |log: &str| log.matches("configuration reload").count();
+        const WORDS: &str = "configuration reload";
+        let count = |log: &str| log.matches(WORDS).count();
         let before = count(&self.log());
         send_signal(self.child.id(), Signal::HUP);
         eventually("the server has read its files", async || match self.log() {
-            log if count(&log) > before => Ok(log.lines().last().unwrap_or_default().to_owned()),
+            log if count(&log) > before => {
+                Ok(log[log.rfind(WORDS).unwrap_or_default()..].to_owned())
+            }
             log => Err(log),
         })
         .await
@@ -183,6 +188,7 @@ impl Server {
     }
 
     fn spawn(plan: Plan) -> Self {
+        crate::schema::prepare();
         let mut log = Log::default();
         let (child, output) = spawn(&plan, &mut log);
         Self { child, stdout: output, plan, log }
@@ -267,24 +273,16 @@ impl Server {
         self.read_startup_line(line);
     }
 
-    /// Validates the server's startup line, and takes the port from it if none was requested.
+    /// Validates the server's startup line.
     fn read_startup_line(&mut self, line: Option<String>) {
         let output = line.as_deref().unwrap_or_default();
         // A gateway's node id is assigned by the log store and can differ on each start.
         if self.plan.is_gateway() {
             self.plan.endpoint.id = number_in(output);
         }
-        let id = self.id();
-        let own = output.starts_with(&format!("server {id} pid {} ", self.pid()));
-        let port = match self.plan.endpoint.port {
-            0 => parse_line_of(id, output).map(|(_, port)| port),
-            port => Some(port),
-        };
-        let (true, Some(port)) = (own, port) else {
-            // The panic drops the `Server`, which prints its log.
-            panic!("the server printed {line:?} instead of its address");
-        };
-        self.plan.endpoint.port = port;
+        let is_own = output.starts_with(&format!("server {} pid {} ", self.id(), self.pid()));
+        // A panic drops the `Server`, which prints its log.
+        assert!(is_own, "the server printed {line:?} instead of its address");
     }
 
     /// The server's node id.
@@ -396,9 +394,11 @@ impl Plan {
         self.flags.iter().any(|flag| flag.starts_with(LOG_FLAG)) || log_flag().is_some()
     }
 
-    fn new(endpoint: Endpoint, directory: TempDir, flags: Vec<String>) -> Self {
+    fn new(mut endpoint: Endpoint, directory: TempDir, flags: Vec<String>) -> Self {
         let (binary, storage, wrapper) = (binary(), StorageMode::Memory, Vec::new());
-        Self { binary, endpoint, storage, flags, wrapper, directory }
+        let port = (endpoint.port == 0).then(Port::reserve);
+        endpoint.port = port.as_ref().map_or(endpoint.port, Port::number);
+        Self { binary, endpoint, storage, flags, wrapper, directory, _port: port }
     }
 
     fn data_dir(&self) -> Option<PathBuf> {
@@ -480,20 +480,6 @@ pub fn send_signal(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a process id is positive");
     // Ignore errors: the process may have already exited.
     let _ = kill_process(pid, signal);
-}
-
-/// Picks a currently free port below the ephemeral range. Never returns the same port twice, because its server may
-/// not be listening yet.
-pub fn free_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-    let random = || std::hash::RandomState::new().build_hasher().finish();
-    let ports = std::iter::repeat_with(|| 20_000 + (random() % 12_000) as u16).take(1000);
-    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-    let port = ports.into_iter().find(|port| is_free(port) && !given.contains(port));
-    let port = port.expect("a port is free");
-    given.insert(port);
-    port
 }
 
 /// Creates a temporary directory that is deleted on drop.
