@@ -61,8 +61,19 @@ impl PeerHandshake {
 }
 
 pub(crate) async fn refusals(server: &Server, reason: &str) -> f64 {
-    let sample = format!("rollcall_peer_links_refused_total{{reason=\"{reason}\"}}");
-    Metrics::of(server).await.value(&sample)
+    Metrics::of(server).await.value(&refusals_sample(reason))
+}
+
+pub(crate) async fn wait_for_refusals(
+    server: &Server,
+    reason: &str,
+    is_expected: impl Fn(f64) -> bool,
+) {
+    Metrics::wait_for(server, &refusals_sample(reason), is_expected).await;
+}
+
+fn refusals_sample(reason: &str) -> String {
+    format!("rollcall_peer_links_refused_total{{reason=\"{reason}\"}}")
 }
 
 #[tokio::test]
@@ -99,7 +110,7 @@ async fn invalid_peer_handshake_is_refused_with_a_reason() {
         assert!(!why.is_empty(), "{reason}: {response:?}");
         assert_eq!(refusals(server, reason).await, before + 1.0, "{reason}: {why}");
     }
-    assert!(cluster.log(1).contains("refused"), "{}", cluster.log(1));
+    server.wait_for_log("refused").await;
     witness.wait_for_progress(&[1, 2, 3]).await;
     witness.finish(&[1, 2, 3]).await;
 }
@@ -135,10 +146,11 @@ async fn peer_that_sends_garbage_is_disconnected() {
     for (number, bytes) in garbage.into_iter().enumerate() {
         let before = refusals(cluster.server(1), "garbage").await;
         let mut link = RawLink::connect(cluster.server(1)).await;
-        link.send(PeerHandshake::GOOD.request().as_bytes()).await;
+        // Send both at once, because the server closes a peer connection after a short silence.
+        link.send(&[PeerHandshake::GOOD.request().as_bytes(), &bytes].concat()).await;
         let head = link.head().await;
         assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
-        link.send(&bytes).await;
+
         // The server closes the connection; ignore anything it sent before.
         link.rest().await;
         eventually("the refusal is counted", async || {
@@ -244,18 +256,16 @@ async fn unreachable_peer_is_redialled_with_backoff() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = listener.local_addr().expect("the socket is bound");
     let member = format!("1=ws://{address}/peer");
+    let started = Instant::now();
     let mut server = Server::begin(2, vec!["--member".to_owned(), member]);
     server.listens().await;
-    let mut dialled = Vec::new();
-    while dialled.len() < DIALS {
+    for _ in 0..DIALS {
         // Accept the connection and close it at once.
         drop(within("a dial", listener.accept()).await.expect("accept succeeds"));
-        dialled.push(Instant::now());
     }
-    // The last three redial delays are 160, 320 and 500 ms. The asserted minimum is lower than their sum, to allow
-    // for scheduling noise.
-    let waited = dialled[DIALS - 1] - dialled[DIALS - 4];
-    assert!(waited > Duration::from_millis(500), "only {waited:?}");
+    // Measure from the start, because the test may notice any dial late.
+    let (waited, delays_ms) = (started.elapsed(), [10, 20, 40, 80, 160, 320, 500]);
+    assert!(waited >= Duration::from_millis(delays_ms.iter().sum()), "only {waited:?}");
 }
 
 /// Releases up to commit 6aee268 refuse a peer connection from a server with a lower id, and dial that server
@@ -267,17 +277,24 @@ async fn a_released_peer_that_refuses_a_lower_id_causes_no_warning() {
         format!("--member=3=ws://{}/peer", listener.local_addr().expect("the socket is bound"));
     let mut server = Server::begin(1, vec![member, "--log".to_owned(), "debug".to_owned()]);
     server.listens().await;
-    let (stream, _) = within("a dial", listener.accept()).await.expect("accept succeeds");
-    let mut request = BufReader::new(stream).lines();
-    while request
-        .next_line()
-        .await
-        .expect("the request is UTF-8")
-        .is_some_and(|line| !line.is_empty())
-    {}
+
     let refusal = "HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\nrollcall-refusal: server 1 must not dial this \
         server: the higher id opens the connection\r\n\r\n";
-    request.get_mut().write_all(refusal.as_bytes()).await.expect("the write succeeds");
-    server.wait_for_log("accepts no connection from a lower id").await;
+    // The server abandons a dial whose response is late, so refuse every dial.
+    let refuse = async {
+        loop {
+            let (stream, _) = listener.accept().await.expect("accept succeeds");
+            let mut request = BufReader::new(stream).lines();
+            while request.next_line().await.is_ok_and(|line| line.is_some_and(|it| !it.is_empty()))
+            {
+            }
+            let _ = request.get_mut().write_all(refusal.as_bytes()).await;
+        }
+    };
+    tokio::select! {
+    () = refuse => {}
+    _ = server.wait_for_log("accepts no connection from a lower id") => {}
+    }
+    server.reload().await;
     assert!(!server.log().contains("cannot connect"), "{}", server.log());
 }

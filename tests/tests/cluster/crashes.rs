@@ -167,7 +167,7 @@ async fn cluster_survives_repeated_leader_kills() {
 }
 
 /// Performs `count` writes, with as many in flight as a client is allowed.
-async fn write_all(
+pub(crate) async fn write_all(
     client: &mut Client,
     kind: &str,
     count: usize,

@@ -17,11 +17,10 @@ const SENDERS: [&str; 4] = ["hall/ann", "hall/bob", "hall/eve", "small/tom"];
 /// The messages that a server retains, as a new subscriber receives them.
 async fn retained_messages(cluster: &Cluster, id: u64) -> Vec<Value> {
     let mut client = Client::new(cluster.server(id)).await;
-    let request = client.submit("Subscribe", json!({ "all": true, "messages": 1000 })).await;
-    let mut part = client.reply(request).await["payload"].take();
+    let mut part = client.call("Subscribe", json!({ "all": true, "messages": 1000 })).await;
     let mut all = part["messages"].as_array().expect("messages were wanted").clone();
     while part["more"] == true {
-        part = client.reply(request).await["payload"].take();
+        part = client.reply(client.last_id()).await["payload"].take();
         all.extend(part["messages"].as_array().into_iter().flatten().cloned());
     }
     all

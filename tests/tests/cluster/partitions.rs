@@ -5,7 +5,7 @@ use rollcall_tests::{
     wire::{Client, eventually},
     witness::Witness,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::requests::{assert_unavailable, look_up, wait_until_unavailable};
 
@@ -228,11 +228,14 @@ async fn stalled_peer_connection_is_replaced() {
         }
     }
     eventually("the two are linked again, and level", async || {
-        let status = cluster.status(leader).await.ok_or("no status")?;
-        let members = status["members"].as_array().ok_or("no members")?;
-        let member = members.iter().find(|member| member["node"] == other).ok_or("no member")?;
-        let level = member["state"] == "up" && member["lag"] == 0;
-        if level { Ok(()) } else { Err(format!("{status}\n{}", cluster.log(leader))) }
+        // The stall may have caused an election, and only the leader knows the lags.
+        let current = cluster.leader().await;
+        let (status, of_leader) =
+            (cluster.expect_status(leader).await, cluster.expect_status(current).await);
+        let members = |status: &Value| status["members"].as_array().cloned().expect("a list");
+        let level = members(&status).iter().all(|it| it["state"] == "up")
+            && members(&of_leader).iter().all(|it| it["node"] == current || it["lag"] == 0);
+        if level { Ok(()) } else { Err(format!("{status}\n{of_leader}\n{}", cluster.log(leader))) }
     })
     .await;
 }

@@ -78,7 +78,7 @@ pub(crate) async fn wait_until_unavailable(cluster: &Cluster, ids: &[u64]) {
     join_all(ids.iter().map(async |id| {
         eventually("the server detects the lost quorum", async || {
             let outcome = look_up(cluster.server(*id), "nobody").await;
-            let status = cluster.status(*id).await.expect("a status");
+            let status = cluster.expect_status(*id).await;
             let alone = status["leader"].is_null() && status["role"] != "leader";
             if outcome.is_unavailable() && alone {
                 Ok(())

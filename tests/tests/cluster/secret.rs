@@ -9,13 +9,14 @@ use rollcall_tests::{
     raw::RawLink,
     server::{Server, StorageMode, free_port, new_directory},
     tls::{self, Tls},
-    wire::{eventually, within},
+    wire::{Client, eventually, within},
     witness::Witness,
 };
+use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::bad_peers::{PeerHandshake, refusals};
+use crate::bad_peers::{PeerHandshake, refusals, wait_for_refusals};
 
 const ONE: &str = "5c1d0f7e6a8b49b2a7c3e1d2f4a5b6c7";
 const OTHER: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -72,7 +73,7 @@ async fn peer_without_the_secret_is_refused_and_learns_nothing() {
         // Ignore whether the connection ends with a clean close or an error.
         let _ = within("the server's close", stranger.read_to_end(&mut answer)).await;
         assert!(answer.is_empty(), "an unauthenticated peer received {answer:?}");
-        assert_eq!(refusals(server, "secret").await, before + 2.0);
+        wait_for_refusals(server, "secret", |count| count == before + 2.0).await;
     }
     cluster.restart(3).await;
     witness.wait_for_progress(&[1, 3]).await;
@@ -136,26 +137,35 @@ async fn secret_is_rotated_without_downtime() {
     witness.finish(&[1, 2]).await;
 }
 
-/// The proxy terminates TLS on both sides and forwards everything unchanged.
+/// The proxy terminates TLS on both sides and forwards everything unchanged. Either server may dial, so each gets a
+/// turn in which the only route to its peer leads through the proxy.
 #[tokio::test]
 async fn man_in_the_middle_between_peers_is_detected() {
     let secret = Secret::new(&[ONE]);
-    let (one, two) = (free_port(), free_port());
-    let between = Tls::between(([127, 0, 0, 1], one).into()).await;
-    let begin = |id, port, other, address: &str| {
-        let flags = vec![secret.flag(), format!("--member={other}=ws://{address}/peer")];
-        Server::begin_at(id, port, StorageMode::Memory, flags)
-    };
-    let mut first = begin(1, one, 2, &format!("127.0.0.1:{two}"));
-    let mut second = begin(2, two, 1, &between.address().to_string());
-    first.listens().await;
-    second.listens().await;
-    eventually("both refuse", async || {
-        let refused = (refusals(&first, "secret").await, refusals(&second, "secret").await);
-        if refused.0 > 0.0 && refused.1 > 0.0 { Ok(()) } else { Err(format!("{refused:?}")) }
-    })
-    .await;
-    assert!(!second.log().contains("leads"), "{}", second.log());
+    for (dialer, target) in [(2, 1), (1, 2)] {
+        let (port, closed) = (free_port(), free_port());
+        let between = Tls::between(([127, 0, 0, 1], port).into()).await;
+        let begin = |id, port, other, other_port: u16| {
+            let member = format!("--member={other}=ws://127.0.0.1:{other_port}/peer");
+            Server::begin_at(id, port, StorageMode::Memory, vec![secret.flag(), member])
+        };
+        let mut servers = [
+            begin(target, port, dialer, closed),
+            begin(dialer, 0, target, between.address().port()),
+        ];
+        for server in &mut servers {
+            server.listens().await;
+        }
+        for server in &servers {
+            // The dialer tries again only if its first attempt gave it no connection.
+            wait_for_refusals(server, "secret", |count| count >= 2.0).await;
+            let status = Client::anonymous(server).await.call("GetStatus", json!({})).await;
+            let members = status["members"].as_array().expect("a list");
+            assert_eq!(members.iter().filter(|it| it["state"] == "up").count(), 1, "{status}");
+            // A new cluster starts once its servers have been connected.
+            assert!(status["role"] == "blank" && status["leader"].is_null(), "{status}");
+        }
+    }
 }
 
 /// An unauthenticated peer could read the whole state and take part in consensus.

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 /// Server flags for a short session grace period. A server failure extends that period by up to three seconds.
 const SHORT: &[&str] = &["--session-grace-ms", "500"];
 
+/// A grace period for tests in which a client must resume in time, after the servers have elected a leader.
+const TIME_TO_MOVE: &[&str] = &["--session-grace-ms", "2000"];
+
 /// Connects one client to each of these servers and subscribes it to all changes.
 async fn watchers(cluster: &Cluster, ids: &[u64]) -> Vec<Client> {
     let mut watchers = Vec::new();
@@ -108,7 +111,7 @@ async fn server_failure_expires_only_sessions_with_no_other_connection() {
 
 #[tokio::test]
 async fn session_resumed_in_time_after_a_crash_keeps_its_registrations() {
-    let mut cluster = Cluster::with(3, SHORT).await;
+    let mut cluster = Cluster::with(3, TIME_TO_MOVE).await;
     let leader = cluster.leader().await;
     for victim in [cluster.others(leader)[0], leader] {
         let others = cluster.others(victim);
@@ -184,7 +187,7 @@ async fn client_moving_between_healthy_servers_never_expires() {
 
 #[tokio::test]
 async fn clients_of_an_isolated_server_expire_unless_they_move() {
-    let cluster = Cluster::with(3, SHORT).await;
+    let cluster = Cluster::with(3, TIME_TO_MOVE).await;
     let leader = cluster.leader().await;
     for cut_off in [cluster.others(leader)[0], leader] {
         cluster.wait_ready().await;
@@ -221,8 +224,10 @@ async fn username_registered_on_one_server_is_taken_on_all() {
     for id in [1, 2, 3] {
         let mut other = Client::new(cluster.server(id)).await;
         let payload = json!({ "username": "ann", "ip": "192.0.2.9", "port": 9 });
-        other.refused("ConnectUser", payload, "username_taken").await;
-        other.refused("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
+        other.refused_after_retries("ConnectUser", payload, "username_taken").await;
+        other
+            .refused_after_retries("DisconnectUser", json!({ "username": "ann" }), "not_owner")
+            .await;
     }
     // The owner can unregister through another connection to another server.
     let mut elsewhere = Client::with_id(cluster.server(2), owner.id()).await;
@@ -231,7 +236,7 @@ async fn username_registered_on_one_server_is_taken_on_all() {
     let mut heir = Client::new(cluster.server(3)).await;
     heir.register("ann", 2).await;
     owner.skip_ids_to(elsewhere.last_id());
-    owner.refused("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
+    owner.refused_after_retries("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
 }
 
 #[tokio::test]
@@ -250,7 +255,7 @@ async fn takeover_from_another_server_notifies_the_old_session() {
     new.register("ann", 2).await;
     let push = old.expect_push("SessionReplaced").await;
     assert_eq!(push["username"], "ann", "{push}");
-    old.refused("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
+    old.refused_after_retries("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
     let mut reader = Client::new(cluster.server(3)).await;
     reader.call("Hello", json!({ "token": "phone" })).await;
     let answer = reader.lookup(&["ann"]).await;

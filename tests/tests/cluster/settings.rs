@@ -90,6 +90,7 @@ async fn a_shared_url_causes_a_warning_only_without_a_trusted_proxy() {
         if flags.len() == 1 {
             cluster.server(1).wait_for_log("advertises the same URL").await;
         } else {
+            cluster.server(1).reload().await;
             assert!(!cluster.log(1).contains("advertises"), "{}", cluster.log(1));
         }
     }

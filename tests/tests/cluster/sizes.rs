@@ -47,7 +47,7 @@ async fn follower_of_two_is_unavailable_without_its_leader() {
     // Restarting the leader does not help: it may have acknowledged writes that it lost in the crash.
     cluster.restart(leader).await;
     eventually("the servers are connected", async || {
-        let status = cluster.status(follower).await.expect("a status");
+        let status = cluster.expect_status(follower).await;
         let members = status["members"].as_array().expect("a list");
         let up = members.iter().any(|it| it["node"] == leader && it["state"] == "up");
         if up { Ok(()) } else { Err(status.to_string()) }

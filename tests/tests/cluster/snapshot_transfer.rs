@@ -3,36 +3,20 @@
 use rollcall_tests::{cluster::Cluster, server::Server, wire::Client};
 use serde_json::json;
 
+use crate::crashes::write_all;
+
 /// More entries than servers retain before they compact the log into a snapshot.
 const SNAPSHOT_AFTER: usize = 34_000;
 /// Enough registrations for a snapshot of several megabytes, which takes many chunks.
 const REGISTRATIONS: usize = 4_000;
 
-/// Sends one client's share of the test's writes, pipelined: every `parts`-th write, starting at index `part`. The
-/// returned client keeps its registrations alive.
-async fn fill(server: &Server, part: usize, parts: usize) -> Client {
-    const IN_FLIGHT: usize = 200;
-    let mut client = Client::new(server).await;
-    let about = "x".repeat(900);
-    let numbers: Vec<_> = (part..SNAPSHOT_AFTER).step_by(parts).collect();
-    for numbers in numbers.chunks(IN_FLIGHT) {
-        let mut last = 0;
-        for number in numbers {
-            last = if *number < REGISTRATIONS {
-                let (username, meta) = (format!("user-{number}"), json!({ "about": about }));
-                let address = json!({
-                    "username": username, "ip": "192.0.2.1", "port": 1, "meta": meta
-                });
-                client.submit("ConnectUser", address).await
-            } else {
-                client.submit("GetSequenceNumber", json!({})).await
-            };
-        }
-        for id in last + 1 - numbers.len() as u64..=last {
-            let reply = client.reply(id).await;
-            assert_ne!(reply["type"], "Error", "{reply}");
-        }
-    }
+/// Sends a third of the test's writes. The returned client keeps its registrations alive.
+async fn fill(server: &Server, part: usize) -> Client {
+    let (mut client, meta) = (Client::new(server).await, json!({ "about": "x".repeat(900) }));
+    let user = |n| json!({ "username": format!("user-{part}-{n}"), "ip": "192.0.2.1", "port": 1, "meta": meta });
+    write_all(&mut client, "ConnectUser", REGISTRATIONS.div_ceil(3), user).await;
+    let numbers = (SNAPSHOT_AFTER - REGISTRATIONS).div_ceil(3);
+    write_all(&mut client, "GetSequenceNumber", numbers, |_| json!({})).await;
     client
 }
 
@@ -44,7 +28,9 @@ async fn snapshot_transfer_resumes_after_a_broken_connection() {
     let late = cluster.others(leader)[0];
     cluster.kill9(late);
     let server = cluster.server(leader);
-    let _clients = tokio::join!(fill(server, 0, 3), fill(server, 1, 3), fill(server, 2, 3));
+    let _clients = tokio::join!(fill(server, 0), fill(server, 1), fill(server, 2));
+    // The load may have caused an election.
+    let leader = cluster.leader().await;
 
     let before = cluster.carried(leader, late);
     cluster.restart(late).await;

@@ -1,5 +1,6 @@
 //! Tests of what servers report about themselves and their peers in `GetStatus`, `Welcome` and metrics.
 
+use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
     http::{Metrics, get_as_operator},
@@ -64,11 +65,11 @@ async fn all_servers_report_the_same_cluster_status() {
     .await;
 
     let leader = cluster.leader().await;
-    let before = cluster.status(leader).await.expect("a status")["epoch"].as_u64();
+    let before = cluster.expect_status(leader).await["epoch"].as_u64();
     cluster.kill9(leader);
     wait_until_all_report(&cluster, leader, "state", json!("down")).await;
     let next = cluster.leader().await;
-    let after = cluster.status(next).await.expect("a status");
+    let after = cluster.expect_status(next).await;
     assert!(after["epoch"].as_u64() > before, "{after}");
     assert_eq!(after["cluster"], cluster_ids[0]);
 
@@ -76,47 +77,54 @@ async fn all_servers_report_the_same_cluster_status() {
     cluster.wait_admitted(leader).await;
     wait_until_all_report(&cluster, leader, "state", json!("up")).await;
     for id in cluster.others(leader) {
-        let log = cluster.log(id);
         let lost = format!("lost the connection to server {leader}");
-        let (before, after) = log.split_once(&lost).unwrap_or_else(|| panic!("no loss in {log}"));
+
         let back = format!(
             "server {id}  INFO rollcall_server::backend::cluster::peers: server {leader} reconnected"
         );
-        assert!(after.contains(&back) && !before.contains(&back), "{log}");
+        eventually("the loss and the reconnect are logged in order", async || {
+            let log = cluster.log(id);
+            let is_logged = log
+                .split_once(&lost)
+                .is_some_and(|(before, after)| after.contains(&back) && !before.contains(&back));
+            if is_logged { Ok(()) } else { Err(log) }
+        })
+        .await;
     }
-    assert_eq!(cluster.status(leader).await.expect("a status")["cluster"], cluster_ids[0]);
+    assert_eq!(cluster.expect_status(leader).await["cluster"], cluster_ids[0]);
 }
 
 #[tokio::test]
 async fn leader_reports_follower_lag() {
-    let mut cluster = Cluster::start(3).await;
-    // The leader reports a follower's lag only until it considers the follower down. Retry in case a slow machine
-    // misses that window.
-    let mut seen_behind = false;
-    for _ in 0..ATTEMPTS {
-        let leader = cluster.leader().await;
-        let late = cluster.others(leader)[0];
-        eventually("all followers have caught up", async || {
-            let status = cluster.status(leader).await.ok_or("no status")?;
-            if member(&status, late)["lag"] == 0 { Ok(()) } else { Err(status.to_string()) }
+    let cluster = Cluster::start(3).await;
+    let late = cluster.others(cluster.leader().await)[0];
+    let wait_for_lags = async |is_expected: fn(&[u64]) -> bool| {
+        eventually("the leader reports the lag", async || {
+            let statuses = join_all([1, 2, 3].map(|id| cluster.expect_status(id))).await;
+            let status = statuses.iter().find(|it| it["role"] == "leader").ok_or("no leader")?;
+            let followers = (1..=3).filter(|id| status["node"] != *id);
+            let lags: Vec<_> =
+                followers.filter_map(|id| member(status, id)["lag"].as_u64()).collect();
+            if is_expected(&lags) { Ok(()) } else { Err(status.to_string()) }
         })
         .await;
-        cluster.stop(late).await;
-        let mut writer = Client::new(cluster.server(leader)).await;
-        let payload = json!({ "username": format!("user-{late}"), "ip": "::1", "port": 1 });
-        writer.submit("ConnectUser", payload).await;
-        writer.call("Ping", json!({})).await;
-        let status = cluster.status(leader).await.expect("a status");
-        cluster.cont(late);
-        seen_behind |= member(&status, late)["lag"].as_u64() > Some(0);
-        if seen_behind {
-            break;
-        }
+    };
+    wait_for_lags(|lags| lags == [0, 0]).await;
+    // The leader reports no lag for a follower that is down, so keep it connected but always one write behind.
+    for other in cluster.others(late) {
+        cluster.slow_down(other, late, 10_000).await;
     }
-    assert!(seen_behind, "the leader never saw that another server is behind");
+    let mut writer = Client::new(cluster.server(cluster.others(late)[0])).await;
+    let write = async {
+        loop {
+            writer.call("Publish", json!({ "room": "a", "data": "x".repeat(1000) })).await;
+        }
+    };
+    tokio::select! {
+    () = write => {}
+    () = wait_for_lags(|lags| lags.iter().any(|lag| *lag > 0)) => {}
+    }
 }
-
-const ATTEMPTS: usize = 5;
 
 #[tokio::test]
 async fn metrics_report_roles_leases_and_forwarded_writes() {
@@ -153,33 +161,25 @@ async fn metrics_report_roles_leases_and_forwarded_writes() {
     cluster.kill9(leader);
     let next = cluster.leader().await;
     let metrics = Metrics::of(cluster.server(next)).await;
-    assert_eq!(metrics.value(&format!("rollcall_member_up{{member=\"{leader}\"}}")), 0.0);
+    let is_up = format!("rollcall_member_up{{member=\"{leader}\"}}");
+    Metrics::wait_for(cluster.server(next), &is_up, |it| it == 0.0).await;
     assert!(metrics.value("rollcall_elections_total") >= 2.0, "the first leader and this one");
     assert!(metrics.value("rollcall_epoch") > before.value("rollcall_epoch"));
     // A server without peers loses its lease, has no leader and disconnects its clients.
     let last =
         cluster.others(leader).into_iter().find(|id| *id != next).expect("two other servers");
-    eventually("the server holds a read lease", async || {
-        value_is(&cluster, last, LEASE, 1.0).await
-    })
-    .await;
-    cluster.kill9(next);
-    eventually("the read lease expires", async || value_is(&cluster, last, LEASE, 0.0).await).await;
+    Metrics::wait_for(cluster.server(last), LEASE, |it| it == 1.0).await;
+    // A slow election may have disconnected the clients before.
     let cut_off = "rollcall_cut_off_total";
-    eventually("the clients are disconnected", async || {
-        value_is(&cluster, last, cut_off, 1.0).await
-    })
-    .await;
+    let earlier = Metrics::of(cluster.server(last)).await.value(cut_off);
+    cluster.kill9(next);
+    Metrics::wait_for(cluster.server(last), LEASE, |it| it == 0.0).await;
+    Metrics::wait_for(cluster.server(last), cut_off, |it| it == earlier + 1.0).await;
     let metrics = Metrics::of(cluster.server(last)).await;
     assert_eq!(metrics.value("rollcall_role{role=\"leader\"}"), 0.0);
 }
 
 const LEASE: &str = "rollcall_read_lease";
-
-async fn value_is(cluster: &Cluster, id: u64, sample: &str, wanted: f64) -> Result<(), String> {
-    let found = Metrics::of(cluster.server(id)).await.value(sample);
-    if found == wanted { Ok(()) } else { Err(format!("{sample} is {found}")) }
-}
 
 /// The number of writes that a server has forwarded to the leader.
 async fn forwarded_writes(cluster: &Cluster, id: u64) -> f64 {
