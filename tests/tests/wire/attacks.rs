@@ -5,7 +5,7 @@ use rollcall_tests::{
     attack::{Attack, Target},
     http::{Metrics, get},
     raw::{FINAL, PING, PONG, RawLink, TEXT, encode_frame, frame_header, upgrade_request},
-    server::{Server, StorageMode},
+    server::{LONG_TIMEOUT_FLAGS, Server, StorageMode},
     wire::{Client, eventually, within},
 };
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ async fn each_attack_takes_effect_and_other_clients_are_served() {
         (Attack::SequenceFlood, 2, limited("requests"), 1.0),
     ] {
         let flags = ["--buffer-bytes=4194304", "--link-requests-s=100", "--refused-tokens-s=1"];
-        let target = Target::start(&flags);
+        let target = Target::start(&[&flags, LONG_TIMEOUT_FLAGS].concat());
         let mut attackers = attack.begin(&target, count);
         let check = async {
             eventually(&format!("{attack:?} raises {metric}"), async || {

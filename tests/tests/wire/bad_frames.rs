@@ -29,7 +29,7 @@ fn padded_ping(bytes: usize) -> String {
 
 #[tokio::test]
 async fn a_binary_frame_closes_with_1003() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     for payload in [PING_TEXT.as_bytes(), b"", b"\xFF\x00"] {
         let code = close_code_for(&server, &encode_frame(FINAL | BINARY, payload)).await;
         assert_eq!(code, Some(1003));
@@ -38,7 +38,7 @@ async fn a_binary_frame_closes_with_1003() {
 
 #[tokio::test]
 async fn text_that_is_not_utf8_closes_with_1007() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let texts: [&[u8]; 5] = [
         b"\xFF",
         b"{\"type\":\"Ping\",\"id\":1,\"x\":\"\xC3\"}",
@@ -58,7 +58,7 @@ async fn text_that_is_not_utf8_closes_with_1007() {
 
 #[tokio::test]
 async fn message_over_256_kib_closes_with_1009() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     client.send_text(padded_ping(MESSAGE_BYTES_MAX)).await;
     assert_eq!(client.reply(1).await["type"], "Pong");
@@ -68,7 +68,7 @@ async fn message_over_256_kib_closes_with_1009() {
 
 #[tokio::test]
 async fn size_limit_applies_to_the_sum_of_fragments() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let text = padded_ping(MESSAGE_BYTES_MAX + 1);
     let (head, tail) = text.as_bytes().split_at(200_000);
     let mut link = RawLink::upgrade(&server).await;
@@ -85,7 +85,7 @@ async fn size_limit_applies_to_the_sum_of_fragments() {
 
 #[tokio::test]
 async fn endless_empty_fragments_close_with_1009() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut link = RawLink::upgrade(&server).await;
     link.send_frame(TEXT, b"").await;
     // Empty continuation frames whose headers add up to four times the message size limit.
@@ -96,7 +96,7 @@ async fn endless_empty_fragments_close_with_1009() {
 
 #[tokio::test]
 async fn oversized_frame_is_refused_from_its_header() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let before = server.resident_kib();
     for length in [MESSAGE_BYTES_MAX as u64 + 1, 1 << 31, 1 << 40, i64::MAX as u64] {
         let mut bytes = frame_header(FINAL | TEXT, 0x80, length);
@@ -117,7 +117,7 @@ async fn oversized_frame_is_refused_from_its_header() {
 
 #[tokio::test]
 async fn protocol_violation_closes_with_1002() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let unmasked = [frame_header(FINAL | TEXT, 0, 22), PING_TEXT.into()].concat();
     let in_the_middle = [encode_frame(TEXT, b"{"), encode_frame(FINAL | TEXT, b"}")].concat();
     let cases: Vec<(&str, Vec<u8>)> = vec![
@@ -142,7 +142,7 @@ async fn protocol_violation_closes_with_1002() {
 
 #[tokio::test]
 async fn close_frame_is_echoed_with_the_same_code() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     for code in [1000_u16, 1001, 3000, 4999] {
         let mut link = RawLink::upgrade(&server).await;
         link.send_frame(FINAL | CLOSE, &code.to_be_bytes()).await;
@@ -155,7 +155,7 @@ async fn close_frame_is_echoed_with_the_same_code() {
 
 #[tokio::test]
 async fn fragments_with_pings_between_them_are_one_message() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut link = RawLink::upgrade(&server).await;
     let text = json!({ "type": "ConnectUser", "id": 1, "payload": {
         "username": "ünïcödé", "ip": "::1", "port": 1,
@@ -178,7 +178,7 @@ async fn fragments_with_pings_between_them_are_one_message() {
 
 #[tokio::test]
 async fn frames_are_parsed_byte_by_byte_and_in_bulk() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut link = RawLink::upgrade(&server).await;
     for byte in encode_frame(FINAL | TEXT, PING_TEXT.as_bytes()) {
         link.send(&[byte]).await;
@@ -198,7 +198,7 @@ async fn frames_are_parsed_byte_by_byte_and_in_bulk() {
 
 #[tokio::test]
 async fn unsolicited_pong_is_ignored() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut link = RawLink::upgrade(&server).await;
     link.send_frame(FINAL | PONG, b"nobody asked").await;
     link.send_text(PING_TEXT).await;
@@ -207,7 +207,7 @@ async fn unsolicited_pong_is_ignored() {
 
 #[tokio::test]
 async fn server_survives_disconnects_in_the_middle_of_a_frame() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let whole = encode_frame(FINAL | TEXT, padded_ping(70_000).as_bytes());
     for end in [1, 2, 3, 9, 13, 14, 15, 1000, 69_999] {
         let mut link = RawLink::upgrade(&server).await;

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use rollcall_tests::{
     raw::{RawLink, upgrade_request},
-    server::Server,
+    server::{Server, StorageMode},
     wire::{Client, revision, within},
 };
 use serde_json::json;
@@ -26,7 +26,7 @@ async fn expiry_of_a_large_session_does_not_close_readers_as_slow() {
     // Together the expiry events of these users exceed a connection's send queue.
     const USERS: usize = 500;
     const SUBSCRIPTIONS: usize = 24;
-    let server = Server::with(&["--session-grace-ms", "100"]);
+    let server = Server::with_storage(StorageMode::Memory, &["--session-grace-ms", "100"]);
     let mut holder = Client::new(&server).await;
     register_many(&mut holder, USERS).await;
     let mut reader = Client::new(&server).await;
@@ -48,7 +48,7 @@ async fn expiry_of_a_large_session_does_not_close_readers_as_slow() {
 #[tokio::test]
 async fn subscription_started_during_a_burst_has_no_gap() {
     const USERS: usize = 3000;
-    let server = Server::with(&["--session-grace-ms", "100"]);
+    let server = Server::with_storage(StorageMode::Memory, &["--session-grace-ms", "100"]);
     let mut holder = Client::new(&server).await;
     let newest = register_many(&mut holder, USERS).await;
     drop(holder);
@@ -96,7 +96,7 @@ async fn subscription_started_during_a_burst_has_no_gap() {
 async fn resumes_that_scan_a_long_history_complete() {
     const USERS: usize = 4000;
     const SUBSCRIPTIONS: u64 = 50;
-    let server = Server::with(&["--threads", "1"]);
+    let server = Server::with_storage(StorageMode::Memory, &["--threads", "1"]);
     let mut other = Client::new(&server).await;
     let since = other.register("ann", 1).await;
     register_many(&mut other, USERS).await;
@@ -115,7 +115,7 @@ async fn resumes_that_scan_a_long_history_complete() {
 async fn listen_backlog_holds_a_burst_of_connections() {
     // More connections than a typical listen backlog holds.
     const CLIENTS: usize = 400;
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     server.stop().await;
     // The paused server accepts nothing, so a connection beyond the listen backlog would hang.
     let all = join_all((0..CLIENTS).map(|_| RawLink::connect(&server)));

@@ -71,7 +71,7 @@ impl Compact {
 
 #[tokio::test]
 async fn compact_and_plain_subscribers_receive_the_same_events_live_and_in_a_replay() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut writer, mut plain) = (Client::new(&server).await, Client::new(&server).await);
     let sender = json!({ "username": "a/b/ann", "device": "tv" });
     let since = revision(&writer.call("ConnectUser", sender).await);
@@ -110,7 +110,7 @@ async fn compact_and_plain_subscribers_receive_the_same_events_live_and_in_a_rep
 
 #[tokio::test]
 async fn compact_state_events_stand_for_the_plain_ones_live_and_in_a_replay() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut writer = Client::new(&server).await;
     let since = writer.register("a/ann", 1).await;
     let delete = |room, key: &str| json!({ "room": room, "key": key, "delete": true });
@@ -161,7 +161,7 @@ async fn compact_state_events_stand_for_the_plain_ones_live_and_in_a_replay() {
 
 #[tokio::test]
 async fn a_cursor_move_is_shorter_than_a_socket_io_event() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut sender, mut reader) = (Compact::new(&server).await, Compact::new(&server).await);
     let (username, data) = ("room0/user@00001", json!({ "text": "x".repeat(29) }));
     sender.call(json!({ "type": "ConnectUser", "payload": { "username": username } })).await;
@@ -183,7 +183,7 @@ async fn a_cursor_move_is_shorter_than_a_socket_io_event() {
 
 #[tokio::test]
 async fn each_hello_chooses_the_envelope() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Compact::new(&server).await;
     client.call(json!({ "type": "ConnectUser", "payload": { "username": "ann" } })).await;
     let send = json!({ "type": "SendMessage", "payload": { "username": "ann", "data": 1 } });
@@ -196,7 +196,7 @@ async fn each_hello_chooses_the_envelope() {
 
 #[tokio::test]
 async fn a_subscription_waits_for_the_registration_of_its_inbox() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut ann, mut rival) = (Client::new(&server).await, Client::new(&server).await);
     let mut replies = Vec::new();
     for client in [&mut ann, &mut rival] {

@@ -69,7 +69,7 @@ async fn stream_closes_when_its_token_expires_and_the_token_is_not_logged() {
     get(&server, &format!("/v1/events?user=bob&access_token={}", issuer.token("ann")))
         .await
         .expect(403);
-    let token = issuer.sign(&json!({ "sub": "ann", "exp": now() + 3 }));
+    let token = issuer.sign(&json!({ "sub": "ann", "exp": now() + 5 }));
     // Use HTTP/1.0, which nginx sends upstream by default.
     let request = format!("GET /v1/events?user=ann&access_token={token} HTTP/1.0\r\n\r\n");
     let response = Response::parse(&exchange(server.address(), request.as_bytes()).await);

@@ -1,6 +1,8 @@
 //! Counts heartbeat frames on real sockets. The tests measure time on one connection by counting the pings on
 //! another.
 
+use std::time::{Duration, Instant};
+
 use rollcall_tests::{
     cluster::Cluster,
     raw::{FINAL, PING, PONG, RawLink, TEXT},
@@ -21,7 +23,7 @@ async fn connect(server: &Server, client: &str, standby: bool) -> RawLink {
     rollcall_tests::wire::eventually("the newest format is in use", async || {
         let welcome = request(&mut link, hello.clone()).await;
         let is_ready = welcome["payload"]["features"][0].is_string()
-            && welcome["payload"]["standby_heartbeat_ms"] == 2500;
+            && welcome["payload"]["standby_heartbeat_ms"] == 5000;
         if is_ready { Ok(()) } else { Err(welcome.to_string()) }
     })
     .await;
@@ -30,18 +32,23 @@ async fn connect(server: &Server, client: &str, standby: bool) -> RawLink {
     link
 }
 
-/// Sends a request, and asserts that no ping arrived since the previous response.
-async fn assert_not_pinged(link: &mut RawLink) {
+/// Sends a request, and asserts that no ping precedes the response, unless the test itself has left the connection
+/// idle for about `interval_s` since `used`.
+async fn assert_not_pinged(link: &mut RawLink, used: Instant, interval_s: u64) {
     link.send_text(r#"{"type":"GetStatus","id":3}"#).await;
-    assert_eq!(link.frame().await.expect("a response").opcode, TEXT);
+    while link.frame().await.expect("a response").opcode != TEXT {
+        // The server sends a ping slightly early, together with others.
+        let idle = used.elapsed();
+        assert!(idle >= Duration::from_millis(interval_s * 1000 - 250), "pinged after {idle:?}");
+    }
 }
 
 #[tokio::test]
 async fn busy_and_standby_connections_get_no_ping_while_an_idle_one_gets_two() {
-    let server = Server::with(&["--heartbeat-ms", "500"]);
-    let mut idle = connect(&server, "idle", false).await;
+    let server = Server::with(&["--heartbeat-ms", "1000"]);
+    let started = Instant::now();
     let mut standby = connect(&server, "standby", true).await;
-    let mut busy = connect(&server, "busy", false).await;
+    let mut idle = connect(&server, "idle", false).await;
     let clock = tokio::spawn(async move {
         for _ in 0..2 {
             assert_eq!(idle.frame().await.expect("a ping").opcode, PING);
@@ -49,10 +56,14 @@ async fn busy_and_standby_connections_get_no_ping_while_an_idle_one_gets_two() {
         }
         idle
     });
+    let mut used = Instant::now();
+    let mut busy = connect(&server, "busy", false).await;
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
     while !clock.is_finished() {
-        assert_not_pinged(&mut busy).await;
+        pace.tick().await;
+        assert_not_pinged(&mut busy, std::mem::replace(&mut used, Instant::now()), 1).await;
     }
-    assert_not_pinged(&mut standby).await;
+    assert_not_pinged(&mut standby, started, 5).await;
     clock.await.expect("two pings arrived");
 
     let error = request(&mut busy, json!({ "type": "Ping", "id": 4, "standby": "yes" })).await;
@@ -61,9 +72,8 @@ async fn busy_and_standby_connections_get_no_ping_while_an_idle_one_gets_two() {
 
 #[tokio::test]
 async fn standby_connections_close_early_when_the_active_one_is_silent_or_closed() {
-    let cluster = Cluster::strict(3, &["--heartbeat-ms", "500"]).await;
-    let _silent = connect(cluster.server(1), "silent", false).await;
-    let closed = connect(cluster.server(2), "closed", false).await;
+    let cluster = Cluster::strict(3, &["--heartbeat-ms", "1000"]).await;
+
     // Servers should probe a client's standby (idle failover) connection early if its primary connection fails.
     // This connection is the control case and must stay open. It is opened first, so without early probing it would
     // be the first to time out.
@@ -72,7 +82,9 @@ async fn standby_connections_close_early_when_the_active_one_is_silent_or_closed
     for (id, client) in [(2, "silent"), (3, "silent"), (1, "closed"), (3, "closed")] {
         standbys.push(connect(cluster.server(id), client, true).await);
     }
-    drop(closed);
+    // Open the active connections last, so that they fail only after every standby connection exists.
+    let _silent = connect(cluster.server(1), "silent", false).await;
+    drop(connect(cluster.server(2), "closed", false).await);
     for mut standby in standbys {
         assert_eq!(standby.frame().await.expect("a ping").opcode, PING);
         assert_eq!(standby.close_code().await, Some(4003));

@@ -77,7 +77,7 @@ async fn collect_rest(
 
 #[tokio::test]
 async fn large_snapshot_arrives_complete_in_parts() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
     for filter in [json!({ "all": true }), json!({ "prefix": "user-" })] {
@@ -91,7 +91,7 @@ async fn large_snapshot_arrives_complete_in_parts() {
 
 #[tokio::test]
 async fn large_lookup_arrives_complete_in_parts() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
     // Mix in long unknown names whose characters JSON must escape.
@@ -108,7 +108,7 @@ async fn large_lookup_arrives_complete_in_parts() {
 
 #[tokio::test]
 async fn large_lookup_of_only_unknown_names_is_complete() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     // 1000 names of 128 bytes fit into a request, and their escaped form must not exceed the response size limit.
     let names: Vec<String> = (0..1000).map(|n| format!("{}{n:04}", "\\".repeat(124))).collect();
@@ -121,7 +121,7 @@ async fn large_lookup_of_only_unknown_names_is_complete() {
 
 #[tokio::test]
 async fn changes_during_a_large_snapshot_arrive_once_after_it() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut holder, _) = fill(&server).await;
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let writing = tokio::spawn(async move {
@@ -163,7 +163,7 @@ async fn changes_during_a_large_snapshot_arrive_once_after_it() {
 
 #[tokio::test]
 async fn unsubscribe_during_a_snapshot_stops_events_but_not_the_snapshot() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut holder, model) = fill(&server).await;
     let mut client = Client::with_small_buffer(&server).await;
     let subscribe = client.submit("Subscribe", json!({ "prefix": "user-" })).await;
@@ -185,7 +185,7 @@ async fn directory(mut client: Client) -> Directory {
 
 #[tokio::test]
 async fn other_responses_interleave_with_snapshot_parts() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
     let mut ids = Vec::new();
@@ -205,7 +205,7 @@ async fn other_responses_interleave_with_snapshot_parts() {
 async fn unread_large_responses_are_not_buffered_and_do_not_close_the_client() {
     // The responses add up to twenty times the capacity of the connection's send queue. The client sends all its
     // requests before it reads any response.
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut holder, model) = fill(&server).await;
     let mut client = Client::with_small_buffer(&server).await;
     let names: Vec<String> = (0..USERS).map(username).collect();

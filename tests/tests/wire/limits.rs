@@ -95,7 +95,7 @@ async fn subscribed_usernames_per_connection_are_limited() {
 
 #[tokio::test]
 async fn lookup_of_a_user_at_the_device_limit_arrives_in_parts() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;
     let most = welcome["limits"]["devices"].as_u64().expect("a number");
@@ -131,7 +131,7 @@ async fn lookup_of_a_user_at_the_device_limit_arrives_in_parts() {
 
 #[tokio::test]
 async fn idle_connection_uses_little_memory() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut links = vec![Client::new(&server).await];
     links[0].call("Hello", json!({})).await;
     let before = server.resident_kib();

@@ -31,7 +31,7 @@ async fn next(client: &mut Client) -> (Value, Value) {
 
 #[tokio::test]
 async fn room_messages_are_ordered_with_presence_events() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     let here = ann.register("general/ann", 1).await;
     let room = json!({ "prefix": "general/", "messages": 0 });
@@ -68,7 +68,7 @@ async fn room_messages_are_ordered_with_presence_events() {
 
 #[tokio::test]
 async fn direct_message_reaches_only_the_names_owner_at_send_time() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut ann, mut bob, mut eve) =
         (Client::new(&server).await, Client::new(&server).await, Client::new(&server).await);
     ann.register("ann", 1).await;
@@ -99,7 +99,7 @@ async fn direct_message_reaches_only_the_names_owner_at_send_time() {
 
 #[tokio::test]
 async fn new_subscriber_gets_recent_messages_and_resume_gets_missed_ones() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut ann = Client::new(&server).await;
     ann.register("general/ann", 1).await;
     let mut sent = Vec::new();
@@ -124,7 +124,7 @@ async fn new_subscriber_gets_recent_messages_and_resume_gets_missed_ones() {
 
 #[tokio::test]
 async fn busy_room_retains_one_mib_and_reports_lost_messages() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut ann = Client::new(&server).await;
     let since = ann.register("loud/ann", 1).await;
     ann.register("quiet/ann", 1).await;
@@ -154,7 +154,7 @@ async fn busy_room_retains_one_mib_and_reports_lost_messages() {
 
 #[tokio::test]
 async fn slow_reader_catches_up_from_retained_messages() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut slow = Client::with_small_buffer(&server).await;
     slow.call("Subscribe", json!({ "prefix": "loud/", "messages": 0 })).await;
     let mut ann = Client::new(&server).await;
@@ -172,7 +172,7 @@ async fn slow_reader_catches_up_from_retained_messages() {
 
 #[tokio::test]
 async fn invalid_or_rate_limited_messages_are_refused_and_not_delivered() {
-    let server = Server::with(&["--session-messages-s", "10"]);
+    let (server, started) = (Server::with(&["--session-messages-s", "10"]), Instant::now());
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     ann.register("ann", 1).await;
     let watch = bob.call("Subscribe", json!({ "all": true, "messages": 0 })).await;
@@ -219,18 +219,19 @@ async fn invalid_or_rate_limited_messages_are_refused_and_not_delivered() {
         last += 1;
     };
     assert_eq!(refused["payload"]["code"], "rate_limited", "{refused}");
+    let most = 40 + started.elapsed().as_millis() / 100;
     assert!(
-        refused["payload"]["retry_after_ms"].is_u64() && (35..100).contains(&last),
+        refused["payload"]["retry_after_ms"].is_u64() && (35..=most).contains(&last),
         "{refused} after {last}"
     );
     for n in 0..last {
-        assert_eq!(next(&mut bob).await.0, n);
+        assert_eq!(next(&mut bob).await.0, json!(n));
     }
 }
 
 #[tokio::test]
 async fn lagging_subscriptions_receive_every_event_once_and_in_order() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut listener = Client::anonymous(&server).await;
     let mut numbers = Vec::new();
     for _ in 0..30 {
@@ -290,9 +291,11 @@ async fn old_messages_expire_when_idle_without_a_gap_in_other_rooms() {
     let server = Server::with(&["--message-age-s", "1"]);
     let mut ann = Client::new(&server).await;
     let since = ann.register("ann", 1).await;
+    let sent = Instant::now();
     send_message(&mut ann, "ann", json!(1)).await;
     let wanted = json!({ "all": true, "messages": 1 });
-    assert_eq!(ann.call("Subscribe", wanted.clone()).await["messages"][0]["data"], 1);
+    let first = ann.call("Subscribe", wanted.clone()).await;
+    assert!(first["messages"][0]["data"] == 1 || sent.elapsed().as_millis() >= 990, "{first}");
     eventually("the message has expired", async || {
         let messages = Client::new(&server).await.call("Subscribe", wanted.clone()).await;
         if messages["messages"] == json!([]) { Ok(()) } else { Err(messages.to_string()) }

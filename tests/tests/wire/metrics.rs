@@ -9,12 +9,16 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
+/// Waits for these values, because a client can receive a message before the server has counted it.
 async fn check(server: &Server, expected: &[(&str, f64)]) {
-    let metrics = Metrics::of(server).await;
-    for (sample, value) in expected {
-        let sample = format!("rollcall_{sample}");
-        assert_eq!(metrics.value(&sample), *value, "{sample} in\n{metrics:?}");
-    }
+    eventually("the metrics have the expected values", async || {
+        let metrics = Metrics::of(server).await;
+        let wrong = expected
+            .iter()
+            .find(|(name, value)| metrics.value(&format!("rollcall_{name}")) != *value);
+        wrong.map_or(Ok(()), |wrong| Err(format!("no {wrong:?} in\n{metrics:?}")))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -120,7 +124,8 @@ async fn metrics_report_limits_and_process_resources() {
     assert!((kib / 2.0..kib * 2.0).contains(&resident), "{resident} KiB of {kib}");
     let (open, most) = (metrics.value("process_open_fds"), metrics.value("process_max_fds"));
     assert!(5.0 < open && open < most, "{open} of {most}");
-    assert!(metrics.value("process_cpu_seconds_total") > 0.0);
+    // The kernel counts CPU time in ticks, and a new server may have used less than one.
+    Metrics::wait_for(&server, "process_cpu_seconds_total", |seconds| seconds > 0.0).await;
     // The server has neither a data directory nor TLS, so these metrics are absent.
     for sample in ["rollcall_storage_free_bytes", "rollcall_certificate_expiry_timestamp_seconds"] {
         assert!(!metrics.has(sample), "{sample} in {metrics:?}");

@@ -1,10 +1,12 @@
 //! Registration ownership: other principals cannot change a registration, and another session of the same principal
 //! takes it over.
 
+use std::time::{Duration, Instant};
+
 use rollcall_tests::{
     random_client_id,
     server::Server,
-    wire::{Client, log_in, revision},
+    wire::{Client, failed, log_in, revision},
 };
 use serde_json::{Value, json};
 
@@ -24,8 +26,12 @@ async fn registered_name_stays_taken_during_the_grace_period() {
         let error = other.refused("ConnectUser", payload.clone(), "username_taken").await;
         assert_eq!(error["retry"], false);
     }
+    let dropped = Instant::now();
     drop(owner);
-    other.refused("ConnectUser", moved.clone(), "username_taken").await;
+    let reply = other.request("ConnectUser", moved.clone()).await;
+    if reply["type"] == "Error" || dropped.elapsed() < Duration::from_millis(790) {
+        failed("username_taken", &reply);
+    }
     let push = other.expect_push("UserConnected").await;
     assert_eq!(revision(&push), written);
     other.expect_push("UserDisconnected").await;

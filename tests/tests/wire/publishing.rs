@@ -38,7 +38,7 @@ async fn publish(client: &mut Client, room: &str, data: impl Into<Value>) -> u64
 
 #[tokio::test]
 async fn a_retried_publish_is_delivered_once_and_without_presence() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut reader, _) = subscriber(&server, json!({ "prefix": "a/", "messages": 0 })).await;
     let mut backend = Client::new(&server).await;
     let welcome = backend.call("Hello", json!({})).await;
@@ -55,7 +55,7 @@ async fn a_retried_publish_is_delivered_once_and_without_presence() {
 
 #[tokio::test]
 async fn filters_select_the_same_events_live_and_on_resume() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut writer = Client::new(&server).await;
     writer.register("a/b/old", 1).await;
     let since = writer.register("a/old", 1).await;
@@ -123,7 +123,7 @@ async fn transient_messages_are_live_only_and_limited_separately() {
 
 #[tokio::test]
 async fn pipelined_full_pages_do_not_overflow_the_send_queue() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     let mut newest = 0;
     for _ in 0..20 {

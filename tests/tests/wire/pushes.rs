@@ -22,7 +22,7 @@ fn connect(port: u16, meta: Option<Value>) -> Value {
 
 #[tokio::test]
 async fn presence_event_has_the_documented_fields_and_no_id() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
     let payload = json!({
@@ -56,7 +56,7 @@ async fn presence_event_has_the_documented_fields_and_no_id() {
 
 #[tokio::test]
 async fn write_response_has_username_device_and_revision() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     let connected = client.call("ConnectUser", connect(1, None)).await;
     let written = revision(&connected);
@@ -70,7 +70,7 @@ async fn write_response_has_username_device_and_revision() {
 
 #[tokio::test]
 async fn identical_registration_causes_no_event() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
     let meta = json!({ "a": 1, "b": {"c": [true, null]} });
@@ -88,7 +88,7 @@ async fn identical_registration_causes_no_event() {
 
 #[tokio::test]
 async fn equivalent_ipv6_spellings_cause_no_update() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
     let spelt = |ip: &str| json!({ "username": "ann", "ip": ip, "port": 1 });
@@ -104,7 +104,7 @@ async fn equivalent_ipv6_spellings_cause_no_update() {
 
 #[tokio::test]
 async fn changing_any_registration_field_causes_an_update() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, _) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
     let steps = [
@@ -134,7 +134,7 @@ async fn changing_any_registration_field_causes_an_update() {
 
 #[tokio::test]
 async fn online_field_shows_whether_another_device_remains() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, _) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
     for device in ["a", "b", "c"] {
@@ -152,7 +152,7 @@ async fn online_field_shows_whether_another_device_remains() {
 
 #[tokio::test]
 async fn refused_writes_cause_no_event() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
     let mut other = Client::new(&server).await;
@@ -167,7 +167,7 @@ async fn refused_writes_cause_no_event() {
 
 #[tokio::test]
 async fn subscriber_receives_its_own_changes() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut client, _) = watch_all(&server).await;
     let written = client.register("ann", 1).await;
     assert_eq!(revision(&client.expect_push("UserConnected").await), written);
@@ -175,7 +175,7 @@ async fn subscriber_receives_its_own_changes() {
 
 #[tokio::test]
 async fn events_arrive_in_revision_order_and_match_the_responses() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut watcher, _) = watch_all(&server).await;
     let mut writers = Vec::new();
     for writer in 0..4 {

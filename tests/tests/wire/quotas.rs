@@ -1,16 +1,23 @@
 //! Tests of the quotas per IP address, connection and token subject. Loopback clients are exempt, so these tests
 //! supply remote addresses through a trusted proxy header.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::{
+    net::{IpAddr, SocketAddr, UdpSocket},
+    time::Instant,
+};
 
 use rollcall_tests::{
-    http::{self, Metrics, Response, exchange},
+    http::{self, Metrics},
     raw::{CONTINUATION, FINAL, PING, RawLink, TEXT, encode_frame, fragmented, upgrade_request},
-    server::Server,
+    server::{LONG_TIMEOUT_FLAGS, Server},
     tokens::{Issuer, keys, table},
-    wire::eventually,
+    wire::{eventually, within},
 };
 use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 
 const TRUST: [&str; 2] = ["--trust-proxy", "127.0.0.0/8"];
 
@@ -60,16 +67,18 @@ async fn connections_are_limited_per_address() {
 #[tokio::test]
 async fn direct_client_in_a_trusted_proxy_network_is_limited() {
     let flags = ["--open-to-all", "--trust-proxy=0.0.0.0/0", "--address-connections=1"];
-    let server = Server::on_all_interfaces(&[&flags[..], &["--first-message-ms=500"]].concat());
+    let server = Server::on_all_interfaces(&[&flags, LONG_TIMEOUT_FLAGS].concat());
     // Use a non-loopback address, because loopback is exempt from limits.
     let address = SocketAddr::new(own_address(), server.address().port());
-    let request_with_headers = async |headers: &str| {
-        let answer = exchange(address, upgrade_request(headers).as_bytes()).await;
-        Response::parse(&answer).status
-    };
-    let loopback = forwarded_for("127.0.0.1");
-    let both = tokio::join!(request_with_headers(""), request_with_headers(&loopback));
-    assert!(matches!(both, (101, 429) | (429, 101)), "{both:?}");
+    let mut open = Vec::new();
+    for (headers, status) in [("", "101"), ("", "429"), (&forwarded_for("127.0.0.1"), "429")] {
+        let mut stream = TcpStream::connect(address).await.expect("the server accepts");
+        stream.write_all(upgrade_request(headers).as_bytes()).await.expect("the server reads");
+        let mut start = [0; 12];
+        within("a response", stream.read_exact(&mut start)).await.expect("the server responds");
+        assert_eq!(String::from_utf8_lossy(&start[9..]), status, "{headers}");
+        open.push(stream);
+    }
 }
 
 /// This machine's non-loopback address. Connecting a UDP socket finds it without sending a packet.
@@ -81,7 +90,8 @@ fn own_address() -> IpAddr {
 
 #[tokio::test]
 async fn rate_limited_request_succeeds_after_retry_after_ms() {
-    let server = Server::with(&[&TRUST[..], &["--link-requests-s", "10"]].concat());
+    let server = Server::with(&[&TRUST[..], &["--link-requests-s", "2"]].concat());
+    let started = Instant::now();
     let mut greedy = link(&server, "203.0.113.7").await;
     let (mut served, mut refused) = (0, None);
     for id in 1..200 {
@@ -92,7 +102,8 @@ async fn rate_limited_request_succeeds_after_retry_after_ms() {
         }
         served += 1;
     }
-    assert!((50..150).contains(&served), "{served}");
+    // The burst is ten requests, and the limit refills while the test runs.
+    assert!((10..=12 + 2 * started.elapsed().as_secs()).contains(&served), "{served}");
     let refused = refused.expect("a request is refused");
     assert_eq!((&refused["code"], &refused["retry"]), (&json!("rate_limited"), &json!(true)));
     let wait = refused["retry_after_ms"].as_u64().expect("a time");
@@ -107,8 +118,8 @@ async fn pings_count_as_requests() {
     let server = Server::with(&[&TRUST[..], &["--link-requests-s", "1"]].concat());
     let mut link = link(&server, "203.0.113.7").await;
     // The rate limit's burst allowance is five requests.
-    link.send(&encode_frame(FINAL | PING, b"").repeat(7)).await;
-    link.send_text(r#"{"type":"GetSequenceNumber","id":1}"#).await;
+    let request = encode_frame(FINAL | TEXT, br#"{"type":"GetSequenceNumber","id":1}"#);
+    link.send(&[encode_frame(FINAL | PING, b"").repeat(7), request].concat()).await;
     let answer = loop {
         let frame = link.frame().await.expect("an answer");
         if frame.opcode == TEXT {
@@ -153,7 +164,9 @@ async fn http_rate_limit_returns_429_with_retry_after() {
         ("203.0.113.6", "/healthz", 200),
     ] {
         let mut answer = get(path, address).await;
-        for _ in 0..10 {
+        let started = Instant::now();
+        for admitted in 1.. {
+            assert!(admitted <= 10 + started.elapsed().as_secs(), "{path} is not limited");
             assert_eq!(answer.status, status, "{path}");
             answer = get(path, address).await;
             if answer.status == 429 {
@@ -173,7 +186,7 @@ async fn one_address_cannot_fill_the_directory() {
     let server = Server::with(&[&TRUST[..], &["--max-registrations", "100"]].concat());
     let connect = |name: u64| json!({ "username": format!("user-{name}"), "ip": "::1", "port": 1 });
     let mut greedy = link(&server, "203.0.113.7").await;
-    let mut taken = 0;
+    let (mut taken, started) = (0, Instant::now());
     let refused = loop {
         let answer = send_request(&mut greedy, taken + 1, "ConnectUser", connect(taken)).await;
         if answer["type"] == "Error" {
@@ -181,7 +194,10 @@ async fn one_address_cannot_fill_the_directory() {
         }
         taken += 1;
     };
-    assert!(refused == "rate_limited" && (80..95).contains(&taken), "{refused} after {taken}");
+    assert!(
+        refused == "rate_limited" && (80..95 + started.elapsed().as_secs()).contains(&taken),
+        "{refused} after {taken}"
+    );
     // Existing registrations can still be updated.
     let moved = json!({ "username": "user-0", "ip": "::1", "port": 2 });
     assert_eq!(send_request(&mut greedy, 1000, "ConnectUser", moved).await["type"], "Connected");

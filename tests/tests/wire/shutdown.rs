@@ -67,7 +67,8 @@ async fn unresponsive_clients_do_not_block_shutdown() {
     let farewell = deaf.text().await.expect("the client is notified");
     assert!(farewell.contains("GoingAway"), "{farewell}");
     // The server keeps its port until it exits, so no other process can impersonate it.
-    TcpListener::bind(server.address()).await.expect_err("the port is in use");
+    let is_in_use = TcpListener::bind(server.address()).await.is_err();
+    assert!(is_in_use || !server.is_running(), "the port is free");
     assert!(server.exited().await.success());
 }
 

@@ -156,15 +156,18 @@ async fn connection_closes_when_its_token_expires_unless_renewed() {
     let issuer = Issuer::new("k1");
     let server = server(&issuer);
     let token = |seconds: u64| issuer.sign(&with(json!({ "exp": now() + seconds })));
-    let (mut one, mut other) = (Client::new(&server).await, Client::new(&server).await);
-    for client in [&mut one, &mut other] {
-        client.call("Hello", json!({ "token": token(2) })).await;
-    }
+    let (lasting, mut one, mut other) =
+        (token(600), Client::new(&server).await, Client::new(&server).await);
+    one.call("Hello", json!({ "token": lasting })).await;
     one.register("ann", 1).await;
+    let brief = token(5);
+    for client in [&mut other, &mut one] {
+        client.call("Hello", json!({ "token": brief })).await;
+    }
     // An invalid renewal does not close a connection that has a valid token.
     one.refused("Hello", json!({ "token": "x" }), "unauthenticated").await;
-    let welcome = one.call("Hello", json!({ "token": token(60) })).await;
-    assert!(welcome["token_expires_in_ms"].as_u64() > Some(50_000), "{welcome}");
+    let welcome = one.call("Hello", json!({ "token": lasting })).await;
+    assert!(welcome["token_expires_in_ms"].as_u64() > Some(590_000), "{welcome}");
     other.expect_close(4100).await;
     assert!(one.is_online("ann").await);
 }

@@ -2,9 +2,9 @@
 
 use rollcall_tests::{
     http::Metrics,
-    raw::{CLOSE, PING, RawLink, TEXT},
-    server::Server,
-    wire::{Client, revision},
+    raw::{CLOSE, FINAL, RawLink, TEXT, encode_frame},
+    server::{Server, StorageMode},
+    wire::{Client, eventually, revision},
 };
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ async fn slow_client(server: &Server) -> Client {
 
 #[tokio::test]
 async fn slow_reader_is_closed_without_affecting_other_clients() {
-    let server = Server::start();
+    let server = Server::with_storage(StorageMode::Memory, &["--session-grace-ms=600000"]);
     let mut slow = slow_client(&server).await;
     let mut writer = Client::new(&server).await;
     let mut reader = Client::new(&server).await;
@@ -91,7 +91,10 @@ async fn connection_that_never_reads_again_is_dropped() {
 /// Waiting for the client to read a close frame would hold memory that other clients need.
 #[tokio::test]
 async fn slow_reader_is_dropped_immediately_under_memory_pressure() {
-    let server = Server::with(&["--buffer-bytes=1048576", "--link-queue-bytes=16777216"]);
+    let server = Server::with_storage(
+        StorageMode::Memory,
+        &["--buffer-bytes=1048576", "--link-queue-bytes=16777216"],
+    );
     let mut slow = slow_client(&server).await;
     let mut writer = Client::new(&server).await;
     let limited = "rollcall_limited_total{limit=\"buffer_bytes\"}";
@@ -105,36 +108,39 @@ async fn slow_reader_is_dropped_immediately_under_memory_pressure() {
 
 #[tokio::test]
 async fn requests_with_unread_responses_use_bounded_memory() {
-    let server = Server::start();
+    // With one thread, the connection has had its turn between two scrapes of the metrics.
+    let server = Server::with_storage(StorageMode::Memory, &["--threads=1"]);
     let mut other = Client::new(&server).await;
     other.register("ann", 1).await;
     let mut link = RawLink::upgrade(&server).await;
     let before = server.resident_kib();
     // Send far more requests than any queue holds without reading the responses, until the server stops reading or
     // closes the connection.
-    let asking = async {
-        for id in 1..=200_000_u64 {
-            link.send_text(&json!({ "type": "GetStatus", "id": id }).to_string()).await;
-        }
+    let requests = encode_frame(FINAL | TEXT, br#"{"type":"GetStatus","id":1}"#).repeat(200_000);
+    let ask = async {
+        link.send(&requests).await;
+        std::future::pending().await
     };
-    let _ = tokio::time::timeout(std::time::Duration::from_secs(2), asking).await;
+    let mut last = 0.0;
+    let stopped = eventually("the server stops responding", async || {
+        let sample = r#"rollcall_requests_total{type="GetStatus",outcome="ok"}"#;
+        let before = std::mem::replace(&mut last, Metrics::of(&server).await.value(sample));
+        if last > 0.0 && last == before { Ok(last) } else { Err(last.to_string()) }
+    });
+    let answered = tokio::select! { answered = stopped => answered, never = ask => never };
     let grown = server.resident_kib().saturating_sub(before);
     assert!(grown < 12 * 1024, "the server keeps {grown} KiB for a client that does not read");
     assert!(other.is_online("ann").await);
-    // Start reading. Every response must be complete, and any close code must be 4000.
-    let mut answers = 0;
-    let reading = async {
-        while let Some(frame) = link.frame().await {
-            match frame.opcode {
-                TEXT => answers += 1,
-                PING => {}
-                CLOSE => return frame.payload.first_chunk::<2>().copied().map(u16::from_be_bytes),
-                opcode => panic!("a frame with opcode {opcode}"),
-            }
+    // Start reading. The server must continue with complete responses, or close the connection with 4000.
+    let mut answers = 0.0;
+    while answers <= answered
+        && let Some(frame) = link.frame().await
+    {
+        match frame.opcode {
+            TEXT => answers += 1.0,
+            CLOSE => assert_eq!(frame.payload[..2], 4000_u16.to_be_bytes()),
+            opcode => panic!("a frame with opcode {opcode}"),
         }
-        None
-    };
-    let code = tokio::time::timeout(std::time::Duration::from_secs(2), reading).await;
-    assert!(matches!(code, Err(_) | Ok(None | Some(4000))), "closed with {code:?}");
-    assert!(answers > 0);
+    }
+    assert!(answers > 0.0);
 }

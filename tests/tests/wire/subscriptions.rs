@@ -23,7 +23,7 @@ fn pushed(pushes: &[Value]) -> Vec<&str> {
 
 #[tokio::test]
 async fn each_filter_selects_the_same_users_in_snapshot_and_events() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut actor = Client::new(&server).await;
     for (port, name) in (1..).zip(["team-a", "team-b", "tea", "ann", "Team-c"]) {
         actor.register(name, port).await;
@@ -74,7 +74,7 @@ fn matches(filter: &Value, name: &str) -> bool {
 
 #[tokio::test]
 async fn the_snapshot_lists_every_device_as_a_lookup_does() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut actor = Client::new(&server).await;
     actor.register("ann", 1).await;
     let phone = json!({
@@ -90,7 +90,7 @@ async fn the_snapshot_lists_every_device_as_a_lookup_does() {
 
 #[tokio::test]
 async fn a_prefix_compares_bytewise() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut actor = Client::new(&server).await;
     for (port, name) in (1..).zip(["\u{e9}t\u{e9}", "e\u{301}t", "\u{e8}re", "\u{10FFFF}"]) {
         actor.register(name, port).await;
@@ -110,7 +110,7 @@ async fn a_prefix_compares_bytewise() {
 
 #[tokio::test]
 async fn subscriptions_are_numbered_per_connection() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut first = Client::new(&server).await;
     let mut second = Client::with_id(&server, first.id()).await;
     for number in 1..=3 {
@@ -127,7 +127,7 @@ async fn subscriptions_are_numbered_per_connection() {
 
 #[tokio::test]
 async fn overlapping_subscriptions_each_receive_the_event() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut watcher = Client::new(&server).await;
     let filters = [
         json!({ "usernames": ["ann"] }),
@@ -152,7 +152,7 @@ async fn overlapping_subscriptions_each_receive_the_event() {
 
 #[tokio::test]
 async fn nothing_is_pushed_after_unsubscribed() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut actor = Client::new(&server).await;
     let mut watcher = Client::new(&server).await;
     watcher.call("Subscribe", json!({ "prefix": "a" })).await;
@@ -170,7 +170,7 @@ async fn nothing_is_pushed_after_unsubscribed() {
 
 #[tokio::test]
 async fn no_event_follows_unsubscribed_during_concurrent_writes() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut actor = Client::new(&server).await;
     let mut watcher = Client::new(&server).await;
     let all = watcher.call("Subscribe", json!({ "all": true })).await["subscription"].take();
@@ -199,7 +199,7 @@ async fn no_event_follows_unsubscribed_during_concurrent_writes() {
 
 #[tokio::test]
 async fn subscription_belongs_to_its_connection() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut watcher = Client::new(&server).await;
     let mut second = Client::with_id(&server, watcher.id()).await;
     let all = watcher.call("Subscribe", json!({ "all": true })).await["subscription"].take();
@@ -237,7 +237,7 @@ async fn subscribers_on_every_thread_receive_the_first_changes() {
 
 #[tokio::test]
 async fn snapshot_plus_events_equal_the_directory_under_concurrent_writes() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut writers = Vec::new();
     for writer in 0..4 {
         let mut client = Client::new(&server).await;

@@ -1,13 +1,12 @@
 //! TLS for clients on the server's single port.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rollcall_client::{Client, Roots};
 use rollcall_tests::{
     http::{Response, exchange, get, request},
     server::{Server, new_directory},
-    wire::eventually,
 };
 use tempfile::TempDir;
 
@@ -46,9 +45,17 @@ impl Certificate {
     }
 
     async fn connect(&self, server: &Server) -> Result<Client, rollcall_client::Error> {
+        self.connect_within(server, rollcall_tests::TEST_TIMEOUT).await
+    }
+
+    async fn connect_within(
+        &self,
+        server: &Server,
+        timeout: Duration,
+    ) -> Result<Client, rollcall_client::Error> {
         let url = server.url().replace("ws://", "wss://");
         let roots = Roots::of_file(&self.file("cert.pem"));
-        let timeout = std::time::Duration::from_secs(2);
+
         Client::builder().servers([url]).roots(roots).timeout(timeout).connect().await
     }
 }
@@ -61,8 +68,11 @@ async fn rust_client_connects_only_to_a_trusted_certificate() {
     client.get_sequence_number().await.expect("a number");
     let members = client.welcome().expect("the client received Welcome").members;
     assert!(members[0].url.starts_with("wss://"), "{members:?}");
-    let stranger =
-        Certificate::new().connect(&server).await.expect_err("the certificate is untrusted");
+    // The client keeps trying until its timeout.
+    let stranger = Certificate::new()
+        .connect_within(&server, Duration::from_secs(3))
+        .await
+        .expect_err("the certificate is untrusted");
     assert!(stranger.message.contains("is not trusted"), "{stranger}");
 }
 
@@ -72,11 +82,7 @@ async fn renewed_certificate_takes_effect_and_keeps_connections() {
     let server = certificate.server();
     let before = certificate.connect(&server).await.expect("the certificate is trusted");
     certificate.renew();
-    eventually("the new one is shown", async || match certificate.connect(&server).await {
-        Ok(_) => Ok(()),
-        Err(error) => Err(error.to_string()),
-    })
-    .await;
+    certificate.connect(&server).await.expect("the new one is shown");
     before.get_sequence_number().await.expect("the call succeeds");
 }
 

@@ -2,6 +2,7 @@
 
 use rollcall_tests::{
     random_client_id,
+    raw::{FINAL, RawLink, TEXT, encode_frame},
     server::Server,
     wire::{Client, failed},
 };
@@ -99,10 +100,14 @@ async fn status_and_ping_need_no_token() {
 #[tokio::test]
 async fn unauthenticated_connection_is_closed_at_the_deadline() {
     let server = Server::with_tokens(TOKENS, &["--first-message-ms", "300"]);
-    let mut client = Client::new(&server).await;
-    client.call("Ping", json!({})).await;
-    client.refused("GetSequenceNumber", json!({}), "unauthenticated").await;
-    client.expect_close(4100).await;
+    let requests = [r#"{"type":"Ping","id":1}"#, r#"{"type":"GetSequenceNumber","id":2}"#];
+    let frames = requests.map(|it| encode_frame(FINAL | TEXT, it.as_bytes())).concat();
+    let mut link = RawLink::upgrade_with(&server, &frames).await;
+    for expected in ["Pong", "unauthenticated"] {
+        let reply = link.text().await.expect("a reply");
+        assert!(reply.contains(expected), "{reply}");
+    }
+    assert_eq!(link.close_code().await, Some(4100));
 }
 
 #[tokio::test]

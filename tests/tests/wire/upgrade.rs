@@ -10,6 +10,14 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
+fn ping() -> Vec<u8> {
+    encode_frame(FINAL | TEXT, br#"{"type":"Ping","id":1}"#)
+}
+
+async fn expect_pong(link: &mut RawLink) {
+    assert!(link.text().await.is_some_and(|text| text.contains("Pong")));
+}
+
 #[tokio::test]
 async fn the_subprotocol_is_chosen_if_it_is_offered() {
     let server = Server::start();
@@ -181,10 +189,9 @@ async fn invalid_upgrade_request_gets_a_4xx() {
 #[tokio::test]
 async fn connection_without_a_first_message_is_closed_with_4003() {
     let server = Server::with(&["--first-message-ms", "300"]);
-    let mut link = RawLink::upgrade(&server).await;
     let began = Instant::now();
     // A ping frame does not count as the first message.
-    link.send_frame(FINAL | PING, b"").await;
+    let mut link = RawLink::upgrade_with(&server, &encode_frame(FINAL | PING, b"")).await;
     assert_eq!(link.close_code().await, Some(4003));
     assert!(began.elapsed() >= Duration::from_millis(290), "after {:?}", began.elapsed());
 }
@@ -192,13 +199,14 @@ async fn connection_without_a_first_message_is_closed_with_4003() {
 #[tokio::test]
 async fn first_message_cancels_the_deadline() {
     let server = Server::with(&["--first-message-ms", "300"]);
-    let mut link = Client::new(&server).await;
-    link.call("Ping", json!({})).await;
+    let mut link = RawLink::upgrade_with(&server, &ping()).await;
+    expect_pong(&mut link).await;
     // Wait until a newer, silent connection times out. By then, the older connection's deadline for its first
     // message has passed too.
-    let mut silent = RawLink::upgrade(&server).await;
+    let mut silent = RawLink::upgrade_with(&server, &[]).await;
     assert_eq!(silent.close_code().await, Some(4003));
-    link.call("Ping", json!({})).await;
+    link.send(&ping()).await;
+    expect_pong(&mut link).await;
 }
 
 #[tokio::test]
@@ -211,8 +219,7 @@ async fn incomplete_handshake_times_out() {
         let rest = link.rest().await;
         assert!(!rest.starts_with(b"HTTP/1.1 101"), "{partial:?} was upgraded");
     }
-    let mut client = Client::new(&server).await;
-    client.call("Ping", json!({})).await;
+    expect_pong(&mut RawLink::upgrade_with(&server, &ping()).await).await;
 }
 
 #[tokio::test]
@@ -227,12 +234,7 @@ async fn extensions_are_declined() {
 #[tokio::test]
 async fn message_sent_together_with_the_handshake_is_processed() {
     let server = Server::start();
-    let mut link = RawLink::connect(&server).await;
-    let mut bytes = upgrade_request("").into_bytes();
-    bytes.extend(encode_frame(FINAL | TEXT, br#"{"type":"Ping","id":1}"#));
-    link.send(&bytes).await;
-    assert!(link.head().await.starts_with("HTTP/1.1 101"));
-    assert!(link.text().await.is_some_and(|text| text.contains("Pong")));
+    expect_pong(&mut RawLink::upgrade_with(&server, &ping()).await).await;
 }
 
 #[tokio::test]
@@ -248,10 +250,10 @@ async fn connections_over_the_limit_are_refused_while_operators_are_served() {
     assert_eq!(http::get_as_operator(&server, "/metrics").await.status, 200);
     first.leave(1000).await;
     // The connection limit frees a slot only once the server has noticed the closed connection.
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while http::upgrade(&server, "").await.status != 101 {
-        assert!(Instant::now() < deadline, "a closed connection's slot is not freed");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the slot is free", async || match http::upgrade(&server, "").await.status {
+        101 => Ok(()),
+        status => Err(status.to_string()),
+    })
+    .await;
     second.call("Ping", json!({})).await;
 }

@@ -3,7 +3,7 @@
 use rollcall_tests::{
     http::get,
     server::{CONFIG, Server},
-    wire::Client,
+    wire::{Client, failed},
 };
 use serde_json::json;
 
@@ -146,10 +146,17 @@ async fn a_denial_is_logged_only_if_no_new_token_resolves_it() {
     for (name, granted) in [("ann", Some("team")), ("bob", Some("other")), ("eve", None)] {
         let mut client = log_in(&server, &member(name, &[])).await;
         let join = json!({ "username": format!("team/{name}") });
-        client.refused("ConnectUser", join, "forbidden").await;
-        client.refused("Subscribe", json!({ "room": "team" }), "forbidden").await;
-        if let Some(room) = granted {
-            client.call("Hello", json!({ "token": member(name, &[room]) })).await;
+        let renewal = granted.map(|room| member(name, &[room]));
+        // Pipeline the requests, so that the new token arrives before a denial is due to be logged.
+        let denied = [
+            client.submit("ConnectUser", join).await,
+            client.submit("Subscribe", json!({ "room": "team" })).await,
+        ];
+        if let Some(token) = renewal {
+            client.call("Hello", json!({ "token": token })).await;
+        }
+        for id in denied {
+            failed("forbidden", &client.reply(id).await);
         }
     }
     server.wait_for_log("permission denied for bob at 127.0.0.1: ConnectUser").await;

@@ -64,7 +64,7 @@ async fn a_silent_socket_stays_until_it_misses_heartbeats() {
     let server = Server::with_auth(
         &app(1, ""),
         &[],
-        &["--heartbeat-ms", "600", "--first-message-ms", "500"],
+        &["--heartbeat-ms", "600", "--first-message-ms", "1500"],
     );
     let mut socket = Socket::open(&server).await;
     assert_eq!(socket.link.frame().await.unwrap().opcode, rollcall_tests::raw::PING);

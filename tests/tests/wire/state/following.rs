@@ -16,7 +16,7 @@ async fn resume(server: &Server, room: &str, since: u64) -> (Client, Value) {
 
 #[tokio::test]
 async fn a_snapshot_is_followed_by_changes_in_one_order_with_other_events() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let (mut writer, mut reader) = (Client::new(&server).await, Client::new(&server).await);
     let first = change(&mut writer, [set("a", "k", 1)]).await;
     let mut released = Client::new(&server).await;
@@ -97,7 +97,7 @@ async fn state_has_a_history_of_its_own_and_a_snapshot_beyond_it() {
 
 #[tokio::test]
 async fn only_the_last_part_of_a_state_snapshot_has_an_event_id() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut writer = Client::new(&server).await;
     for key in ["1", "2", "3"] {
         change(&mut writer, [json!({ "room": "a", "key": key, "append": "x".repeat(100_000) })])

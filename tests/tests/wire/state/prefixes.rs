@@ -22,7 +22,7 @@ const QUERY: &str = "room=a&room=b&state=prefixes&state_prefixes=m%2F&state_pref
 
 #[tokio::test]
 async fn a_snapshot_has_the_followed_keys_once_and_in_order() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut writer = Client::new(&server).await;
     let keys = ["a", "m", "m/1", "m/10", "m/2", "m0", "titl", "title", "titles", "z"];
     change(&mut writer, keys.map(|key| set("a", key, 1))).await;
@@ -134,7 +134,7 @@ async fn a_reader_of_quiet_keys_can_resume() {
 
 #[tokio::test]
 async fn an_expiry_ends_with_the_last_followed_key() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut writer = Client::new(&server).await;
     let brief = |key| json!({ "room": "a", "key": key, "set": 1, "ttl_s": 1 });
     let since = change(&mut writer, ["m/1", "m/2", "x"].map(brief)).await;
@@ -147,7 +147,7 @@ async fn an_expiry_ends_with_the_last_followed_key() {
 
 #[tokio::test]
 async fn invalid_prefixes_are_named() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     let long = "x".repeat(257);
     for prefixes in
