@@ -5,7 +5,6 @@ use std::{
     fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use rollcall_tests::{
@@ -19,7 +18,6 @@ use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
-    time::timeout,
 };
 
 /// Runs a command that must succeed, and returns its standard output.
@@ -392,18 +390,23 @@ async fn backup_skips_a_hung_server_and_removes_a_partial_file() {
     let backup = Running::start_in(folder.path(), &command, &[]);
     let files = || fs::read_dir(folder.path()).expect("the directory exists").count();
     let mut links = Vec::new();
-    while files() < 2 {
-        let (mut link, _) = listener.accept().await.expect("accept succeeds");
-        let begun = "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nrollcall";
-        // Ignore write errors: the first connection is only a reachability probe and may be closed already.
-        let _ = link.write_all(begun.as_bytes()).await;
-        links.push(link);
-        let _ = timeout(Duration::from_secs(1), async {
-            while files() < 2 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
+    let stall = async {
+        loop {
+            let (mut link, _) = listener.accept().await.expect("accept succeeds");
+            // A response that precedes its request is an error. A reachability probe sends no request.
+            if link.read(&mut [0; 4096]).await.is_ok_and(|count| count > 0) {
+                let begun = "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nrollcall";
+                let _ = link.write_all(begun.as_bytes()).await;
             }
-        })
-        .await;
+            links.push(link);
+        }
+    };
+    let has_begun = eventually("the partial file exists", async || {
+        (files() == 2).then_some(()).ok_or_else(|| files().to_string())
+    });
+    tokio::select! {
+    () = stall => {}
+    () = has_begun => {}
     }
     backup.interrupt();
     assert_eq!(backup.finished().await.code, Some(1));

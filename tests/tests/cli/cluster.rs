@@ -71,7 +71,7 @@ async fn dev_of(flags: &[&str], size: u64) -> (Running, Vec<(u32, u16)>) {
 #[tokio::test]
 async fn dev_runs_a_cluster_of_three_by_default() {
     let (dev, servers) = dev_of(&[], 3).await;
-    let mut leaders = Vec::new();
+    let mut clients = Vec::new();
     for (id, (_, port)) in (1..).zip(&servers) {
         let mut client = Client::at(([127, 0, 0, 1], *port).into(), id).await;
         let number = client.call("GetSequenceNumber", json!({})).await;
@@ -79,9 +79,18 @@ async fn dev_runs_a_cluster_of_three_by_default() {
         let status = client.call("GetStatus", json!({})).await;
         assert_eq!(status["node"], id);
         assert_eq!(status["members"].as_array().map(Vec::len), Some(3), "{status}");
-        leaders.push(status["leader"].clone());
+        clients.push(client);
     }
-    assert!(leaders[0].is_u64() && leaders.iter().all(|it| *it == leaders[0]), "{leaders:?}");
+    eventually("the servers agree on a leader", async || {
+        let mut leaders = Vec::new();
+        for client in &mut clients {
+            leaders.push(client.call("GetStatus", json!({})).await["leader"].take());
+        }
+        let is_agreed = leaders[0].is_u64() && leaders.iter().all(|it| *it == leaders[0]);
+        if is_agreed { Ok(()) } else { Err(format!("{leaders:?}")) }
+    })
+    .await;
+    drop(clients);
     dev.interrupt();
     let finished = dev.finished().await;
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);

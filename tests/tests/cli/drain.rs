@@ -29,8 +29,7 @@ async fn drain_reports_progress_and_continues_after_ctrl_c() {
     assert_eq!(http::get(&server, "/readyz").await.status, 503);
 
     let mut second = Running::start(&["drain", "--server", &url]);
-    let text = second.errors_so_far().await;
-    assert!(text.contains("is already draining"), "{text}");
+    second.error_line_with("is already draining").await;
     server.terminate();
     client.expect_close(1001).await;
     let second = second.finished().await;

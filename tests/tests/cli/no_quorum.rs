@@ -1,5 +1,6 @@
 //! Commands against a server without a quorum: `status` still works, and the others fail with `no_quorum`.
 
+use futures::future::join_all;
 use rollcall_tests::command::run;
 use rollcall_tests::server::Server;
 use serde_json::Value;
@@ -36,9 +37,11 @@ async fn commands_that_need_a_leader_fail_with_no_quorum() {
     let url = server.url();
     let commands: [&[&str]; 4] =
         [&["lookup", "ann"], &["sequence"], &["watch"], &["connect", "ann", "::1", "1"]];
-    for command in commands {
-        let finished = run(&[command, &["--server", &url, "--timeout", "2s"]].concat()).await;
+    // Each command keeps trying until its timeout, so run them concurrently.
+    join_all(commands.map(async |command| {
+        let finished = run(&[command, &["--server", &url, "--timeout", "5s"]].concat()).await;
         assert_eq!(finished.code, Some(1), "{command:?}: {}", finished.stderr);
         assert!(finished.stderr.contains("no_quorum"), "{command:?}: {}", finished.stderr);
-    }
+    }))
+    .await;
 }

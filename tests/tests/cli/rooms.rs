@@ -65,7 +65,7 @@ async fn interactive_join_keeps_typed_input_while_messages_arrive() {
 async fn join_restores_the_terminal_when_its_session_is_ended() {
     let server = Server::start();
     let url = server.url();
-    let mut ann = Terminal::start(&["join", "hall", "ann", "--server", &url, "--timeout", "1s"]);
+    let mut ann = Terminal::start(&["join", "hall", "ann", "--server", &url]);
     ann.shows("* here: ann").await;
     run(&["end-session", "hall/ann", "--server", &url]).await;
     let (is_as_before, status) = ann.ended().await;

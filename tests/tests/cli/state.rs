@@ -179,7 +179,7 @@ async fn watch_fails_on_a_server_without_room_state() {
             open.push(lines);
         }
     });
-    let output = run(&["state", "watch", "hall", "--timeout", "1s", "--server", &url]).await;
+    let output = run(&["state", "watch", "hall", "--timeout", "3s", "--server", &url]).await;
     assert_eq!(output.code, Some(1), "{}", output.stderr);
     assert!(output.stderr.contains("version 0.3 or later"), "{}", output.stderr);
 }

@@ -107,9 +107,8 @@ async fn dev_with_tls_prints_its_ca_certificate_path() {
     let url = dev.line().await.rsplit(' ').next().expect("a URL").to_owned();
     assert!(url.starts_with("wss://"), "{url}");
     assert_eq!(dev.line().await, "ready");
-    let hints = dev.errors_so_far().await;
-    let ca = hints.lines().find_map(|line| line.split_once("ROLLCALL_CA=")).map(|(_, file)| file);
-    let ca = ca.unwrap_or_else(|| panic!("no certificate is named in {hints}"));
+    let hint = dev.error_line_with("ROLLCALL_CA=").await;
+    let (_, ca) = hint.split_once("ROLLCALL_CA=").expect("the line has the variable");
     stdout_of(&run(&["status", "--server", &url, "--ca", ca]).await);
     let unknown = run(&["status", "--server", &url]).await;
     assert_eq!(unknown.code, Some(3), "{unknown:?}");

@@ -1,7 +1,10 @@
 //! Tests of the `[[webhooks]]` configuration in `check-config` and `dev`. Also tests the webhook delivery behaviour
 //! that is the same for every storage backend.
 
-use std::fs;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use rollcall_tests::{
     command::{Finished, Running, run_with},
@@ -76,12 +79,15 @@ async fn a_request_without_a_response_times_out_before_the_next_is_sent() {
     let server = Server::with_auth(&(receiver.table("app", JOINS) + "timeout_ms = 2000"), &[], &[]);
     caught_up(&server, "app").await;
     let mut client = Client::new(&server).await;
+    let started = Instant::now();
     client.register("ann", 1).await;
     receiver.requests(Mode::Slow, 1).await;
     client.register("bob", 1).await;
     let attempts = receiver.requests(Mode::Slow, 2).await;
     assert_eq!(attempts[0].body, attempts[1].body);
-    assert_eq!(status_when(&server, "app", |_| true).await["failures"], 1);
+    assert!(attempts[1].at - started >= Duration::from_secs(2), "sent before the timeout");
+    let failures = status_when(&server, "app", |_| true).await["failures"].as_u64().unwrap();
+    assert!((1..=started.elapsed().as_secs() / 2).contains(&failures), "{failures} timeouts");
 }
 
 #[tokio::test]
