@@ -183,9 +183,10 @@ async fn a_final_close_code_ends_the_client() {
 
 #[tokio::test]
 async fn connecting_to_a_closed_port_fails_as_unreachable() {
-    let server = Server::new().await;
-    let url = server.url();
-    drop(server);
+    // A socket that is bound but does not listen refuses connections, and keeps other tests off its port.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("ws://{}/ws", closed.local_addr().unwrap());
     let builder = || Client::builder().servers([url.clone()]).timeout(Duration::from_millis(300));
     let error = with_timeout(builder().connect()).await.unwrap_err();
     assert_eq!(error.code.as_str(), "unreachable");

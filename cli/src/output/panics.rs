@@ -43,29 +43,33 @@ const TARGET: &str = "rollcall::panics";
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead as _, BufReader};
-    use std::net::{SocketAddr, TcpListener, TcpStream};
+
     use std::process::{Command, Stdio};
 
-    /// The environment variable that makes this test act as the server in a child process. Its value is the listen
-    /// address.
-    const LISTEN: &str = "TEST_LISTEN";
+    /// The environment variable that makes this test act as the server in a child process.
+    const IS_SERVER: &str = "TEST_IS_SERVER";
 
     /// Tests that the panic hook ends the server when a task panics. Without the hook, the runtime would catch the
     /// panic and it would go unnoticed.
     #[test]
     fn a_panic_in_any_task_ends_a_server_with_status_1_and_a_line_in_its_log() {
-        if let Ok(listen) = std::env::var(LISTEN) {
-            return serve_until_a_task_panics(&listen);
+        if std::env::var_os(IS_SERVER).is_some() {
+            return serve_until_a_task_panics();
         }
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let this = "a_panic_in_any_task_ends_a_server_with_status_1_and_a_line_in_its_log";
         let mut server = Command::new(std::env::current_exe().expect("the test binary has a path"))
             .args([this, "--nocapture"])
-            .env(LISTEN, free.expect("a port is free").to_string())
-            .stdout(Stdio::null())
+            .env(IS_SERVER, "1")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .expect("the test binary starts");
+        // Closing standard input starts the panic, once the server has printed its address.
+        let mut printed =
+            BufReader::new(server.stdout.take().expect("standard output is piped")).lines();
+        printed.find(|line| line.as_ref().is_ok_and(|it| it.contains("server 1 pid")));
+        drop(server.stdin.take());
         let log = BufReader::new(server.stderr.take().expect("standard error is piped")).lines();
         let log: Vec<String> = log.map(|line| line.expect("the log is UTF-8")).collect();
         let status = server.wait().expect("the child process can be awaited");
@@ -80,11 +84,9 @@ mod tests {
         assert!(expected.iter().all(|part| message.contains(part)), "{message}");
     }
 
-    fn serve_until_a_task_panics(listen: &str) {
-        let address: SocketAddr =
-            listen.parse().expect("the parent process passes a valid address");
-        let panics = move || {
-            while TcpStream::connect(address).is_err() {}
+    fn serve_until_a_task_panics() {
+        let panics = || {
+            std::io::stdin().lines().next();
             let runtime = tokio::runtime::Builder::new_current_thread().build();
             let tasks = tokio::task::LocalSet::new();
             tasks.spawn_local(async { panic!("as planned") });
@@ -94,7 +96,8 @@ mod tests {
             .name("planned".into())
             .spawn(panics)
             .expect("the thread starts");
-        let line = ["rollcall", "serve", "--in-memory", "--log-format=json", "--listen", listen];
+        let line =
+            ["rollcall", "serve", "--in-memory", "--log-format=json", "--listen=127.0.0.1:0"];
         let ended = crate::run(&line.map(Into::into));
         panic!("the server has outlived the panic, or did not start: {ended:?}");
     }

@@ -56,7 +56,7 @@ fn owner(socket: u64) -> Option<u32> {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -66,7 +66,11 @@ mod tests {
         let port = |socket: &TcpListener| socket.local_addr().expect("the socket is bound").port();
         let ports = sockets.each_ref().map(port);
         assert_eq!(listening(&ports), Some(vec![std::process::id()]));
-        drop(sockets);
+        // Use ports that stay occupied, because another process could listen on a released one.
+        let clients =
+            ports.map(|port| TcpStream::connect(("127.0.0.1", port)).expect("the port is open"));
+        let ports =
+            clients.each_ref().map(|it| it.local_addr().expect("the socket is bound").port());
         assert_eq!(listening(&ports), None);
         let begun = cpu_time(std::process::id()).expect("this process exists");
         while cpu_time(std::process::id()) == Some(begun) {}

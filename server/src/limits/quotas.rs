@@ -374,12 +374,23 @@ mod tests {
         assert!(quotas.admit_connection(one).is_ok());
     }
 
+    /// Asserts that `admit` succeeds `burst` times, plus at most what the rate limit refills meanwhile.
+    fn assert_burst(burst: u64, per_s: u64, admit: impl Fn() -> bool) {
+        let (started, mut admitted) = (clock::now(), 0);
+        while admit() {
+            admitted += 1;
+            let refilled = (clock::now().since(started) * per_s as u32).as_secs();
+            assert!(admitted <= burst + refilled, "{admitted} were admitted");
+        }
+        assert!(admitted >= burst, "only {admitted} were admitted");
+    }
+
     #[test]
     fn new_connections_are_rate_limited_per_address() {
         let quotas = quotas(|tuning| tuning.address_connects_s = 1);
         let connect = |ip: &str| quotas.admit_connection(ip.parse().unwrap());
-        assert!((0..10).all(|_| connect("192.0.2.1").is_ok()));
-        assert!(connect("192.0.2.1").is_err() && connect("192.0.2.2").is_ok());
+        assert_burst(10, 1, || connect("192.0.2.1").is_ok());
+        assert!(connect("192.0.2.2").is_ok());
     }
 
     #[test]
@@ -393,24 +404,21 @@ mod tests {
 
     #[test]
     fn closed_connections_do_not_grow_the_address_table() {
-        let quotas = quotas(|tuning| tuning.address_connects_s = 1_000_000);
-        for n in 0..100 {
-            drop(quotas.admit_connection(IpAddr::from([192, 0, 2, n])).unwrap());
-        }
-        std::thread::sleep(Duration::from_millis(1));
-        drop(quotas.admit_connection(IpAddr::from([192, 0, 2, 0])).unwrap());
-        assert!(quotas.used().len() <= 100);
+        let address = |n: usize| IpAddr::from((n as u32).to_be_bytes());
+        let mut all: HashMap<_, _> =
+            (0..=MAX_ADDRESSES).map(|n| (address(n), Used::default())).collect();
+        used_by(&mut all, address(0), clock::now()).connections = 1;
+        used_by(&mut all, address(MAX_ADDRESSES + 1), clock::now());
+        assert!(all.len() == 2 && all.contains_key(&address(0)), "{} addresses", all.len());
     }
 
     #[test]
     fn failed_authentications_are_limited_per_address() {
         let quotas = quotas(|tuning| tuning.refused_tokens_s = 2);
         let [one, other] = ["192.0.2.1", "192.0.2.2"].map(|ip| ip.parse().unwrap());
-        for _ in 0..2 * REFUSED_TOKEN_BURST.as_secs() {
-            assert_eq!(quotas.may_authenticate(one), Ok(()));
-            quotas.refused_token(one);
-        }
-        assert!(quotas.may_authenticate(one).is_err());
+        assert_burst(2 * REFUSED_TOKEN_BURST.as_secs(), 2, || {
+            quotas.may_authenticate(one).map(|()| quotas.refused_token(one)).is_ok()
+        });
         assert_eq!(quotas.may_authenticate(other), Ok(()));
     }
 
