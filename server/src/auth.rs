@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ring::digest;
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::id::{RoomName, Subject, Username};
 use rollcall_shared::limits::TOKEN_BYTES;
 
@@ -159,12 +159,12 @@ impl Grant {
         Some(issued_at_s.unwrap_or(0))
     }
 
-    pub(crate) fn check_revocation(&self, users: &Users) -> Result<(), Rejection> {
+    pub(crate) fn check_revocation(&self, database: &Database) -> Result<(), Rejection> {
         if let (Some(subject), Proof::Signed { issued_at_s, .. }) = (&self.subject, &self.proof)
-            && users.revocations().refuses(subject, *issued_at_s, clock::unix_millis())
+            && database.revocations().refuses(subject, *issued_at_s, clock::unix_millis())
         {
             let actual = quoted(issued_at_s.map(Into::into).as_ref());
-            let expected = users.revocations().issued_before(subject).unwrap_or_default();
+            let expected = database.revocations().issued_before(subject).unwrap_or_default();
             let detail = format!(
                 "token of {subject} is revoked: claim `iat` is {actual}; expected at least {expected}"
             );

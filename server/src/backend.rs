@@ -26,8 +26,8 @@ use futures::future::{BoxFuture, LocalBoxFuture};
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{
-    ClientInput, ClientOutput, Directory, Event, History, LinkId, MemberChange, ReadId, Unchanged,
-    Users,
+    ClientInput, ClientOutput, Database, Directory, Event, History, LinkId, MemberChange, ReadId,
+    Unchanged,
 };
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::wire::{MemberStatus, Role};
@@ -53,28 +53,28 @@ pub(crate) type Batch = Vec<ClientInput>;
 /// The replicated state and its recent history. Cloning copies only a few pointers.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    pub(crate) users: Users,
+    pub(crate) database: Database,
     pub(crate) history: History<Announcement>,
 }
 
 impl State {
     /// A state with an empty history.
-    pub(crate) fn new(users: Users, config: &Config) -> Self {
+    pub(crate) fn new(database: Database, config: &Config) -> Self {
         let history = History::new(
-            users.revision(),
+            database.revision(),
             config.tuning.history_changes,
             config.tuning.history_bytes,
         );
-        Self { users, history }
+        Self { database, history }
     }
 
     /// A state with no users.
     pub(crate) fn empty(config: &Config) -> Self {
-        Self::new(Directory::new(Revision(0), Bounds::default()).users().clone(), config)
+        Self::new(Directory::new(Revision(0), Bounds::default()).database().clone(), config)
     }
 
-    /// The state after `steps`, which resulted in `users`.
-    pub(crate) fn after(&self, steps: &[Step], users: &Users) -> Self {
+    /// The state after `steps`, which resulted in `database`.
+    pub(crate) fn after(&self, steps: &[Step], database: &Database) -> Self {
         let mut history = self.history.clone();
         for step in steps {
             match step {
@@ -82,7 +82,7 @@ impl State {
                 Step::Installed(revision) => history.reset(*revision),
             }
         }
-        Self { users: users.for_readers(), history }
+        Self { database: database.for_readers(), history }
     }
 }
 

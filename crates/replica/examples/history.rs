@@ -14,7 +14,7 @@ use rollcall_replica::command::{
     Command, Commit, EntryId, Generation, MessageOptions, Operation, Principal, Write,
 };
 use rollcall_replica::directory::{Bounds, Directory, Effect};
-use rollcall_replica::{Format, History, Rule, Rules, Users};
+use rollcall_replica::{Database, Format, History, Rule, Rules};
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
 use rollcall_shared::meta::Data;
 
@@ -51,7 +51,7 @@ fn main() {
 
 struct Node {
     directory: Directory,
-    published: (Users, History),
+    published: (Database, History),
     users: Vec<User>,
     writes: usize,
     random: u64,
@@ -71,7 +71,7 @@ impl Node {
         directory.apply(directory.applied().next(), Command::Rules(rules), &mut Vec::new());
         let users = (0..USERS).map(|at| User::join(&mut directory, at)).collect();
         let history = History::new(directory.revision(), 65_536, 64 << 20);
-        let published = (directory.users().clone(), history);
+        let published = (directory.database().clone(), history);
         Self { directory, published, users, writes: 0, random: 1 }
     }
 
@@ -99,7 +99,7 @@ impl Node {
                     history.push(Arc::new(change));
                 }
             }
-            self.published = (self.directory.users().for_readers(), history);
+            self.published = (self.directory.database().for_readers(), history);
         }
     }
 }

@@ -74,7 +74,7 @@ impl Caller {
         directory: &Directory,
         mut send: impl FnMut(Box<Submitted>) -> Attempt,
     ) {
-        let is_supported = directory.users().supports_app_api();
+        let is_supported = directory.database().supports_app_api();
         let (timeout, why) = if is_supported || directory.applied() == Index(0) {
             (TIMEOUT, Refused::NoQuorum)
         } else {
@@ -97,7 +97,7 @@ impl Caller {
                 pending.since = directory.applied();
             }
             let (since, call) = (pending.since, pending.call.clone());
-            let token = pending.token.clone().filter(|_| directory.users().checks_tokens());
+            let token = pending.token.clone().filter(|_| directory.database().checks_tokens());
             match send(Box::new(Submitted { id, floor, since, at_ms: 0, call, token })) {
                 Attempt::Sent => pending.attempts += 1,
                 Attempt::Unavailable => return,

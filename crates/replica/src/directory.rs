@@ -9,6 +9,7 @@ mod call_results;
 mod calls;
 mod change;
 pub mod command;
+mod database;
 mod edits;
 mod held;
 mod keys;
@@ -22,7 +23,6 @@ mod session;
 pub mod snapshot;
 mod state;
 mod usage;
-mod users;
 pub mod webhooks;
 mod writes;
 
@@ -45,6 +45,7 @@ use crate::fault::{Fault, planted};
 use call_results::CallResults;
 pub use change::{Change, ChangeKind, Edges, Event};
 use command::{CallId, Called, Command, Generation, Opened, Principal, Write, Written};
+pub use database::{Database, Holder, Registration, User};
 use keys::Keys;
 use messages::room_of;
 pub use messages::{MessageBounds, Messages, Scope, StoredMessage};
@@ -55,7 +56,6 @@ use session::{Lookup, Session};
 use snapshot::{Builder, Cursor, MessageItem, Piece};
 use state::{Failure, Movable, StoredEntry};
 pub use state::{KeyPrefixes, RoomStates, StateEvent, StateVersion};
-pub use users::{Holder, Registration, User, Users};
 
 /// How many ended sessions are remembered for retries (R35 of docs/internals/replication.md).
 const ENDED_SESSIONS: usize = 100_000;
@@ -89,7 +89,7 @@ impl Default for Bounds {
 /// few pointers and later changes are copy-on-write, so a clone serves as a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
-    users: Users,
+    database: Database,
     sessions: OrdMap<ClientId, Arc<Session>>,
     /// Ended sessions, ordered by when they ended. One command may end several.
     ended: OrdSet<(Index, ClientId)>,
@@ -163,7 +163,7 @@ impl Directory {
     #[must_use]
     pub fn new(first: Revision, bounds: Bounds) -> Self {
         Self {
-            users: Users::new(first),
+            database: Database::new(first),
             sessions: OrdMap::new(),
             ended: OrdSet::new(),
             ended_results: 0,
@@ -215,20 +215,20 @@ impl Directory {
     /// Sets the log's initial format.
     #[must_use]
     pub const fn in_format(mut self, format: Format) -> Self {
-        self.users.format = format;
+        self.database.format = format;
         self
     }
 
-    /// The online users. A clone is a cheap, immutable snapshot.
+    /// The part of the state that requests read. A clone is a cheap, immutable snapshot.
     #[must_use]
-    pub const fn users(&self) -> &Users {
-        &self.users
+    pub const fn database(&self) -> &Database {
+        &self.database
     }
 
     /// The revision of the last change.
     #[must_use]
     pub const fn revision(&self) -> Revision {
-        self.users.revision()
+        self.database.revision()
     }
 
     /// The initial revision of the replicated state, before any change was applied.
@@ -265,7 +265,7 @@ impl Directory {
     /// (R38).
     #[must_use]
     pub const fn format(&self) -> Format {
-        self.users.format
+        self.database.format
     }
 
     /// The latest member list in the log, if it was ever changed (R40).
@@ -381,9 +381,9 @@ impl Directory {
             Command::Begin => return Outcome::Begun,
             Command::Bounds(bounds) => self.bounds = bounds,
             Command::Grace(grace) => self.grace = grace,
-            Command::Format(format) => self.users.format = self.format().max(format),
-            Command::SetMessageRetention(bounds) => self.users.messages_mut().set_bounds(bounds),
-            Command::EvictMessages(before) => self.users.messages_mut().evict_before(before),
+            Command::Format(format) => self.database.format = self.format().max(format),
+            Command::SetMessageRetention(bounds) => self.database.messages_mut().set_bounds(bounds),
+            Command::EvictMessages(before) => self.database.messages_mut().evict_before(before),
             Command::Members(members) => self.members = Some(members),
             Command::ExpireRecords(now_ms) => self.expire_records(now_ms, effects),
             Command::Rules(rules) => self.set_rules(rules),
@@ -406,14 +406,15 @@ impl Directory {
         }
         let Ok(loaded) = builder.finish() else { return false };
         let earlier_entries = loaded.earlier_entries.saturating_add(loaded.applied.0);
-        let mut users = loaded.users.clone();
-        users.set_revision(self.first);
-        users.messages_mut().restart_records(self.first);
-        users.format = self.format();
-        users.archive.restart();
+        let mut database = loaded.database.clone();
+        database.set_revision(self.first);
+        database.messages_mut().restart_records(self.first);
+        database.format = self.format();
+        database.archive.restart();
         let Self { first, bounds, grace, .. } = *self;
         let (applied, members) = (Index(0), None);
-        *self = Self { users, applied, first, earlier_entries, bounds, grace, members, ..loaded };
+        *self =
+            Self { database, applied, first, earlier_entries, bounds, grace, members, ..loaded };
         // Drop the results kept for retries of sessionless writes. Only servers of the cluster that was backed up
         // could retry them.
         self.call_results = CallResults::default();
@@ -544,7 +545,7 @@ impl Directory {
             self.remove(&username, &device, reason, effects);
         }
         if planted(Fault::ExpirySharesRevision) {
-            let last = self.users.revision();
+            let last = self.database.revision();
             for effect in effects.iter_mut() {
                 if let Effect::Changed(change) = effect {
                     change.revision = last;
@@ -577,7 +578,7 @@ impl Directory {
 /// applied index determines a cluster's state, and traversing the whole state would be expensive.
 impl Hash for Directory {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.applied, self.users.revision(), self.next_number).hash(state);
+        (self.applied, self.database.revision(), self.next_number).hash(state);
     }
 }
 

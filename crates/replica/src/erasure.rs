@@ -57,7 +57,7 @@ impl Deadline {
 }
 
 fn concerns_messages(directory: &Directory, command: &Command) -> bool {
-    let users = directory.users();
+    let database = directory.database();
     match command {
         Command::Write { write: Write::Commit { .. }, .. } => true,
         Command::Call(it) if matches!(it.call, Call::Commit { .. }) => true,
@@ -66,8 +66,8 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
         }
         // If state entries have limited lifetimes, almost any command can delete one. Likewise, almost any command can
         // remove a state value from a webhook backlog.
-        _ if users.state().has_lifetimes() => true,
-        _ if users
+        _ if database.state().has_lifetimes() => true,
+        _ if database
             .webhooks()
             .iter()
             .any(|it| !it.is_empty() && it.endpoint().events.contains(EventType::StateChanged)) =>
@@ -86,7 +86,7 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
         }
         | Command::EvictMessages(_)
         | Command::Trim(_) => true,
-        Command::SetMessageRetention(_) | Command::Rules(_) => !users.messages().is_empty(),
+        Command::SetMessageRetention(_) | Command::Rules(_) => !database.messages().is_empty(),
         Command::Call(it)
             if matches!(
                 it.call,
@@ -100,7 +100,10 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
         }
         // Any other command may remove a message from a webhook backlog, by acknowledging it, expiring it or
         // displacing it with a new event.
-        _ => users.messages().total_bytes() > 0 && users.webhooks().iter().any(|it| !it.is_empty()),
+        _ => {
+            database.messages().total_bytes() > 0
+                && database.webhooks().iter().any(|it| !it.is_empty())
+        }
     }
 }
 

@@ -339,7 +339,7 @@ impl Gateway {
         let revision = self.state.directory.revision();
         self.outputs.push_back(Output::Installed { revision });
         self.caller.retry_all(self.now);
-        if !self.state.directory.users().revocations().is_empty() {
+        if !self.state.directory.database().revocations().is_empty() {
             self.outputs.push_back(Output::Client(ClientOutput::Revoked { subject: None }));
         }
         // The snapshot replaces a partly applied batch, so requests that wait for the rest of that batch get an

@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use rollcall_shared::id::Revision;
 use rollcall_shared::wire::MessageEdited;
 
-use crate::directory::{Change, ChangeKind, Event, Messages, Scope, StoredMessage, Users};
+use crate::directory::{Change, ChangeKind, Database, Event, Messages, Scope, StoredMessage};
 use queue::Queue;
 
 /// An element of a `History`: a change, possibly with data that the history's owner derived from it.
@@ -115,13 +115,15 @@ impl<C: HistoryItem> History<C> {
     pub fn has_gap_after(
         &self,
         since: Revision,
-        users: &Users,
+        database: &Database,
         scope: Scope<'_>,
         kinds: &[ChangeKind],
     ) -> bool {
         // Even without any of these kinds, a subscription cannot resume from an earlier cluster incarnation.
-        since < self.start && !users.messages().is_tracked_since(since, None)
-            || kinds.iter().any(|kind| self.queue(*kind).has_gap_after(since, users, scope, *kind))
+        since < self.start && !database.messages().is_tracked_since(since, None)
+            || kinds
+                .iter()
+                .any(|kind| self.queue(*kind).has_gap_after(since, database, scope, *kind))
     }
 
     /// The change or message with this revision, if it is retained.

@@ -34,9 +34,9 @@ pub mod wire;
 
 pub use consensus::{MemberChange, Unchanged};
 pub use directory::{
-    Change, ChangeKind, Directory, Edges, Event, MembersSend, MembersWrite, MessageBounds,
-    Messages, Registration, Revocations, RoomStates, Rule, Rules, Scope, StateEvent, StoredMessage,
-    User, Users, archive, command, webhooks,
+    Change, ChangeKind, Database, Directory, Edges, Event, MembersSend, MembersWrite,
+    MessageBounds, Messages, Registration, Revocations, RoomStates, Rule, Rules, Scope, StateEvent,
+    StoredMessage, User, archive, command, webhooks,
 };
 pub use format::{Format, OptionalSince, Since};
 pub use history::{History, Past};

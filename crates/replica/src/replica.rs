@@ -25,7 +25,7 @@ use crate::consensus::journal::{Record, Stored};
 use crate::consensus::message::Frame;
 use crate::consensus::peer::CloseReason;
 use crate::consensus::{self, Consensus, MemberChange, StopReason, Unchanged};
-use crate::directory::{Change, Directory, Effect, MessageBounds, Rules, Users};
+use crate::directory::{Change, Database, Directory, Effect, MessageBounds, Rules};
 use crate::fault::{Fault, planted};
 use crate::sessions::attached::Attached;
 use crate::sessions::links::Links;
@@ -278,10 +278,10 @@ impl Replica {
         }
     }
 
-    /// The online users in this server's applied state.
+    /// The database of this server's applied state.
     #[must_use]
-    pub const fn users(&self) -> &Users {
-        self.directory.users()
+    pub const fn database(&self) -> &Database {
+        self.directory.database()
     }
 
     /// This server's applied state.

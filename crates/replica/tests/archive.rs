@@ -45,7 +45,7 @@ fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
         let commit = commit(&room, has_state, has_messages);
         let called = call(&mut directory, Call::Commit { commit, key: None });
         assert!(matches!(called, Called::Published { .. }), "{called:?}");
-        while let Some((id, task)) = archiver.poll(300 * number as u64, directory.users()) {
+        while let Some((id, task)) = archiver.poll(300 * number as u64, directory.database()) {
             let reply = match task {
                 Task::Get(_) => Reply::Bytes(Folder::MARKER.into()),
                 Task::List(_) => Reply::Listed(Vec::new()),
@@ -56,7 +56,7 @@ fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
         }
     }
     drop(archiver);
-    assert!(directory.users().archive_status().objects > ROOMS - 10);
+    assert!(directory.database().archive_status().objects > ROOMS - 10);
     ALLOCATED.get().wrapping_sub(before) / ROOMS
 }
 

@@ -190,7 +190,10 @@ mod tests {
     /// A backup of a replicated state that has several registrations.
     fn backup() -> (Backup, Directory) {
         let mut server = Server::new(7);
-        while server.snapshots.last().is_none_or(|last| last.directory.users().registrations() < 9)
+        while server
+            .snapshots
+            .last()
+            .is_none_or(|last| last.directory.database().registrations() < 9)
         {
             server.record();
         }

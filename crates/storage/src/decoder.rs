@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_file_is_decoded_with_at_most_one_frame_in_memory() {
         let mut server = Server::new(7);
-        while server.snapshots.last().is_none_or(|it| it.directory.users().registrations() < 9) {
+        while server.snapshots.last().is_none_or(|it| it.directory.database().registrations() < 9) {
             server.record();
         }
         let directory = &server.snapshots.last().unwrap().directory;

@@ -56,10 +56,10 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
     let (mut tasks, started_ms) = (FuturesUnordered::new(), clock::unix_millis());
     loop {
         let state = backend.state();
-        while let Some((id, task)) = archiver.poll(clock::unix_millis(), &state.users) {
+        while let Some((id, task)) = archiver.poll(clock::unix_millis(), &state.database) {
             tasks.push(async move { (id, execute(archive, backend, task).await) });
         }
-        let is_used = state.users.uses_archive();
+        let is_used = state.database.uses_archive();
         drop(state);
         while let Some(notice) = archiver.poll_notice() {
             log(context, &notice);
@@ -110,7 +110,8 @@ async fn watch_rules(backend: &dyn Backend, context: &Context) -> Infallible {
     let mut before = None;
     loop {
         sleep(PROBE_INTERVAL).await;
-        let (rules, own) = (backend.state().users.rules().clone(), context.access().rooms.clone());
+        let (rules, own) =
+            (backend.state().database.rules().clone(), context.access().rooms.clone());
         let is_configured = |rule: &&Rule| {
             own.iter()
                 .any(|it| it.prefix == rule.prefix && (it.is_archived() || !rule.is_archived()))
@@ -127,7 +128,7 @@ async fn watch_rules(backend: &dyn Backend, context: &Context) -> Infallible {
 async fn probe(archive: &Archive, backend: &dyn Backend) -> Infallible {
     loop {
         let folder =
-            backend.state().users.archive_status().folder.filter(|_| backend.uses_archive());
+            backend.state().database.archive_status().folder.filter(|_| backend.uses_archive());
         archive.storage.probe(folder).await;
         let is_accessible = archive.storage.access() == Some(Ok(()));
         sleep(if is_accessible { PROBE_INTERVAL } else { EXPIRY_INTERVAL }).await;

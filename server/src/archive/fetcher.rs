@@ -6,7 +6,7 @@
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, Object, ObjectId};
 
 use super::Failure;
@@ -139,11 +139,11 @@ fn evict(mut inner: MutexGuard<'_, Inner>) {
 }
 
 impl Held {
-    /// A copy of `users` whose reads include the objects that its stubs name.
-    pub(crate) fn attach_to(&self, users: &Users) -> Users {
-        let mut users = users.clone();
-        self.objects.iter().for_each(|object| _ = users.attach(object));
-        users
+    /// A copy of `database` whose reads include the objects that its stubs name.
+    pub(crate) fn attach_to(&self, database: &Database) -> Database {
+        let mut database = database.clone();
+        self.objects.iter().for_each(|object| _ = database.attach(object));
+        database
     }
 
     pub(crate) fn contains(&self, id: ObjectId) -> bool {

@@ -80,7 +80,7 @@ impl Loads {
 
     async fn run(&self, party: &Party, archived: Archived) -> Result<(), Failure> {
         // A refused part still takes its space in the log, so none is sent while the budget is full.
-        let has_space = || !self.backend.state().users.blocks_load(&archived);
+        let has_space = || !self.backend.state().database.blocks_load(&archived);
         let mut held = None;
         for pause_ms in PAUSES_MS {
             if held.is_none() && has_space() {
@@ -100,7 +100,7 @@ impl Loads {
 
     /// Submits the remaining parts in order, and returns whether all were applied.
     async fn submit(&self, archived: &Archived, object: &Arc<Object>) -> bool {
-        let mut parts = self.backend.state().users.load_calls(object);
+        let mut parts = self.backend.state().database.load_calls(object);
         let bytes = archived.bytes().min(PART_BYTES) as u32;
         // Only the first part can find the budget full, so the others wait for its result.
         if let Some(first) = parts.next()

@@ -172,9 +172,9 @@ impl CallPort {
             // Sending fails only if the client that requested the read has disconnected.
             let _ = reader.send(directory.clone());
         }
-        let uses_archive = directory.users().uses_archive();
+        let uses_archive = directory.database().uses_archive();
         let role = match (uses_archive, is_sender) {
-            (_, true) if uses_archive || directory.users().has_archive_folder() => {
+            (_, true) if uses_archive || directory.database().has_archive_folder() => {
                 ArchiveRole::Archiver
             }
             (true, _) => ArchiveRole::Reader,
@@ -186,7 +186,7 @@ impl CallPort {
         if *self.archive_role.borrow() != role {
             self.archive_role.send_replace(role);
         }
-        let webhooks = directory.users().webhooks();
+        let webhooks = directory.database().webhooks();
         self.webhooks.send_if_modified(|view| {
             let has_changed = view.is_sender != is_sender || !view.webhooks.is_clone_of(webhooks);
             if has_changed {

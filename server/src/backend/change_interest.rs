@@ -103,12 +103,12 @@ impl ChangeInterest {
     pub(crate) fn take_unsent(&self, applied: Revision) -> Option<Arc<State>> {
         let mut inner = self.lock();
         let is_next = inner.sent <= applied;
-        inner.unsent.take_if(|_| is_next).filter(|state| state.users.revision() > applied)
+        inner.unsent.take_if(|_| is_next).filter(|state| state.database.revision() > applied)
     }
 
     /// Decides what the shard is sent. `is_woken` says whether it gets a delivery in any case.
     pub(super) fn share_of(&self, round: &Round<'_>, is_woken: bool) -> Share {
-        let (mut inner, revision) = (self.lock(), round.state.users.revision());
+        let (mut inner, revision) = (self.lock(), round.state.database.revision());
         let listens = |(scope, name): &Audience<'_>| inner.scopes.matches(scope, *name);
         let is_needed = match inner.mode {
             Mode::Off => return Share::Nothing,

@@ -245,7 +245,7 @@ fn check_archive(context: &Context, stored: &Stored) -> Result<(), StartError> {
     let peers = members.iter().flat_map(Members::servers).filter(|(id, _)| *id != config.id);
     let peers = peers.map(|(_, url)| url.as_str());
     let Err(error) = archive::check(config, peers) else { return Ok(()) };
-    let has_objects = |state: &Directory| state.users().archive_status().objects > 0;
+    let has_objects = |state: &Directory| state.database().archive_status().objects > 0;
     // A cluster that shows no sign of an archive does not pay for a replay of its log.
     let is_likely = config.archive().is_some()
         || stored.log.snapshot().is_some_and(|it| has_objects(&it.directory));

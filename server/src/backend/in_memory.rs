@@ -33,7 +33,7 @@ pub(crate) struct InMemory {
 impl InMemory {
     pub(crate) fn new(is_readable: bool) -> Arc<Self> {
         let directory = Directory::new(Revision(0), Bounds::default());
-        let state = State::new(directory.users().clone(), &Config::default());
+        let state = State::new(directory.database().clone(), &Config::default());
         let directory = Mutex::new((directory, Arc::new(state)));
         Arc::new(Self {
             calls: Calls::channel().0,
@@ -48,7 +48,7 @@ impl InMemory {
     /// Replaces the change history by an empty one with the limits of `config`.
     pub(crate) fn limit_history(&self, config: &Config) {
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        *state = Arc::new(State::new(directory.users().clone(), config));
+        *state = Arc::new(State::new(directory.database().clone(), config));
     }
 
     /// Registers a user and returns the resulting update for a shard (client thread).
@@ -127,7 +127,7 @@ impl InMemory {
         });
         let steps: Arc<[Step]> = steps.collect();
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        *state = Arc::new(state.after(&steps, directory.users()));
+        *state = Arc::new(state.after(&steps, directory.database()));
         Delivery { state: Arc::clone(state), steps: vec![steps], outputs, stopped: false }
     }
 
@@ -135,7 +135,7 @@ impl InMemory {
         self.apply(Command::Format(Rules::SINCE));
         self.apply(Command::Rules(rules));
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        *state = Arc::new(state.after(&[], directory.users()));
+        *state = Arc::new(state.after(&[], directory.database()));
     }
 
     pub(crate) fn reserve(&self, prefix: &str) {
@@ -157,7 +157,7 @@ impl InMemory {
             token: None,
         })));
         let (directory, state) = &mut *self.directory.lock().unwrap();
-        *state = Arc::new(state.after(&[], directory.users()));
+        *state = Arc::new(state.after(&[], directory.database()));
     }
 
     /// An update for a shard (client thread) that has the current state and no changes.

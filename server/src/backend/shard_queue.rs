@@ -56,7 +56,7 @@ impl ShardQueue {
             && self.weight > MAX_BACKLOG_WEIGHT
         {
             self.weight = 1;
-            backlog.steps = vec![Arc::new([Step::Installed(backlog.state.users.revision())])];
+            backlog.steps = vec![Arc::new([Step::Installed(backlog.state.database.revision())])];
         }
     }
 
@@ -101,8 +101,8 @@ mod tests {
 
     /// An update for a shard with the state at `revision` and the given number of state changes.
     fn delivery(revision: u64, steps: usize) -> Delivery {
-        let users = Directory::new(Revision(revision), Bounds::default()).users().clone();
-        let state = Arc::new(State::new(users, &Config::default()));
+        let database = Directory::new(Revision(revision), Bounds::default()).database().clone();
+        let state = Arc::new(State::new(database, &Config::default()));
         let steps = vec![Step::Installed(Revision(0)); steps].into();
         let outputs = vec![ClientOutput::SessionEnded { link: LinkId(revision) }];
         Delivery { state, steps: vec![steps], outputs, stopped: false }
@@ -126,7 +126,7 @@ mod tests {
         assert!(!shard_queue.is_behind());
         let rest = from.recv().await.unwrap();
         assert_eq!((rest.outputs.len(), rest.steps.len()), (2, 2));
-        assert_eq!(rest.state.users.revision(), Revision(3));
+        assert_eq!(rest.state.database.revision(), Revision(3));
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rollcall_replica::directory::{Change, Event};
 use rollcall_replica::history::HistoryItem as _;
-use rollcall_replica::{ClientOutput, Users};
+use rollcall_replica::{ClientOutput, Database};
 use rollcall_shared::id::Revision;
 
 use super::change_interest::{Round, Share, audience};
@@ -120,15 +120,15 @@ impl RoundOutput {
     }
 
     /// Applies the collected state changes to `before`. Returns `None` if the state did not change.
-    pub(crate) fn next_state(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
-        self.has_changed = !self.steps.is_empty() || users.changed_silently(&before.users);
+    pub(crate) fn next_state(&mut self, before: &State, database: &Database) -> Option<Arc<State>> {
+        self.has_changed = !self.steps.is_empty() || database.changed_silently(&before.database);
         // Expiry and archiving cause no event, but a sleeping shard's state would keep the removed data in memory, and
         // stubs of objects that are about to be deleted.
-        self.concerns_all = users.changed_settings(&before.users)
+        self.concerns_all = database.changed_settings(&before.database)
             || self.steps.is_empty()
-                && (users.messages().len() != before.users.messages().len()
-                    || users.changed_archive(&before.users));
-        self.has_changed.then(|| Arc::new(before.after(&self.steps, users)))
+                && (database.messages().len() != before.database.messages().len()
+                    || database.changed_archive(&before.database));
+        self.has_changed.then(|| Arc::new(before.after(&self.steps, database)))
     }
 }
 

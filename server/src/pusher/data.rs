@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::id::RoomName;
 use rollcall_shared::json;
 use rollcall_shared::meta::Data;
@@ -33,8 +33,12 @@ pub(crate) fn to_string(data: &Data) -> Cow<'_, str> {
 }
 
 /// The last event of a Pusher cache channel, unless it has expired.
-pub(crate) fn cached<'a>(users: &'a Users, room: &RoomName, now_ms: u64) -> Option<&'a Message> {
-    let newest_first = users.messages().page(room, None).map(|stored| &stored.message);
+pub(crate) fn cached<'a>(
+    database: &'a Database,
+    room: &RoomName,
+    now_ms: u64,
+) -> Option<&'a Message> {
+    let newest_first = database.messages().page(room, None).map(|stored| &stored.message);
     newest_first
         .take_while(|it| now_ms.saturating_sub(it.sent_at_ms) < CACHE_MS)
         .find(|it| it.published == Some(true) && delivered_event(it).is_some())

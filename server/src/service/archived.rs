@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, Blocked, Kind, Obstacle, RoomKey};
 use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 use tokio::time::{sleep, timeout_at};
@@ -71,9 +71,10 @@ impl Waiter {
         &self,
         service: &Service,
         blocked: &Blocked,
-        needed: impl FnOnce(&Users) -> Vec<Archived>,
+        needed: impl FnOnce(&Database) -> Vec<Archived>,
     ) -> Result<(), Error> {
-        let needed = (blocked.by == Obstacle::Stub).then(|| needed(&service.backend.state().users));
+        let needed =
+            (blocked.by == Obstacle::Stub).then(|| needed(&service.backend.state().database));
         if let Some(needed) = &needed
             && self.load(service, needed).await?
         {
@@ -113,7 +114,7 @@ impl Waiter {
 /// The error for a write that stays blocked.
 pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Error {
     let state = service.backend.state();
-    let rule = state.users.rules().of_name(&format!("{room}/"));
+    let rule = state.database.rules().of_name(&format!("{room}/"));
     let archive =
         || format!("{} ({} bytes)", rule.setting("archive_bytes"), rule.archive_bytes.unwrap_or(0));
     let full = |key| format!("{} is full until more rooms are archived", rule.setting(key));
@@ -155,7 +156,7 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
             ),
         ),
         Obstacle::NoSpace => {
-            let setting = state.users.rules().state_budget(rule).0.setting("state_bytes");
+            let setting = state.database.rules().state_budget(rule).0.setting("state_bytes");
             (
                 "state_bytes",
                 format!(
@@ -194,12 +195,12 @@ pub(super) fn not_yet() -> Error {
 /// The error for a write whose objects were not loaded in time.
 fn not_loaded(service: &Service, needed: &[Archived]) -> Error {
     let state = service.backend.state();
-    let Some(archived) = needed.iter().find(|it| state.users.blocks_load(it)) else {
+    let Some(archived) = needed.iter().find(|it| state.database.blocks_load(it)) else {
         return not_yet();
     };
     let key = if archived.kind == Kind::State { "state_bytes" } else { "message_bytes" };
     service.context.metrics.limited(key);
-    let setting = state.users.rules().of_name(&format!("{}/", archived.room)).setting(key);
+    let setting = state.database.rules().of_name(&format!("{}/", archived.room)).setting(key);
     pending(&format!("{setting} is too full to load the room until others are archived"))
 }
 
@@ -207,7 +208,7 @@ fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
     // An object may be deleted once its stub has been replaced.
     let is_current = |room: &RoomKey| {
         let (Some(name), state) = (room.name(), service.backend.state()) else { return true };
-        let current: Vec<_> = state.users.archived_room(&name).map(|it| it.id()).collect();
+        let current: Vec<_> = state.database.archived_room(&name).map(|it| it.id()).collect();
         needed.iter().all(|it| it.room != *room || current.contains(&it.id()))
     };
     match failure {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use rollcall_archive::{Error, Store, with_retries};
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, Folder, Kind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -55,14 +55,14 @@ pub(crate) struct Scanned {
 }
 
 impl Auditor {
-    pub(crate) fn new(service: &Service, users: &Users) -> Self {
-        Self { store: service.context.archive.clone(), folder: users.archive_status().folder }
+    pub(crate) fn new(service: &Service, database: &Database) -> Self {
+        Self { store: service.context.archive.clone(), folder: database.archive_status().folder }
     }
 
-    /// Reads and checks every object of `users`, in any order.
-    pub(crate) fn scan(&self, users: &Users) -> impl Stream<Item = Scanned> {
+    /// Reads and checks every object of `database`, in any order.
+    pub(crate) fn scan(&self, database: &Database) -> impl Stream<Item = Scanned> {
         let space = Arc::new(Semaphore::new(SCAN_BYTES as usize));
-        let reads = stream::iter(users.archived()).map(move |stub| {
+        let reads = stream::iter(database.archived()).map(move |stub| {
             let (auditor, space) = (self.clone(), Arc::clone(&space));
             // A task keeps reading while the consumer waits, and would otherwise time out.
             tokio::spawn(async move {
@@ -99,9 +99,11 @@ impl Auditor {
         }
     }
 
-    /// Checks that this server can read the objects of `users`, before a command's own timeout blames the server.
-    pub(crate) async fn check_access(&self, users: &Users) -> Result<(), Defect> {
-        let Some(folder) = users.archived().next().map(|it| it.id().folder) else { return Ok(()) };
+    /// Checks that this server can read the objects of `database`, before a command's own timeout blames the server.
+    pub(crate) async fn check_access(&self, database: &Database) -> Result<(), Defect> {
+        let Some(folder) = database.archived().next().map(|it| it.id().folder) else {
+            return Ok(());
+        };
         self.probe(self.folder.unwrap_or(folder)).await.map_err(Defect::Unreachable)
     }
 

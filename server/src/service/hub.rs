@@ -18,7 +18,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use rollcall_replica::{StoredMessage, Users};
+use rollcall_replica::{Database, StoredMessage};
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::wire::{
     Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe, error_reason,
@@ -124,7 +124,7 @@ impl Hub {
     /// Begins a subscription as soon as this shard has applied the revision `read_point`.
     pub(super) fn begin_from(&self, read_point: Revision, request: SubscribeRequest) {
         let read_point = read_point.max(self.enable_changes());
-        if self.applied.borrow().users.revision() < read_point {
+        if self.applied.borrow().database.revision() < read_point {
             request.link.state().waiting += 1;
             request.link.state().waiting_names += size_of_filter(&request.subscribe.filter);
             self.waiting.borrow_mut().push(Waiting { read_point, is_fetching: None, request });
@@ -136,7 +136,7 @@ impl Hub {
 
     /// Starts the waiting subscriptions whose read point has been applied.
     fn retry_waiting(&self) {
-        let revision = self.applied.borrow().users.revision();
+        let revision = self.applied.borrow().database.revision();
         let mut waiting = self.waiting.borrow_mut();
         if waiting.is_empty() {
             return;
@@ -168,7 +168,7 @@ impl Hub {
             return self.service.respond(&link, ticket, Err(error));
         }
         let request = SubscribeRequest { link, ticket, subscribe };
-        if !self.applied.borrow().users.uses_archive() {
+        if !self.applied.borrow().database.uses_archive() {
             self.start(request, Fetched::default(), bytes);
         } else if let Some((request, fetched)) = self.fetch_archived(request) {
             self.start(request, fetched, bytes);
@@ -195,21 +195,21 @@ impl Hub {
             link.state().catching_up.push_back(number);
             Feed::CatchingUp(since)
         } else {
-            let attached = held.as_ref().map(|held| held.attach_to(&applied.users));
-            let users = attached.as_ref().unwrap_or(&applied.users);
+            let attached = held.as_ref().map(|held| held.attach_to(&applied.database));
+            let database = attached.as_ref().unwrap_or(&applied.database);
             let before = topic.wants_messages().then(|| {
-                let earlier = self.earlier_messages(users, &link, ticket, &topic, since, count);
+                let earlier = self.earlier_messages(database, &link, ticket, &topic, since, count);
                 Earlier { is_truncated: earlier.is_truncated || is_cut, ..earlier }
             });
             let recovered = since.map(|_| false);
             let mut listing =
-                Listing::subscribed(number, topic.members(), recovered, users, before);
+                Listing::subscribed(number, topic.members(), recovered, database, before);
             if topic.state {
                 let bytes = listing.add_state(topic.filter.rooms(), &topic.keys);
                 link.charge_extra(bytes as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
             }
             if let Some(held) = held {
-                listing.hold(held, &applied.users, self.service.quotas.buffered().1 / 16);
+                listing.hold(held, &applied.database, self.service.quotas.buffered().1 / 16);
             }
             follower = listing.follower();
             self.service.respond(&link, ticket, Ok(Response::Listing(listing)));
@@ -227,14 +227,14 @@ impl Hub {
     /// resume from `since`, all retained messages after that revision.
     fn earlier_messages(
         &self,
-        users: &Users,
+        database: &Database,
         link: &Link,
         ticket: Ticket,
         topic: &Topic,
         since: Option<Revision>,
         count: usize,
     ) -> Earlier {
-        let (stored, senders, examined) = (users.messages(), topic.senders(), Cell::new(0));
+        let (stored, senders, examined) = (database.messages(), topic.senders(), Cell::new(0));
         let newest = |after, max| {
             topic.newest(stored, after, max, |stored| {
                 examined.set(examined.get() + 1);
@@ -278,7 +278,7 @@ impl Hub {
         let grant = link.state().grant.clone();
         let (filter, messages) = (&subscribe.filter, subscribe.wants_content());
         if let Some(grant) = &grant {
-            check_revocation(Some(grant), &self.service.backend.state().users)?;
+            check_revocation(Some(grant), &self.service.backend.state().database)?;
             may_subscribe(&self.service, grant, filter, messages, subscribe.wants_presence())?;
         }
         let isolation = self.service.isolation(grant.as_ref());
@@ -288,7 +288,7 @@ impl Hub {
             may_register(grant, "inbox", inbox)?;
         }
         if let Some(inbox) = &subscribe.inbox
-            && !link.holds(inbox, &self.applied.borrow().users)
+            && !link.holds(inbox, &self.applied.borrow().database)
         {
             let message =
                 format!("{inbox} is not registered by this session; send ConnectUser first");

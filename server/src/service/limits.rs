@@ -70,7 +70,7 @@ pub(super) fn charge_writes<'a>(
 fn new_rooms<'a>(service: &Service, link: &Link, writes: impl Iterator<Item = &'a Write>) -> usize {
     let (state, mut paid) = (service.backend.state(), HashSet::new());
     let count = |write: &Write| {
-        let rooms = state.users.new_rooms(write);
+        let rooms = state.database.new_rooms(write);
         let Some(room) = (rooms == 1).then(|| only_room(write)).flatten() else { return rooms };
         // A write that is still in flight has paid for the room.
         let state = link.state();
@@ -141,7 +141,7 @@ fn counts(link: &Link, cost: &Cost) -> Counts {
 /// Whether the connection's session holds this registration.
 fn is_holder(service: &Service, link: &Link, username: &Username, device: &Device) -> bool {
     let (state, link) = (service.backend.state(), link.state());
-    let devices = state.users.get(username).map(User::devices).unwrap_or_default();
+    let devices = state.database.user(username).map(User::devices).unwrap_or_default();
     devices.iter().any(|(it, registration)| {
         it == device && Some(registration.holder.client()) == link.client.as_ref()
     })
@@ -167,11 +167,11 @@ fn check_registration_limits(
     device: &Device,
 ) -> Result<(), Error> {
     let (state, tuning) = (service.backend.state(), &service.context.config.tuning);
-    let held = link.state().principal.as_ref().map_or(0, |it| state.users.held_by(it));
+    let held = link.state().principal.as_ref().map_or(0, |it| state.database.held_by(it));
     let is_at_limit = held >= tuning.subject_registrations;
-    let is_scarce = state.users.registrations() >= tuning.max_registrations / 2;
+    let is_scarce = state.database.registrations() >= tuning.max_registrations / 2;
     let has_device = |user: &User| user.devices().iter().any(|(it, _)| it == device);
-    if !(is_at_limit || is_scarce) || state.users.get(username).is_some_and(has_device) {
+    if !(is_at_limit || is_scarce) || state.database.user(username).is_some_and(has_device) {
         return Ok(());
     }
     if is_at_limit {

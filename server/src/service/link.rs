@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rollcall_replica::archive::Blocked;
 use rollcall_replica::command::{Commit, Principal, Write};
-use rollcall_replica::{LinkId, StoredMessage, Users};
+use rollcall_replica::{Database, LinkId, StoredMessage};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{
     ClientId, Device, RequestId, Revision, SessionNumber, Subject, SubscriptionId, Username,
@@ -309,9 +309,9 @@ impl Link {
     }
 
     /// Whether this connection's session has registered a device under this name.
-    pub(crate) fn holds(&self, name: &Username, users: &Users) -> bool {
+    pub(crate) fn holds(&self, name: &Username, database: &Database) -> bool {
         let state = self.state();
-        let devices = users.get(name).map(|user| user.devices()).unwrap_or_default();
+        let devices = database.user(name).map(|user| user.devices()).unwrap_or_default();
         state.client.as_ref().is_some_and(|client| {
             devices.iter().any(|(_, registration)| registration.holder.client() == client)
         })

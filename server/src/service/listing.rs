@@ -7,7 +7,7 @@ mod view;
 use std::sync::Arc;
 
 use rollcall_replica::directory::KeyPrefixes;
-use rollcall_replica::{Registration, StoredMessage, User, Users};
+use rollcall_replica::{Database, Registration, StoredMessage, User};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
 use rollcall_shared::wire::Filter;
 
@@ -54,11 +54,11 @@ pub(crate) struct Earlier {
 
 impl Listing {
     /// The response to a lookup of `names`.
-    pub(crate) fn lookup(names: Vec<Username>, users: &Users) -> Self {
+    pub(crate) fn lookup(names: Vec<Username>, database: &Database) -> Self {
         let mut known = Vec::with_capacity(names.len());
         let mut unknown = Vec::new();
         for name in names {
-            match users.get(&name) {
+            match database.user(&name) {
                 Some(user) => known.push((name, user.clone())),
                 None => unknown.push(name),
             }
@@ -69,7 +69,7 @@ impl Listing {
             view: None,
             unknown: unknown.into_iter(),
             messages: Vec::new().into_iter(),
-            revision: users.revision(),
+            revision: database.revision(),
             subscription: None,
             state_bytes: None,
         }
@@ -82,7 +82,7 @@ impl Listing {
         subscription: SubscriptionId,
         filter: &Filter,
         recovered: Option<bool>,
-        users: &Users,
+        database: &Database,
         before: Option<Earlier>,
     ) -> Self {
         let is_truncated = before.as_ref().is_some_and(|it| it.is_truncated);
@@ -92,7 +92,9 @@ impl Listing {
         match filter {
             Filter::Usernames(names) => {
                 named.extend(
-                    names.iter().filter_map(|name| Some((name.clone(), users.get(name)?.clone()))),
+                    names
+                        .iter()
+                        .filter_map(|name| Some((name.clone(), database.user(name)?.clone()))),
                 );
             }
             Filter::Prefix(prefix) => members.push(Members::Prefix(prefix.as_str().to_owned())),
@@ -106,10 +108,10 @@ impl Listing {
         Self {
             head: Head::Subscribed { recovered, messages_lost, is_truncated },
             named: named.into_iter(),
-            view: Some(View::new(users, members, message_bytes)),
+            view: Some(View::new(database, members, message_bytes)),
             unknown: Vec::new().into_iter(),
             messages: messages.unwrap_or_default().into_iter(),
-            revision: users.revision(),
+            revision: database.revision(),
             subscription: Some(subscription),
             state_bytes: None,
         }
@@ -123,11 +125,11 @@ impl Listing {
     }
 
     /// Keeps the archived data that a snapshot needs until it is sent. Up to `message_limit` bytes of messages count
-    /// against the connection, in place of their objects. `users` is the snapshot's state without the objects. Call this
-    /// after [`Listing::add_state`].
-    pub(crate) fn hold(&self, held: Held, users: &Users, message_limit: usize) {
+    /// against the connection, in place of their objects. `database` is the snapshot's state without the objects. Call
+    /// this after [`Listing::add_state`].
+    pub(crate) fn hold(&self, held: Held, database: &Database, message_limit: usize) {
         if let Some(view) = &self.view {
-            view.hold(held, users, message_limit);
+            view.hold(held, database, message_limit);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::time::{Instant, timeout};
 
@@ -69,7 +69,7 @@ impl Service {
         let checked =
             token.ok_or_else(|| "no token was sent".to_owned().into()).and_then(|token| {
                 let grant = auth.check(token, clock::unix_millis())?;
-                grant.check_revocation(&self.backend.state().users).map(|()| grant)
+                grant.check_revocation(&self.backend.state().database).map(|()| grant)
             });
         let grant = checked.map_err(|Rejection { cause, detail, subject }| {
             let outdated = outdated.filter(|_| matches!(cause, Cause::UnknownKey | Cause::NoKeys));
@@ -123,9 +123,9 @@ impl Service {
     }
 }
 
-/// Returns an error if the token behind `grant` is revoked in the replicated state `users`.
-pub(crate) fn check_revocation(grant: Option<&Grant>, users: &Users) -> Result<(), Error> {
-    grant.map_or(Ok(()), |grant| grant.check_revocation(users).map_err(|it| refusal(it.cause)))
+/// Returns an error if the token behind `grant` is revoked in the replicated state `database`.
+pub(crate) fn check_revocation(grant: Option<&Grant>, database: &Database) -> Result<(), Error> {
+    grant.map_or(Ok(()), |grant| grant.check_revocation(database).map_err(|it| refusal(it.cause)))
 }
 
 /// The error for a rejected token. Released clients know only one error code for this, so `field` distinguishes the

@@ -53,11 +53,11 @@ impl Service {
 
     fn add_directory(&self, now: &mut Scrape, bounds: Bounds) {
         let state = self.backend.state();
-        let (users, messages) = (&state.users, state.users.messages());
-        now.gauge("directory_users", "Users online", users.len());
-        now.gauge("directory_revision", "Revision of the directory", users.revision().0);
+        let (database, messages) = (&state.database, state.database.messages());
+        now.gauge("directory_users", "Users online", database.user_count());
+        now.gauge("directory_revision", "Revision of the directory", database.revision().0);
         let help = "Registered devices";
-        now.gauge("directory_registrations", help, users.registrations());
+        now.gauge("directory_registrations", help, database.registrations());
         let help = "Maximum number of registrations (the leader's max_registrations)";
         now.gauge("directory_registrations_limit", help, bounds.registrations);
         let help = "Maximum number of live sessions (the leader's max_sessions)";
@@ -66,13 +66,13 @@ impl Service {
         now.gauge("messages_bytes", help, messages.bytes());
         let help = "Size of message history at which messages are evicted, in bytes (the \
             leader's message_bytes, plus those of its room rules)";
-        let of_rules: usize = users.rules().iter().filter_map(|rule| rule.message_bytes).sum();
+        let of_rules: usize = database.rules().iter().filter_map(|rule| rule.message_bytes).sum();
         now.gauge("messages_limit_bytes", help, messages.bounds().bytes + of_rules);
     }
 
     fn add_state(&self, now: &mut Scrape) {
         let published = self.backend.state();
-        let (state, rules) = (published.users.state(), published.users.rules());
+        let (state, rules) = (published.database.state(), published.database.rules());
         now.gauge("state_entries", "Entries in the state of all rooms", state.len());
         now.gauge("state_rooms", "Rooms that have state", state.rooms());
         let budgets = || {
@@ -93,7 +93,7 @@ impl Service {
 
     fn add_archive(&self, now: &mut Scrape) {
         let (published, archive) = (self.backend.state(), &self.archive);
-        let (users, status) = (&published.users, published.users.archive_status());
+        let (database, status) = (&published.database, published.database.archive_status());
         now.gauge(
             "archive_objects",
             "Objects that hold archived state or messages",
@@ -122,10 +122,10 @@ impl Service {
             help,
             self.context.config.tuning.erase_within().as_secs_f64() / 4.0,
         );
-        let rules = users.rules().iter();
+        let rules = database.rules().iter();
         let rules: Vec<_> =
             rules.filter_map(|it| Some((it.prefix.as_deref()?, it, it.archive_bytes?))).collect();
-        let used = rules.iter().map(|it| (it.0, users.archive_used(it.1) as u64));
+        let used = rules.iter().map(|it| (it.0, database.archive_used(it.1) as u64));
         add_archive_limits(now, used, rules.iter().map(|it| (it.0, it.2 as u64)));
     }
 

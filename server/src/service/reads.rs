@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::archive::Archived;
-use rollcall_replica::{ClientInput, ReadId, StoredMessage, Users};
+use rollcall_replica::{ClientInput, Database, ReadId, StoredMessage};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::wire::{
     Error, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
@@ -77,7 +77,7 @@ impl Reads {
 
     pub(super) fn start(&self, read: Read, outbox: &Outbox, hub: &Rc<Hub>) {
         if let Some(state) = self.service.readable() {
-            return self.answer(read, &state.users, hub);
+            return self.answer(read, &state.database, hub);
         }
         read.start_waiting();
         self.wait(Reader::Client(read), outbox);
@@ -126,7 +126,7 @@ impl Reads {
                 }
                 (Reader::Client(read @ Read { query: Query::Subscribe(_), .. }), Some(state)) => {
                     read.stop_waiting();
-                    self.answer(read, &state.users, hub);
+                    self.answer(read, &state.database, hub);
                 }
                 (Reader::Client(read), Some(state)) => {
                     self.ready.borrow_mut().push_back((read, Arc::clone(state)))
@@ -153,13 +153,13 @@ impl Reads {
             let Some((read, state)) = self.ready.borrow_mut().pop_front() else { return };
             items += 1 + read.query.size();
             read.stop_waiting();
-            self.answer(read, &state.users, hub);
+            self.answer(read, &state.database, hub);
         }
     }
 
     /// Serves a read from a state that includes every write acknowledged before the read arrived.
-    fn answer(&self, Read { link, ticket, query }: Read, users: &Users, hub: &Rc<Hub>) {
-        let valid = check_revocation(link.state().grant.as_ref(), users);
+    fn answer(&self, Read { link, ticket, query }: Read, database: &Database, hub: &Rc<Hub>) {
+        let valid = check_revocation(link.state().grant.as_ref(), database);
         // The Pusher name prefix may have been reserved since the request was authorized.
         let valid =
             valid.and_then(|()| query.check(self.service.isolation(link.state().grant.as_ref())));
@@ -167,26 +167,28 @@ impl Reads {
             return self.service.respond(&link, ticket, Err(error));
         }
         if let Query::Subscribe(subscribe) = query {
-            return hub.begin_from(users.revision(), SubscribeRequest { link, ticket, subscribe });
+            return hub
+                .begin_from(database.revision(), SubscribeRequest { link, ticket, subscribe });
         }
         let read = Read { link, ticket, query };
-        let Some(archived) = read.query.archived(users) else {
-            return read.respond(&self.service, users, hub);
+        let Some(archived) = read.query.archived(database) else {
+            return read.respond(&self.service, database, hub);
         };
         let (waiter, needed) = (Waiter::new(&read.link, ticket.started), [archived]);
         match waiter.try_fetch(&self.service, &needed) {
             Ok(Progress::Ready(held)) => {
-                return read.respond(&self.service, &held.attach_to(users), hub);
+                return read.respond(&self.service, &held.attach_to(database), hub);
             }
             Ok(Progress::Pending(_)) => read.start_waiting(),
             Err(error) => return self.service.respond(&read.link, ticket, Err(error)),
         }
-        let (service, users, hub) = (Arc::clone(&self.service), users.clone(), Rc::clone(hub));
+        let (service, database, hub) =
+            (Arc::clone(&self.service), database.clone(), Rc::clone(hub));
         spawn_local(async move {
             let fetched = waiter.fetch(&service, &needed).await;
             read.stop_waiting();
             match fetched {
-                Ok(held) => read.respond(&service, &held.attach_to(&users), &hub),
+                Ok(held) => read.respond(&service, &held.attach_to(&database), &hub),
                 Err(error) => service.respond(&read.link, ticket, Err(error)),
             }
         });
@@ -195,39 +197,40 @@ impl Reads {
 
 impl Read {
     /// Answers a lookup or a page from a state that includes the archived data it needs.
-    fn respond(self, service: &Service, users: &Users, hub: &Hub) {
+    fn respond(self, service: &Service, database: &Database, hub: &Hub) {
         let Self { link, ticket, query } = self;
         let result = match query {
-            Query::Users(names) => Ok(Response::Listing(Listing::lookup(names, users))),
+            Query::Users(names) => Ok(Response::Listing(Listing::lookup(names, database))),
             Query::Messages(GetMessages { target, before, after, limit, .. }) => page_size(limit)
                 .map(|limit| {
                     Response::Messages(match after {
-                        Some(after) => users.messages_page_after((&target).into(), after, limit),
-                        None => users.messages_page(&target, before, limit),
+                        Some(after) => database.messages_page_after((&target).into(), after, limit),
+                        None => database.messages_page(&target, before, limit),
                     })
                 }),
             Query::Rooms(GetRooms { prefix, after, limit, usage, .. }) => {
                 page_size(limit).map(|limit| {
                     let prefix = prefix.as_ref().map_or("", |prefix| prefix.as_str());
                     if usage == Some(true) {
-                        return Response::Rooms(users.usage_page(prefix, after.as_ref(), limit));
+                        return Response::Rooms(database.usage_page(prefix, after.as_ref(), limit));
                     }
-                    Response::Rooms(visible_rooms(&link, users, prefix, after.as_ref(), limit))
+                    Response::Rooms(visible_rooms(&link, database, prefix, after.as_ref(), limit))
                 })
             }
             Query::State(page) => page.keys().and_then(|[prefix, after]| {
                 let limit = page_size(page.limit)?;
                 let (room, prefix, after) = (&page.room, prefix.as_ref(), after.as_ref());
                 Ok(Response::State(if page.lifetimes == Some(true) {
-                    users
+                    database
                         .state_page_with_lifetimes(room, prefix, after, limit)
                         .now_ms(clock::unix_millis())
                 } else {
-                    users.state_page(room, prefix, after, limit)
+                    database.state_page(room, prefix, after, limit)
                 }))
             }),
-            Query::Members(GetMembers { room, after, limit }) => page_size(limit)
-                .map(|limit| Response::Members(users.presence_page(&room, after.as_ref(), limit))),
+            Query::Members(GetMembers { room, after, limit }) => page_size(limit).map(|limit| {
+                Response::Members(database.presence_page(&room, after.as_ref(), limit))
+            }),
             Query::Subscribe(_) => Err(error_texts::unexpected()),
         };
         service.respond(&link, ticket, result);
@@ -251,19 +254,23 @@ impl Read {
 
 impl Query {
     /// The object that a valid page needs in this state.
-    fn archived(&self, users: &Users) -> Option<Archived> {
+    fn archived(&self, database: &Database) -> Option<Archived> {
         match self {
-            _ if !users.uses_archive() => None,
+            _ if !database.uses_archive() => None,
             Self::State(page) if page.keys().is_ok() && page_size(page.limit).is_ok() => {
-                users.archived_state(&page.room)
+                database.archived_state(&page.room)
             }
             Self::Messages(GetMessages { target, before, after, limit, .. }) => {
                 let limit = page_size(*limit).ok()?;
                 let Some(after) = after else {
-                    return users.archived_for_page(target, *before, limit);
+                    return database.archived_for_page(target, *before, limit);
                 };
                 let is_public = |it: &StoredMessage| it.message.to.is_none();
-                users.messages().archived_for(target, None, *after, usize::MAX, is_public).0.pop()
+                database
+                    .messages()
+                    .archived_for(target, None, *after, usize::MAX, is_public)
+                    .0
+                    .pop()
             }
             _ => None,
         }
@@ -311,19 +318,19 @@ impl Query {
 /// permission are listed.
 fn visible_rooms(
     link: &Link,
-    users: &Users,
+    database: &Database,
     prefix: &str,
     after: Option<&RoomName>,
     limit: usize,
 ) -> Rooms {
     let state = link.state();
     let Some(grant) = state.grant.as_ref().filter(|grant| !watches(grant, prefix)) else {
-        return users.rooms_page(prefix, after, limit);
+        return database.rooms_page(prefix, after, limit);
     };
     let own = grant.rights.rooms.iter().flatten().skip_while(|room| Some(*room) <= after);
     let mut own = own
         .filter(|room| room.prefix().as_str().starts_with(prefix))
-        .map(|room| Room::new(room.clone(), users.room_size(room) as u64))
+        .map(|room| Room::new(room.clone(), database.room_size(room) as u64))
         .filter(|room| room.members > 0);
     Rooms::new(own.by_ref().take(limit).collect(), own.next().is_some())
 }

@@ -7,7 +7,7 @@ use std::slice::from_ref;
 use std::time::Duration;
 
 use rollcall_replica::command::{Call, Called};
-use rollcall_replica::{Refused, Users};
+use rollcall_replica::{Database, Refused};
 use rollcall_shared::id::{Prefix, RoomName, Username};
 use rollcall_shared::limits::{RESERVED_PREFIX, USERNAME_BYTES};
 use rollcall_shared::wire::{Commit, Error, ErrorCode, Filter, Request, Target};
@@ -23,7 +23,7 @@ impl Service {
     /// adapter serves no client before that. The reservation needs a newer log format, so it cannot succeed while
     /// the cluster has older servers that do not protect the prefix.
     pub(crate) async fn reserve(&self) -> Result<(), Error> {
-        if is_reserved_in(&self.backend.state().users) {
+        if is_reserved_in(&self.backend.state().database) {
             return Ok(());
         }
         let prefix = Prefix::new(RESERVED_PREFIX).expect("the prefix is valid");
@@ -53,7 +53,7 @@ impl Service {
     /// Whether this name is reserved for Pusher apps. Such names are hidden from broad filters, which also match
     /// unreserved names.
     pub(super) fn hides(&self, name: &str) -> bool {
-        name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().users)
+        name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().database)
     }
 
     pub(super) const fn isolation<'a>(&'a self, grant: Option<&'a Grant>) -> Isolation<'a> {
@@ -61,8 +61,8 @@ impl Service {
     }
 }
 
-pub(super) fn is_reserved_in(users: &Users) -> bool {
-    users.reserved_prefix(RESERVED_PREFIX).is_some()
+pub(super) fn is_reserved_in(database: &Database) -> bool {
+    database.reserved_prefix(RESERVED_PREFIX).is_some()
 }
 
 /// Checks one caller's access to the names reserved for Pusher apps.

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use rollcall_replica::command::Principal;
-use rollcall_replica::{ClientInput, LinkId, Users};
+use rollcall_replica::{ClientInput, Database, LinkId};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
 use rollcall_shared::limits::SESSION_MESSAGES_S;
@@ -126,7 +126,7 @@ impl Sessions<'_> {
     /// Records a client's heartbeat. The client may request the slower heartbeat of a standby (unused backup)
     /// connection. That is granted only once all servers in the cluster support checking such connections.
     pub(crate) fn note_ping(&self, link: &Link, now: Instant, standby: Option<bool>) {
-        let is_supported = || self.service.backend.state().users.supports_app_api();
+        let is_supported = || self.service.backend.state().database.supports_app_api();
         let standby = standby.map(|wanted| wanted && is_supported());
         link.state().heartbeat.handle_ping(clock::from_timer(now), standby);
     }
@@ -225,7 +225,7 @@ impl Sessions<'_> {
         let rights = rights.unwrap_or_else(|| Permissions::unrestricted(false).to_wire());
         let subject = link.state().grant.as_ref().and_then(|grant| grant.subject.clone());
         // Clients move between servers, so a feature counts only once all servers have it.
-        let features = features(&self.service.backend.state().users);
+        let features = features(&self.service.backend.state().database);
         let features: Vec<_> = features.iter().map(ToString::to_string).collect();
         let (cluster, tuning) =
             (self.service.backend.cluster(), &self.service.context.config.tuning);
@@ -256,8 +256,8 @@ impl Sessions<'_> {
 
 /// The protocol features that the replicated log's current format version supports. `feature::ALL` lists them in
 /// the order of their formats.
-fn features(users: &Users) -> &'static [&'static str] {
-    let count = match users.format().0 {
+fn features(database: &Database) -> &'static [&'static str] {
+    let count = match database.format().0 {
         ..4 => 0,
         4 => FORMAT_4_FEATURES,
         5 => FORMAT_5_FEATURES,

@@ -207,14 +207,14 @@ impl Shard {
     fn apply_delivery(&self, delivery: Delivery) {
         let Delivery { state, steps, outputs, stopped: has_stopped } = delivery;
         self.apply_reload();
-        self.expel_revoked(&outputs, &state.users);
-        self.isolate(&state.users);
+        self.expel_revoked(&outputs, &state.database);
+        self.isolate(&state.database);
         // Messages that have already arrived go first, because these changes may end their senders' registrations.
         // If earlier changes are still queued, the hub delivers the messages after those.
         if !self.hub.has_work() {
             self.hub.deliver_unordered();
         }
-        self.hub.follow_rules(&state.users, || self.links.all());
+        self.hub.follow_rules(&state.database, || self.links.all());
         self.hub.enqueue(steps, &state);
         for output in outputs {
             self.handle_output(output, &state);

@@ -54,7 +54,7 @@ impl Service {
     /// and counts.
     pub(crate) fn status(&self, url_choice: UrlChoice, is_full: bool) -> Status {
         let (metrics, state) = (&self.context.metrics, self.backend.state());
-        let users = &state.users;
+        let database = &state.database;
         let Cluster { id, role, leader, epoch, commit, members, readable, .. } =
             self.backend.cluster();
         let members = members.into_iter().map(|member| {
@@ -72,7 +72,7 @@ impl Service {
             epoch,
             readable,
             commit,
-            users.revision(),
+            database.revision(),
             members.collect(),
         )
         .leader(leader)
@@ -81,8 +81,8 @@ impl Service {
         .uptime_ms(is_full.then(|| millis(uptime)))
         .connections(is_full.then(|| metrics.connections()))
         .sessions(is_full.then(|| metrics.sessions()))
-        .registrations(is_full.then(|| users.registrations() as u64))
-        .users(is_full.then(|| users.len() as u64))
+        .registrations(is_full.then(|| database.registrations() as u64))
+        .users(is_full.then(|| database.user_count() as u64))
         .subscriptions(is_full.then(|| metrics.subscriptions()))
     }
 }

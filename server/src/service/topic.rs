@@ -111,11 +111,11 @@ impl Topic {
 
     /// Returns `since` if a new subscription can resume from there, and so needs no snapshot.
     pub(crate) fn resumes_from(&self, since: Option<Revision>, state: &State) -> Option<Revision> {
-        since.filter(|since| *since <= state.users.revision() && self.can_resume(*since, state))
+        since.filter(|since| *since <= state.database.revision() && self.can_resume(*since, state))
     }
 
     /// Whether `state` retains every matching event after `since`.
-    pub(crate) fn can_resume(&self, since: Revision, State { users, history }: &State) -> bool {
+    pub(crate) fn can_resume(&self, since: Revision, State { database, history }: &State) -> bool {
         let kinds = [
             (self.presence, ChangeKind::Presence),
             (self.deletions, ChangeKind::Deletion),
@@ -123,8 +123,8 @@ impl Topic {
             (self.state, ChangeKind::State),
         ];
         let kinds: Vec<_> = kinds.into_iter().filter(|it| it.0).map(|it| it.1).collect();
-        !history.has_gap_after(since, users, Scope::from(&self.filter), &kinds)
-            && !self.has_gap_after(since, users.messages())
+        !history.has_gap_after(since, database, Scope::from(&self.filter), &kinds)
+            && !self.has_gap_after(since, database.messages())
     }
 
     /// Returns the newest `max` messages after `since` that `accepts` allows, oldest first. For a subscription to

@@ -70,7 +70,7 @@ impl Monitor {
                 .last_error(observed.last_error.clone())
                 .removed(backlog.missing_since_ms().map(|_| true))
         };
-        state.users.webhooks().iter().map(status).collect()
+        state.database.webhooks().iter().map(status).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observed>> {

@@ -13,7 +13,7 @@ use rollcall_shared::id::Revision;
 use rollcall_shared::meta::Data;
 
 pub(crate) fn apply(bytes: &[u8]) {
-    for backlog in replay(bytes).users().webhooks().iter() {
+    for backlog in replay(bytes).database().webhooks().iter() {
         assert!(backlog.bytes() <= backlog.endpoint().backlog_bytes);
         let _ = backlog.batch(Revision(0), 1024);
     }

@@ -107,7 +107,7 @@ impl Sessions {
 }
 
 fn assert_holds(directory: &Directory, count: u64) {
-    let held = [directory.live_sessions(), directory.users().registrations()];
+    let held = [directory.live_sessions(), directory.database().registrations()];
     assert_eq!(held.map(|it| it as u64), [count; 2]);
 }
 

@@ -17,7 +17,7 @@ use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{Revision, RoomName};
 use serde::{Deserialize, Serialize};
 
-use super::{Directory, Rule, Scope, Users};
+use super::{Database, Directory, Rule, Scope};
 use crate::Format;
 use crate::command::Call;
 use crate::fault::{Fault, planted};
@@ -80,7 +80,7 @@ pub struct Status {
     pub old_folders: Vec<(Folder, usize)>,
 }
 
-impl Users {
+impl Database {
     /// Whether a rule has `archive_bytes`, or objects remain.
     #[must_use]
     pub fn uses_archive(&self) -> bool {
@@ -170,7 +170,7 @@ impl Users {
         Some(Archived::new(room.into(), Kind::State, stub))
     }
 
-    /// The object that [`Users::messages_page`] needs, unless memory holds the whole page.
+    /// The object that [`Database::messages_page`] needs, unless memory holds the whole page.
     #[must_use]
     pub fn archived_for_page<'a>(
         &self,
@@ -209,7 +209,7 @@ impl Users {
         self.load_calls_of(object, PART_ITEMS)
     }
 
-    /// Like [`Users::load_calls`], with at most `items` items in a part.
+    /// Like [`Database::load_calls`], with at most `items` items in a part.
     pub fn load_calls_of(
         &self,
         object: &Arc<Object>,
@@ -245,11 +245,11 @@ impl Directory {
     /// Points every stub at the same name in `folder`, which a restore fills for the next cluster incarnation.
     #[must_use]
     pub fn into_folder(mut self, folder: Folder) -> Self {
-        for archived in self.users.clone().archived() {
+        for archived in self.database.clone().archived() {
             let id = archived.id().in_folder(folder);
-            self.users.set_stub(&archived.key(), Stub { id, ..Stub::clone(&archived.stub) });
+            self.database.set_stub(&archived.key(), Stub { id, ..Stub::clone(&archived.stub) });
         }
-        let head = Arc::make_mut(&mut self.users.archive.head);
+        let head = Arc::make_mut(&mut self.database.archive.head);
         head.leave_folder();
         (head.folder, head.is_fresh) = (Some(folder), true);
         self

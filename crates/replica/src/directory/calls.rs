@@ -23,7 +23,8 @@ impl Directory {
         subject: &Subject,
         allows: impl Fn(&Username) -> bool,
     ) -> Vec<Call> {
-        let Some(&Revocation { revoked_at, .. }) = self.users.revocations.by_subject.get(subject)
+        let Some(&Revocation { revoked_at, .. }) =
+            self.database.revocations.by_subject.get(subject)
         else {
             return Vec::new();
         };
@@ -57,7 +58,7 @@ impl Directory {
             _ => iat,
         };
         iat.is_some()
-            && self.users.revocations.refuses(subject, iat, write.date_ms().unwrap_or(0))
+            && self.database.revocations.refuses(subject, iat, write.date_ms().unwrap_or(0))
             && !planted(Fault::RevokedWriteApplied)
     }
 
@@ -67,27 +68,28 @@ impl Directory {
         bounds: MessageBounds,
         date_ms: Option<u64>,
     ) -> impl Iterator<Item = Command> + use<> {
-        let messages = self.users.messages().retention_command(bounds, self.format(), date_ms);
-        let step = self.users.state().is_trim_behind().then(|| Command::Trim(date_ms.unwrap_or(0)));
+        let messages = self.database.messages().retention_command(bounds, self.format(), date_ms);
+        let step =
+            self.database.state().is_trim_behind().then(|| Command::Trim(date_ms.unwrap_or(0)));
         let due = date_ms.filter(|now| self.next_expiry_ms().is_some_and(|at| at <= *now));
         messages.or(step).into_iter().chain(due.map(Command::ExpireRecords))
     }
 
     /// When the next idempotency key, token revocation, webhook endpoint or state entry expires, in Unix milliseconds.
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
-        let (revocations, webhooks) = (&self.users.revocations, &self.users.webhooks);
+        let (revocations, webhooks) = (&self.database.revocations, &self.database.webhooks);
         let times =
             [self.keys.next_expiry_ms(), revocations.next_expiry_ms(), webhooks.next_expiry_ms()];
-        times.into_iter().flatten().chain(self.users.state().next_expiry_ms()).min()
+        times.into_iter().flatten().chain(self.database.state().next_expiry_ms()).min()
     }
 
     pub(super) fn expire_records(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         for _ in 0..EXPIRED_AT_ONCE {
-            if !self.keys.expire_one(now_ms) && !self.users.revocations.expire_one(now_ms) {
+            if !self.keys.expire_one(now_ms) && !self.database.revocations.expire_one(now_ms) {
                 break;
             }
         }
-        self.users.webhooks.expire(now_ms);
+        self.database.webhooks.expire(now_ms);
         self.expire_state(now_ms, effects);
     }
 
@@ -108,7 +110,7 @@ impl Directory {
             return None;
         }
         let is_revoked = token.is_some_and(|token| {
-            self.users.revocations.refuses(&token.subject, Some(token.issued_at_s), at_ms)
+            self.database.revocations.refuses(&token.subject, Some(token.issued_at_s), at_ms)
                 && !planted(Fault::RevokedCallApplied)
         });
         let result = if is_revoked { Called::Revoked } else { self.execute(call, at_ms, effects) };
@@ -118,13 +120,13 @@ impl Directory {
 
     fn execute(&mut self, call: Call, at_ms: u64, effects: &mut Vec<Effect>) -> Called {
         if matches!(call, Call::Edit(_) | Call::Delete { .. })
-            && let Err(blocked) = self.users.check_messages(&call)
+            && let Err(blocked) = self.database.check_messages(&call)
         {
             return Called::Blocked(blocked);
         }
         match call {
             Call::Publish { messages, key } => self.once(key, at_ms, |this| {
-                if let Err(blocked) = this.users.check_messages(&messages[..]) {
+                if let Err(blocked) = this.database.check_messages(&messages[..]) {
                     return Called::Blocked(blocked);
                 }
                 let (first, count) = (this.revision().next(), messages.len() as u32);
@@ -150,7 +152,7 @@ impl Directory {
             Call::Revoke { subject, issued_before, until_ms } => {
                 let revoked_at = self.generation_at(self.applied);
                 let revocation = Revocation { issued_before, until_ms, revoked_at };
-                if !self.users.revocations.insert(subject.clone(), revocation) {
+                if !self.database.revocations.insert(subject.clone(), revocation) {
                     return Called::Full;
                 }
                 effects.push(Effect::Revoked(subject));
@@ -169,14 +171,14 @@ impl Directory {
             }
             Call::SetWebhooks(endpoints) => {
                 let revision = self.revision();
-                self.users.webhooks.configure(endpoints, revision, at_ms)
+                self.database.webhooks.configure(endpoints, revision, at_ms)
             }
             Call::AckWebhook { name, through } => {
                 let through = through.min(self.revision());
-                self.users.webhooks.acknowledge(&name, through);
+                self.database.webhooks.acknowledge(&name, through);
                 Called::Done
             }
-            Call::SkipWebhook { name, revision } => self.users.webhooks.skip(&name, revision),
+            Call::SkipWebhook { name, revision } => self.database.webhooks.skip(&name, revision),
             Call::Reserve(prefix) => self.reserve(&prefix),
         }
     }
@@ -192,12 +194,12 @@ impl Directory {
     }
 
     fn reserve(&mut self, prefix: &Prefix) -> Called {
-        let reserved = &mut self.users.reserved;
+        let reserved = &mut self.database.reserved;
         if reserved.len() >= RESERVED_PREFIXES && !reserved.contains(prefix) {
             return Called::Full;
         }
         reserved.insert(prefix.clone());
-        self.users.messages_mut().reserve(prefix);
+        self.database.messages_mut().reserve(prefix);
         Called::Done
     }
 
@@ -246,7 +248,7 @@ impl Directory {
         username: &Username,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(user) = self.users.get(username).cloned() else { return };
+        let Some(user) = self.database.user(username).cloned() else { return };
         for (device, _) in user.devices().iter().filter(|(_, it)| it.holder.client() == client) {
             self.release(client, username, device);
             self.remove(username, device, Reason::Expired, effects);

@@ -18,13 +18,13 @@ impl Directory {
         revision: Revision,
     ) -> Result<(), Refusal> {
         let Editor::Author(name) = editor else { return Ok(()) };
-        let stored = self.users.messages().find(room, revision).filter(|_| name.is_some());
+        let stored = self.database.messages().find(room, revision).filter(|_| name.is_some());
         let Message { username, published, .. } = &stored.ok_or(Refusal::NotFound)?.message;
-        let devices = self.users.get(username).map(User::devices).unwrap_or_default();
+        let devices = self.database.user(username).map(User::devices).unwrap_or_default();
         let is_author = name.as_ref() == Some(username)
             && *published != Some(true)
             && devices.iter().any(|(_, it)| it.holder.client() == client);
-        let is_allowed = is_author && self.users.rules().of_room(room).members_edit;
+        let is_allowed = is_author && self.database.rules().of_room(room).members_edit;
         if is_allowed { Ok(()) } else { Err(Refusal::NotOwner) }
     }
 
@@ -37,7 +37,7 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Result<Revision, Refusal> {
         self.check_editor(client, editor, &edit.room, edit.revision)?;
-        let stored = || self.users.messages().find(&edit.room, edit.revision);
+        let stored = || self.database.messages().find(&edit.room, edit.revision);
         if *editor != Editor::Publisher && stored().is_some_and(|it| it.is_locked) {
             return Err(Refusal::Locked);
         }
@@ -47,14 +47,14 @@ impl Directory {
     /// Replaces the data of a retained message and returns the revision of the edit.
     pub(super) fn edit(&mut self, edit: Edit, effects: &mut Vec<Effect>) -> Option<Revision> {
         let Edit { room, revision: edited, data, is_base64, lock } = edit;
-        let mut stored = StoredMessage::clone(self.users.messages().find(&room, edited)?);
+        let mut stored = StoredMessage::clone(self.database.messages().find(&room, edited)?);
         let (revision, encoding) = (self.revision().next(), is_base64.then_some(Encoding::Base64));
         stored.message =
             stored.message.data(data.clone()).encoding(encoding).edit_revision(revision);
         stored.is_locked = lock.unwrap_or(stored.is_locked);
         let stored = Arc::new(stored);
-        self.users.set_revision(revision);
-        self.users.messages_mut().replace(Arc::clone(&stored));
+        self.database.set_revision(revision);
+        self.database.messages_mut().replace(Arc::clone(&stored));
         let edit = MessageEdited::new(room, edited, data, revision).encoding(encoding);
         let event = Event::Edited(Arc::new(edit));
         self.emit(Change { revision, event, ..stored.into() }, effects);
@@ -68,9 +68,9 @@ impl Directory {
         deleted: Revision,
         effects: &mut Vec<Effect>,
     ) -> Option<Revision> {
-        let stored = self.users.messages_mut().delete(Scope::from(&target), deleted)?;
+        let stored = self.database.messages_mut().delete(Scope::from(&target), deleted)?;
         let revision = self.revision().next();
-        self.users.set_revision(revision);
+        self.database.set_revision(revision);
         let event = Event::Deleted(MessageDeleted::new(target, deleted, revision));
         self.emit(Change { revision, event, ..stored.into() }, effects);
         Some(revision)

@@ -5,9 +5,9 @@ use rollcall_shared::json::Json;
 use rollcall_shared::limits;
 use rollcall_shared::wire::{self, Address};
 
-use super::{Scope, Users};
+use super::{Database, Scope};
 
-impl Users {
+impl Database {
     /// The newest `limit` messages of a room or user below revision `before`, oldest first.
     #[must_use]
     pub fn messages_page<'a>(
@@ -38,7 +38,7 @@ impl Users {
         wire::Messages::new(messages, more).truncated(is_truncated.then_some(true))
     }
 
-    /// One page of the room listing: the first `limit` of [`Users::rooms`]. Rooms under name prefixes reserved for
+    /// One page of the room listing: the first `limit` of [`Database::rooms`]. Rooms under name prefixes reserved for
     /// protocol adapters are omitted, unless the requested `prefix` is reserved too.
     #[must_use]
     pub fn rooms_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> wire::Rooms {
@@ -48,7 +48,7 @@ impl Users {
         wire::Rooms::new(rooms, more)
     }
 
-    /// One page of a room's users: the first `limit` of [`Users::members`]. A user's devices are never split across
+    /// One page of a room's users: the first `limit` of [`Database::members`]. A user's devices are never split across
     /// pages.
     #[must_use]
     pub fn presence_page(

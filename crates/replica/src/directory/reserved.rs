@@ -7,28 +7,28 @@ use std::iter::from_fn;
 
 use rollcall_shared::id::{RoomName, Username};
 
-use super::{User, Users};
+use super::{Database, User};
 
-impl Users {
-    /// Like [`Users::matching`], but omits usernames under prefixes reserved for protocol adapters.
+impl Database {
+    /// Like [`Database::users_matching`], but omits usernames under prefixes reserved for protocol adapters.
     pub fn visible<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&Username>,
     ) -> impl Iterator<Item = (&'a Username, &'a User)> + use<'a> {
-        let mut rest = self.matching(prefix, after);
+        let mut rest = self.users_matching(prefix, after);
         from_fn(move || {
             loop {
                 let (name, user) = rest.next()?;
                 let Some(end) = self.hidden_until(prefix, name.as_str()) else {
                     return Some((name, user));
                 };
-                rest = self.matching(prefix, end.parse().ok().as_ref().max(Some(name)));
+                rest = self.users_matching(prefix, end.parse().ok().as_ref().max(Some(name)));
             }
         })
     }
 
-    /// Like [`Users::rooms`], but omits rooms under prefixes reserved for protocol adapters.
+    /// Like [`Database::rooms`], but omits rooms under prefixes reserved for protocol adapters.
     pub(super) fn visible_rooms<'a>(
         &'a self,
         prefix: &'a str,

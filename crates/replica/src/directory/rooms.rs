@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{RoomName, Username};
 
 use super::pages::count_visit;
-use super::{User, Users};
+use super::{Database, User};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rooms {
@@ -38,7 +38,7 @@ impl Rooms {
     }
 }
 
-impl Users {
+impl Database {
     /// The occupied rooms whose name followed by `/` starts with `prefix`, each with its number of members. They
     /// are sorted by name, starting after the room `after`.
     pub fn rooms<'a>(

@@ -7,7 +7,7 @@ use rollcall_shared::limits::{DATA_BYTES, RESERVED_PREFIX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::messages::{is_subject_key, room_of};
-use super::{Directory, MessageBounds, Users};
+use super::{Database, Directory, MessageBounds};
 use crate::{Format, Since, archive};
 
 /// The top-level settings and the `[[rooms]]` rules. Cloning copies one pointer.
@@ -261,7 +261,7 @@ impl Default for Rule {
     }
 }
 
-impl Users {
+impl Database {
     /// The replicated room rules, or the defaults until a leader has replicated its own.
     #[must_use]
     pub const fn rules(&self) -> &Rules {
@@ -290,30 +290,32 @@ impl Users {
 impl Directory {
     /// Applies [`Command::Rules`](crate::command::Command::Rules).
     pub(super) fn set_rules(&mut self, rules: Rules) {
-        if !self.users.has_rules() {
-            let occupied: Vec<_> = self.users.rooms("", None).map(|(it, _)| it.prefix()).collect();
+        if !self.database.has_rules() {
+            let occupied: Vec<_> =
+                self.database.rooms("", None).map(|(it, _)| it.prefix()).collect();
             let revision = self.revision();
-            self.users.messages_mut().start_records(revision, &occupied);
+            self.database.messages_mut().start_records(revision, &occupied);
         }
-        let (state, old) = self.users.state_mut();
+        let (state, old) = self.database.state_mut();
         state.apply_rules(old, &rules);
-        self.users.messages_mut().set_rules(rules);
+        self.database.messages_mut().set_rules(rules);
     }
 
     /// Applies [`Command::Trim`](crate::command::Command::Trim).
     pub(super) fn trim(&mut self, now_ms: u64) {
-        let (state, rules) = self.users.state_mut();
+        let (state, rules) = self.database.state_mut();
         state.continue_transition(rules);
         if let Some(room) = state.next_leaving().cloned() {
             state.remove_hidden(&room);
         }
-        self.users.messages_mut().trim(now_ms);
+        self.database.messages_mut().trim(now_ms);
     }
 
     /// As much of these room rules as the log's format can store, unless that is in effect already.
     pub(crate) fn missing_rules(&self, rules: &Rules) -> Option<Rules> {
-        let (users, rules) = (&self.users, rules.in_format(self.format()));
-        let rules = users.keeping_archives(rules)?;
-        (users.supports_rules() && !(users.has_rules() && *users.rules() == rules)).then_some(rules)
+        let (database, rules) = (&self.database, rules.in_format(self.format()));
+        let rules = database.keeping_archives(rules)?;
+        (database.supports_rules() && !(database.has_rules() && *database.rules() == rules))
+            .then_some(rules)
     }
 }

@@ -203,7 +203,7 @@ impl Directory {
             Place::Registration(username, device) => Some(Some((username, device))),
             _ => None,
         };
-        let registrations = registration.map(|after| self.users.registrations_after(after));
+        let registrations = registration.map(|after| self.database.registrations_after(after));
         let sessions = sessions
             .into_iter()
             .flatten()
@@ -228,7 +228,7 @@ impl Directory {
     }
 
     fn messages_after<'a>(&'a self, place: &'a Place) -> impl Iterator<Item = Item> + 'a {
-        let messages = self.users.messages();
+        let messages = self.database.messages();
         let (bounds, evicted, stored) =
             (messages.bounds(), messages.eviction_floor(), messages.total_bytes());
         let is_new = bounds == MessageBounds::default() && stored == 0 && !messages.is_fair();

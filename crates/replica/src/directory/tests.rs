@@ -125,13 +125,13 @@ impl Bench {
     }
 
     fn users_text(&self, only: Option<&str>) -> Vec<String> {
-        let users = self.directory.users();
-        let (revision, devices) = (users.revision(), users.registrations());
+        let database = self.directory.database();
+        let (revision, devices) = (database.revision(), database.registrations());
         let sessions = self.directory.live_sessions();
-        let count = users.len();
+        let count = database.user_count();
         let mut lines =
             vec![format!("at @{revision}: {count} users, {devices} devices, {sessions} sessions")];
-        for (username, user) in users.matching("", None) {
+        for (username, user) in database.users_matching("", None) {
             for (device, registration) in user.devices() {
                 let place = transcript::presence_text(registration);
                 let (revision, client) = (registration.revision, registration.holder.client());

@@ -6,11 +6,11 @@ use std::ops::Bound::{Excluded, Included};
 use rollcall_shared::id::{Prefix, RoomName, Username};
 use rollcall_shared::{limits, wire};
 
-use super::Users;
+use super::Database;
 use super::messages::Room;
 use super::pages::take_page;
 
-impl Users {
+impl Database {
     /// One page of the rooms that have members, messages or state, with their usage and rule. They are sorted by
     /// `<room>/`.
     #[must_use]

@@ -11,7 +11,7 @@ use imbl::OrdSet;
 use rollcall_shared::id::{Prefix, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Directory, Users};
+use super::{Change, Database, Directory};
 use crate::Format;
 use crate::command::{Called, Command};
 use crate::consensus::ids::ClusterId;
@@ -142,7 +142,7 @@ impl Webhooks {
     }
 }
 
-impl Users {
+impl Database {
     /// Whether the log's format stores the times of webhook events and supports skipping an undeliverable event.
     #[must_use]
     pub fn supports_webhook_skips(&self) -> bool {
@@ -160,26 +160,26 @@ impl Directory {
             _ => None,
         };
         if date_ms.is_some() && self.dates_events() {
-            self.users.webhooks.date_ms = date_ms;
+            self.database.webhooks.date_ms = date_ms;
         }
     }
 
     /// The command that advances the time of webhook events to `date_ms`, if one is needed. It is logged before a
     /// command that has no timestamp, such as a leave.
     pub(crate) fn date_command(&self, date_ms: Option<u64>) -> Option<Command> {
-        let is_needed = self.dates_events() && date_ms != self.users.webhooks.date_ms;
+        let is_needed = self.dates_events() && date_ms != self.database.webhooks.date_ms;
         date_ms.filter(|_| is_needed).map(Command::ExpireRecords)
     }
 
     fn dates_events(&self) -> bool {
-        self.format() >= Format(5) && !self.users.webhooks.backlogs.is_empty()
+        self.format() >= Format(5) && !self.database.webhooks.backlogs.is_empty()
     }
 
     /// Prepares the state of `cluster` for a restore: its undelivered webhook events keep that cluster's id, by which
     /// receivers deduplicate them.
     #[must_use]
     pub fn taken_from(mut self, cluster: ClusterId) -> Self {
-        for backlog in Arc::make_mut(&mut self.users.webhooks.backlogs) {
+        for backlog in Arc::make_mut(&mut self.database.webhooks.backlogs) {
             backlog.set_origin(cluster);
         }
         self
@@ -190,8 +190,8 @@ impl Directory {
     #[must_use]
     pub fn limited_to(mut self, format: Format) -> Self {
         if format < Format(5) {
-            self.users.webhooks.date_ms = None;
-            let backlogs = Arc::make_mut(&mut self.users.webhooks.backlogs);
+            self.database.webhooks.date_ms = None;
+            let backlogs = Arc::make_mut(&mut self.database.webhooks.backlogs);
             backlogs.iter_mut().for_each(Backlog::limit_to_format_4);
         }
         self

@@ -19,7 +19,7 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Result<Applied, Written> {
         if !matches!(write, Write::Commit { .. }) {
-            self.users.check_messages(&write).map_err(Written::Blocked)?;
+            self.database.check_messages(&write).map_err(Written::Blocked)?;
         }
         Ok(match write {
             Write::Connect { username, device, presence, .. } => {
@@ -88,12 +88,12 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         let StoredMessage { message, recipients, .. } = &mut stored;
-        let sender = self.users.registration(&message.username, &message.device);
+        let sender = self.database.registration(&message.username, &message.device);
         if sender.is_none_or(|it| it.holder.client() != client) {
             return Applied::refused(RequestKind::SendMessage, Refusal::NotOwner);
         }
         if let Some(to) = &message.to {
-            let Some(user) = self.users.get(to) else {
+            let Some(user) = self.database.user(to) else {
                 return Applied::refused(RequestKind::SendMessage, Refusal::NotFound);
             };
             *recipients = user.devices().iter().map(|it| it.1.holder.principal().clone()).collect();
@@ -115,23 +115,25 @@ impl Directory {
         let last = last_only.then(|| stored.clone());
         let revision = self.add_message(stored, effects);
         if let Some(last) = last {
-            self.users.messages_mut().keep_only(&last);
+            self.database.messages_mut().keep_only(&last);
         }
         revision
     }
 
     fn add_message(&mut self, stored: StoredMessage, effects: &mut Vec<Effect>) -> Revision {
         let stored = Arc::new(stored);
-        self.users.push_message(Arc::clone(&stored));
+        self.database.push_message(Arc::clone(&stored));
         self.emit(stored.into(), effects);
         self.revision()
     }
 
     /// Passes a change to webhooks and subscribers.
     pub(super) fn emit(&mut self, mut change: Change, effects: &mut Vec<Effect>) {
-        let has_state = matches!(&change.event, Event::State(it) if self.users.state().room_bytes(&it.id.room) > 0);
-        change.previous = self.users.messages_mut().record_change(&change, has_state);
-        self.users.webhooks.record(&change, &self.users.reserved);
+        let state = self.database.state();
+        let has_state =
+            matches!(&change.event, Event::State(it) if state.room_bytes(&it.id.room) > 0);
+        change.previous = self.database.messages_mut().record_change(&change, has_state);
+        self.database.webhooks.record(&change, &self.database.reserved);
         effects.push(Effect::Changed(change));
     }
 
@@ -152,7 +154,7 @@ impl Directory {
         device: Option<Device>,
         effects: &mut Vec<Effect>,
     ) -> Applied {
-        let devices = self.users.get(&username).map(|user| user.devices()).unwrap_or_default();
+        let devices = self.database.user(&username).map(|user| user.devices()).unwrap_or_default();
         let selected =
             devices.iter().filter(|(it, _)| device.as_ref().is_none_or(|only| it == only));
         let holders: Vec<_> = selected.map(|(_, it)| it.holder.identity()).collect();
@@ -168,7 +170,7 @@ impl Directory {
                 effects.push(Effect::Ended(holder));
             }
         }
-        Applied::Ended { username, device, revision: self.users.revision() }
+        Applied::Ended { username, device, revision: self.database.revision() }
     }
 
     fn connect(
@@ -178,7 +180,7 @@ impl Directory {
         mut fresh: Registration,
         effects: &mut Vec<Effect>,
     ) -> Option<Applied> {
-        let user = self.users.get(&username);
+        let user = self.database.user(&username);
         let existing = user.and_then(|user| user.registration(&device));
         let appeared = existing.is_none();
         let mut held = false;
@@ -200,7 +202,7 @@ impl Directory {
                 let kind = RequestKind::ConnectUser;
                 return Some(self.refuse(kind, Refusal::UsernameTaken, (username, device)));
             }
-        } else if self.users.registrations() >= self.bounds.registrations
+        } else if self.database.registrations() >= self.bounds.registrations
             || user.is_some_and(|user| user.devices().len() >= limits::DEVICES)
             || self.is_at_registration_limit(&fresh.holder)
         {
@@ -209,10 +211,11 @@ impl Directory {
         if !held && let Some(session) = self.session_mut(fresh.holder.client()) {
             session.registrations.insert(username.clone(), device.clone());
         }
-        let revision = self.users.revision().next();
+        let revision = self.database.revision().next();
         fresh.revision = revision;
         let registration = Arc::new(fresh);
-        let edges = self.users.insert(username.clone(), device.clone(), Arc::clone(&registration));
+        let edges =
+            self.database.insert(username.clone(), device.clone(), Arc::clone(&registration));
         let event =
             if appeared { Event::Connected(registration) } else { Event::Updated(registration) };
         let (name, previous) = (username.clone(), Revision(0));
@@ -229,7 +232,7 @@ impl Directory {
         let held = session.map_or(0, |session| session.registrations.len());
         self.format() >= Format(3)
             && (held >= limits::REGISTRATIONS
-                || self.users.held_by(holder.principal()) >= limits::SUBJECT_REGISTRATIONS)
+                || self.database.held_by(holder.principal()) >= limits::SUBJECT_REGISTRATIONS)
     }
 
     fn disconnect(
@@ -240,7 +243,7 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         let kind = RequestKind::DisconnectUser;
-        let Some(existing) = self.users.registration(&username, &device) else {
+        let Some(existing) = self.database.registration(&username, &device) else {
             return self.refuse(kind, Refusal::NotFound, (username, device));
         };
         if existing.holder.client() != client {
@@ -259,8 +262,8 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Revision {
         self.end_member_entries(username, device, effects);
-        let revision = self.users.revision().next();
-        let edges = self.users.remove(username, device);
+        let revision = self.database.revision().next();
+        let edges = self.database.remove(username, device);
         let event = Event::Disconnected { reason, online: !edges.name };
         let (username, device) = (username.clone(), device.clone());
         self.emit(

@@ -123,7 +123,7 @@ impl Gateway {
             self.maintain();
         } else if self.now >= self.coordinator.next_trim && !self.queue.is_half_full() {
             let now_ms = self.date_ms.unwrap_or(0);
-            if self.state.directory.users().is_trim_behind(now_ms) {
+            if self.state.directory.database().is_trim_behind(now_ms) {
                 self.coordinator.next_trim = self.now + TRIM_INTERVAL;
                 self.queue_command(Command::Trim(now_ms));
             }

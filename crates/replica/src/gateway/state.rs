@@ -20,7 +20,7 @@ pub struct State {
     pub position: Position,
     /// The current gateways, by node id.
     pub gateways: BTreeMap<NodeId, Member>,
-    /// The replicated user directory: sessions, online users and messages.
+    /// The replicated state that commands change.
     pub directory: Directory,
 }
 
@@ -164,8 +164,8 @@ impl State {
             directory.revision().0,
             directory.next_number(),
             directory.live_sessions() as u64,
-            directory.users().registrations() as u64,
-            directory.users().messages().total_bytes(),
+            directory.database().registrations() as u64,
+            directory.database().messages().total_bytes(),
             gateways.len() as u64,
         ];
         numbers

@@ -216,7 +216,7 @@ impl World {
         let states: Vec<_> =
             self.gateways.iter().filter(|it| it.runs).map(|it| it.gateway.state()).collect();
         assert!(states.iter().all(|state| *state == states[0]), "their states differ");
-        states[0].directory.users().len()
+        states[0].directory.database().user_count()
     }
 }
 

@@ -8,7 +8,7 @@ use rollcall_shared::id::Revision;
 use smol_str::SmolStr;
 
 use super::HistoryItem;
-use crate::directory::{ChangeKind, Event, Scope, Users, count_visit};
+use crate::directory::{ChangeKind, Database, Event, Scope, count_visit};
 use crate::fault::{Fault, planted};
 use crate::ranking::Ranking;
 use crate::series::Series;
@@ -99,7 +99,7 @@ impl<C: HistoryItem> Queue<C> {
     pub(super) fn has_gap_after(
         &self,
         since: Revision,
-        users: &Users,
+        database: &Database,
         scope: Scope<'_>,
         kind: ChangeKind,
     ) -> bool {
@@ -109,8 +109,8 @@ impl<C: HistoryItem> Queue<C> {
         if since >= self.floor {
             return false;
         }
-        let messages = users.messages();
-        if !messages.is_tracked_since(since, Some(scope)) || self.floor > users.revision() {
+        let messages = database.messages();
+        if !messages.is_tracked_since(since, Some(scope)) || self.floor > database.revision() {
             return true;
         }
         messages.changed_since(since, scope, kind).any(|record| {

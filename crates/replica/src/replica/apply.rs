@@ -164,7 +164,7 @@ impl Replica {
         self.committed = self.committed.max(snapshot.index);
         let revision = self.directory.revision();
         self.outputs.push_back(Output::Installed { revision });
-        if !self.directory.users().revocations().is_empty() {
+        if !self.directory.database().revocations().is_empty() {
             self.outputs.push_back(Output::Client(ClientOutput::Revoked { subject: None }));
         }
         self.release_reads();

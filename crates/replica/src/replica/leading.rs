@@ -91,7 +91,7 @@ impl Replica {
         if !is_due || self.is_behind() || !self.may_decide() {
             return;
         }
-        let is_behind = self.users().is_trim_behind(self.date_ms.unwrap_or(0));
+        let is_behind = self.database().is_trim_behind(self.date_ms.unwrap_or(0));
         self.next_maintenance =
             self.now + if is_behind { TRIM_INTERVAL } else { MAINTENANCE_INTERVAL };
         self.propose_rules();
@@ -121,11 +121,11 @@ impl Replica {
     /// When room rules must next be applied, or the next message, idempotency key, revocation or webhook endpoint
     /// expires.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
-        if self.unreplicated_rules().is_some() || self.users().is_trim_behind(0) {
+        if self.unreplicated_rules().is_some() || self.database().is_trim_behind(0) {
             let is_ready = self.may_decide() && !self.is_behind();
             return Some(if is_ready { self.now } else { self.now + TRIM_INTERVAL });
         }
-        let message = self.users().messages().next_expiry_ms();
+        let message = self.database().messages().next_expiry_ms();
         let until = message.into_iter().chain(self.directory.next_expiry_ms()).min()?;
         // Cap the delay, because a token revocation can last longer than a timer can run.
         let left = until.saturating_sub(self.date_ms?).min(u64::from(u32::MAX)) + 1;

@@ -109,7 +109,7 @@ fn written_text(written: &Written) -> String {
 }
 
 fn online(world: &World, id: u32) -> usize {
-    world.replica(id).users().registrations()
+    world.replica(id).database().registrations()
 }
 
 /// Passes an input to server `id` without polling its outputs.

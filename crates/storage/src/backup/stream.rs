@@ -44,7 +44,7 @@ impl Writer {
     /// The last chunk, if the backup needs one.
     #[must_use]
     pub fn finish(mut self) -> Option<Vec<u8>> {
-        let has_stubs = self.directory.users().archive_status().objects > 0;
+        let has_stubs = self.directory.database().archive_status().objects > 0;
         has_stubs.then(|| self.encoder.frame(FrameKind::End, &[]))
     }
 
@@ -124,7 +124,7 @@ impl Reader {
     ) -> Result<(), OpenError> {
         if self.state.is_none() {
             let Some(state) = self.decoder.take_state()? else { return Ok(()) };
-            self.awaited = state.1.users().archived().map(|it| (it.id(), it)).collect();
+            self.awaited = state.1.database().archived().map(|it| (it.id(), it)).collect();
             (self.is_ended, self.state) = (self.awaited.is_empty(), Some(state));
         }
         while !self.is_ended

@@ -225,7 +225,7 @@ impl Verifier {
     pub fn finish(self) -> Result<Taken, DataError> {
         let (head, directory) =
             self.reader.and_then(backup::Reader::finish).map_err(DataError::Backup)?;
-        Ok(Taken { head, users: directory.users().len(), bytes: self.bytes })
+        Ok(Taken { head, users: directory.database().user_count(), bytes: self.bytes })
     }
 }
 

@@ -363,7 +363,7 @@ impl Node {
             self.published.set_members(&members);
         }
         let now = clock::now();
-        let changed = round.to_shards.next_state(&self.state, self.replica.users());
+        let changed = round.to_shards.next_state(&self.state, self.replica.database());
         if let Some(changed) = &changed {
             self.state = Arc::clone(changed);
         }

@@ -345,7 +345,7 @@ impl Node {
         let is_up_to_date = is_recent && self.halt.0.is_none();
         self.checkpoint(is_up_to_date);
         let replicated = self.gateway.state();
-        let changed = due.next_state(&self.state, replicated.directory.users());
+        let changed = due.next_state(&self.state, replicated.directory.database());
         if let Some(changed) = &changed {
             self.state = Arc::clone(changed);
         }

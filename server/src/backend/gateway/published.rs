@@ -70,7 +70,7 @@ impl Published {
         replicated: &ReplicatedState,
         broker: Option<Broker>,
     ) -> Self {
-        let state = State::new(replicated.directory.users().clone(), &context.config);
+        let state = State::new(replicated.directory.database().clone(), &context.config);
         Self {
             context,
             broker,

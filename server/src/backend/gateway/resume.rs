@@ -65,7 +65,11 @@ pub async fn resume_store(
     let first = next.state(state.position.0, Some(&directory));
     Manifest::store(&mut records, &next, first, log.evidence()).await?;
     records.replace_base(&log.base, &next.encode()).await?;
-    Ok(Restored { users: directory.users().len(), revision: directory.revision(), next_number })
+    Ok(Restored {
+        users: directory.database().user_count(),
+        revision: directory.revision(),
+        next_number,
+    })
 }
 
 /// The base record (initial state) of the next cluster incarnation, and its first sequence number.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rollcall_replica::command::{Principal, Publication, Token};
-use rollcall_replica::{Format, Since, StoredMessage, Users};
+use rollcall_replica::{Database, Format, Since, StoredMessage};
 use rollcall_shared::id::{Device, Revision, Username};
 use serde::{Deserialize, Serialize};
 
@@ -127,10 +127,10 @@ impl Envelope {
         OVERHEAD_BYTES + self.letter.publication.data.as_str().len()
     }
 
-    /// Whether the sender's token is revoked in `users`.
-    pub(crate) fn is_revoked(&self, users: &Users) -> bool {
+    /// Whether the sender's token is revoked in `database`.
+    pub(crate) fn is_revoked(&self, database: &Database) -> bool {
         self.letter.token.as_ref().is_some_and(|Token { subject, issued_at_s }| {
-            users.revocations().refuses(subject, Some(*issued_at_s), self.letter.sent_at_ms)
+            database.revocations().refuses(subject, Some(*issued_at_s), self.letter.sent_at_ms)
         })
     }
 

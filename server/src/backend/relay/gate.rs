@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::id::Revision;
 
 use super::envelope::{Envelope, Letter};
@@ -25,15 +25,15 @@ pub(crate) struct Gate {
 
 impl Gate {
     /// Returns the next message to deliver, taking new ones from `arrivals`. Subscribers must have received exactly
-    /// the events that led to `users`. Call it until it returns `None`, and again whenever `users` changes.
+    /// the events that led to `database`. Call it until it returns `None`, and again whenever `database` changes.
     pub(crate) fn poll(
         &mut self,
         now: Instant,
-        users: &Users,
+        database: &Database,
         mut arrivals: impl FnMut() -> Option<Arc<Envelope>>,
         mut dropped: impl FnMut(Dropped, u64),
     ) -> Option<Arc<Envelope>> {
-        if self.awaited.take_if(|awaited| *awaited <= users.revision()).is_some() {
+        if self.awaited.take_if(|awaited| *awaited <= database.revision()).is_some() {
             // Early messages arrived before those that are still due.
             self.due = self.early.take().chain(self.due.drain(..)).collect();
         }
@@ -42,13 +42,13 @@ impl Gate {
             let letter = &envelope.letter;
             if envelope.is_expired(now) {
                 dropped(Dropped::Expired, 1);
-            } else if letter.follows > users.revision() {
+            } else if letter.follows > database.revision() {
                 self.awaited =
                     Some(self.awaited.map_or(letter.follows, |it| it.min(letter.follows)));
                 dropped(Dropped::QueueFull, self.early.push(envelope));
-            } else if envelope.is_revoked(users) {
+            } else if envelope.is_revoked(database) {
                 dropped(Dropped::Revoked, 1);
-            } else if has_left(letter, users) {
+            } else if has_left(letter, database) {
                 dropped(Dropped::SenderLeft, 1);
             } else if !self.marks.advance(now, letter) {
                 dropped(Dropped::Superseded, 1);
@@ -70,9 +70,9 @@ impl Gate {
 }
 
 /// Whether the registration that sent a message has ended.
-fn has_left(Letter { publication, member, .. }: &Letter, users: &Users) -> bool {
+fn has_left(Letter { publication, member, .. }: &Letter, database: &Database) -> bool {
     member.as_ref().is_some_and(|member| {
-        let registration = users.registration(&publication.username, &member.device);
+        let registration = database.registration(&publication.username, &member.device);
         registration.is_none_or(|it| it.presence.connected_at_ms != member.connected_at_ms)
     })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::command::{Call, MessageOptions, Publication, Token, Write};
 use rollcall_shared::id::{Device, Revision};
 use rollcall_shared::meta::Data;
@@ -161,11 +161,11 @@ fn a_busy_room_neither_evicts_nor_delays_a_quiet_one() {
 #[test]
 fn the_gate_drops_old_messages_and_forgets_silent_streams() {
     let (mut gate, start) = (Gate::default(), Instant::now());
-    let users = InMemory::new(true).state().users.clone();
+    let database = InMemory::new(true).state().database.clone();
     let mut offer = |arrived: Duration, now: Duration| {
         let mut next = Some(Arc::new(Envelope::new(letter("a/ann", 1, 1), start + arrived)));
         let mut reason = None;
-        gate.poll(start + now, &users, || next.take(), |why, _| reason = Some(why));
+        gate.poll(start + now, &database, || next.take(), |why, _| reason = Some(why));
         reason
     };
     assert_eq!(offer(Duration::ZERO, envelope::MAX_WAIT * 2), Some(Dropped::Expired));
@@ -195,9 +195,9 @@ fn the_gate_drops_only_the_messages_of_revoked_tokens() {
     ] {
         let received = Letter::decode(&envelope(letter).bytes()).unwrap();
         let (mut next, mut reason) = (Some(envelope(received)), None);
-        let (now, users) = (Instant::now(), &backend.state().users);
+        let (now, database) = (Instant::now(), &backend.state().database);
         let delivered =
-            Gate::default().poll(now, users, || next.take(), |why, _| reason = Some(why));
+            Gate::default().poll(now, database, || next.take(), |why, _| reason = Some(why));
         assert_eq!((delivered.is_some(), reason), (expected.is_none(), expected));
     }
 }
@@ -206,18 +206,18 @@ const SENDERS: [&str; 2] = ["a/ann", "a/bob"];
 
 /// The states that a script leads through, and each message with the states from its sender's join to its leave.
 struct Run {
-    states: Vec<Users>,
+    states: Vec<Database>,
     messages: Vec<(Arc<Envelope>, std::ops::Range<usize>)>,
 }
 
 /// Plays a script in which each step makes a sender join, or else send a message or leave.
 fn play(script: &[(usize, bool)]) -> Run {
     let backend = InMemory::new(true);
-    let mut run = Run { states: vec![backend.state().users.clone()], messages: Vec::new() };
+    let mut run = Run { states: vec![backend.state().database.clone()], messages: Vec::new() };
     for (step, &(sender, leaves)) in (1..).zip(script) {
         let (name, device) = (SENDERS[sender], Device::default());
-        let (username, users) = (name.parse().unwrap(), backend.state().users.clone());
-        let write = match users.registration(&username, &device) {
+        let (username, database) = (name.parse().unwrap(), backend.state().database.clone());
+        let write = match database.registration(&username, &device) {
             Some(registration) if !leaves => {
                 let (follows, connected_at_ms) =
                     (registration.revision, registration.presence.connected_at_ms);
@@ -240,7 +240,7 @@ fn play(script: &[(usize, bool)]) -> Run {
                 Write::Connect { username, device, presence, issued_at_s: None }
             }
         };
-        run.states.push(backend.write(name, write).state.users.clone());
+        run.states.push(backend.write(name, write).state.database.clone());
     }
     run
 }

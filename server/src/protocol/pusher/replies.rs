@@ -1,6 +1,6 @@
 //! Encodes the server's frames. Their `data` is a string, except in `pusher:error`.
 
-use rollcall_replica::{Change, Event, Registration, User, Users};
+use rollcall_replica::{Change, Database, Event, Registration, User};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::json::{Members, Object, quote};
 use rollcall_shared::meta::Meta;
@@ -122,11 +122,11 @@ pub(super) fn signed_in(user_data: &str) -> String {
 pub(super) fn subscribed(
     channel: &Channel,
     room: &RoomName,
-    users: &Users,
+    database: &Database,
     joining: Option<(&Username, Option<&Meta>)>,
 ) -> String {
     let data = if channel.kind() == Kind::Presence {
-        let members = users.members(room, None);
+        let members = database.members(room, None);
         &member_list(
             members.map(|(name, user)| (name, oldest(user).presence.meta.as_ref())).chain(joining),
         )

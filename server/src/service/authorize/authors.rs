@@ -3,7 +3,7 @@
 //! A request does not name the message's sender, so the server looks it up to check the token. The replicated state
 //! checks that the session holds that name.
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::command::{Editor, Write};
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::wire::{Error, Request};
@@ -42,14 +42,14 @@ pub(super) fn allow(
         );
         return Err(if rule.prefix.is_some() { refusal.message(message) } else { refusal });
     }
-    let is_missing = || state.users.messages().find(room, revision).is_none();
+    let is_missing = || state.database.messages().find(room, revision).is_none();
     // The sender of an archived message is known only after its room is loaded.
     let is_member = || {
-        let mut members = state.users.members(room, None).take(SEARCHED_MEMBERS);
-        state.users.archived_message(room, revision).is_some()
-            && members.any(|(name, _)| link.holds(name, &state.users))
+        let mut members = state.database.members(room, None).take(SEARCHED_MEMBERS);
+        state.database.archived_message(room, revision).is_some()
+            && members.any(|(name, _)| link.holds(name, &state.database))
     };
-    if author(&state.users, grant, room, revision).is_some()
+    if author(&state.database, grant, room, revision).is_some()
         || is_missing() && (is_insider || is_member())
     {
         return Ok(());
@@ -66,7 +66,7 @@ pub(in crate::service) fn editor(
 ) -> Editor {
     match &link.state().grant {
         Some(grant) if !matches_any(&grant.rights.publish, grant.name(), room.as_str()) => {
-            Editor::Author(author(&service.backend.state().users, grant, room, revision))
+            Editor::Author(author(&service.backend.state().database, grant, room, revision))
         }
         _ => Editor::Publisher,
     }
@@ -77,7 +77,7 @@ pub(in crate::service) fn editor(
 pub(in crate::service) fn is_ahead(service: &Service, link: &Link, request: &Request) -> bool {
     message_of(request).is_some_and(|(room, revision)| {
         service.readable().is_none()
-            && revision > service.backend.state().users.revision()
+            && revision > service.backend.state().database.revision()
             && link.state().grant.as_ref().is_some_and(|grant| !grant.is_anonymous())
             && editor(service, link, room, revision) != Editor::Publisher
     })
@@ -97,18 +97,23 @@ pub(in crate::service) fn complete(
         Write::DeleteOwn { room, revision, author: name @ None } => (&*room, *revision, name),
         _ => return Ok(None),
     };
-    let users = &service.backend.state().users;
-    *name = grant.and_then(|grant| author(users, grant, room, revision));
-    if name.is_none() && users.messages().find(room, revision).is_some() {
-        let setting = users.rules().of_room(room).setting("members_edit");
+    let database = &service.backend.state().database;
+    *name = grant.and_then(|grant| author(database, grant, room, revision));
+    if name.is_none() && database.messages().find(room, revision).is_some() {
+        let setting = database.rules().of_room(room).setting("members_edit");
         return Err(error_texts::not_the_author(&setting));
     }
-    Ok(users.archived_message(room, revision).map(|_| room.clone()))
+    Ok(database.archived_message(room, revision).map(|_| room.clone()))
 }
 
 /// The sender of a retained message, if it was sent by a room member whose name the token may register.
-fn author(users: &Users, grant: &Grant, room: &RoomName, revision: Revision) -> Option<Username> {
-    let message = &users.messages().find(room, revision)?.message;
+fn author(
+    database: &Database,
+    grant: &Grant,
+    room: &RoomName,
+    revision: Revision,
+) -> Option<Username> {
+    let message = &database.messages().find(room, revision)?.message;
     let is_own = message.published != Some(true)
         && may_register(grant, "username", &message.username).is_ok();
     is_own.then(|| message.username.clone())

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::Archived;
 use rollcall_shared::id::Revision;
 use rollcall_shared::wire::{Error, ErrorCode};
@@ -63,7 +63,7 @@ impl Hub {
             // Let one pass start all subscriptions that waited for the same object.
             yield_now().await;
             // The end of an unfinished batch retries them anyway, with a state that is not outdated.
-            let is_between_batches = hub.announced() <= hub.applied.borrow().users.revision();
+            let is_between_batches = hub.announced() <= hub.applied.borrow().database.revision();
             if is_between_batches && Rc::strong_count(&is_fetching) > 1 {
                 hub.retry_waiting();
             }
@@ -80,9 +80,9 @@ impl Hub {
         if topic.resumes_from(subscribe.since, &applied).is_some() {
             return Ok((Vec::new(), false));
         }
-        let users: &Users = &applied.users;
+        let database: &Database = &applied.database;
         let rooms = topic.filter.rooms().iter().filter(|_| topic.state);
-        let mut needed: Vec<_> = rooms.filter_map(|room| users.archived_state(room)).collect();
+        let mut needed: Vec<_> = rooms.filter_map(|room| database.archived_state(room)).collect();
         let limit = self.service.archive.fetcher.request_limit();
         let mut bytes: usize = needed.iter().map(Archived::bytes).sum();
         if needed.len() > 1 && bytes > limit {
@@ -95,8 +95,8 @@ impl Hub {
         let newest = is_replaced.then(|| (Revision(0), message_count(subscribe)));
         let (mut seen, mut is_cut) = (HashSet::new(), false);
         for (after, max) in since.into_iter().chain(newest).filter(|_| topic.wants_messages()) {
-            let (objects, has_more) =
-                topic.archived(users.messages(), after, max, |it| self.receives(link, &topic, it));
+            let (objects, has_more) = topic
+                .archived(database.messages(), after, max, |it| self.receives(link, &topic, it));
             is_cut |= has_more;
             for object in objects.into_iter().filter(|it| seen.insert(it.id())) {
                 bytes += object.bytes();

@@ -53,7 +53,7 @@ impl Backlog {
             self.clear();
             self.weight = 1;
             self.items
-                .push_back(Item::Steps(Arc::new([Step::Installed(state.users.revision())]), 0));
+                .push_back(Item::Steps(Arc::new([Step::Installed(state.database.revision())]), 0));
         }
         self.items.push_back(Item::State(state));
     }
@@ -130,8 +130,8 @@ mod tests {
     use crate::config::Config;
 
     fn state(revision: u64) -> Arc<State> {
-        let users = Directory::new(Revision(revision), Bounds::default()).users().clone();
-        Arc::new(State::new(users, &Config::default()))
+        let database = Directory::new(Revision(revision), Bounds::default()).database().clone();
+        Arc::new(State::new(database, &Config::default()))
     }
 
     fn installed(count: u64) -> Vec<Arc<[Step]>> {
@@ -150,7 +150,7 @@ mod tests {
                 Some(Step::Installed(revision)) => popped.push(format!("step {revision}")),
                 Some(Step::Changed(_)) => unreachable!("the test queued no change"),
                 None => {
-                    popped.push(format!("state {}", work.pop_state().unwrap().users.revision()))
+                    popped.push(format!("state {}", work.pop_state().unwrap().database.revision()))
                 }
             }
         }
@@ -166,7 +166,7 @@ mod tests {
         work.push(installed(6), state(12), 10);
         assert_eq!((work.items.len(), work.weight), (2, 1));
         assert!(matches!(work.pop_step(), Some(Step::Installed(Revision(12)))));
-        assert_eq!(work.pop_state().unwrap().users.revision(), Revision(12));
+        assert_eq!(work.pop_state().unwrap().database.revision(), Revision(12));
         assert!(work.is_empty());
     }
 }

@@ -58,12 +58,13 @@ impl Hub {
                 Some(Step::Installed(revision)) => self.reset(revision, links),
                 None => {
                     let Some(state) = self.work.borrow_mut().pop_state() else { return };
-                    if state.users.revision() < announced {
+                    if state.database.revision() < announced {
                         continue;
                     }
-                    let state = self.interest.take_unsent(state.users.revision()).unwrap_or(state);
+                    let state =
+                        self.interest.take_unsent(state.database.revision()).unwrap_or(state);
                     let before = self.applied.replace(Arc::clone(&state));
-                    self.advance_snapshots(&before.users, &state.users);
+                    self.advance_snapshots(&before.database, &state.database);
                     self.end_lost_inboxes();
                     self.limit_lag(links);
                     self.wake_parked();
@@ -248,7 +249,7 @@ impl Hub {
     fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, max: usize) -> usize {
         let has_gap = !self.record_announced();
         let applied = self.applied.borrow();
-        let State { users, history } = &**applied;
+        let State { database, history } = &**applied;
         let mut missed = std::mem::take(&mut link.state().missed);
         let (mut topic, mut after) = {
             let state = link.state();
@@ -259,7 +260,7 @@ impl Hub {
             };
             (topic.clone(), *after)
         };
-        let is_state_behind = history.newest() > users.revision();
+        let is_state_behind = history.newest() > database.revision();
         let needs_state = topic.wants_messages() || !topic.keys.is_all();
         if has_gap || is_state_behind && (needs_state || !topic.can_resume(after, &applied)) {
             // The replay needs the stored messages and eviction records in the shard's copy of the state, which is
@@ -268,7 +269,7 @@ impl Hub {
             self.parked.borrow_mut().push((Rc::clone(link), number));
             return 1;
         }
-        if topic.inbox.as_ref().is_some_and(|inbox| !link.holds(inbox, users)) {
+        if topic.inbox.as_ref().is_some_and(|inbox| !link.holds(inbox, database)) {
             topic.inbox = None;
             if let Some(subscription) = link.state().subscriptions.get_mut(&number) {
                 self.end_inbox(&mut subscription.topic);
@@ -283,7 +284,7 @@ impl Hub {
         let mut examined = 0;
         if missed.is_empty() {
             let nothing = Messages::default();
-            let stored = if topic.wants_messages() { users.messages() } else { &nothing };
+            let stored = if topic.wants_messages() { database.messages() } else { &nothing };
             (missed, examined) = history.next_revisions(stored, after, topic.interest());
         }
         let replayed = self.replay(link, number, &topic, &missed, max);
@@ -322,13 +323,13 @@ impl Hub {
         revisions: &VecDeque<Revision>,
         max: usize,
     ) -> usize {
-        let State { users, history } = &**self.applied.borrow();
+        let State { database, history } = &**self.applied.borrow();
         let (mut pushed, mut read) = (0, 0);
         while let Some(revision) =
             revisions.get(read).filter(|_| read < max && link.state().is_low())
         {
             read += 1;
-            let event = history.get(*revision, users.messages()).and_then(|past| match past {
+            let event = history.get(*revision, database.messages()).and_then(|past| match past {
                 Past::Changed(change) => {
                     let is_wanted = topic.wants(change.change())
                         && !self.omits(topic, &change.change().username);
@@ -397,7 +398,7 @@ impl Hub {
             let mut lost = Vec::new();
             let (applied, mut index) = (self.applied.borrow(), self.subscriptions.borrow_mut());
             index.for_each_inbox(&name, |link, number| {
-                if !link.holds(&name, &applied.users) {
+                if !link.holds(&name, &applied.database) {
                     lost.push((Rc::clone(link), number));
                 }
             });

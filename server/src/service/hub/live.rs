@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::directory::KeyPrefixes;
 use rollcall_shared::id::{Revision, SubscriptionId};
 use rollcall_shared::wire::{Error, Subscribe};
@@ -12,10 +12,10 @@ use crate::service::link::{Feed, Link, Subscription};
 use crate::service::topic::Topic;
 
 /// A position in the stream of events sent to subscribers. At this position, they have received exactly the events
-/// that led to the state `users`.
+/// that led to the state `database`.
 pub(crate) struct Position<'a> {
     hub: &'a Hub,
-    pub(crate) users: &'a Users,
+    pub(crate) database: &'a Database,
 }
 
 /// A callback that waits until the shard has applied `revision`.
@@ -31,23 +31,23 @@ impl Hub {
         self.enable_changes();
         // The shard may be partway through a batch of changes, so its copy of the state can be older than the
         // events that it has sent. To avoid using that copy, also wait for the backend's current revision.
-        let revision = revision.max(self.service.backend.state().users.revision());
-        if self.applied.borrow().users.revision() < revision {
+        let revision = revision.max(self.service.backend.state().database.revision());
+        if self.applied.borrow().database.revision() < revision {
             return self.deferred.borrow_mut().push(Deferred { revision, step: Box::new(step) });
         }
-        step(Position { hub: self, users: &self.applied.borrow().users });
+        step(Position { hub: self, database: &self.applied.borrow().database });
         self.disable_changes_if_idle();
     }
 
     pub(super) fn run_deferred(&self) {
-        let revision = self.applied.borrow().users.revision();
+        let revision = self.applied.borrow().database.revision();
         let ready: Vec<_> =
             self.deferred.borrow_mut().extract_if(.., |it| it.revision <= revision).collect();
         if ready.is_empty() {
             return;
         }
         for Deferred { step, .. } in ready {
-            step(Position { hub: self, users: &self.applied.borrow().users });
+            step(Position { hub: self, database: &self.applied.borrow().database });
         }
         self.disable_changes_if_idle();
     }

@@ -18,12 +18,12 @@ impl Hub {
     pub(super) fn enable_changes(&self) -> Revision {
         let Some(skipped) = self.interest.follow_all() else {
             *self.applied.borrow_mut() = self.service.backend.state();
-            self.follow_rules(&self.applied.borrow().users, Vec::new);
+            self.follow_rules(&self.applied.borrow().database, Vec::new);
             return Revision(0);
         };
         // Nothing can have waited for these rounds: the shard follows all while anything waits, and takes this state at
         // the end of the batch before it.
-        let applied = self.applied.borrow().users.revision();
+        let applied = self.applied.borrow().database.revision();
         if let Some(state) = self.interest.take_unsent(applied) {
             *self.applied.borrow_mut() = state;
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::history::HistoryItem as _;
-use rollcall_replica::{LinkId, Users};
+use rollcall_replica::{Database, LinkId};
 use rollcall_shared::close::CloseCode;
 
 use super::Hub;
@@ -66,8 +66,8 @@ impl Hub {
         }
     }
 
-    /// Follows the shard's step from the state `before` to `users`.
-    pub(super) fn advance_snapshots(&self, before: &Users, users: &Users) {
+    /// Follows the shard's step from the state `before` to `database`.
+    pub(super) fn advance_snapshots(&self, before: &Database, database: &Database) {
         let snapshots = &mut *self.snapshots.borrow_mut();
         if snapshots.is_empty() {
             snapshots.announced.clear();
@@ -85,12 +85,12 @@ impl Hub {
         }
         snapshots.steps = 0;
         let changed = Rc::new(std::mem::take(&mut snapshots.changed));
-        let users = Arc::new(users.clone());
+        let database = Arc::new(database.clone());
         let (mut buffered, max) = self.service.quotas.buffered();
         for link in snapshots.links.values() {
             let mut state = link.state();
             let held = state.snapshot_bytes();
-            state.snapshots.iter_mut().for_each(|it| it.advance(&changed, &users));
+            state.snapshots.iter_mut().for_each(|it| it.advance(&changed, &database));
             let added = state.snapshot_bytes().saturating_sub(held);
             // The connection's task checks its budgets. That is too late if one batch makes many readers grow.
             if added > UNCHECKED_BYTES && buffered + added > max {

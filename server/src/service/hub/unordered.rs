@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
-use rollcall_replica::{Rule, Rules, Users};
+use rollcall_replica::{Database, Rule, Rules};
 use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::wire::Filter;
 
@@ -57,10 +57,11 @@ impl Hub {
     fn deliver_due(&self) -> bool {
         let Some(Unordered { mailbox, gate, .. }) = &self.unordered else { return false };
         let (applied, mut gate) = (self.applied.borrow(), gate.borrow_mut());
-        if self.announced() > applied.users.revision() {
+        if self.announced() > applied.database.revision() {
             return false;
         }
-        if applied.users.revision() == Revision(0) || self.subscriptions.borrow().mailbox.is_none()
+        if applied.database.revision() == Revision(0)
+            || self.subscriptions.borrow().mailbox.is_none()
         {
             gate.clear();
             while mailbox.pop().is_some() {}
@@ -69,13 +70,15 @@ impl Hub {
         let (now, mut work) = (Instant::now(), 0);
         let dropped = |why, count| mailbox.relay().dropped(why, count);
         while work < PORTION {
-            let Some(envelope) = gate.poll(now, &applied.users, || mailbox.pop(), dropped) else {
+            let Some(envelope) = gate.poll(now, &applied.database, || mailbox.pop(), dropped)
+            else {
                 return false;
             };
             // The server may have acknowledged a revocation whose connections this shard has not closed yet.
             let published = self.service.backend.state();
-            let newer = Some(&published.users).filter(|it| it.changed_settings(&applied.users));
-            if newer.is_some_and(|users| envelope.is_revoked(users)) {
+            let newer =
+                Some(&published.database).filter(|it| it.changed_settings(&applied.database));
+            if newer.is_some_and(|database| envelope.is_revoked(database)) {
                 dropped(Dropped::Revoked, 1);
                 work += LISTENER_WORK;
                 continue;
@@ -91,13 +94,15 @@ impl Hub {
     fn send_unordered(
         &self,
         envelope: &Envelope,
-        newer: Option<&Users>,
+        newer: Option<&Database>,
         mailbox: &Mailbox,
     ) -> usize {
         let mut skipped = 0;
         let (pushed, bytes) = self.fan_out(envelope.announcement(), |link, number| {
             let state = link.state();
-            if newer.is_some_and(|users| check_revocation(state.grant.as_ref(), users).is_err()) {
+            if newer
+                .is_some_and(|database| check_revocation(state.grant.as_ref(), database).is_err())
+            {
                 return true;
             }
             let is_behind =
@@ -109,12 +114,12 @@ impl Hub {
         bytes + LISTENER_WORK * (1 + pushed + skipped) as usize
     }
 
-    /// Starts or stops reporting listeners to the relay, if the rules in `users` require it. `links` returns the
+    /// Starts or stops reporting listeners to the relay, if the rules in `database` require it. `links` returns the
     /// shard's connections.
-    pub(crate) fn follow_rules(&self, users: &Users, links: impl Fn() -> Vec<Rc<Link>>) {
+    pub(crate) fn follow_rules(&self, database: &Database, links: impl Fn() -> Vec<Rc<Link>>) {
         let Some(Unordered { mailbox, rules, .. }) = &self.unordered else { return };
-        let before = rules.replace(users.rules().clone());
-        if before != *users.rules() {
+        let before = rules.replace(database.rules().clone());
+        if before != *database.rules() {
             for link in links() {
                 let topics: Vec<_> =
                     link.state().subscriptions.values().map(|it| it.topic.clone()).collect();
@@ -123,7 +128,8 @@ impl Hub {
                 }
             }
         }
-        let (is_on, mut index) = (users.rules().has_unordered(), self.subscriptions.borrow_mut());
+        let (is_on, mut index) =
+            (database.rules().has_unordered(), self.subscriptions.borrow_mut());
         if is_on == index.mailbox.is_some() {
             return;
         }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use rollcall_replica::archive::Archived;
 use rollcall_replica::command::EntryId;
 use rollcall_replica::directory::{KeyPrefixes, StateVersion};
-use rollcall_replica::{Change, Event, User, Users};
+use rollcall_replica::{Change, Database, Event, User};
 use rollcall_shared::id::{Revision, RoomName, StateKey, Username};
 use rollcall_shared::wire::StateEntry;
 
@@ -62,7 +62,7 @@ struct Unsent {
     /// The revision of the snapshot.
     revision: Revision,
     /// A state at that revision or later.
-    users: Arc<Users>,
+    database: Arc<Database>,
     members: VecDeque<(Members, Section<Username, User>)>,
     entries: VecDeque<(RoomName, Section<StateKey, StateVersion>)>,
     keys: KeyPrefixes,
@@ -84,10 +84,10 @@ struct Section<K, V> {
 }
 
 impl View {
-    pub(super) fn new(users: &Users, members: Vec<Members>, message_bytes: usize) -> Self {
+    pub(super) fn new(database: &Database, members: Vec<Members>, message_bytes: usize) -> Self {
         let unsent = Mutex::new(Unsent {
-            revision: users.revision(),
-            users: Arc::new(users.clone()),
+            revision: database.revision(),
+            database: Arc::new(database.clone()),
             members: members.into_iter().map(|members| (members, Section::new())).collect(),
             entries: VecDeque::new(),
             keys: KeyPrefixes::default(),
@@ -103,7 +103,7 @@ impl View {
         let mut unsent = self.lock();
         unsent.entries = rooms.iter().map(|room| (room.clone(), Section::new())).collect();
         unsent.keys = keys.clone();
-        let state = unsent.users.state();
+        let state = unsent.database.state();
         let mut budget = if keys.is_all() { 0 } else { MEASURED_ENTRIES };
         let measure = |room: &RoomName| {
             let id = |key: &StateKey| EntryId { room: room.clone(), key: key.clone() };
@@ -115,16 +115,16 @@ impl View {
     }
 
     /// See [`Listing::hold`](super::Listing::hold).
-    pub(super) fn hold(&self, mut held: Held, users: &Users, message_limit: usize) {
+    pub(super) fn hold(&self, mut held: Held, database: &Database, message_limit: usize) {
         self.update(|unsent| {
             if unsent.message_bytes <= message_limit {
                 let stubs =
-                    unsent.entries.iter().filter_map(|(room, _)| users.archived_state(room));
+                    unsent.entries.iter().filter_map(|(room, _)| database.archived_state(room));
                 let state: HashSet<_> = stubs.map(|it| it.id()).collect();
                 let before = held.bytes();
                 held.retain(|id| state.contains(&id));
                 unsent.dropped_bytes += before - held.bytes();
-                unsent.users = Arc::new(held.attach_to(users));
+                unsent.database = Arc::new(held.attach_to(database));
             }
             _ = self.0.held.set((held.bytes(), clock::timer_now() + HELD_GRACE));
             unsent.held = Some(held);
@@ -142,9 +142,9 @@ impl View {
             let after = section.after.as_ref();
             section.saved.len()
                 + match members {
-                    Members::Room(room) => unsent.users.members(room, after).take(max).count(),
+                    Members::Room(room) => unsent.database.members(room, after).take(max).count(),
                     Members::Prefix(prefix) => {
-                        unsent.users.visible(prefix, after).take(max).count()
+                        unsent.database.visible(prefix, after).take(max).count()
                     }
                 }
         };
@@ -154,18 +154,18 @@ impl View {
 
     /// See [`Listing::take_users`](super::Listing::take_users).
     pub(super) fn take_users(&self, mut take: impl FnMut(&Username, &User) -> bool) -> bool {
-        self.update(|Unsent { revision, users, members, .. }| {
+        self.update(|Unsent { revision, database, members, .. }| {
             let is_old = |it: &(&Username, &User)| {
-                users.revision() == *revision || is_older(it.1, *revision)
+                database.revision() == *revision || is_older(it.1, *revision)
             };
             while let Some((scope, section)) = members.front_mut() {
                 let after = section.after.as_ref();
                 let is_complete = match scope {
                     Members::Room(room) => {
-                        section.take(users.members(room, after).filter(is_old), &mut take)
+                        section.take(database.members(room, after).filter(is_old), &mut take)
                     }
                     Members::Prefix(prefix) => {
-                        section.take(users.visible(prefix, after).filter(is_old), &mut take)
+                        section.take(database.visible(prefix, after).filter(is_old), &mut take)
                     }
                 };
                 if !is_complete {
@@ -185,10 +185,10 @@ impl View {
     /// Passes the current room's remaining state entries to the callback `take` until it refuses one. The next call
     /// starts with the refused entry. Returns whether the room has no entries left.
     pub(crate) fn take_entries(&self, mut take: impl FnMut(&StateEntry) -> bool) -> bool {
-        self.update(|Unsent { revision, users, entries, keys, .. }| {
+        self.update(|Unsent { revision, database, entries, keys, .. }| {
             let Some((room, section)) = entries.front_mut() else { return true };
             let (room, after) = (room.clone(), section.after.clone());
-            let current = users.state().versions(&room, keys, after.as_ref());
+            let current = database.state().versions(&room, keys, after.as_ref());
             let current = current.filter(|(_, version)| version.revision() <= *revision);
             section.take(current, |key, version| take(&version.to_wire(key)))
                 && entries.pop_front().is_some()
@@ -225,9 +225,9 @@ impl Follower {
         })
     }
 
-    /// Moves the view to `users`. `changed` must cover all changes since the previous call, or since the snapshot.
+    /// Moves the view to `database`. `changed` must cover all changes since the previous call, or since the snapshot.
     /// This never waits for a helper thread: the view then moves with the next call.
-    pub(crate) fn advance(&mut self, changed: &Rc<Changed>, users: &Arc<Users>) {
+    pub(crate) fn advance(&mut self, changed: &Rc<Changed>, database: &Arc<Database>) {
         let Some(view) = self.view.upgrade() else { return };
         self.missed.push(Rc::clone(changed));
         let Ok(mut unsent) = view.unsent.try_lock() else { return };
@@ -236,18 +236,18 @@ impl Follower {
             unsent.save_entries(&changed);
             unsent.dropped_bytes += changed.edited_bytes;
         }
-        let dropped = dropped_bytes(users).saturating_sub(dropped_bytes(&unsent.users));
+        let dropped = dropped_bytes(database).saturating_sub(dropped_bytes(&unsent.database));
         unsent.dropped_bytes += usize::try_from(dropped).unwrap_or_default();
-        unsent.save_archived(users);
-        let attached = unsent.held.as_ref().map(|held| Arc::new(held.attach_to(users)));
-        unsent.users = attached.unwrap_or_else(|| Arc::clone(users));
+        unsent.save_archived(database);
+        let attached = unsent.held.as_ref().map(|held| Arc::new(held.attach_to(database)));
+        unsent.database = attached.unwrap_or_else(|| Arc::clone(database));
         view.bytes.store(unsent.bytes(), Ordering::Relaxed);
     }
 }
 
 impl Changed {
     /// Adds a change that follows the state `before`.
-    pub(crate) fn add(&mut self, change: &Change, before: &Users) {
+    pub(crate) fn add(&mut self, change: &Change, before: &Database) {
         match &change.event {
             Event::Connected(_) | Event::Updated(_) | Event::Disconnected { .. } => {
                 self.users.insert(change.username.clone(), change.revision);
@@ -274,7 +274,7 @@ impl Unsent {
     }
 
     fn save_users(&mut self, changed: &Changed) {
-        let Self { revision, users, members, .. } = self;
+        let Self { revision, database, members, .. } = self;
         for (scope, section) in members.iter_mut().filter(|_| !changed.users.is_empty()) {
             let prefix = match scope {
                 Members::Room(room) => [room.as_str(), "/"].concat(),
@@ -282,7 +282,7 @@ impl Unsent {
             };
             let is_listed = |name: &Username| match &*scope {
                 Members::Room(room) => room.contains(name),
-                Members::Prefix(_) => users
+                Members::Prefix(_) => database
                     .reserved_prefix(name.as_str())
                     .is_none_or(|reserved| prefix.starts_with(reserved.as_str())),
             };
@@ -292,9 +292,9 @@ impl Unsent {
                 .map_or(Included(prefix.as_str()), |it| Excluded(it.as_str()));
             let names = changed.users.range::<str, _>((start, Unbounded));
             for (name, at) in names.take_while(|(name, _)| name.as_str().starts_with(&prefix)) {
-                if *at > users.revision()
+                if *at > database.revision()
                     && is_listed(name)
-                    && let Some(user) = users.get(name).filter(|user| is_older(user, *revision))
+                    && let Some(user) = database.user(name).filter(|user| is_older(user, *revision))
                 {
                     section.save(name, user.clone(), user_bytes(user));
                 }
@@ -303,19 +303,20 @@ impl Unsent {
     }
 
     fn save_entries(&mut self, changed: &Changed) {
-        let Self { revision, users, entries, keys: followed, .. } = self;
+        let Self { revision, database, entries, keys: followed, .. } = self;
         for (room, section) in entries {
             if changed.discarded.contains(&*room) {
-                section.save_room(users, room, followed, *revision);
+                section.save_room(database, room, followed, *revision);
             }
             let Some(keys) = changed.entries.get(&*room) else { continue };
             let start = section.after.clone().map_or(Unbounded, Excluded);
-            for (key, _) in keys.range((start, Unbounded)).filter(|(_, at)| **at > users.revision())
+            for (key, _) in
+                keys.range((start, Unbounded)).filter(|(_, at)| **at > database.revision())
             {
                 let id = EntryId { room: room.clone(), key: key.clone() };
                 if followed.contains(key)
                     && let Some(old) =
-                        users.state().version(&id).filter(|it| it.revision() <= *revision)
+                        database.state().version(&id).filter(|it| it.revision() <= *revision)
                 {
                     let bytes = old.bytes(&id);
                     section.save(key, old, bytes);
@@ -325,28 +326,28 @@ impl Unsent {
     }
 
     /// Saves the unsent entries of the rooms that the state `next` has archived in an object that the view lacks.
-    fn save_archived(&mut self, next: &Users) {
-        let Self { revision, users, entries, keys, held, .. } = self;
+    fn save_archived(&mut self, next: &Database) {
+        let Self { revision, database, entries, keys, held, .. } = self;
         for (room, section) in entries.iter_mut().filter(|_| next.uses_archive()) {
             let is_held = |it: &Archived| held.as_ref().is_some_and(|held| held.contains(it.id()));
             if next.archived_state(room).is_some_and(|it| !is_held(&it)) {
-                section.save_room(users, room, keys, *revision);
+                section.save_room(database, room, keys, *revision);
             }
         }
     }
 }
 
 impl Section<StateKey, StateVersion> {
-    /// Saves all unsent entries of the snapshot at `revision` that `users` still has.
+    /// Saves all unsent entries of the snapshot at `revision` that `database` still has.
     fn save_room(
         &mut self,
-        users: &Users,
+        database: &Database,
         room: &RoomName,
         keys: &KeyPrefixes,
         revision: Revision,
     ) {
         let after = self.after.clone();
-        for (key, version) in users.state().versions(room, keys, after.as_ref()) {
+        for (key, version) in database.state().versions(room, keys, after.as_ref()) {
             if version.revision() <= revision {
                 let bytes = version.bytes(&EntryId { room: room.clone(), key: key.clone() });
                 self.save(key, version, bytes);
@@ -408,8 +409,8 @@ fn is_older(user: &User, revision: Revision) -> bool {
 
 /// The size of all messages that were ever sent and are not retained. An eviction is no change, so only this total
 /// reveals one.
-fn dropped_bytes(users: &Users) -> u64 {
-    users.messages().total_bytes().saturating_sub(users.messages().bytes() as u64)
+fn dropped_bytes(database: &Database) -> u64 {
+    database.messages().total_bytes().saturating_sub(database.messages().bytes() as u64)
 }
 
 /// How long a snapshot's objects count only against the archive's limits. Those allow more than a connection's share,

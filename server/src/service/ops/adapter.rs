@@ -59,7 +59,7 @@ impl Adapter<'_> {
     pub(crate) async fn read_point(&self) -> Result<Revision, Error> {
         self.retry(|| async {
             let is_readable = self.shard.is_readable().await;
-            is_readable.then(|| Ok(self.shard.service.backend.state().users.revision()))
+            is_readable.then(|| Ok(self.shard.service.backend.state().database.revision()))
         })
         .await
     }

@@ -33,7 +33,7 @@ pub(crate) struct Suspension {
 impl Suspension {
     /// Suspends sweeps, if the cluster has an archive. The objects of any state that is taken afterwards stay.
     pub(crate) async fn begin(service: &Service) -> Result<Self, &'static str> {
-        if !service.backend.state().users.uses_archive() {
+        if !service.backend.state().database.uses_archive() {
             return Ok(Self { _end: None });
         }
         let id = getrandom::u64().map_err(|_| "the system's random number generator failed")?;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::command::{Call, Called, Idempotency, Publication, Token, Write};
 use rollcall_shared::id::{Device, RequestId, Revision, Subject, Username};
 use rollcall_shared::limits::MESSAGE_BYTES;
@@ -96,9 +96,9 @@ impl Caller {
             return results::published(self.commit(shard, admitted.into_call(key)?).await?);
         };
         if !shard.service.backend.is_in_contact() {
-            shard.current_users().await?;
+            shard.current_database().await?;
         }
-        login::check_revocation(self.grant.as_ref(), &shard.service.backend.state().users)?;
+        login::check_revocation(self.grant.as_ref(), &shard.service.backend.state().database)?;
         drafts.iter().for_each(|draft| shard.publish_unordered(draft, self.grant.as_ref()));
         Ok(Some(vec![Revision(0); drafts.len()]))
     }
@@ -141,7 +141,7 @@ impl Caller {
         &self,
         shard: &Shard,
         events: Vec<Publication>,
-    ) -> Result<Users, Error> {
+    ) -> Result<Database, Error> {
         let publish = |publication| Write::Publish { publication, sent_at_ms: 0, after: None };
         let admitted =
             self.admit(shard, events.into_iter().map(publish).map(Input::Adapted), None)?;
@@ -157,7 +157,7 @@ impl Caller {
             })?;
             is_started = true;
         }
-        Ok(shard.service.backend.state().users.clone())
+        Ok(shard.service.backend.state().database.clone())
     }
 
     /// Ends the sessions that hold this device or any device of an app's user, if there are any.
@@ -191,7 +191,7 @@ impl Caller {
     /// election, and it waits briefly for archived rooms.
     async fn commit(&self, shard: &Shard, mut call: Call) -> Result<Called, Error> {
         let (backend, grant) = (&shard.service.backend, self.grant.as_ref());
-        if let Some(grant) = grant.filter(|_| !backend.state().users.checks_tokens()) {
+        if let Some(grant) = grant.filter(|_| !backend.state().database.checks_tokens()) {
             shard.check_token(grant).await?;
         }
         let token = grant.and_then(|grant| {
@@ -245,15 +245,15 @@ impl Shard {
         if !grant.is_signed() {
             return Ok(());
         }
-        login::check_revocation(Some(grant), &self.current_users().await?)
+        login::check_revocation(Some(grant), &self.current_database().await?)
     }
 
     /// Returns a state that includes every write acknowledged so far. During a leader election, waits for it to
     /// end.
-    pub(crate) async fn current_users(&self) -> Result<Users, Error> {
+    pub(crate) async fn current_database(&self) -> Result<Database, Error> {
         let attempt = |_| async { self.is_readable().await.then_some(()) };
         wait::for_leader(DEADLINE, attempt).await.ok_or_else(not_readable)?;
-        Ok(self.service.backend.state().users.clone())
+        Ok(self.service.backend.state().database.clone())
     }
 }
 

@@ -26,7 +26,7 @@ impl Caller {
         // Check the permission first, so that the response reveals nothing about the room to other callers.
         let probe = Request::Publish(Publish::new(Data::trusted("null")).room(room.clone()));
         self.check(shard, |link| shard.admission.admit_read(link, &probe, Instant::now()))?;
-        login::check_revocation(self.grant.as_ref(), &shard.current_users().await?)?;
+        login::check_revocation(self.grant.as_ref(), &shard.current_database().await?)?;
         let (mut deleted, mut after) = (0, None);
         loop {
             let keys = self.next_keys(shard, &room, prefix.as_ref(), after.as_ref()).await;
@@ -53,12 +53,12 @@ impl Caller {
         prefix: Option<&StateKey>,
         after: Option<&StateKey>,
     ) -> Result<Vec<StateKey>, Error> {
-        let mut users = shard.service.backend.state().users.clone();
-        if let Some(archived) = users.archived_state(room) {
+        let mut database = shard.service.backend.state().database.clone();
+        if let Some(archived) = database.archived_state(room) {
             let waiter = self.check(shard, |link| Waiter::new(link, Instant::now()));
-            users = waiter.fetch(&shard.service, &[archived]).await?.attach_to(&users);
+            database = waiter.fetch(&shard.service, &[archived]).await?.attach_to(&database);
         }
-        Ok(users.state().keys(room, prefix, after, STEP_ENTRIES))
+        Ok(database.state().keys(room, prefix, after, STEP_ENTRIES))
     }
 }
 

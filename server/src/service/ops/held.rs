@@ -154,7 +154,7 @@ impl Shard {
         }
         kept.stage = Stage::Submitted;
         kept.needs_load = kept.is_stored
-            && !self.service.backend.state().users.archived_for(&kept.write).is_empty();
+            && !self.service.backend.state().database.archived_for(&kept.write).is_empty();
         let (write, needs_load) = (kept.write.clone(), kept.needs_load);
         drop(state);
         self.send_write(link, ticket, write);

@@ -27,10 +27,10 @@ pub(in crate::service) fn complete(
         return;
     };
     let state = service.backend.state();
-    if matches!(written, Written::Applied(_)) && state.users.rules().has_unordered() {
+    if matches!(written, Written::Applied(_)) && state.database.rules().has_unordered() {
         let recent = &mut link.state().recent;
         recent.record(id, Settled::Logged);
-        recent.revision = state.users.revision();
+        recent.revision = state.database.revision();
     }
     let result = match written {
         Written::Applied(Applied::Uncommitted(why)) if let Some(commit) = &pending.commit => {

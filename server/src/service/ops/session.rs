@@ -72,10 +72,10 @@ impl Shard {
         let state = link.state();
         let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { return false };
         let is_valid_now = || {
-            self.service.readable().is_some_and(|now| grant.check_revocation(&now.users).is_ok())
+            self.service.readable().is_some_and(|now| grant.check_revocation(&now.database).is_ok())
         };
         state.is_unconfirmed
-            || !(self.service.backend.state().users.checks_tokens() || is_valid_now())
+            || !(self.service.backend.state().database.checks_tokens() || is_valid_now())
     }
 
     /// Submits a write after checking its token at a read point (read index). The socket is not read meanwhile, so

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use ring::digest::{SHA256, digest};
 use rollcall_replica::command::{Principal, Publication, Refusal, Token, Write};
 use rollcall_replica::webhooks::{Backlog, EventType};
-use rollcall_replica::{Format, Refused, Users};
+use rollcall_replica::{Database, Format, Refused};
 use rollcall_shared::id::{Device, RequestId, Revision, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Published, RequestKind, Sent, WriteReply};
 use tokio::sync::oneshot;
@@ -38,7 +38,7 @@ impl Shard {
     pub(super) fn draft(&self, write: &Write) -> Option<Draft> {
         let is_unordered = |name: Option<&Username>| {
             let state = self.service.backend.state();
-            let rules = state.users.rules();
+            let rules = state.database.rules();
             name.map_or_else(|| rules.top(), |it| rules.of_name(it.as_str())).unordered_transient
                 && self.service.backend.can_relay()
         };
@@ -46,7 +46,7 @@ impl Shard {
             Write::SendMessage { username, device, to, data, options, .. }
                 if options.transient
                     && is_unordered(Some(username))
-                    && !has_webhook(&self.service.backend.state().users, username) =>
+                    && !has_webhook(&self.service.backend.state().database, username) =>
             {
                 let (username, data, options) = (username.clone(), data.clone(), options.clone());
                 let publication = Publication { username, user: None, data, options };
@@ -78,7 +78,7 @@ impl Shard {
         };
         if is_clear
             && backend.is_in_contact()
-            && let Ok(letter) = draft.seal(link, ticket.id, &backend.state().users)
+            && let Ok(letter) = draft.seal(link, ticket.id, &backend.state().database)
         {
             return self.post(link, ticket, &draft, Ok(letter));
         }
@@ -92,7 +92,7 @@ impl Shard {
             shard.catch_up(link).await.map(|()| draft)
         };
         self.pause_for(link, ticket, wait, move |shard, link, draft| {
-            let sealed = draft.seal(link, ticket.id, &shard.service.backend.state().users);
+            let sealed = draft.seal(link, ticket.id, &shard.service.backend.state().database);
             shard.post(link, ticket, &draft, sealed);
             Ok(())
         });
@@ -105,14 +105,16 @@ impl Shard {
         id: RequestId,
         draft: &Draft,
     ) -> Result<(), Error> {
-        draft.seal(link, id, &self.service.backend.state().users).map(|letter| self.relay(letter))
+        draft
+            .seal(link, id, &self.service.backend.state().database)
+            .map(|letter| self.relay(letter))
     }
 
     /// Sends a message that is published without a session.
     pub(super) fn publish_unordered(&self, draft: &Draft, grant: Option<&Grant>) {
         let (id, last) = self.published.get();
         self.published.set((id, last + 1));
-        let token = token(grant, &self.service.backend.state().users);
+        let token = token(grant, &self.service.backend.state().database);
         self.relay(draft.letter(&id, last + 1, Revision(0), None, token));
     }
 
@@ -172,21 +174,23 @@ impl Draft {
         ) && (*name == self.publication.username || Some(name) == to.as_ref())
     }
 
-    /// Checks the connection's token, the sender's registration and the recipient's against `users`.
-    fn seal(&self, link: &Link, id: RequestId, users: &Users) -> Result<Letter, Error> {
+    /// Checks the connection's token, the sender's registration and the recipient's against `database`.
+    fn seal(&self, link: &Link, id: RequestId, database: &Database) -> Result<Letter, Error> {
         let state = link.state();
-        check_revocation(state.grant.as_ref(), users).map_err(|_| results::revoked_meanwhile())?;
+        check_revocation(state.grant.as_ref(), database)
+            .map_err(|_| results::revoked_meanwhile())?;
         let (session, follows) = ((&state.client, &state.principal), state.recent.revision);
-        let token = token(state.grant.as_ref(), users);
+        let token = token(state.grant.as_ref(), database);
         let Some((device, to)) = &self.member else {
             return Ok(self.letter(&session, id.0, follows, None, token));
         };
-        let registration = users.registration(&self.publication.username, device).filter(|it| {
+        let registration = database.registration(&self.publication.username, device).filter(|it| {
             (Some(it.holder.client()), Some(it.holder.principal()))
                 == (state.client.as_ref(), state.principal.as_ref())
         });
         let registration = registration.ok_or_else(|| refused(Refusal::NotOwner, None))?;
-        let to = to.as_ref().map(|to| owners(users, to).map(|it| (to.clone(), it))).transpose()?;
+        let to =
+            to.as_ref().map(|to| owners(database, to).map(|it| (to.clone(), it))).transpose()?;
         let connected_at_ms = registration.presence.connected_at_ms;
         let member = Member { device: device.clone(), connected_at_ms, to };
         Ok(self.letter(&session, id.0, follows.max(registration.revision), Some(member), token))
@@ -224,22 +228,22 @@ impl Draft {
 }
 
 /// The claims by which receivers recognize a revoked sender. They are left out until all servers can decode them.
-fn token(grant: Option<&Grant>, users: &Users) -> Option<Token> {
-    let grant = grant.filter(|_| users.format() >= Letter::TOKEN_SINCE)?;
+fn token(grant: Option<&Grant>, database: &Database) -> Option<Token> {
+    let grant = grant.filter(|_| database.format() >= Letter::TOKEN_SINCE)?;
     Some(Token { issued_at_s: grant.issued_at_s()?, subject: grant.subject.clone()? })
 }
 
 /// Whether a webhook endpoint selects the transient messages of this sender. Webhook events come only from the log.
-fn has_webhook(users: &Users, sender: &Username) -> bool {
-    users.webhooks().iter().map(Backlog::endpoint).any(|endpoint| {
+fn has_webhook(database: &Database, sender: &Username) -> bool {
+    database.webhooks().iter().map(Backlog::endpoint).any(|endpoint| {
         endpoint.events.contains(EventType::MessageSent)
             && endpoint.prefix.as_ref().is_none_or(|it| sender.as_str().starts_with(it.as_str()))
     })
 }
 
 /// The principals that hold a direct message's recipient.
-fn owners(users: &Users, name: &Username) -> Result<Vec<Principal>, Error> {
-    let user = users.get(name).ok_or_else(|| refused(Refusal::NotFound, Some(name)))?;
+fn owners(database: &Database, name: &Username) -> Result<Vec<Principal>, Error> {
+    let user = database.user(name).ok_or_else(|| refused(Refusal::NotFound, Some(name)))?;
     let mut owners: Vec<_> =
         user.devices().iter().map(|it| it.1.holder.principal().clone()).collect();
     owners.sort_unstable();

@@ -10,14 +10,14 @@ impl Service {
     /// Skips the undelivered events of `revision` for the webhook endpoint `name`, which receives a `gap` event
     /// instead.
     pub(crate) async fn skip_webhook(&self, name: &str, revision: Revision) -> Result<(), Error> {
-        if !self.backend.state().users.supports_webhook_skips() {
+        if !self.backend.state().database.supports_webhook_skips() {
             let message = "not all servers can skip webhook events; complete the upgrade";
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         match self.backend.calls().call(Call::SkipWebhook { name: name.to_owned(), revision }).await
         {
             Ok(Called::Done) => Ok(()),
-            Ok(_) if self.backend.state().users.webhooks().get(name).is_none() => {
+            Ok(_) if self.backend.state().database.webhooks().get(name).is_none() => {
                 let message =
                     format!("no webhook endpoint is named {name:?}; `rollcall status` lists them");
                 Err(Error::new(ErrorCode::NotFound, message))

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use rollcall_replica::{ClientOutput, Refused, Users};
+use rollcall_replica::{ClientOutput, Database, Refused};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::Username;
 use rollcall_shared::wire::{Error, ErrorCode, Hello};
@@ -50,7 +50,7 @@ impl Shard {
             }
             // Check for a revocation again, because `expel_revoked` skips connections that are logging in.
             let state = shard.service.backend.state();
-            let current = check_revocation(link.state().grant.as_ref(), &state.users);
+            let current = check_revocation(link.state().grant.as_ref(), &state.database);
             if current.is_err() {
                 shard.hub.drop_subscriptions(&link);
                 link.close(Closing::AfterQueue(CloseCode::Unauthenticated));
@@ -67,7 +67,7 @@ impl Shard {
     /// `Hello` waits too: it writes nothing, so only a read shows that this server can serve the client.
     fn needs_confirmation(&self, grant: &Grant) -> bool {
         (grant.is_signed() || grant.is_anonymous())
-            && self.service.readable().is_none_or(|state| has_revocation(grant, &state.users))
+            && self.service.readable().is_none_or(|state| has_revocation(grant, &state.database))
     }
 
     /// Checks the connection's token for revocation at a read point (read index). If the user's earlier tokens were
@@ -87,8 +87,8 @@ impl Shard {
             return Err(error_texts::not_applied(Refused::NoQuorum));
         }
         let state = self.service.backend.state();
-        let grant = link.state().grant.clone().filter(|it| has_revocation(it, &state.users));
-        check_revocation(grant.as_ref(), &state.users)?;
+        let grant = link.state().grant.clone().filter(|it| has_revocation(it, &state.database));
+        check_revocation(grant.as_ref(), &state.database)?;
         drop(state);
         let client = link.state().client.clone();
         let (Some(client), Some(grant @ Grant { subject: Some(subject), .. })) = (client, &grant)
@@ -111,7 +111,7 @@ impl Shard {
     /// Closes the connections whose tokens a batch of backend output revokes. This runs before the batch's events
     /// go to subscribers, so event delivery needs no revocation check. One pass over the connections handles all
     /// revocations in the batch.
-    pub(super) fn expel_revoked(&self, outputs: &[ClientOutput], users: &Users) {
+    pub(super) fn expel_revoked(&self, outputs: &[ClientOutput], database: &Database) {
         let subjects = outputs.iter().filter_map(|output| match output {
             ClientOutput::Revoked { subject } => Some(subject.as_ref()),
             _ => None,
@@ -130,7 +130,7 @@ impl Shard {
             if !(is_named || is_snapshot) || state.is_logging_in && state.subscriptions.is_empty() {
                 continue;
             }
-            let is_revoked = grant.check_revocation(users).is_err();
+            let is_revoked = grant.check_revocation(database).is_err();
             drop(state);
             if is_revoked {
                 link.close(Closing::Now(CloseCode::Unauthenticated));
@@ -145,8 +145,8 @@ impl Shard {
 
     /// When the Pusher name prefix becomes reserved, closes the connections whose subscriptions now need a
     /// permission for it.
-    pub(super) fn isolate(&self, users: &Users) {
-        let is_reserved = is_reserved_in(users);
+    pub(super) fn isolate(&self, database: &Database) {
+        let is_reserved = is_reserved_in(database);
         if self.is_isolated.replace(is_reserved) || !is_reserved {
             return;
         }
@@ -166,6 +166,6 @@ impl Shard {
     }
 }
 
-fn has_revocation(grant: &Grant, users: &Users) -> bool {
-    grant.subject.as_ref().is_some_and(|subject| users.revocations().contains(subject))
+fn has_revocation(grant: &Grant, database: &Database) -> bool {
+    grant.subject.as_ref().is_some_and(|subject| database.revocations().contains(subject))
 }

@@ -256,7 +256,7 @@ async fn a_gap_closes_subscribers_and_resets_the_history() {
     shard.handle_text(&subscriber, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &subscriber), [is("Subscribed", false)]);
     let mut delivery = backend.connect("ann");
-    let far = Revision(delivery.state.users.revision().0 + 1_000);
+    let far = Revision(delivery.state.database.revision().0 + 1_000);
     delivery.steps.push(vec![Step::Installed(far)].into());
     shard.handle_delivery(delivery);
     assert_eq!(subscriber.state().closing, Some(Closing::Now(CloseCode::CutOff)));
@@ -310,7 +310,7 @@ fn unlinking_discards_queued_output() {
 #[tokio::test]
 async fn a_long_resume_yields_to_other_connections() {
     let (backend, shard, link) = shard(true);
-    let since = backend.connect("first").state.users.revision().0;
+    let since = backend.connect("first").state.database.revision().0;
     for n in 0..=4000 {
         backend.connect(&format!("user-{n}"));
     }
@@ -329,7 +329,7 @@ async fn a_live_subscription_starts_after_the_events_in_its_snapshot() {
     shard.handle_text(&other, SUBSCRIBE, 1);
     let (delivery, subscriber) = (backend.connect("ann"), Rc::clone(&link));
     shard.hub.at(Revision(0), move |position| {
-        assert_eq!(position.users.len(), 1);
+        assert_eq!(position.database.user_count(), 1);
         position.subscribe(&subscriber, Filter::All.into());
     });
     shard.unlink(&other);
@@ -360,7 +360,7 @@ async fn a_read_is_refused_if_the_prefix_is_reserved_at_its_read_point() {
 #[tokio::test]
 async fn a_resume_does_not_scan_the_presence_events_of_other_rooms() {
     let (backend, shard, link) = shard(true);
-    let since = backend.connect("first").state.users.revision().0;
+    let since = backend.connect("first").state.database.revision().0;
     for n in 0..3000 {
         backend.connect(&format!("other/{n}"));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use hyper::{StatusCode, Uri};
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, Folder};
 use rollcall_shared::id::RoomName;
 use rollcall_shared::wire::Error;
@@ -25,8 +25,8 @@ use crate::service::ops::archive::Suspension;
 /// `GET /archive`: the totals, and whether this server can read the storage.
 pub(super) async fn status(exchange: Exchange) -> Reply {
     let service = exchange.service();
-    let users = service.backend.state().users.clone();
-    let (status, auditor) = (users.archive_status(), &Auditor::new(service, &users));
+    let database = service.backend.state().database.clone();
+    let (status, auditor) = (database.archive_status(), &Auditor::new(service, &database));
     let check = |folder: Folder| auditor.probe(folder);
     let old = join_all(status.old_folders.iter().map(|(folder, _)| check(*folder)));
     let (access, old) = tokio::join!(join_all(status.folder.map(check)), old);
@@ -37,7 +37,7 @@ pub(super) async fn status(exchange: Exchange) -> Reply {
     let store = service.context.archive.as_ref();
     let body = json!({
         "node": service.context.node().0,
-        "in_use": users.uses_archive(),
+        "in_use": database.uses_archive(),
         "location": store.map(|it| it.location().map_or_else(|| "memory".to_owned(), ToString::to_string)),
         "folder": status.folder.map(|it| it.to_string()),
         "objects": status.objects,
@@ -60,20 +60,20 @@ pub(super) async fn verify(Operator(operator): Operator, exchange: Exchange) -> 
         Err(cause) => return unavailable(cause),
     };
     tracing::info!(by = operator, "archive verification requested");
-    let users = service.backend.state().users.clone();
-    let auditor = Auditor::new(service, &users);
-    if let Err(defect) = auditor.check_access(&users).await {
+    let database = service.backend.state().database.clone();
+    let auditor = Auditor::new(service, &database);
+    if let Err(defect) = auditor.check_access(&database).await {
         return unavailable(&defect.to_string());
     }
     download::start("application/x-ndjson", move |parts| async move {
         let _suspension = suspension;
-        report(&users, &auditor, &parts).await
+        report(&database, &auditor, &parts).await
     })
 }
 
-async fn report(users: &Users, auditor: &Auditor, parts: &Parts) -> Result<(), Aborted> {
+async fn report(database: &Database, auditor: &Auditor, parts: &Parts) -> Result<(), Aborted> {
     let send = async |line: Value| parts.send(format!("{line}\n").into_bytes()).await;
-    let (mut objects, mut ticks) = (pin!(auditor.scan(users)), interval(PROGRESS_INTERVAL));
+    let (mut objects, mut ticks) = (pin!(auditor.scan(database)), interval(PROGRESS_INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut checked, mut damaged) = (0_u64, 0_u64);
     let last = loop {
@@ -115,12 +115,12 @@ pub(super) async fn discard(
         return Ok(unavailable("no leader"));
     }
     let service = exchange.service();
-    let users = service.backend.state().users.clone();
-    let auditor = Auditor::new(service, &users);
-    if let Err(defect) = auditor.check_access(&users).await {
+    let database = service.backend.state().database.clone();
+    let auditor = Auditor::new(service, &database);
+    if let Err(defect) = auditor.check_access(&database).await {
         return Ok(unavailable(&defect.to_string()));
     }
-    let (mut lost, stubs) = (Vec::new(), stubs_of(users, room.clone()).await);
+    let (mut lost, stubs) = (Vec::new(), stubs_of(database, room.clone()).await);
     for stub in &stubs {
         match auditor.read(stub).await {
             Ok(_) => {}
@@ -144,9 +144,9 @@ pub(super) async fn discard(
 }
 
 /// The stubs that a verification lists under this name. Not every history has a valid room name, such as `docs//ann`'s.
-async fn stubs_of(users: Users, room: String) -> Vec<Archived> {
-    let named = RoomName::new(&room).map(|it| users.archived_room(&it).collect::<Vec<_>>());
-    let search = move || users.archived().filter(|it| it.room.as_str() == room).collect();
+async fn stubs_of(database: Database, room: String) -> Vec<Archived> {
+    let named = RoomName::new(&room).map(|it| database.archived_room(&it).collect::<Vec<_>>());
+    let search = move || database.archived().filter(|it| it.room.as_str() == room).collect();
     match named {
         Ok(stubs) => stubs,
         Err(_) => spawn_blocking(search).await.expect("a panic ends the process"),

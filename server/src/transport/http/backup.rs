@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures::StreamExt as _;
 use hyper::StatusCode;
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::wire::error_reason::{NO_LEADER, OTHER};
 
 use super::download::{self, Aborted, Parts};
@@ -34,28 +34,28 @@ pub(super) async fn serve(Operator(operator): Operator, exchange: Exchange) -> R
     let Ok(salt) = getrandom::u64() else {
         return unavailable(OTHER, "the system's random number generator failed");
     };
-    let users = backup.directory.users().clone();
-    let auditor = Auditor::new(service, &users);
+    let database = backup.directory.database().clone();
+    let auditor = Auditor::new(service, &database);
     // A server without access refuses at once, so that the command tries the next one.
-    if let Err(defect) = auditor.check_access(&users).await {
+    if let Err(defect) = auditor.check_access(&database).await {
         return unavailable(OTHER, &defect.to_string());
     }
     download::start("application/octet-stream", move |parts| async move {
         let _suspension = suspension;
-        write(backup.into_writer(salt), &users, &auditor, &parts).await
+        write(backup.into_writer(salt), &database, &auditor, &parts).await
     })
 }
 
 async fn write(
     mut writer: BackupWriter,
-    users: &Users,
+    database: &Database,
     auditor: &Auditor,
     parts: &Parts,
 ) -> Result<(), Aborted> {
     while let Some(part) = writer.poll_state() {
         parts.send(part).await?;
     }
-    let mut objects = pin!(auditor.scan(users));
+    let mut objects = pin!(auditor.scan(database));
     while let Some(object) = objects.next().await {
         let Scanned { stub, bytes, .. } = &object;
         let cause = match bytes {

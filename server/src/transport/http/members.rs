@@ -52,7 +52,7 @@ async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
     }
     let context = &service.context;
     if let MemberChange::Add(_, url) | MemberChange::Move(_, url) = &change
-        && (context.access().rooms.has_archive() || service.backend.state().users.uses_archive())
+        && (context.access().rooms.has_archive() || service.backend.state().database.uses_archive())
         && let Err(error) = archive::check(&context.config, [url.as_str()])
     {
         return text(StatusCode::CONFLICT, format!("{error}\n"));

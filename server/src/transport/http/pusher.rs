@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use hyper::header::{ALLOW, CONTENT_TYPE, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::id::{Device, Subject, Username};
 use rollcall_shared::wire::Error;
 use send_wrapper::SendWrapper;
@@ -129,7 +129,7 @@ impl<'a> AppRequest<'a> {
                     ChannelList::new(Arc::clone(app), self.query.get("filter_by_prefix"), info)?;
                 self.read().await?;
                 let backend = Arc::clone(&service.backend);
-                return Ok(in_parts(JSON, list.answer(move || backend.state().users.clone())));
+                return Ok(in_parts(JSON, list.answer(move || backend.state().database.clone())));
             }
         };
         Ok(([(CONTENT_TYPE, JSON)], text(StatusCode::OK, answer.to_string())).into_response())
@@ -139,9 +139,9 @@ impl<'a> AppRequest<'a> {
         let activity = &self.exchange.service().context.pusher_activity;
         let delivered = if activity.may_record(&self.app) { trigger.events() } else { Vec::new() };
         let (caller, events) = (self.caller(), std::mem::take(&mut trigger.messages));
-        let users = SendWrapper::new(caller.trigger(&self.exchange.host.shard, events)).await?;
+        let database = SendWrapper::new(caller.trigger(&self.exchange.host.shard, events)).await?;
         activity.record_events(&self.app, &delivered);
-        Ok(trigger.response(&self.app, &users))
+        Ok(trigger.response(&self.app, &database))
     }
 
     async fn terminate(&self, user: &str) -> Result<Value, Error> {
@@ -150,12 +150,12 @@ impl<'a> AppRequest<'a> {
         if !self.app.terminate_members {
             return Ok(json!({}));
         }
-        let (app, users) = (Arc::clone(&self.app), self.read().await?);
+        let (app, database) = (Arc::clone(&self.app), self.read().await?);
         // The search visits every presence channel of the app, so it must not delay this thread's connections.
-        let found = spawn_blocking(move || rest::memberships(&app, &users, &user)).await;
+        let found = spawn_blocking(move || rest::memberships(&app, &database, &user)).await;
         for (name, socket) in found.map_err(|_| error_texts::unexpected())? {
             // Ending a socket's session removes its memberships in all other channels too.
-            let is_member = self.exchange.service().backend.state().users.get(&name).is_some();
+            let is_member = self.exchange.service().backend.state().database.user(&name).is_some();
             if is_member {
                 self.end_sessions(name, socket).await?;
             }
@@ -172,8 +172,8 @@ impl<'a> AppRequest<'a> {
         Ok(query.answer(&self.app, &self.read().await?, clock::unix_millis()))
     }
 
-    fn read(&self) -> impl Future<Output = Result<Users, Error>> + Send {
-        SendWrapper::new(self.exchange.host.shard.current_users())
+    fn read(&self) -> impl Future<Output = Result<Database, Error>> + Send {
+        SendWrapper::new(self.exchange.host.shard.current_database())
     }
 
     fn caller(&self) -> Caller {

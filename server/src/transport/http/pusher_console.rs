@@ -49,7 +49,7 @@ pub(super) async fn app(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let mut body = service.context.pusher_activity.watch(app, may_read);
     // Read this server's local state without waiting for a quorum, so that operators can still see refusals during an
     // outage.
-    let (channels, next) = channel_page(app, &service.backend.state().users, after.as_ref());
+    let (channels, next) = channel_page(app, &service.backend.state().database, after.as_ref());
     body["channels"] = channels;
     body["next"] = next.as_ref().map(Channel::as_str).into();
     Ok(json_text(StatusCode::OK, body.to_string()))

@@ -53,8 +53,9 @@ pub(super) async fn largest_rooms(exchange: Exchange, uri: Uri) -> Result<Reply,
     // Building the list visits every room. So, like a metrics scrape, it runs on a helper thread and only one at a
     // time.
     let _permit = service.scrapes.acquire().await;
-    let users = service.backend.state().users.clone();
+    let database = service.backend.state().database.clone();
     let rooms =
-        spawn_blocking(move || users.state().largest(limit, subject.as_ref(), users.rules())).await;
+        spawn_blocking(move || database.state().largest(limit, subject.as_ref(), database.rules()))
+            .await;
     Ok(in_json(StatusCode::OK, &rooms.expect("a panic ends the process")))
 }

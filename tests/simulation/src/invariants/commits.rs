@@ -233,7 +233,7 @@ impl Commits {
     }
 
     fn is_idle(&self, room: &RoomName, command: &Command, after: &Directory) -> bool {
-        let age_ms = after.users().rules().of_room(room).state_age_ms;
+        let age_ms = after.database().rules().of_room(room).state_age_ms;
         is_due(age_ms.zip(self.changed_at_ms.get(room)).map(|(age, at)| at + age), command)
     }
 }
@@ -302,7 +302,7 @@ fn member(commit: &Commit, id: &EntryId) -> Option<Username> {
 }
 
 fn holds(directory: &Directory, client: &ClientId, name: &Username) -> bool {
-    let devices = directory.users().get(name).map(|user| user.devices()).unwrap_or_default();
+    let devices = directory.database().user(name).map(|user| user.devices()).unwrap_or_default();
     devices.iter().any(|(_, it)| it.holder.client() == client)
 }
 

@@ -18,8 +18,9 @@ impl Invariant for Gaps {
     fn observe(&mut self, truth: &Truth, event: &Event<'_>) -> Result<(), String> {
         let Event::Resumable { directory, history } = event else { return Ok(()) };
         // Servers track gaps exactly per room only from the revision at which room rules were first replicated.
-        let ruled = truth.states.iter().find(|state| state.users().has_rules());
-        let exact_from = ruled.filter(|_| directory.users().has_rules()).map(Directory::revision);
+        let ruled = truth.states.iter().find(|state| state.database().has_rules());
+        let exact_from =
+            ruled.filter(|_| directory.database().has_rules()).map(Directory::revision);
         for back in [1, 3, 10, 30, 100] {
             let since = directory.revision().0.saturating_sub(back);
             let since = Revision(since).max(truth.first_revision);
@@ -47,11 +48,12 @@ fn resume(
     member: &Username,
     since: Revision,
 ) -> [(bool, bool); 3] {
-    let (users, scope) = (directory.users(), Scope::Usernames(std::slice::from_ref(member)));
-    let committed = (since.0 + 1..=users.revision().0).filter_map(|it| truth.change(Revision(it)));
+    let (database, scope) = (directory.database(), Scope::Usernames(std::slice::from_ref(member)));
+    let committed =
+        (since.0 + 1..=database.revision().0).filter_map(|it| truth.change(Revision(it)));
     let is_lost = |change: &&Change| {
         room(&change.username) == room(member)
-            && history.get(change.revision, users.messages()).is_none()
+            && history.get(change.revision, database.messages()).is_none()
     };
     let lost: Vec<_> = committed.filter(is_lost).collect();
     let is_message = |change: &&Change| match &change.event {
@@ -61,13 +63,13 @@ fn resume(
         _ => false,
     };
     [
-        (users.messages().has_gap_after(since, scope, None), lost.iter().any(is_message)),
+        (database.messages().has_gap_after(since, scope, None), lost.iter().any(is_message)),
         (
-            history.has_gap_after(since, users, scope, &[ChangeKind::Presence]),
+            history.has_gap_after(since, database, scope, &[ChangeKind::Presence]),
             lost.iter().any(|change| change.kind() == Some(ChangeKind::Presence)),
         ),
         (
-            history.has_gap_after(since, users, scope, &[ChangeKind::State]),
+            history.has_gap_after(since, database, scope, &[ChangeKind::State]),
             lost.iter().any(|change| change.kind() == Some(ChangeKind::State)),
         ),
     ]

@@ -36,11 +36,11 @@ impl Invariant for PrefixViews {
             let follower = Follower { room, prefixes, keys: KeyPrefixes::new(keys) };
             let current = follower.snapshot(directory)?;
             let position = (directory.revision(), current.clone());
-            let (users, kinds) = (directory.users(), [ChangeKind::State]);
+            let (database, kinds) = (directory.database(), [ChangeKind::State]);
             if let Some((since, mut view)) =
                 self.followers.insert((room.clone(), prefixes), position)
-                && since <= users.revision()
-                && !history.has_gap_after(since, users, Scope::Room(room), &kinds)
+                && since <= database.revision()
+                && !history.has_gap_after(since, database, Scope::Room(room), &kinds)
             {
                 follower.resume(&mut view, since, history)?;
                 if view != current {
@@ -61,7 +61,7 @@ impl Follower<'_> {
     fn snapshot(&self, directory: &Directory) -> Result<Entries, String> {
         let mut entries = Entries::of(directory, std::slice::from_ref(self.room));
         entries.0.retain(|id, _| self.follows(&id.key));
-        let listed = directory.users().state().versions(self.room, &self.keys, None);
+        let listed = directory.database().state().versions(self.room, &self.keys, None);
         let listed = listed.map(|(key, _)| EntryId { room: self.room.clone(), key: key.clone() });
         let listed: Vec<_> = listed.collect();
         if listed.iter().eq(entries.0.keys()) {

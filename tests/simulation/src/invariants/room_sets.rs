@@ -41,7 +41,7 @@ impl Invariant for RoomSets {
 }
 
 fn is_retained(change: &Change, directory: &Directory) -> bool {
-    let mut retained = directory.users().messages().after(Revision(change.revision.0 - 1));
+    let mut retained = directory.database().messages().after(Revision(change.revision.0 - 1));
     !matches!(change.event, directory::Event::Message(_))
         || retained.next().is_some_and(|stored| stored.message.revision == change.revision)
 }

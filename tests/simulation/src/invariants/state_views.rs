@@ -50,7 +50,7 @@ impl Entries {
     /// A snapshot of the state entries in `rooms`.
     pub(super) fn of(directory: &Directory, rooms: &[RoomName]) -> Self {
         let entries = rooms.iter().flat_map(|room| {
-            directory.users().state().entries(room, None, None).map(|entry| {
+            directory.database().state().entries(room, None, None).map(|entry| {
                 let id = EntryId { room: room.clone(), key: entry.key };
                 (id, (entry.value.as_str().to_owned(), entry.revision))
             })
@@ -83,18 +83,18 @@ impl Entries {
         directory: &Directory,
         history: &History,
     ) -> bool {
-        let (users, scope) = (directory.users(), Scope::Room(room));
-        if since > users.revision()
-            || history.has_gap_after(since, users, scope, &[ChangeKind::State])
+        let (database, scope) = (directory.database(), Scope::Room(room));
+        if since > database.revision()
+            || history.has_gap_after(since, database, scope, &[ChangeKind::State])
         {
             return false;
         }
         let interest = Interest { changes: None, messages: scope, inbox: None, state: Some(scope) };
         let mut after = since;
         while after < history.newest() {
-            for revision in history.next_revisions(users.messages(), after, interest).0 {
+            for revision in history.next_revisions(database.messages(), after, interest).0 {
                 after = revision;
-                if let Some(Past::Changed(change)) = history.get(revision, users.messages())
+                if let Some(Past::Changed(change)) = history.get(revision, database.messages())
                     && let Change { event: directory::Event::State(it), .. } = &**change
                     && it.id.room == *room
                 {

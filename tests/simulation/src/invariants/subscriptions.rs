@@ -60,7 +60,7 @@ impl View {
         self.revision = revision;
         self.state = Entries::of(directory, &state_rooms());
         self.online.clear();
-        for (name, user) in directory.users().matching("", None) {
+        for (name, user) in directory.database().users_matching("", None) {
             for (device, there) in user.devices() {
                 let key = (name.clone(), device.clone());
                 self.online.insert(key, (there.presence.port.unwrap_or_default(), there.revision));

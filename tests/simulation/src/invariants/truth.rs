@@ -179,7 +179,7 @@ fn offset_of(index: Index) -> Option<usize> {
 /// A hash of the online users in the replicated state `directory`.
 #[must_use]
 pub fn online(directory: &Directory) -> u64 {
-    let users = directory.users().matching("", None);
+    let users = directory.database().users_matching("", None);
     fingerprint(users.flat_map(|(name, user)| {
         let devices = user.devices().iter();
         devices.map(move |(device, there)| {

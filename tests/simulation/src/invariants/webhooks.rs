@@ -21,7 +21,8 @@ impl Invariant for Webhooks {
     fn observe(&mut self, truth: &Truth, event: &Event<'_>) -> Result<(), String> {
         match *event {
             Event::Committed { index } => {
-                let backlog = truth.state(index).and_then(|it| it.users().webhooks().iter().next());
+                let backlog =
+                    truth.state(index).and_then(|it| it.database().webhooks().iter().next());
                 let Some(backlog) = backlog else { return Ok(()) };
                 let revision = truth.revision(index);
                 let received = *self.received.get_or_insert(revision);

@@ -13,7 +13,7 @@ mod storage;
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, ObjectId};
 use rollcall_replica::command::Command;
 
@@ -44,7 +44,7 @@ struct World {
     waiting: Vec<Waiting>,
     backup: Option<Backup>,
     /// The last state of the previous incarnation, which may still be serving reads.
-    predecessor: Option<Users>,
+    predecessor: Option<Database>,
     trace: Trace,
     counts: Counts,
     notes: Option<Vec<String>>,
@@ -133,14 +133,14 @@ impl World {
         self.end_backup()?;
         self.run_for(storage::LATE_MS)?;
         self.require("waiting writes apply", |it| it.waiting.is_empty())?;
-        self.require("loads finish", |it| !it.users().archived().any(|it| it.is_loading()))?;
+        self.require("loads finish", |it| !it.database().archived().any(|it| it.is_loading()))?;
         self.require("state expires", |it| !it.log.has_overdue(it.now_ms))?;
         self.require("objects leave old folders", |it| {
-            it.users().archive_status().old_folders.iter().all(|(_, needed)| *needed == 0)
+            it.database().archive_status().old_folders.iter().all(|(_, needed)| *needed == 0)
         })?;
         if self.random.one_in(4) {
             self.set_layout(Layout::Off)?;
-            self.require("the archive empties", |it| !it.users().uses_archive())?;
+            self.require("the archive empties", |it| !it.database().uses_archive())?;
         }
         let orphans = self.orphans();
         self.run_for(ERASE_WITHIN_MS)?;
@@ -172,18 +172,18 @@ impl World {
 
     /// The objects of the current folder that no stub names.
     fn orphans(&self) -> Vec<ObjectId> {
-        let named: Vec<_> = self.users().archived().map(|it| it.id()).collect();
-        let folder = self.users().archive_status().folder;
+        let named: Vec<_> = self.database().archived().map(|it| it.id()).collect();
+        let folder = self.database().archive_status().folder;
         let stored = self.objects.keys().filter_map(|name| ObjectId::parse(name));
         stored.filter(|id| Some(id.folder) == folder && !named.contains(id)).collect()
     }
 
-    const fn users(&self) -> &Users {
-        self.log.actual.users()
+    const fn database(&self) -> &Database {
+        self.log.actual.database()
     }
 
     fn stubs(&self) -> Vec<Archived> {
-        self.users().archived().collect()
+        self.database().archived().collect()
     }
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {

@@ -46,8 +46,9 @@ impl<W: World> Sim<W> {
 
     /// Builds an edit of one of the newest messages on server `node`, if that message was published to a room.
     fn edit(&self, node: u32) -> Option<Call> {
-        let users = self.world.directory(node)?.users();
-        let mut recent = users.messages().after(Revision(users.revision().0.saturating_sub(8)));
+        let database = self.world.directory(node)?.database();
+        let mut recent =
+            database.messages().after(Revision(database.revision().0.saturating_sub(8)));
         let message = &recent.next()?.message;
         let (room, revision) = (RoomName::of(&message.username)?, message.revision);
         let data = Data::trusted(&format!("\"{:08}\"", self.last_call));
@@ -59,7 +60,7 @@ impl<W: World> Sim<W> {
     fn send_webhook(&mut self, node: u32) -> Outcome {
         let Some(directory) = self.world.directory(node) else { return Ok(()) };
         let name = "app".to_owned();
-        let Some(backlog) = directory.users().webhooks().get(&name) else {
+        let Some(backlog) = directory.database().webhooks().get(&name) else {
             let events = EventType::ALL.into_iter().collect();
             let backlog_bytes = self.random.between(1_000, 12_000);
             let endpoint = Endpoint { name, events, prefix: None, backlog_bytes };

@@ -17,8 +17,9 @@ impl<W: World> Sim<W> {
     pub(super) fn state_write(&mut self, device: Device) -> Write {
         let room = usize::from(self.random.one_in(4));
         let username: Username = format!("hal{room}/{MEMBER}").parse().expect("a username");
-        let user =
-            self.any_running().and_then(|node| self.world.directory(node)?.users().get(&username));
+        let user = self
+            .any_running()
+            .and_then(|node| self.world.directory(node)?.database().user(&username));
         let is_member = user.is_some_and(|it| it.devices().iter().any(|(held, _)| *held == device));
         match self.random.below(6) {
             0 if is_member => Write::Disconnect { username, device },
@@ -91,7 +92,7 @@ impl<W: World> Sim<W> {
     fn known_revision(&mut self, id: &EntryId) -> Revision {
         let directory = self.any_running().and_then(|node| self.world.directory(node));
         let entry = directory
-            .and_then(|it| it.users().state().entries(&id.room, Some(&id.key), None).next());
+            .and_then(|it| it.database().state().entries(&id.room, Some(&id.key), None).next());
         entry.map_or(Revision(0), |entry| entry.revision)
     }
 }

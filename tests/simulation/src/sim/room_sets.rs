@@ -13,7 +13,7 @@ pub(super) fn filter(number: usize) -> Filter {
 
 /// The events that a server replays to a subscription with `filter` that resumes from its oldest revision.
 pub(super) fn replay(history: &History, directory: &Directory, filter: &Filter) -> Vec<Change> {
-    let messages = directory.users().messages();
+    let messages = directory.database().messages();
     let interest = Interest {
         changes: Some(filter.into()),
         messages: filter.into(),

@@ -150,7 +150,7 @@ impl<W: World> Sim<W> {
                 return Err(self.failure(property, what));
             }
             let since = known.since;
-            let messages = directory.users().messages();
+            let messages = directory.database().messages();
             let resumable = since.filter(|since| {
                 let is_whole = !lacks_messages(messages, *since);
                 if !is_whole {
@@ -181,7 +181,7 @@ impl<W: World> Sim<W> {
         for _ in 0..self.random.between(1, 5) {
             let Some(Front { history, .. }) = self.fronts.get(&node) else { return Ok(()) };
             let Some(directory) = self.world.directory(node) else { return Ok(()) };
-            let messages = directory.users().messages();
+            let messages = directory.database().messages();
             if after < history.floor() || lacks_messages(messages, after) {
                 self.note(|| format!("watcher {watcher} is too slow"));
                 self.counts.add(Count::Overtaken);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::step::Op;
 use super::{Archived, Folder, Key, ObjectId};
 use crate::command::{Call, Called};
-use crate::directory::Users;
+use crate::directory::Database;
 use plan::Planner;
 use sweep::Sweeper;
 use work::Work;
@@ -139,15 +139,15 @@ impl Archiver {
         }
     }
 
-    /// The next task at `now_ms`, in Unix milliseconds. `users` is the newest published state.
-    pub fn poll(&mut self, now_ms: u64, users: &Users) -> Option<(TaskId, Task)> {
+    /// The next task at `now_ms`, in Unix milliseconds. `database` is the newest published state.
+    pub fn poll(&mut self, now_ms: u64, database: &Database) -> Option<(TaskId, Task)> {
         if self.tasks.is_empty() {
             self.now_ms = now_ms;
-            let head = &users.archive.head;
+            let head = &database.archive.head;
             self.place = head.folder.map(|it| (it, head.round)).or(self.place);
-            self.settle(users);
-            if self.has_access(users) && !self.sweep(users) {
-                self.plan(users);
+            self.settle(database);
+            if self.has_access(database) && !self.sweep(database) {
+                self.plan(database);
             }
         }
         self.tasks.pop_front()
@@ -189,19 +189,19 @@ impl Archiver {
     }
 
     /// Whether the marker was read since the last failure. If not, reads it, or creates the folder.
-    fn has_access(&mut self, users: &Users) -> bool {
-        let folder = users.archive.head.folder;
+    fn has_access(&mut self, database: &Database) -> bool {
+        let folder = database.archive.head.folder;
         let (has_failed, is_due) = match self.access {
             Access::Confirmed(confirmed, until_ms)
                 if folder == Some(confirmed)
-                    && (self.now_ms < until_ms || !users.uses_archive()) =>
+                    && (self.now_ms < until_ms || !database.uses_archive()) =>
             {
                 return true;
             }
             Access::Confirmed(..) => (false, true),
             Access::Checking { .. } => return false,
             // An archive that was turned off only has garbage left, and this server may have no storage at all.
-            Access::Unknown { retry_at_ms, has_failed: true } if !users.uses_archive() => {
+            Access::Unknown { retry_at_ms, has_failed: true } if !database.uses_archive() => {
                 (true, retry_at_ms.saturating_add(self.period_ms) <= self.now_ms)
             }
             Access::Unknown { retry_at_ms, has_failed } => (has_failed, retry_at_ms <= self.now_ms),
@@ -209,8 +209,8 @@ impl Archiver {
         match folder {
             _ if !is_due => return false,
             Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(folder.marker())),
-            None if users.uses_archive() => {
-                if users.archive.head.old_folders.contains(&self.proposed) {
+            None if database.uses_archive() => {
+                if database.archive.head.old_folders.contains(&self.proposed) {
                     self.proposed = Folder(self.next_random());
                 }
                 let folder = self.proposed;
@@ -219,7 +219,7 @@ impl Archiver {
             }
             None => return false,
         }
-        self.access = Access::Checking { has_failed: has_failed || !users.uses_archive() };
+        self.access = Access::Checking { has_failed: has_failed || !database.uses_archive() };
         false
     }
 

@@ -1,8 +1,8 @@
 //! Holds back the changes of the rules that would destroy archived data as a side effect (A9).
 
-use crate::directory::{Rule, Rules, Users};
+use crate::directory::{Database, Rule, Rules};
 
-impl Users {
+impl Database {
     /// The rules that the leader logs if `wanted` is configured. `None` while the archived rooms are being recounted.
     pub(in crate::directory) fn keeping_archives(&self, wanted: Rules) -> Option<Rules> {
         if !self.messages().has_stubs() || wanted == *self.rules() {

@@ -13,7 +13,7 @@ use super::{
     Stub,
 };
 use crate::command::{Call, Called};
-use crate::directory::{Change, Directory, Edges, Effect, Event, Users};
+use crate::directory::{Change, Database, Directory, Edges, Effect, Event};
 use crate::fault::{Fault, planted};
 
 /// A change to the archive, as [`Call::Archive`] carries it. Its result is [`Called::Done`], [`Called::Conflict`] if it
@@ -135,11 +135,11 @@ impl Directory {
         at_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Called {
-        let called = self.users.apply_op(&step.0, at_ms).unwrap_or(Called::Conflict);
+        let called = self.database.apply_op(&step.0, at_ms).unwrap_or(Called::Conflict);
         if called != Called::Done {
             return called;
         }
-        self.users.head_mut().steps += 1;
+        self.database.head_mut().steps += 1;
         if let Op::Discard((room, Kind::State), _) = &*step.0
             && let Some(room) = room.name()
         {
@@ -151,14 +151,14 @@ impl Directory {
                 edges: Edges::default(),
                 previous: Revision(0),
             };
-            self.users.set_revision(change.revision);
+            self.database.set_revision(change.revision);
             self.emit(change, effects);
         }
         called
     }
 }
 
-impl Users {
+impl Database {
     /// Returns `None` if the step is outdated.
     fn apply_op(&mut self, op: &Op, at_ms: u64) -> Option<Called> {
         let head = Arc::clone(&self.archive.head);

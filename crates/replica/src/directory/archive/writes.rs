@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Archived, Kind, RoomKey};
 use crate::command::{Call, Commit, Publication, Write};
-use crate::directory::{Rule, StoredMessage, Users, room_of};
+use crate::directory::{Database, Rule, StoredMessage, room_of};
 use crate::fault::{Fault, planted};
 
 /// A refusal that changes nothing. A session stores no result for it, and it uses no idempotency key.
@@ -92,7 +92,7 @@ impl Fill {
     }
 }
 
-impl Users {
+impl Database {
     /// The objects that must be loaded before a write can apply.
     pub fn archived_for<'a>(&self, write: impl Into<Footprint<'a>>) -> Vec<Archived> {
         if !self.messages().has_stubs() {

@@ -12,8 +12,8 @@ use super::{CountersItem, Cursor, Item, Piece, Place, RegistrationItem, SessionI
 use crate::archive::RoomKey;
 use crate::command::Applied;
 use crate::consensus::ids::Index;
+use crate::directory::database::{Database, Holder, Registration};
 use crate::directory::session::{Results, Retained, Session};
-use crate::directory::users::{Holder, Registration, Users};
 use crate::directory::{Bounds, Directory, ENDED_SESSIONS};
 
 /// Assembles the replicated state from snapshot chunks. Cloning is cheap.
@@ -109,21 +109,21 @@ impl Builder {
                     if evicted > Revision(0) {
                         self.check_revision(evicted)?;
                     }
-                    let messages = self.directory.users.messages_mut();
+                    let messages = self.directory.database.messages_mut();
                     self.unsorted_from =
                         messages.restore_head(bounds, evicted, total_bytes, retention);
                 }
                 Item::Room(name, evicted, marks) => {
-                    if evicted > Revision(0) || !self.directory.users.has_rules() {
+                    if evicted > Revision(0) || !self.directory.database.has_rules() {
                         self.check_revision(evicted)?;
                     }
-                    self.directory.users.messages_mut().restore_record(&name, evicted, marks);
+                    self.directory.database.messages_mut().restore_record(&name, evicted, marks);
                 }
                 Item::Message(message) => {
                     self.check_revision(message.revision)?;
                     let is_sorted = self.unsorted_from.is_none_or(|it| message.revision < it);
                     let stored = Arc::new(message.into_stored());
-                    self.directory.users.messages_mut().insert(&stored, is_sorted);
+                    self.directory.database.messages_mut().insert(&stored, is_sorted);
                 }
                 Item::Members(members) => self.directory.members = Some(members),
                 Item::Record(record) => self.add_record(record)?,
@@ -176,13 +176,13 @@ impl Builder {
         if all.into_iter().any(|n| n > MAX_COUNTER) || revision < first || next_number == 0 {
             return Err(BadPiece::Number);
         }
-        self.directory.users = Users::new(revision);
+        self.directory.database = Database::new(revision);
         self.directory.first = first;
         self.directory.applied = applied;
         self.directory.next_number = next_number;
         self.directory.earlier_entries = earlier_entries;
         self.directory.bounds = bounds;
-        self.directory.users.format = format;
+        self.directory.database.format = format;
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl Builder {
     fn add_registration(&mut self, item: RegistrationItem) -> Result<(), BadPiece> {
         let RegistrationItem { username, device, presence, revision, holder } = item;
         self.check_revision(revision)?;
-        if self.directory.users.devices(&username) >= limits::DEVICES {
+        if self.directory.database.devices(&username) >= limits::DEVICES {
             return Err(BadPiece::Full);
         }
         let session = self.directory.session_mut(&holder).ok_or(BadPiece::Holder)?;
@@ -239,7 +239,7 @@ impl Builder {
         session.registrations.insert(username.clone(), device.clone());
         let holder = session.holder.clone();
         let registration = Arc::new(Registration { presence, revision, holder });
-        self.directory.users.restore(username, device, registration);
+        self.directory.database.restore(username, device, registration);
         Ok(())
     }
 

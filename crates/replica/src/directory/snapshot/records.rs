@@ -113,7 +113,7 @@ impl Directory {
         }
         let calls = &self.call_results;
         let evicted = (calls.evicted > Index(0)).then_some(Record::Evicted(calls.evicted));
-        let webhooks = self.users.webhooks.iter().flat_map(move |backlog| {
+        let webhooks = self.database.webhooks.iter().flat_map(move |backlog| {
             let name = &backlog.endpoint().name;
             let after = match place {
                 RecordPlace::Webhook(current, after) if current == name => *after,
@@ -131,12 +131,17 @@ impl Directory {
             .chain(section!(Origin(u64), calls.origins))
             .chain(section!(Result(CallId), calls.results))
             .chain(section!(Key(Key), self.keys.records))
-            .chain(section!(Revocation(Subject), self.users.revocations.by_subject))
-            .chain(self.users.reserved.iter().cloned().map(Record::Reserved).filter(is_due))
+            .chain(section!(Revocation(Subject), self.database.revocations.by_subject))
+            .chain(self.database.reserved.iter().cloned().map(Record::Reserved).filter(is_due))
             .chain(webhooks)
-            .chain(self.users.webhooks.date_ms.map(Record::Date).filter(is_due))
+            .chain(self.database.webhooks.date_ms.map(Record::Date).filter(is_due))
             .chain(
-                self.users.state().transition.clone().map(Record::StateTransition).filter(is_due),
+                self.database
+                    .state()
+                    .transition
+                    .clone()
+                    .map(Record::StateTransition)
+                    .filter(is_due),
             )
             .chain(
                 (*place < RecordPlace::Archive)
@@ -148,7 +153,8 @@ impl Directory {
     }
 
     fn archive_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
-        let (archive, uncounted) = (&self.users.archive, self.users.messages().uncounted_from());
+        let (archive, uncounted) =
+            (&self.database.archive, self.database.messages().uncounted_from());
         let has_head = *place < RecordPlace::Archive && *archive.head != Head::default();
         let head = has_head.then(|| Record::Archive(Arc::clone(&archive.head), uncounted.cloned()));
         let (stubs, loads) = match place {
@@ -156,7 +162,7 @@ impl Directory {
             RecordPlace::Loaded(key) => (None, Some(key)),
             _ => (Some(None), None),
         };
-        let stubs = stubs.into_iter().flat_map(|after| self.users.archived_after(after));
+        let stubs = stubs.into_iter().flat_map(|after| self.database.archived_after(after));
         head.into_iter().chain(stubs.map(|it| Record::Stub(it.key(), it.stub))).chain(
             archive.loads_after(loads).map(|(key, at_ms)| Record::Loaded(key.clone(), *at_ms)),
         )
@@ -169,7 +175,7 @@ impl Directory {
             RecordPlace::StateHolding(holding) => (None, None, Excluded(holding)),
             _ => (Some(Unbounded), Some(Unbounded), Unbounded),
         };
-        let state = self.users.state();
+        let state = self.database.state();
         let entries = entries.into_iter().flat_map(|start| state.stored_entries(start));
         let rooms = rooms.into_iter().flat_map(|start| state.stored_rooms(start));
         let holdings = state.stored_holdings(holdings);
@@ -191,7 +197,7 @@ impl Builder {
                 return Err(BadPiece::Holder);
             }
         }
-        let Directory { call_results, keys, users, .. } = &mut self.directory;
+        let Directory { call_results, keys, database, .. } = &mut self.directory;
         let mut fits = true;
         match record {
             Record::Evicted(index) => call_results.evicted = index,
@@ -202,45 +208,45 @@ impl Builder {
             Record::Result(id, result) => _ = call_results.results.insert(id, result),
             Record::Key(key, record) => fits = keys.insert(key, record),
             Record::Revocation(subject, revocation) => {
-                fits = users.revocations.insert(subject, revocation)
+                fits = database.revocations.insert(subject, revocation)
             }
             Record::Reserved(prefix) => {
-                users.messages_mut().reserve(&prefix);
-                users.reserved.insert(prefix);
+                database.messages_mut().reserve(&prefix);
+                database.reserved.insert(prefix);
             }
-            Record::Date(date_ms) => users.webhooks.date_ms = Some(date_ms),
-            Record::Endpoint(endpoint, progress) => users.webhooks.insert(endpoint, progress),
-            Record::StateTransition(it) => users.state_mut().0.transition = Some(it),
+            Record::Date(date_ms) => database.webhooks.date_ms = Some(date_ms),
+            Record::Endpoint(endpoint, progress) => database.webhooks.insert(endpoint, progress),
+            Record::StateTransition(it) => database.state_mut().0.transition = Some(it),
             Record::StateEntry(id, entry) => {
-                let (state, rules) = users.state_mut();
+                let (state, rules) = database.state_mut();
                 state.restore_entry(&id, entry, rules);
             }
             Record::StateRoom(room, changed_at_ms) => {
-                let (state, rules) = users.state_mut();
+                let (state, rules) = database.state_mut();
                 state.restore_room(&room, changed_at_ms, rules);
             }
             Record::StateHolding(holding, bytes) => {
-                let (state, rules) = users.state_mut();
+                let (state, rules) = database.state_mut();
                 if bytes > state.room_bytes(&holding.0) {
                     self.awaiting_stubs.insert((&holding.0).into());
                 }
                 state.restore_holding(&holding, bytes, rules);
             }
             Record::Archive(head, uncounted) => {
-                users.archive.head = head;
-                users.messages_mut().recount_from(uncounted);
+                database.archive.head = head;
+                database.messages_mut().recount_from(uncounted);
             }
             Record::Stub(key, stub) => {
-                if !users.restore_stub(&key, Arc::unwrap_or_clone(stub)) {
+                if !database.restore_stub(&key, Arc::unwrap_or_clone(stub)) {
                     return Err(BadPiece::Order);
                 }
                 if key.1 == archive::Kind::State {
                     self.awaiting_stubs.remove(&key.0);
                 }
             }
-            Record::Loaded(key, at_ms) => users.archive.insert_load(key, at_ms),
+            Record::Loaded(key, at_ms) => database.archive.insert_load(key, at_ms),
             Record::Queued(name, types, recorded) => {
-                let backlog = users.webhooks.get_mut(&name).ok_or(BadPiece::Order)?;
+                let backlog = database.webhooks.get_mut(&name).ok_or(BadPiece::Order)?;
                 backlog.push(types, Arc::new(recorded));
             }
         }

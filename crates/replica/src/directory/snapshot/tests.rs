@@ -442,7 +442,7 @@ proptest! {
             prop_assert_eq!(new.next_number(), again.next_number());
             prop_assert!(new.generation_at(Index(1)) > again.generation_at(again.applied()));
             let users = |state: &Directory| {
-                let each = state.users().matching("", None);
+                let each = state.database().users_matching("", None);
                 each.map(|(name, user)| (name.clone(), user.clone())).collect::<Vec<_>>()
             };
             prop_assert_eq!(users(&new), users(&again));

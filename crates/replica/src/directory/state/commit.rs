@@ -60,8 +60,8 @@ impl Directory {
     ) -> Result<(Revision, Vec<i64>), Failure> {
         let first = self.revision().next();
         self.check_member(commit, client)?;
-        self.users.check_stubs(commit, at_ms).map_err(Failure::Blocked)?;
-        let state = self.users.state();
+        self.database.check_stubs(commit, at_ms).map_err(Failure::Blocked)?;
+        let state = self.database.state();
         state.check_conditions(commit)?;
         if planted(Fault::PartialCommit)
             && let Err(Uncommitted { index, .. }) = state.plan(commit, client, first, at_ms)
@@ -71,10 +71,10 @@ impl Directory {
             return Err(refusal(Cause::NotText, index as usize).into());
         }
         let (plan, values) = state.plan(commit, client, first, at_ms)?;
-        state.check_bytes(&plan, commit, self.users.messages(), at_ms)?;
+        state.check_bytes(&plan, commit, self.database.messages(), at_ms)?;
         state.check_ephemeral(&plan, client)?;
-        self.users.check_messages(commit).map_err(Failure::Blocked)?;
-        let (state, rules) = self.users.state_mut();
+        self.database.check_messages(commit).map_err(Failure::Blocked)?;
+        let (state, rules) = self.database.state_mut();
         for (id, planned) in plan {
             state.put(id, planned.after, at_ms, rules);
         }
@@ -99,7 +99,7 @@ impl Directory {
         last.extend(changes.iter().enumerate().map(|(index, (id, _))| (&id.room, index)));
         for (index, (id, operation)) in changes.iter().enumerate() {
             let revision = self.revision().next();
-            self.users.set_revision(revision);
+            self.database.set_revision(revision);
             let (more, username) = (index < last[&id.room], id.room.prefix().first_username());
             let operation = match operation {
                 Operation::Increment(_) => {
@@ -125,7 +125,7 @@ impl Directory {
     fn check_member(&self, commit: &Commit, client: Option<&ClientId>) -> Result<(), Uncommitted> {
         let Some(by) = &commit.by else { return Ok(()) };
         let is_held = |id: &EntryId| {
-            let devices = self.users.get(&id.member(by)?)?.devices();
+            let devices = self.database.user(&id.member(by)?)?.devices();
             devices.iter().find(|(_, it)| Some(it.holder.client()) == client)
         };
         let mut checked = BTreeSet::new();

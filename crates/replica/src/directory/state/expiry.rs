@@ -21,7 +21,7 @@ impl Directory {
     /// Removes up to about [`EXPIRED_AT_ONCE`] state entries whose time to live has passed, and as many entries of idle
     /// rooms. An idle room's entries are always removed together.
     pub(in crate::directory) fn expire_state(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        let ((state, rules), mut due) = (self.users.state_mut(), Vec::new());
+        let ((state, rules), mut due) = (self.database.state_mut(), Vec::new());
         while due.len() < EXPIRED_AT_ONCE
             && let Some((_, room)) = state.by_expiry.get_min().filter(|it| it.0 <= now_ms)
             && let Some((room, _, key)) = state.first_ttl(room).cloned()
@@ -32,7 +32,7 @@ impl Directory {
         }
         self.announce(&due, &[], None, true, effects);
 
-        let (state, mut idle) = (self.users.state(), Vec::new());
+        let (state, mut idle) = (self.database.state(), Vec::new());
         // Expire no idle room while new room rules are being applied: they may remove a room's idle limit
         // (`state_age_s`).
         if state.transition.is_some() {
@@ -54,7 +54,7 @@ impl Directory {
         client: &ClientId,
         effects: &mut Vec<Effect>,
     ) {
-        let owned = self.users.state().by_owner.get(client).into_iter().flatten();
+        let owned = self.database.state().by_owner.get(client).into_iter().flatten();
         let ids = owned.take_while(|(by, _)| by.is_none()).map(|(_, id)| id.clone()).collect();
         self.remove_entries(ids, effects);
     }
@@ -67,7 +67,7 @@ impl Directory {
         device: &Device,
         effects: &mut Vec<Effect>,
     ) {
-        if !self.users.state().by_owner.is_empty()
+        if !self.database.state().by_owner.is_empty()
             && !planted(Fault::EphemeralOutlivesName)
             && let Some(ids) = self.member_entries(username, device)
         {
@@ -76,9 +76,9 @@ impl Directory {
     }
 
     fn member_entries(&self, username: &Username, device: &Device) -> Option<Vec<EntryId>> {
-        let user = self.users.get(username)?;
+        let user = self.database.user(username)?;
         let client = user.registration(device)?.holder.client();
-        let owned = self.users.state().by_owner.get(client)?;
+        let owned = self.database.state().by_owner.get(client)?;
         if user.devices().iter().any(|(other, it)| other != device && it.holder.client() == client)
         {
             return None;
@@ -92,7 +92,7 @@ impl Directory {
 
     /// Deletes state entries, and reports the deletions as one transaction.
     fn remove_entries(&mut self, ids: Vec<EntryId>, effects: &mut Vec<Effect>) {
-        let (state, rules) = self.users.state_mut();
+        let (state, rules) = self.database.state_mut();
         ids.iter().for_each(|id| state.put(id, None, 0, rules));
         let changes: Vec<_> = ids.into_iter().map(|id| (id, Operation::Delete)).collect();
         self.announce(&changes, &[], None, true, effects);

@@ -10,7 +10,7 @@ use crate::command::{
 };
 use crate::directory::snapshot::Builder;
 use crate::directory::{Bounds, Effect, Outcome};
-use crate::{Directory, Format, Users};
+use crate::{Database, Directory, Format};
 
 pub(super) struct App {
     pub(super) directory: Directory,
@@ -24,8 +24,8 @@ impl App {
         Self { directory, effects: Vec::new(), now_ms: 7 }
     }
 
-    pub(super) const fn users(&self) -> &Users {
-        self.directory.users()
+    pub(super) const fn database(&self) -> &Database {
+        self.directory.database()
     }
 
     /// Applies a command after passing it through its stored form.
@@ -94,7 +94,7 @@ impl App {
     pub(super) fn wait(&mut self, ms: u64) {
         self.now_ms += ms;
         for command in
-            self.directory.housekeeping(self.users().messages().bounds(), Some(self.now_ms))
+            self.directory.housekeeping(self.database().messages().bounds(), Some(self.now_ms))
         {
             self.apply(&command);
         }

@@ -86,13 +86,13 @@ fn revocations_are_bounded_and_never_shortened() {
     app.call(revoke("ann", 50, 900));
     (1..Revocations::LIMIT).for_each(|n| _ = app.call(revoke(&n.to_string(), 1, 100)));
     assert_eq!(app.call(revoke("bob", 1, 100)), Called::Full);
-    let before = app.users().clone();
-    assert!(!app.users().changed_silently(&before));
+    let before = app.database().clone();
+    assert!(!app.database().changed_silently(&before));
     assert_eq!(app.call(revoke("ann", 40, 100)), Called::Done);
-    assert!(app.users().changed_silently(&before));
+    assert!(app.database().changed_silently(&before));
     app.restore();
     app.wait(100);
-    let revocations = app.users().revocations();
+    let revocations = app.database().revocations();
     assert_eq!(revocations.len(), 1);
     let cases = [(None, 899), (Some(49), 899), (Some(50), 0), (None, 900)];
     assert_eq!(
@@ -116,14 +116,14 @@ fn uncovered_registrations_end_once_after_each_revocation() {
     app.call(revoke("ann", 1, 900));
     let due = calls(&app, "ann");
     due.iter().for_each(|call| _ = app.call(call.clone()));
-    assert_eq!((due.len(), app.users().registrations()), (2, 2));
+    assert_eq!((due.len(), app.database().registrations()), (2, 2));
     let Some(Effect::Changed(Change { event, .. })) = app.effects.last() else { panic!() };
     assert_eq!(*event, Event::Disconnected { reason: Reason::Expired, online: false });
     // After a revocation, a check removes the registrations that the new token does not allow. A late duplicate of
     // that check, from another connection, must not undo a join made since.
     app.join("ann", "0/x");
     app.call(due[0].clone());
-    assert_eq!((calls(&app, "ann").len(), app.users().registrations()), (0, 3));
+    assert_eq!((calls(&app, "ann").len(), app.database().registrations()), (0, 3));
     app.call(revoke("ann", 2, 900));
     assert_eq!(calls(&app, "ann").len(), 1);
 }
@@ -148,7 +148,7 @@ fn a_join_that_follows_the_revocation_of_its_token_in_the_log_is_not_applied() {
         app.call(revoke("ann", 50, 900));
         let outcome = app.write("ann", join_at(now_ms, issued_at_s));
         assert_eq!(outcome == Outcome::Written(Written::Revoked), is_refused, "{outcome:?}");
-        assert_eq!(app.users().registrations(), usize::from(!is_refused));
+        assert_eq!(app.database().registrations(), usize::from(!is_refused));
     }
 }
 

@@ -59,9 +59,9 @@ fn a_retry_matches_and_a_different_write_does_not() {
     ] {
         let mut app = app(5);
         assert!(!is_reused(&mut app, first));
-        let revision = app.users().revision();
+        let revision = app.database().revision();
         assert_eq!([retry, other].map(|it| is_reused(&mut app, it)), [false, true]);
-        assert_eq!(app.users().revision(), revision);
+        assert_eq!(app.database().revision(), revision);
     }
 }
 

@@ -59,7 +59,7 @@ fn a_lock_needs_format_6_and_survives_a_snapshot() {
     app.publish(message("a/x"));
     app.call(Call::Edit(locking));
     app.restore();
-    assert!(app.users().messages().get(Revision(1)).unwrap().is_locked);
+    assert!(app.database().messages().get(Revision(1)).unwrap().is_locked);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn an_edit_keeps_the_place_and_age_of_its_message_through_a_snapshot() {
     app.now_ms += 100;
     assert_eq!(app.call(Call::Edit(edit(1, "2"))), Called::Edited { revision: Revision(3) });
     assert_eq!(app.call(Call::Edit(edit(3, "2"))), Called::NotFound);
-    let stored = app.users().messages().after(Revision(0)).map(|it| &it.message);
+    let stored = app.database().messages().after(Revision(0)).map(|it| &it.message);
     let stored = stored.map(|it| (it.data.as_str(), it.encoding, it.edit_revision, it.sent_at_ms));
     assert_eq!(
         stored.collect::<Vec<_>>(),
@@ -162,12 +162,12 @@ fn room(number: u64) -> RoomName {
 
 fn edit_in(app: &mut App, number: u64, bytes: usize) -> Revision {
     app.call(Call::Edit(Edit { room: room(number), ..edit(number, &"1".repeat(bytes)) }));
-    app.users().revision()
+    app.database().revision()
 }
 
 /// The revisions of the changes that a resume of `room` replays.
 fn replay(history: &History, app: &App, room: &RoomName, since: Revision) -> Vec<Revision> {
-    let (scope, messages) = (Scope::Room(room), app.users().messages());
+    let (scope, messages) = (Scope::Room(room), app.database().messages());
     let interest = Interest { changes: Some(scope), messages: scope, inbox: None, state: None };
     let listed = history.next_revisions(messages, since, interest).0;
     let is_in_room = |revision: &Revision| {
@@ -187,7 +187,7 @@ fn a_flood_of_edits_costs_other_rooms_nothing() {
         let history = history_of(&app, max_changes, max_bytes);
         let has_gap = |number| {
             let kinds = [ChangeKind::Presence, ChangeKind::Deletion, ChangeKind::Edit];
-            history.has_gap_after(since, app.users(), Scope::Room(&room(number)), &kinds)
+            history.has_gap_after(since, app.database(), Scope::Room(&room(number)), &kinds)
         };
         assert_eq!([1, 2, 3].map(has_gap), [false, true, false]);
         assert_eq!(replay(&history, &app, &room(1), since), missed);
@@ -209,12 +209,12 @@ proptest! {
         let history = history_of(&app, max_changes, max_bytes);
         let sizes = || history.queue(ChangeKind::Edit).after(Revision(0)).map(|it| it.memory_bytes());
         prop_assert!(sizes().count() <= max_changes && sizes().sum::<usize>() <= max_bytes);
-        for since in (4..=app.users().revision().0).map(Revision) {
+        for since in (4..=app.database().revision().0).map(Revision) {
             for number in 1..=4 {
                 let missed = edits.iter().filter(|it| it.0 == number && it.1 > since);
                 let (room, missed) = (room(number), missed.map(|it| it.1).collect::<Vec<_>>());
                 prop_assert_eq!(
-                    history.has_gap_after(since, app.users(), Scope::Room(&room), &[ChangeKind::Edit]),
+                    history.has_gap_after(since, app.database(), Scope::Room(&room), &[ChangeKind::Edit]),
                     replay(&history, &app, &room, since) != missed
                 );
             }

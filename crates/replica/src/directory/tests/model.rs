@@ -13,7 +13,7 @@ use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
 
 use super::{apply, effect_text, outcome_text};
 use crate::command::{Command, Generation, Principal};
-use crate::directory::{Bounds, Change, Directory, Effect, Event, Holder, Registration, Users};
+use crate::directory::{Bounds, Change, Database, Directory, Effect, Event, Holder, Registration};
 use crate::{History, transcript};
 
 const CLIENTS: [&str; 4] = ["a", "b", "c", "d"];
@@ -293,8 +293,8 @@ fn key(name: &str) -> (String, String) {
 /// A copy of all registrations in standard library maps.
 type Copied = BTreeMap<Username, BTreeMap<Device, Arc<Registration>>>;
 
-fn copy(users: &Users) -> Copied {
-    let all = users.matching("", None);
+fn copy(database: &Database) -> Copied {
+    let all = database.users_matching("", None);
     all.map(|(name, user)| (name.clone(), user.devices().iter().cloned().collect())).collect()
 }
 
@@ -364,19 +364,19 @@ fn run(
             history.push(Arc::new(change.clone()));
         }
         check_users(&directory, &model, &replayed)?;
-        check_history(&history, &changes, (max_changes, max_bytes), directory.users())?;
+        check_history(&history, &changes, (max_changes, max_bytes), directory.database())?;
         if at % 7 == 0 {
             snapshots.push((
-                directory.users().clone(),
-                directory.users().revision(),
-                copy(directory.users()),
+                directory.database().clone(),
+                directory.database().revision(),
+                copy(directory.database()),
             ));
         }
         trace.push((command, outcome, effects));
     }
-    for (users, revision, copied) in &snapshots {
-        prop_assert_eq!((users.revision(), &copy(users)), (*revision, copied));
-        check_matching(users, copied)?;
+    for (database, revision, copied) in &snapshots {
+        prop_assert_eq!((database.revision(), &copy(database)), (*revision, copied));
+        check_matching(database, copied)?;
     }
     let again = (0, Directory::new(Revision(FIRST), bounds(max_registrations)));
     for (from, mut other) in [Some(again), fork].into_iter().flatten() {
@@ -449,13 +449,12 @@ fn check_users(
     model: &Model,
     replayed: &Copied,
 ) -> Result<(), TestCaseError> {
-    let users = directory.users();
-    prop_assert_eq!(&copy(users), replayed);
-    prop_assert_eq!(users.len(), replayed.len());
-    prop_assert_eq!(users.is_empty(), replayed.is_empty());
-    prop_assert_eq!(users.registrations(), model.registrations.len());
-    prop_assert_eq!(users.revision().0, FIRST + model.changes);
-    let sent = users.messages().after(Revision(0)).map(|sent| sent.message.revision.0);
+    let database = directory.database();
+    prop_assert_eq!(&copy(database), replayed);
+    prop_assert_eq!(database.user_count(), replayed.len());
+    prop_assert_eq!(database.registrations(), model.registrations.len());
+    prop_assert_eq!(database.revision().0, FIRST + model.changes);
+    let sent = database.messages().after(Revision(0)).map(|sent| sent.message.revision.0);
     prop_assert_eq!(&sent.collect::<Vec<_>>(), &model.message_revisions);
     let live = model.sessions.values().filter(|session| session.live).count();
     prop_assert_eq!(directory.live_sessions(), live);
@@ -468,7 +467,7 @@ fn check_users(
         );
     }
     for ((name, device), (client, owner_principal, address, revision)) in &model.registrations {
-        let user = users.get(&Username::new(name).unwrap());
+        let user = database.user(&Username::new(name).unwrap());
         let devices = user.map_or(&[][..], |user| user.devices());
         let found = devices.iter().find(|(there, _)| there.as_str() == device);
         let Some((_, found)) = found else {
@@ -495,7 +494,7 @@ fn check_history(
     history: &History,
     changes: &[Arc<Change>],
     (max_changes, max_bytes): (usize, usize),
-    users: &Users,
+    database: &Database,
 ) -> Result<(), TestCaseError> {
     let (mut bytes, capacity) = (0, max_bytes.min(usize::MAX / 2));
     let sent = |change: &&Arc<Change>| matches!(change.event, Event::Message(_));
@@ -509,7 +508,7 @@ fn check_history(
     prop_assert_eq!(history.floor(), floor);
     for known in floor.0..=FIRST + changes.len() as u64 + 1 {
         // Presence events and messages are merged in revision order.
-        let found = history.after(Revision(known), users.messages());
+        let found = history.after(Revision(known), database.messages());
         let found: Vec<_> = found.map(|it| it.revision().0).take(3).collect();
         let expected = changes.iter().map(|change| change.revision.0).filter(|at| *at > known);
         prop_assert_eq!(found, expected.take(3).collect::<Vec<_>>());
@@ -517,11 +516,11 @@ fn check_history(
     Ok(())
 }
 
-fn check_matching(users: &Users, copied: &Copied) -> Result<(), TestCaseError> {
+fn check_matching(database: &Database, copied: &Copied) -> Result<(), TestCaseError> {
     for prefix in ["", "a", "ab", "abcd", "b", "c", "a\u{10ffff}"] {
         for after in [None, Some("a"), Some("ab"), Some("aa"), Some("a\u{10ffff}"), Some("z")] {
             let after = after.map(|name| Username::new(name).unwrap());
-            let found = users.matching(prefix, after.as_ref()).map(|(name, _)| name);
+            let found = database.users_matching(prefix, after.as_ref()).map(|(name, _)| name);
             let fits = |name: &&Username| {
                 name.as_str().starts_with(prefix)
                     && after.as_ref().is_none_or(|after| *name > after)

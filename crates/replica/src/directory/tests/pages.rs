@@ -18,12 +18,12 @@ fn room(name: &str) -> RoomName {
 }
 
 fn history(app: &App, before: Option<u64>, limit: usize) -> (Vec<u64>, bool) {
-    let page = app.users().messages_page(&room("a"), before.map(Revision), limit);
+    let page = app.database().messages_page(&room("a"), before.map(Revision), limit);
     (page.messages.iter().map(|it| it.revision.0).collect(), page.more)
 }
 
 fn has_lost(app: &App, filter: &Filter) -> bool {
-    app.users().messages().has_gap_after(Revision(0), filter, None)
+    app.database().messages().has_gap_after(Revision(0), filter, None)
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn retention_applies_to_each_room_and_subject() {
     assert!(has_lost(&app, &Filter::Room(room("a"))));
     app.apply(&limit(0));
     app.publish(message("a/x"));
-    assert_eq!(app.users().messages().bytes(), 0);
+    assert_eq!(app.database().messages().bytes(), 0);
 }
 
 #[test]
@@ -87,7 +87,8 @@ fn oversized_page_drops_its_oldest_messages() {
     (0..20).for_each(|_| app.publish(Publication { data: data.clone(), ..message("a/x") }));
     assert_eq!(history(&app, None, 50), ((6..=20).collect(), true));
     assert!(
-        json::text(&app.users().messages_page(&room("a"), None, 50)).len() < limits::MESSAGE_BYTES
+        json::text(&app.database().messages_page(&room("a"), None, 50)).len()
+            < limits::MESSAGE_BYTES
     );
 }
 
@@ -102,13 +103,13 @@ fn pages_cost_the_same_with_a_hundred_times_the_data() {
             app.send_to("ann", "a/z0", "a/z0");
             app.publish(message(&format!("other{n}/x")));
         }
-        let users = app.users();
+        let database = app.database();
         let cost = |items| (items, VISITS.take());
         VISITS.set(0);
         [
-            cost(users.messages_page(&room("a"), None, 3).messages.len()),
-            cost(users.rooms_page("a/n", Some(&room("a/nested2")), 3).rooms.len()),
-            cost(users.presence_page(&room("a"), None, 3).users.len()),
+            cost(database.messages_page(&room("a"), None, 3).messages.len()),
+            cost(database.rooms_page("a/n", Some(&room("a/nested2")), 3).rooms.len()),
+            cost(database.presence_page(&room("a"), None, 3).users.len()),
         ]
     };
     assert_eq!([8, 800].map(visits), [[(3, 4); 3]; 2]);
@@ -128,8 +129,8 @@ proptest! {
             app.join(client, name);
         }
         app.write("y", Write::Close);
-        let (users, mut rooms) = (app.users(), BTreeMap::<_, BTreeSet<_>>::new());
-        for (name, _) in users.matching("", None) {
+        let (database, mut rooms) = (app.database(), BTreeMap::<_, BTreeSet<_>>::new());
+        for (name, _) in database.users_matching("", None) {
             if let Some(room) = RoomName::of(name) {
                 rooms.entry(room).or_default().insert(name);
             }
@@ -138,10 +139,10 @@ proptest! {
         let listed = rooms.iter().filter(|(room, _)| {
             room.prefix().as_str().starts_with(&prefix) && Some(*room) > last_room.as_ref()
         });
-        prop_assert!(users.rooms(&prefix, last_room.as_ref()).eq(listed.map(|(room, it)| (room, it.len()))));
+        prop_assert!(database.rooms(&prefix, last_room.as_ref()).eq(listed.map(|(room, it)| (room, it.len()))));
         for (room, members) in &rooms {
             let expected = members.iter().copied().filter(|name| Some(*name) > last_name.as_ref());
-            prop_assert!(users.members(room, last_name.as_ref()).map(|it| it.0).eq(expected));
+            prop_assert!(database.members(room, last_name.as_ref()).map(|it| it.0).eq(expected));
         }
     }
 }

@@ -35,7 +35,7 @@ impl Shard {
 
     /// Checks the events found for a resuming subscription against a full scan, and returns the search's cost.
     fn resume(&mut self, since: Revision, filter: &Filter) -> usize {
-        let (history, messages) = (&self.history, self.app.users().messages());
+        let (history, messages) = (&self.history, self.app.database().messages());
         let interest = Interest {
             changes: Some(filter.into()),
             messages: filter.into(),
@@ -82,11 +82,11 @@ fn a_resume_costs_the_same_with_a_hundred_times_the_unrelated_events() {
 fn a_resume_by_prefix_lists_the_messages_of_many_rooms_in_bounded_steps() {
     let mut shard = Shard::new(0);
     (0..6000).for_each(|room| shard.app.publish(message(&format!("own/{room}/x"))));
-    shard.history.reset(shard.app.users().revision());
+    shard.history.reset(shard.app.database().revision());
     let messages = Scope::Prefix("own/");
     let interest = Interest { changes: None, messages, inbox: None, state: None };
     let (revisions, visited) =
-        shard.history.next_revisions(shard.app.users().messages(), Revision(0), interest);
+        shard.history.next_revisions(shard.app.database().messages(), Revision(0), interest);
     assert!(visited < 2100, "{visited}");
     assert!(revisions.into_iter().eq((1..=visited as u64).map(Revision)));
 }

@@ -40,7 +40,7 @@ fn sized(name: &str, bytes: usize) -> Publication {
 }
 
 fn retained(app: &App, name: &str) -> usize {
-    app.users().messages().page(&room(name), None).count()
+    app.database().messages().page(&room(name), None).count()
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_longest_prefix_wins_and_users_and_pusher_channels_follow_the_top_level() 
     let mut app = ruled(Rule::default(), vec![Rule { room_message_bytes: 0, ..rule("") }]);
     app.publish(message("a/x"));
     app.publish(Publication { user: "ann".parse().ok(), ..message("x") });
-    assert_eq!((retained(&app, "a"), app.users().messages().len()), (0, 1));
+    assert_eq!((retained(&app, "a"), app.database().messages().len()), (0, 1));
 }
 
 #[test]
@@ -74,8 +74,8 @@ fn a_subscription_by_prefix_visits_few_of_many_rooms() {
             history.push(Arc::new(change));
         }
     }
-    let (users, since) = (app.users(), Revision(app.users().revision().0 - 10));
-    let messages = users.messages();
+    let (database, since) = (app.database(), Revision(app.database().revision().0 - 10));
+    let messages = database.messages();
     let check = |name: &str, read: &dyn Fn() -> bool| {
         VISITS.set(0);
         assert!(read(), "{name}");
@@ -86,9 +86,9 @@ fn a_subscription_by_prefix_visits_few_of_many_rooms() {
     check("none", &|| messages.newest(lost, None, Revision(0), 5, |_| true).is_empty());
     check("fewer", &|| !messages.has_fewer(docs, Revision(0), 5));
     check("gap", &|| !messages.has_gap_after(Revision(0), docs, None));
-    check("changes", &|| !history.has_gap_after(since, users, docs, &[ChangeKind::Presence]));
+    check("changes", &|| !history.has_gap_after(since, database, docs, &[ChangeKind::Presence]));
     check("resume", &|| messages.revisions_by_room(since, docs, None).count() == 4);
-    check("usage", &|| users.usage_page("", Some(&room("docs/999")), 5).rooms.len() == 1);
+    check("usage", &|| database.usage_page("", Some(&room("docs/999")), 5).rooms.len() == 1);
 }
 
 #[test]
@@ -114,12 +114,12 @@ fn a_message_that_cannot_be_retained_evicts_only_itself_and_readers_learn_of_it(
         let mut app = ruled(top, Vec::new());
         [1, 1, 2000, 1].into_iter().for_each(|bytes| app.publish(sized("a/x", bytes)));
         assert_eq!(retained(&app, "a"), 3);
-        let last_page = app.users().messages_page(&room("a"), Some(Revision(2)), 5);
+        let last_page = app.database().messages_page(&room("a"), Some(Revision(2)), 5);
         assert_eq!(last_page.truncated, Some(true));
         // Publish two more messages, which evict older ones. That must not hide the gap at the later revision that was
         // evicted first.
         (0..2).for_each(|_| app.publish(sized("a/x", 1)));
-        let has_gap = |it| app.users().messages().has_gap_after(Revision(it), &room("a"), None);
+        let has_gap = |it| app.database().messages().has_gap_after(Revision(it), &room("a"), None);
         assert_eq!([2, 3].map(has_gap), [true, false]);
         app.check_snapshot();
         let mut cached = sized("a/x", 2000);
@@ -143,7 +143,7 @@ fn an_edit_does_not_evict_its_own_message() {
             is_base64: false,
             lock: None,
         }));
-        let kept = app.users().messages().after(Revision(0)).map(|it| it.message.revision.0);
+        let kept = app.database().messages().after(Revision(0)).map(|it| it.message.revision.0);
         assert_eq!(kept.collect::<Vec<_>>(), [1, 3]);
         app.check_snapshot();
     }
@@ -158,9 +158,9 @@ fn each_rule_has_its_own_age_limit() {
     ["long/x", "short/x"].into_iter().for_each(|name| app.publish(message(name)));
     app.wait(1001);
     assert_eq!([retained(&app, "long"), retained(&app, "short")], [1, 0]);
-    assert_eq!(app.users().messages_page(&room("short"), None, 5).truncated, Some(true));
+    assert_eq!(app.database().messages_page(&room("short"), None, 5).truncated, Some(true));
     app.wait(4000);
-    assert!(app.users().messages().is_empty());
+    assert!(app.database().messages().is_empty());
 }
 
 #[test]
@@ -171,10 +171,10 @@ fn switching_to_rules_keeps_messages_and_earlier_evictions() {
     app.join("ann", "c/ann");
     app.apply(&Command::Format(Format(5)));
     app.apply(&Command::Rules(Rules::new(budget(1000), Vec::new())));
-    let users = app.users();
-    assert_eq!((retained(&app, "b"), users.usage_page("", None, 9).rooms.len()), (2, 2));
-    assert!(users.messages().is_truncated(&room("a"), Revision(0)));
-    assert!(!users.messages().is_truncated(&room("b"), Revision(0)));
+    let database = app.database();
+    assert_eq!((retained(&app, "b"), database.usage_page("", None, 9).rooms.len()), (2, 2));
+    assert!(database.messages().is_truncated(&room("a"), Revision(0)));
+    assert!(!database.messages().is_truncated(&room("b"), Revision(0)));
 }
 
 #[test]
@@ -187,9 +187,9 @@ fn a_rule_change_takes_effect_in_bounded_steps_that_survive_a_snapshot() {
     let mut command = Some(Command::Rules(Rules::new(budget(40_000), vec![own])));
     let mut steps = 0;
     while let Some(next) = command {
-        let before = app.users().messages().len();
+        let before = app.database().messages().len();
         app.apply(&next);
-        assert!(before - app.users().messages().len() <= TRIMMED_AT_ONCE);
+        assert!(before - app.database().messages().len() <= TRIMMED_AT_ONCE);
         app.publish(message("busy1/x"));
         if steps == 0 {
             app.check_snapshot();
@@ -198,7 +198,7 @@ fn a_rule_change_takes_effect_in_bounded_steps_that_survive_a_snapshot() {
         command = app.directory.housekeeping(budget(0).message_bounds(), Some(7)).next();
     }
     assert!((3..=5).contains(&steps), "{steps}");
-    assert!(app.users().messages().bytes() <= 40_000);
+    assert!(app.database().messages().bytes() <= 40_000);
     assert_eq!([retained(&app, "quiet"), retained(&app, "busy0")], [1, 2]);
 }
 
@@ -236,7 +236,12 @@ fn presence_gaps_are_exact_for_each_room() {
             history.push(Arc::new(change.clone()));
         }
         let has_gap = |name, since, kind| {
-            history.has_gap_after(Revision(since), app.users(), Scope::Room(&room(name)), &[kind])
+            history.has_gap_after(
+                Revision(since),
+                app.database(),
+                Scope::Room(&room(name)),
+                &[kind],
+            )
         };
         assert!(has_gap("busy", 3, ChangeKind::Presence));
         assert!(!has_gap("busy", 4, ChangeKind::Presence));
@@ -310,7 +315,7 @@ proptest! {
                     app.call(Call::Delete { room: room(timeline.0), revision });
                 }
                 (1, Some(at)) => {
-                    let messages = app.directory.users.messages_mut();
+                    let messages = app.directory.database.messages_mut();
                     let mut stored = StoredMessage::clone(messages.get(kept[at].revision).unwrap());
                     (stored.message.data, stored.message.edit_revision) = (publication.data, edited);
                     kept[at].bytes = stored.bytes();
@@ -331,7 +336,7 @@ proptest! {
                 }
             }
             evict_by_scanning(&mut kept, edited);
-            let actual: Vec<_> = app.users().messages().after(Revision(0)).map(|it| it.message.revision).collect();
+            let actual: Vec<_> = app.database().messages().after(Revision(0)).map(|it| it.message.revision).collect();
             prop_assert_eq!(actual, kept.iter().map(|it| it.revision).collect::<Vec<_>>());
         }
     }

@@ -35,7 +35,7 @@ fn is_refused(outcome: &Outcome) -> bool {
 
 /// The parts of the state that the tested writes can change.
 fn state(app: &App) -> (Revision, u64, usize) {
-    (app.users().revision(), app.directory.next_number(), app.users().revocations().len())
+    (app.database().revision(), app.directory.next_number(), app.database().revocations().len())
 }
 
 fn writes() -> [Write; 8] {

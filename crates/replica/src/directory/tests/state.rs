@@ -168,7 +168,7 @@ fn a_full_room_or_budget_refuses_only_growth() {
 
     // Remove the room rules. The state of room `own/1` then counts against the top-level byte limit, and exceeds it.
     app.apply(&Command::Rules(Rules::new(top.clone(), Vec::new())));
-    assert_eq!(app.users().state().budget_bytes(&top), 4000);
+    assert_eq!(app.database().state().budget_bytes(&top), 4000);
     assert_eq!(app.change([sized("b:x", 1001)]), Some((Cause::BudgetBytes, 0)));
     assert_eq!(app.change([sized("b:x", 1000)]), None);
     assert_eq!(app.change([sized("b:x", 999)]), None);
@@ -198,7 +198,7 @@ fn by_must_be_held_in_every_changed_room() {
         app.commit("ann", by("ann", [set("a:x", "1"), set("b:x", "1")])),
         Some((Cause::NotMember, 1))
     );
-    assert!(app.users().state().is_empty());
+    assert!(app.database().state().is_empty());
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn an_ephemeral_entry_ends_just_before_its_name_or_with_its_session() {
     assert_eq!(app.leave("ann", "a/ann", "ann"), ["delete a:x+", "delete a:y", "presence a/ann"]);
     app.write("ann", Write::Close);
     assert_eq!(app.events(), ["delete c:x", "delete b:x", "presence b/ann"]);
-    assert_eq!(app.users().state().len(), 1);
+    assert_eq!(app.database().state().len(), 1);
 }
 
 #[test]
@@ -298,11 +298,11 @@ fn new_rules_reach_many_rooms_in_bounded_steps() {
 
     app.apply(&Command::Rules(Rules::new(Rule::default(), last)));
     for _ in 0..2 {
-        assert!(app.users().is_trim_behind(0));
+        assert!(app.database().is_trim_behind(0));
         app.wait(0);
     }
-    assert!(!app.users().is_trim_behind(0));
-    assert!(app.users().state() == direct.users().state());
+    assert!(!app.database().is_trim_behind(0));
+    assert!(app.database().state() == direct.database().state());
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn the_record_of_a_room_cannot_be_dropped_while_the_room_has_state() {
     let mut app = App::with_state(Rule::default(), Vec::new());
     app.change([set("a:x", "1"), set("a:y", "1"), set("b:x", "1")]);
     app.change([delete("a:x"), delete("b:x")]);
-    let rooms = app.users().messages().rooms_from(std::ops::Bound::Unbounded);
+    let rooms = app.database().messages().rooms_from(std::ops::Bound::Unbounded);
     let rooms: Vec<_> = rooms.map(|room| (&*room.key, room.is_idle())).collect();
     assert_eq!(rooms, [("a/", false), ("b/", true)]);
 }
@@ -332,9 +332,9 @@ fn an_idempotency_key_repeats_only_a_successful_commit_also_after_a_restore() {
         [app.call(call(0)), app.call(call(0)), app.call(call(1))],
         [first.clone(), first.clone(), Called::Conflict]
     );
-    let state = app.users().state().clone();
+    let state = app.database().state().clone();
     app.restore();
-    assert_eq!((app.users().state(), app.users().revision()), (&state, Revision(1000)));
+    assert_eq!((app.database().state(), app.database().revision()), (&state, Revision(1000)));
     assert_eq!(app.call(call(0)), first);
 }
 
@@ -357,7 +357,7 @@ fn a_page_and_a_resume_cost_the_same_with_100_and_10_000_keys() {
     let [few, many] = [100, 10_000].map(|keys| {
         let mut app = App::with_state(Rule::default(), Vec::new());
         app.change((0..keys).map(|key| set(&format!("a:{key:05}"), "1")));
-        let since = app.users().revision();
+        let since = app.database().revision();
         app.change([set("a:00050", "2")]);
         let mut history: History = History::new(Revision(0), usize::MAX, usize::MAX);
         for effect in app.effects.drain(..) {
@@ -365,12 +365,13 @@ fn a_page_and_a_resume_cost_the_same_with_100_and_10_000_keys() {
             history.push(Arc::new(change));
         }
         VISITS.set(0);
-        let page = app.users().state_page(&room, "0005".parse().ok().as_ref(), None, 50);
+        let page = app.database().state_page(&room, "0005".parse().ok().as_ref(), None, 50);
         assert_eq!((page.entries.len(), page.more), (10, false));
         let nobody = Filter::Usernames(Vec::new());
         let state = Some(Scope::from(&room));
         let interest = Interest { changes: None, messages: (&nobody).into(), inbox: None, state };
-        let (revisions, visited) = history.next_revisions(app.users().messages(), since, interest);
+        let (revisions, visited) =
+            history.next_revisions(app.database().messages(), since, interest);
         assert_eq!(revisions, [since.next()]);
         visited + VISITS.take()
     });
@@ -384,7 +385,7 @@ fn fifty_busy_rooms_lose_their_changes_before_a_quiet_one() {
     for round in 0..200 {
         if round % 40 == 0 {
             app.change([set("quiet:k", "1")]);
-            missed.push(app.users().revision());
+            missed.push(app.database().revision());
         }
         app.change((0..50).map(|room| set(&format!("busy/{room}:k"), "1")));
     }
@@ -395,11 +396,11 @@ fn fifty_busy_rooms_lose_their_changes_before_a_quiet_one() {
     }
     let [quiet, busy] = ["quiet", "busy/7"].map(|room| RoomName::new(room).unwrap());
     let has_gap = |room| {
-        history.has_gap_after(Revision(0), app.users(), Scope::Room(room), &[ChangeKind::State])
+        history.has_gap_after(Revision(0), app.database(), Scope::Room(room), &[ChangeKind::State])
     };
     assert_eq!((has_gap(&quiet), has_gap(&busy)), (false, true));
     let scope = Scope::Room(&quiet);
     let interest = Interest { changes: None, messages: scope, inbox: None, state: Some(scope) };
     missed.push(history.newest());
-    assert_eq!(history.next_revisions(app.users().messages(), Revision(0), interest).0, missed);
+    assert_eq!(history.next_revisions(app.database().messages(), Revision(0), interest).0, missed);
 }

@@ -15,7 +15,7 @@ fn endpoint(name: &str, prefix: &str, backlog_bytes: u64) -> Endpoint {
 }
 
 fn events(app: &App, name: &str) -> Vec<String> {
-    let batch = app.users().webhooks().get(name).unwrap().batch(Revision(0), usize::MAX);
+    let batch = app.database().webhooks().get(name).unwrap().batch(Revision(0), usize::MAX);
     batch.map_or_else(Vec::new, |batch| batch.events)
 }
 
@@ -57,7 +57,7 @@ fn events_have_the_fields_of_their_push_and_survive_a_restore() {
         r#"{"type":"room.vacated","room":"a","revision":5}"#,
     ];
     assert_eq!(events(&app, "all"), expected);
-    let smallest = app.users().webhooks().get("all").unwrap().batch(Revision(0), 1).unwrap();
+    let smallest = app.database().webhooks().get("all").unwrap().batch(Revision(0), 1).unwrap();
     assert_eq!(smallest.events, expected[..2]);
 }
 
@@ -103,7 +103,7 @@ fn a_full_backlog_replaces_its_oldest_events_by_one_gap() {
 fn each_batch_has_the_cluster_of_its_events() {
     /// The last revision and the originating cluster of each webhook batch.
     fn batches(app: &App) -> Vec<(u64, Option<u64>)> {
-        let backlog = app.users().webhooks().get("app").unwrap();
+        let backlog = app.database().webhooks().get("app").unwrap();
         let next = |after| backlog.batch(after, usize::MAX);
         let all = std::iter::successors(next(Revision(0)), |batch| next(batch.through));
         all.map(|batch| (batch.through.0, batch.origin.map(|cluster| cluster.0))).collect()
@@ -145,11 +145,11 @@ fn a_missing_endpoint_collects_events_for_an_hour() {
     app.publish(message("a/x"));
     app.wait(3_599_999);
     app.call(Call::SetWebhooks(both[..1].to_vec()));
-    assert!(app.users().webhooks().is_configured(&both[..1]));
-    assert!(!app.users().webhooks().is_configured(&both));
+    assert!(app.database().webhooks().is_configured(&both[..1]));
+    assert!(!app.database().webhooks().is_configured(&both));
     assert_eq!(summary(&app, "gone"), "message@1");
     app.wait(1);
-    assert_eq!(app.users().webhooks().get("gone"), None);
+    assert_eq!(app.database().webhooks().get("gone"), None);
     assert_eq!(summary(&app, "back"), "message@1");
 }
 
@@ -184,7 +184,7 @@ fn an_adapter_receives_unstored_messages_and_passes_gaps() {
     }
     app.restore();
     let batch = |name| {
-        let backlog = app.users().webhooks().get(name).unwrap();
+        let backlog = app.database().webhooks().get(name).unwrap();
         let batch = backlog.batch_with(Revision(0), 9999, |it| Some(it.message?.0?.to_string()));
         batch.map(|batch| (batch.events.join(" "), batch.through)).unwrap()
     };
@@ -234,7 +234,7 @@ fn a_skipped_event_becomes_a_gap_for_one_endpoint() {
     assert_eq!(summary(&app, "other"), "message@1 message@2 message@3");
     app.check_snapshot();
     (0..3).for_each(|_| app.publish(message("a/x")));
-    let backlog = app.users().webhooks().get("app").unwrap();
+    let backlog = app.database().webhooks().get("app").unwrap();
     assert_eq!((backlog.gap(), backlog.dropped()), (Some((Revision(1), Revision(2))), 2));
     assert_eq!(backlog.gap_for(Revision(2)), None, "the wider gap must not be replaced");
 }

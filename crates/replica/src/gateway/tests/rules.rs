@@ -10,9 +10,9 @@ fn rules_follow_the_format_that_supports_them_without_a_pause() {
     world.write(Entry::Joined { node: NodeId(9), about });
     world.join(1);
     world.gateways[0].gateway.set_rules(Rules::new(Rule::default(), Vec::new()));
-    assert!(!world.gateways[0].gateway.state().directory.users().supports_rules());
+    assert!(!world.gateways[0].gateway.state().directory.database().supports_rules());
     // The last gateway of an older release leaves. No time passes afterwards.
     world.write(Entry::Gone { node: NodeId(9) });
     world.run();
-    assert!(world.gateways[0].gateway.state().directory.users().has_rules());
+    assert!(world.gateways[0].gateway.state().directory.database().has_rules());
 }

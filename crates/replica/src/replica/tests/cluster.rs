@@ -80,8 +80,8 @@ fn losing_a_server_expires_only_sessions_attached_nowhere_else() {
     assert_eq!(online(&world, 3), 2, "the server may still have clients");
     world.advance(300);
     assert_eq!(online(&world, 3), 1);
-    let left = world.replica(2).users();
-    assert!(left.get(&"both".parse().unwrap()).is_some());
+    let database = world.replica(2).database();
+    assert!(database.user(&"both".parse().unwrap()).is_some());
 }
 
 /// Once every server has reported its client connections, the leader knows them all, so it does not extend the

@@ -25,7 +25,7 @@ fn previous_incarnation() -> Directory {
     world.deliver(1, Input::Client(ClientInput::Unlinked { link: two }));
     world.advance(GRACE + 100);
     let directory = world.replica(1).directory().clone();
-    assert_eq!((directory.users().len(), directory.next_number()), (1, 4));
+    assert_eq!((directory.database().user_count(), directory.next_number()), (1, 4));
     directory
 }
 

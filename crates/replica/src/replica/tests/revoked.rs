@@ -35,7 +35,7 @@ fn a_server_that_missed_a_revocation_forwards_writes_that_are_refused() {
         let revoke = Call::Revoke { subject: subject(), issued_before: 2, until_ms: u64::MAX };
         call(&mut world, 2, 1, revoke, None);
         world.advance(500);
-        let revocations = |id| world.replica(id).users().revocations().len();
+        let revocations = |id| world.replica(id).database().revocations().len();
         assert_eq!((revocations(2), revocations(id)), (1, 0));
         write(&mut world, id);
         let token = Token { subject: subject(), issued_at_s: 1 };

@@ -97,7 +97,7 @@ fn a_follower_keeps_a_transferred_log_encoded_until_it_applies_it() {
     world.crash(3);
     world.start(1);
     world.advance(3_000);
-    assert_eq!(world.replica(1).directory().users().state().len(), WORKLOADS[0].0);
+    assert_eq!(world.replica(1).directory().database().state().len(), WORKLOADS[0].0);
     // The log on the simulated disk is the one that was adopted, and nothing has read its entries.
     let (log, source) = (&world.servers[&1].disk.log, &world.servers[&2].disk.log);
     assert!(log.decoded() < COMMITS as usize / 2, "{} entries are decoded", log.decoded());

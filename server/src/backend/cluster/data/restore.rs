@@ -61,7 +61,7 @@ pub fn restore_with_archive(
     })?;
     let (mut head, mut directory) = reader.finish().map_err(DataError::Backup)?;
     head.next_number = choose_next_number(&head, &directory, next_number)?;
-    let objects = directory.users().archive_status().objects;
+    let objects = directory.database().archive_status().objects;
     let (locked, mut uploads) = match target {
         Some((locked, uploads)) => (locked, Some(uploads)),
         None if objects > 0 && archive.is_none() && !exists(&location) => {
@@ -73,7 +73,7 @@ pub fn restore_with_archive(
         uploads.wait_until(0, 0)?;
         directory = directory.into_folder(uploads.folder);
     }
-    let (users, revision) = (directory.users().len(), directory.revision());
+    let (users, revision) = (directory.database().user_count(), directory.revision());
     let salt =
         getrandom::u64().map_err(|it| DataError::Io(data_dir.into(), io::Error::other(it)))?;
     // A failure from here on may still leave a restored state, so the objects must stay.

@@ -63,7 +63,7 @@ pub(crate) fn read(folder: DiskFolder, node: NodeId) -> Result<Read, OpenError> 
     }
     if let Some(restored) = &stored.restored {
         tracing::info!(
-            users = restored.users().len(),
+            users = restored.database().user_count(),
             "found a restored backup; the cluster starts from it once all servers are connected"
         );
     }

@@ -107,7 +107,7 @@ fn add(users: &mut Vec<wire::User>, more: Vec<wire::User>) {
 fn check_lookup(devices: &[usize], unknown_count: usize) -> usize {
     let directory = directory(devices);
     let names = (0..devices.len() + unknown_count).map(name).collect();
-    let parts = parts(Listing::lookup(names, directory.users()));
+    let parts = parts(Listing::lookup(names, directory.database()));
     let (users, unknown) = merged(&parts);
     let listed: Vec<_> = users.iter().map(|user| user.addresses.len()).collect();
     assert_eq!(listed, devices);
@@ -144,11 +144,11 @@ fn a_subscription_lists_matching_users_in_parts() {
         (Filter::Usernames(vec![name(3), name(699), name(700)]), 2),
     ] {
         let number = SubscriptionId(3);
-        let users = directory.users();
-        let parts = parts(Listing::subscribed(number, &filter, Some(false), users, None));
+        let database = directory.database();
+        let parts = parts(Listing::subscribed(number, &filter, Some(false), database, None));
         let first = read(&parts[0]);
         assert_eq!(first.recovered, Some(false));
-        assert_eq!(first.revision, Some(users.revision()));
+        assert_eq!(first.revision, Some(database.revision()));
         assert_eq!(first.subscription, Some(number));
         let mut listed = first.users;
         for part in &parts[1..] {
@@ -168,8 +168,13 @@ fn joiners_of_a_large_room_encode_only_what_has_changed() {
     let join = |directory: &Directory| {
         let before = cache.read().unwrap().bytes;
         let [shared, plain] = [Some(cache), None].map(|cache| {
-            let listing =
-                Listing::subscribed(SubscriptionId(1), &Filter::All, None, directory.users(), None);
+            let listing = Listing::subscribed(
+                SubscriptionId(1),
+                &Filter::All,
+                None,
+                directory.database(),
+                None,
+            );
             let envelope = ResponseTo { origin: String::new(), id: RequestId(1) };
             let mut response = ListingResponse::new(listing, envelope, None);
             response.cache = response.cache.and(cache);
@@ -183,7 +188,7 @@ fn joiners_of_a_large_room_encode_only_what_has_changed() {
 
     let (client, username) = (ClientId::new("c").unwrap(), name(7));
     let generation = directory.live_session(&client).unwrap().0;
-    let device = directory.users().get(&username).unwrap().devices()[0].0.clone();
+    let device = directory.database().user(&username).unwrap().devices()[0].0.clone();
     let write =
         Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
     let update =

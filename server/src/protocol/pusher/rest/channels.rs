@@ -3,7 +3,7 @@
 use std::iter::{from_fn, once};
 use std::sync::Arc;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::id::{Device, RoomName, Username};
 use rollcall_shared::wire::Error;
 use serde_json::{Value, json};
@@ -57,21 +57,21 @@ impl ChannelList {
     /// comes from the `current` state, so that a slow reader keeps no old one alive.
     pub(crate) fn answer(
         self,
-        current: impl Fn() -> Users + Send,
+        current: impl Fn() -> Database + Send,
     ) -> impl Iterator<Item = String> + Send {
         let Self { app, prefix, info } = self;
         let (mut after, mut separator) = (None::<RoomName>, "");
         let parts = from_fn(move || {
-            let users = current();
+            let database = current();
             let (mut part, mut last) = (String::new(), None);
-            for (room, _) in users.rooms(&prefix, after.as_ref()).take(ROOMS_PER_PART) {
+            for (room, _) in database.rooms(&prefix, after.as_ref()).take(ROOMS_PER_PART) {
                 last = Some(room);
                 if let Some(channel) = Channel::of_room(room.as_str()).filter(|it| app.tracks(it)) {
                     // Channels whose subscribers are counted have names without special characters, so no JSON
                     // escaping is needed.
                     part += &format!(
                         r#"{separator}"{channel}":{}"#,
-                        info.counts(&app, &channel, &users)
+                        info.counts(&app, &channel, &database)
                     );
                     separator = ",";
                 }
@@ -108,17 +108,17 @@ impl ChannelQuery {
         Ok(Self { channel, info: None })
     }
 
-    pub(crate) fn answer(&self, app: &App, users: &Users, now_ms: u64) -> Value {
+    pub(crate) fn answer(&self, app: &App, database: &Database, now_ms: u64) -> Value {
         let room = self.channel.room(&app.id);
         let Some(info) = self.info else {
             let members =
-                users.members(&room, None).map(|(name, _)| json!({ "id": user_id(name) }));
+                database.members(&room, None).map(|(name, _)| json!({ "id": user_id(name) }));
             return json!({ "users": members.collect::<Value>() });
         };
-        let mut answer = info.counts(app, &self.channel, users);
-        answer["occupied"] = (users.room_size(&room) > 0).into();
+        let mut answer = info.counts(app, &self.channel, database);
+        answer["occupied"] = (database.room_size(&room) > 0).into();
         if info.cache {
-            let cache = data::cached(users, &room, now_ms).map(|message| {
+            let cache = data::cached(database, &room, now_ms).map(|message| {
                 let ttl_ms = data::CACHE_MS - now_ms.saturating_sub(message.sent_at_ms);
                 json!({ "data": data::to_string(&message.data), "ttl": ttl_ms / 1000 })
             });
@@ -154,17 +154,18 @@ impl Info {
     }
 
     /// A JSON object with the requested user and subscription counts, as far as they apply to the channel.
-    pub(super) fn counts(self, app: &App, channel: &Channel, users: &Users) -> Value {
+    pub(super) fn counts(self, app: &App, channel: &Channel, database: &Database) -> Value {
         let (room, is_presence) = (channel.room(&app.id), channel.kind() == Kind::Presence);
         let mut counts = json!({});
         if self.user_count && is_presence {
-            counts["user_count"] = users.room_size(&room).into();
+            counts["user_count"] = database.room_size(&room).into();
         }
         if self.subscription_count {
             // In a presence channel, each socket is a device of its user. In other channels, each socket is
             // registered as a separate user.
-            let devices = || users.members(&room, None).map(|(_, user)| user.devices().len()).sum();
-            let sockets = if is_presence { devices() } else { users.room_size(&room) };
+            let devices =
+                || database.members(&room, None).map(|(_, user)| user.devices().len()).sum();
+            let sockets = if is_presence { devices() } else { database.room_size(&room) };
             counts["subscription_count"] = sockets.into();
         }
         counts
@@ -174,17 +175,17 @@ impl Info {
 /// One page of an app's occupied channels with their counts, and the channel after which the next page starts.
 pub(crate) fn channel_page(
     app: &App,
-    users: &Users,
+    database: &Database,
     after: Option<&Channel>,
 ) -> (Value, Option<Channel>) {
     let (prefix, after) = ([PREFIX, &app.id, "/"].concat(), after.map(|it| it.room(&app.id)));
-    let rooms = users.rooms(&prefix, after.as_ref());
+    let rooms = database.rooms(&prefix, after.as_ref());
     let mut channels =
         rooms.filter_map(|(room, _)| Channel::of_room(room.as_str())).filter(|it| app.tracks(it));
     let page: Vec<_> = channels.by_ref().take(CHANNELS_PER_PAGE).collect();
     let info = Info { user_count: true, subscription_count: true, cache: false };
     let describe = |channel: &Channel| {
-        let mut fields = info.counts(app, channel, users);
+        let mut fields = info.counts(app, channel, database);
         fields["name"] = channel.as_str().into();
         fields
     };
@@ -195,15 +196,15 @@ pub(crate) fn channel_page(
 /// of native clients are omitted, because a back end's session may hold the registrations of many users.
 pub(crate) fn memberships(
     app: &App,
-    users: &Users,
+    database: &Database,
     user: &UserId,
 ) -> Vec<(Username, Option<Device>)> {
     let (prefix, mut found) = ([PREFIX, &app.id, "/presence-"].concat(), Vec::new());
     for channel in
-        users.rooms(&prefix, None).filter_map(|(room, _)| Channel::of_room(room.as_str()))
+        database.rooms(&prefix, None).filter_map(|(room, _)| Channel::of_room(room.as_str()))
     {
         let name = channel.member(&app.id, user.encoded());
-        let Some(devices) = users.get(&name).map(|it| it.devices()) else { continue };
+        let Some(devices) = database.user(&name).map(|it| it.devices()) else { continue };
         let sockets: Vec<_> =
             devices.iter().filter_map(|(it, _)| parse_socket_id(it.as_str()).ok()).collect();
         if sockets.len() == devices.len() {

@@ -1,7 +1,7 @@
 //! Handles the bodies of `POST events` and `POST batch_events` in Pusher's HTTP API: validates the whole body and
 //! converts it to messages to publish.
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::command::{MessageOptions, Publication};
 use rollcall_shared::limits::BATCH_MESSAGES;
 use rollcall_shared::wire::Error;
@@ -80,13 +80,13 @@ impl Trigger {
         events.collect()
     }
 
-    /// The response to a request that published events through Pusher's HTTP API. `users` must be read after those
+    /// The response to a request that published events through Pusher's HTTP API. `database` must be read after those
     /// events were applied.
-    pub(crate) fn response(&self, app: &App, users: &Users) -> Value {
+    pub(crate) fn response(&self, app: &App, database: &Database) -> Value {
         let reports = self
             .reports
             .iter()
-            .map(|(channel, info)| (channel.as_str(), info.counts(app, channel, users)));
+            .map(|(channel, info)| (channel.as_str(), info.counts(app, channel, database)));
         if self.reports.iter().all(|(_, info)| *info == Info::default()) {
             json!({})
         } else if self.is_batch {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_shared::id::{RoomName, SubscriptionId, Username};
 use rollcall_shared::limits::{META_BYTES, RESERVED_NAME_BYTES};
 use rollcall_shared::meta::{InvalidMeta, Meta};
@@ -121,13 +121,13 @@ impl Worker<'_> {
             let revision = self.adapter.read_point().await?;
             return Ok(self
                 .adapter
-                .at(revision, move |at, link| target.confirm(at.users, link))
+                .at(revision, move |at, link| target.confirm(at.database, link))
                 .await??);
         };
         shard.hub.admit(link, &target.subscription()).map_err(over_limit)?;
         // A stale state may still list members that have left, so check again after a linearizable read before
         // refusing the join.
-        let check = || target.check_space(&shard.service.backend.state().users, meta.as_ref());
+        let check = || target.check_space(&shard.service.backend.state().database, meta.as_ref());
         if check().is_err() {
             link.charge_extra(REFUSED_JOIN_COST, Instant::now());
             self.adapter.read_point().await?;
@@ -179,7 +179,7 @@ impl Worker<'_> {
             _ => Refusal::Invalid("user_info is not interoperable JSON".to_owned()),
         })?;
         if meta.as_ref().is_some_and(|it| it.as_str().len() > META_BYTES)
-            && !self.adapter.shard.service.backend.state().users.supports_large_meta()
+            && !self.adapter.shard.service.backend.state().database.supports_large_meta()
         {
             let message = "user_info is limited to 1010 bytes until every server is upgraded";
             return Err(Refusal::OverLimit(message.to_owned()));
@@ -225,7 +225,7 @@ impl Worker<'_> {
                 link.send(replies::error(Some(replies::WATCHLIST_TOO_LONG), &message));
             }
             if !names.is_empty() {
-                link.send(replies::watchlist(&names, |name| at.users.get(name).is_some()));
+                link.send(replies::watchlist(&names, |name| at.database.user(name).is_some()));
                 at.subscribe(link, subscribe);
             }
         });
@@ -315,43 +315,48 @@ impl Target {
     }
 
     /// Refuses a join that would overfill a presence channel, before the other members can see it.
-    fn check_space(&self, users: &Users, meta: Option<&Meta>) -> Result<(), Refusal> {
-        let Some(name) = self.member().filter(|name| users.get(name).is_none()) else {
+    fn check_space(&self, database: &Database, meta: Option<&Meta>) -> Result<(), Refusal> {
+        let Some(name) = self.member().filter(|name| database.user(name).is_none()) else {
             return Ok(());
         };
-        let size = users.room_size(&self.room) + 1;
+        let size = database.room_size(&self.room) + 1;
         self.check_members(size)?;
         if size * self.member_bytes <= self.max_bytes {
             return Ok(());
         }
-        self.check_bytes(&replies::subscribed(&self.channel, &self.room, users, Some((name, meta))))
+        self.check_bytes(&replies::subscribed(
+            &self.channel,
+            &self.room,
+            database,
+            Some((name, meta)),
+        ))
     }
 
     fn start(&self, at: &Position<'_>, link: &Rc<Link>) -> Result<SubscriptionId, Refusal> {
-        let users = at.users;
+        let database = at.database;
         // Concurrent joins can all pass the capacity check (`check_space`) and overfill the channel. Only the
         // members who joined earliest in log order may then stay.
-        if users.room_size(&self.room) > self.max_members
-            && let Some(user) = self.member().and_then(|name| users.get(name))
+        if database.room_size(&self.room) > self.max_members
+            && let Some(user) = self.member().and_then(|name| database.user(name))
         {
             let joined = replies::oldest(user).revision;
-            let members = users.members(&self.room, None);
+            let members = database.members(&self.room, None);
             self.check_members(
                 members.filter(|(_, it)| replies::oldest(it).revision <= joined).count(),
             )?;
         }
-        self.confirm(users, link)?;
+        self.confirm(database, link)?;
         if self.channel.is_cache() {
             link.send(replies::cached(
                 &self.channel,
-                data::cached(users, &self.room, clock::unix_millis()),
+                data::cached(database, &self.room, clock::unix_millis()),
             ));
         }
         Ok(at.subscribe(link, self.subscription()))
     }
 
-    fn confirm(&self, users: &Users, link: &Link) -> Result<(), Refusal> {
-        let frame = replies::subscribed(&self.channel, &self.room, users, None);
+    fn confirm(&self, database: &Database, link: &Link) -> Result<(), Refusal> {
+        let frame = replies::subscribed(&self.channel, &self.room, database, None);
         link.charge_extra(frame.len() as u64 / 1024, Instant::now());
         self.check_bytes(&frame).map(|()| link.send(frame))
     }

@@ -23,7 +23,7 @@ pub(super) fn validate(
     for (index, message) in commit.messages.iter().flatten().enumerate() {
         check_sender(message).map_err(|it| it.in_item("messages", index))?;
     }
-    let has_shares = service.backend.state().users.format() >= Commit::SUBJECT_SINCE;
+    let has_shares = service.backend.state().database.format() >= Commit::SUBJECT_SINCE;
     let subject = link.state().grant.as_ref().and_then(|grant| share_holder(grant, &commit));
     Ok(Arc::new(Commit { subject: subject.filter(|_| has_shares), ..commit.try_into()? }))
 }

@@ -17,12 +17,12 @@ impl Service {
     /// replicated any.
     pub(crate) fn rules(&self) -> Rules {
         let state = self.backend.state();
-        let users = &state.users;
-        if users.has_rules() {
-            return users.rules().clone();
+        let database = &state.database;
+        if database.has_rules() {
+            return database.rules().clone();
         }
         let own = self.context.access().rooms.clone();
-        if users.supports_rules() || users.revision().0 == 0 {
+        if database.supports_rules() || database.revision().0 == 0 {
             return own;
         }
         // Cap the message size during a rolling upgrade, because older servers accept no message above their fixed
@@ -94,7 +94,7 @@ fn check_edit(service: &Service, rules: &Rules, edit: &Edit) -> Result<(), Error
     let state = service.backend.state();
     // If this server has not applied the edited message yet, it does not know the sender's name. Estimate the message's
     // overhead from the room name alone.
-    let overhead = match state.users.messages().find(&edit.room, edit.revision) {
+    let overhead = match state.database.messages().find(&edit.room, edit.revision) {
         Some(stored) => stored.bytes() - stored.message.data.as_str().len(),
         None => StoredMessage::FIXED_BYTES + edit.room.as_str().len(),
     };
@@ -155,7 +155,7 @@ pub(super) fn mark_cache_event(service: &Service, write: &mut Write) {
     };
     for it in publications.iter_mut().filter(|it| it.username.as_str().starts_with(RESERVED_PREFIX))
     {
-        it.options.last_only = service.backend.state().users.supports_rules()
+        it.options.last_only = service.backend.state().database.supports_rules()
             && service.context.access().pusher.keeps_last_only(&it.username);
     }
 }

@@ -40,7 +40,7 @@ pub(in crate::service::ops) fn uncommitted(
 
 fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
     let state = service.backend.state();
-    let (rules, room) = (state.users.rules(), &id.room);
+    let (rules, room) = (state.database.rules(), &id.room);
     let rule = rules.of_room(room);
     let in_field = |code, field, problem: String| {
         Error::in_field(field, format!("{} {problem}", entry(id))).code(code)

@@ -87,7 +87,7 @@ fn small_state_changes_neither_hold_up_nor_displace_the_webhooks_of_other_rooms(
             undelivered.push(world.revision());
 
             let state = world.backend.state();
-            let backlog = state.users.webhooks().get(world::ENDPOINT).unwrap();
+            let backlog = state.database.webhooks().get(world::ENDPOINT).unwrap();
             assert_eq!(backlog.gap(), None, "events were dropped");
             let through = backlog.batch(backlog.cursor(), BATCH_BYTES).unwrap().through;
             let name = world::ENDPOINT.to_owned();
@@ -162,20 +162,20 @@ fn small_server(bytes_s: u64) -> Tuning {
 
 fn check_memory(world: &World, tuning: &Tuning, case: &Case) {
     let state = world.backend.state();
-    let (users, nothing) = (&state.users, rollcall_replica::Messages::default());
+    let (database, nothing) = (&state.database, rollcall_replica::Messages::default());
     let history = state.history.after(Revision(0), &nothing).map(|past| match past {
         Past::Changed(change) => change.memory_bytes(),
         Past::Message(stored) => stored.bytes(),
     });
     for (what, bytes, max) in [
         ("change history", history.sum(), 3 * tuning.history_bytes),
-        ("messages", users.messages().bytes(), tuning.message_bytes),
-        ("state", users.state().budget_bytes(users.rules().top()), tuning.state_bytes),
+        ("messages", database.messages().bytes(), tuning.message_bytes),
+        ("state", database.state().budget_bytes(database.rules().top()), tuning.state_bytes),
         ("buffers", world.shard.service.quotas.buffered().0, tuning.buffer_bytes / 4),
     ] {
         assert!(bytes <= max, "{case} holds {bytes} bytes of {what}, of {max}");
     }
-    let backlog = users.webhooks().get(world::ENDPOINT).unwrap();
+    let backlog = database.webhooks().get(world::ENDPOINT).unwrap();
     assert_eq!(backlog.gap(), None, "{case} overflowed the webhook backlog");
 }
 

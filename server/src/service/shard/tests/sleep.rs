@@ -63,7 +63,7 @@ impl Scene {
         let mut round: RoundOutput = self.shards.new_round();
         round.steps = steps.concat();
         outputs.into_iter().for_each(|output| round.push_output(output));
-        round.next_state(&self.state, &state.users);
+        round.next_state(&self.state, &state.database);
         self.shards.deliver(&state, round, false);
         self.state = state;
     }
@@ -96,7 +96,7 @@ impl Scene {
     }
 
     fn revision(&self) -> u64 {
-        self.backend.state().users.revision().0
+        self.backend.state().database.revision().0
     }
 }
 
@@ -175,7 +175,7 @@ fn a_sleeping_shard_gets_a_recent_state_and_every_new_setting() {
     let rounds = 0..3 * MAX_SLEPT_WEIGHT;
     let wake_ups: usize = rounds.map(|_| scene.wake_ups(|it| publish(it, "b/x", None))).sum();
     assert_eq!(wake_ups, 3);
-    assert_eq!(scene.shard.hub.applied.borrow().users.revision().0, scene.revision());
+    assert_eq!(scene.shard.hub.applied.borrow().database.revision().0, scene.revision());
     scene.backend.set_rules(Rules::new(Rule::default(), Vec::new()));
     assert_eq!(scene.wake_ups(|backend| publish(backend, "b/x", None)), 1);
     scene.backend.call(Format::NEWEST, Call::Reserve("$x/".parse().unwrap()));
@@ -206,7 +206,7 @@ fn a_shard_that_owes_a_position_follows_the_state_of_all_rooms() {
 fn a_gap_closes_the_subscribers_of_a_sleeping_shard() {
     let (mut scene, link) = Scene::asleep(Rule::default(), &json!({ "room": "a" }));
     let mut delivery = scene.backend.connect("b/bob");
-    delivery.steps = vec![[Step::Installed(delivery.state.users.revision())].into()];
+    delivery.steps = vec![[Step::Installed(delivery.state.database.revision())].into()];
     scene.wake_ups(|_| delivery);
     assert_eq!(link.state().closing, Some(Closing::Now(CloseCode::CutOff)));
 }

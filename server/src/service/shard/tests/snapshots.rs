@@ -36,7 +36,7 @@ impl Scene {
 
     fn connect(&self, name: &str, device: &str) {
         // An identical registration would not be replaced.
-        let at = self.backend.state().users.revision().0;
+        let at = self.backend.state().database.revision().0;
         let meta = Meta::new(&json!({ "m": "x".repeat(900), "at": at }).to_string()).ok();
         let presence = Presence { meta, ..Presence::default() };
         let (username, device) = (name.parse().unwrap(), device.parse().unwrap());
@@ -92,8 +92,8 @@ fn set() -> Operation {
 
 /// The users and entries of a snapshot that is read a few items at a time, with `between` after each portion.
 fn read(scene: &mut Scene, filter: &Filter, between: impl Fn(&mut Scene)) -> Vec<String> {
-    let users = scene.backend.state().users.clone();
-    let mut listing = Listing::subscribed(SubscriptionId(1), filter, None, &users, None);
+    let database = scene.backend.state().database.clone();
+    let mut listing = Listing::subscribed(SubscriptionId(1), filter, None, &database, None);
     listing.add_state(filter.rooms(), &KeyPrefixes::default());
     scene.shard.hub.follow_snapshot(&scene.link, listing.follower());
     let mut items = Vec::new();
@@ -138,7 +138,8 @@ fn an_unfinished_snapshot_keeps_and_counts_only_its_own_replaced_items() {
         let scene = Scene::new(0);
         let registration = |name: &str| {
             Arc::downgrade(
-                &scene.backend.state().users.get(&name.parse().unwrap()).unwrap().devices()[0].1,
+                &scene.backend.state().database.user(&name.parse().unwrap()).unwrap().devices()[0]
+                    .1,
             )
         };
         let (own, other) = (registration("a/0"), registration("b/0"));
@@ -191,9 +192,17 @@ fn messages_of_an_unfinished_snapshot_count_once_the_history_drops_them() {
     scene.subscribe_blocked(&json!({ "room": "a", "messages": 5 }));
     send();
     assert!(scene.held() < 100, "{}", scene.held());
-    let oldest =
-        scene.backend.state().users.messages().after(Revision(0)).next().unwrap().message.revision;
-    while scene.backend.state().users.messages().get(Revision(oldest.0 + 4)).is_some() {
+    let oldest = scene
+        .backend
+        .state()
+        .database
+        .messages()
+        .after(Revision(0))
+        .next()
+        .unwrap()
+        .message
+        .revision;
+    while scene.backend.state().database.messages().get(Revision(oldest.0 + 4)).is_some() {
         send();
     }
     assert!((50_000..55_000).contains(&scene.held()), "{}", scene.held());

@@ -68,12 +68,12 @@ impl World {
     /// Starts a new incarnation from the current state, whose objects stay in the old folder.
     pub(super) fn rescue(&mut self) -> Outcome {
         self.note(|| "rescue".to_owned());
-        self.predecessor = Some(self.users().clone());
+        self.predecessor = Some(self.database().clone());
         self.start_incarnation(self.log.clone())
     }
 
     fn start_incarnation(&mut self, mut log: Log) -> Outcome {
-        let first = Revision(self.users().revision().0 + 1);
+        let first = Revision(self.database().revision().0 + 1);
         for directory in [&mut log.actual, &mut log.model] {
             let mut loaded =
                 Directory::to_be_loaded(first, Bounds::default()).in_format(directory.format());

@@ -85,7 +85,7 @@ impl World {
         if self.random.one_in(3) {
             let other = if self.random.one_in(2) { room } else { self.some_room() };
             let id = self.some_entry(other);
-            let version = self.log.model.users().state().version(&id);
+            let version = self.log.model.database().state().version(&id);
             let revision = version.filter(|_| !self.random.one_in(3)).map(|it| it.revision());
             commit.conditions.push((id, revision.unwrap_or_default()));
         }
@@ -106,7 +106,7 @@ impl World {
     /// The revision of a message, usually one of the newest, because those are the ones that the archiver is copying.
     fn some_message(&mut self, room: &RoomName) -> Revision {
         let most = if self.random.one_in(4) { usize::MAX } else { 6 };
-        let messages = self.log.model.users().messages().page(room, None).take(most);
+        let messages = self.log.model.database().messages().page(room, None).take(most);
         let revisions: Vec<_> = messages.map(|it| it.message.revision).collect();
         self.random.pick(&revisions).copied().unwrap_or(Revision(1))
     }
@@ -135,9 +135,9 @@ impl World {
     fn attempt(&mut self, waiting: &Waiting) -> Result<bool, Failure> {
         let (command, needed) = match waiting {
             Waiting::Call(call) => {
-                (self.log.command(call.clone(), self.now_ms), self.users().archived_for(call))
+                (self.log.command(call.clone(), self.now_ms), self.database().archived_for(call))
             }
-            Waiting::Write(write) => (self.in_session(write), self.users().archived_for(write)),
+            Waiting::Write(write) => (self.in_session(write), self.database().archived_for(write)),
         };
         let result = self.apply(command)?;
         let Some(blocked) = blocked(&result) else { return Ok(true) };
@@ -174,7 +174,7 @@ impl World {
     fn load(&mut self, archived: &Archived) -> Outcome {
         let (object, items) = (self.fetch(archived)?, self.random.between(1, 1 + PARTS));
         let items = items as usize * archived.items().div_ceil(PARTS as usize);
-        for call in self.users().load_calls_of(&object, items) {
+        for call in self.database().load_calls_of(&object, items) {
             if self.fails(8) {
                 break;
             }

@@ -72,7 +72,8 @@ impl Log {
         rooms.extend(self.expiries.iter().filter_map(|(id, &(at_ms, is_member))| {
             (is_member && at_ms <= now_ms + PINS_MS).then_some(&id.room)
         }));
-        let bytes: usize = rooms.iter().map(|it| self.model.users().state().room_bytes(it)).sum();
+        let bytes: usize =
+            rooms.iter().map(|it| self.model.database().state().room_bytes(it)).sum();
         rooms.len() > 1 && bytes > BUDGET_BYTES / 4
     }
 
@@ -105,8 +106,8 @@ impl Log {
         };
         let lost_from = Revision(revision.0 - 1);
         matches!(result, Applied::Called(_, Some(Called::NotFound)))
-            && self.actual.users().archived_message(room, revision).is_none()
-            && self.actual.users().messages().is_truncated(room, lost_from)
+            && self.actual.database().archived_message(room, revision).is_none()
+            && self.actual.database().messages().is_truncated(room, lost_from)
     }
 
     fn record(&mut self, effects: &[Effect], now_ms: u64, is_member: bool) {

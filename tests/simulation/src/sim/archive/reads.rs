@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rollcall_replica::archive::{Archived, Object};
-use rollcall_replica::{Scope, StoredMessage, Users};
+use rollcall_replica::{Database, Scope, StoredMessage};
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::wire::Message;
 
@@ -18,12 +18,12 @@ impl World {
         object.ok_or_else(|| self.failure(OBJECTS, format!("missing or corrupt: {archived:?}")))
     }
 
-    fn attached(&self, needed: impl IntoIterator<Item = Archived>) -> Result<Users, Failure> {
-        let mut users = self.users().for_readers();
+    fn attached(&self, needed: impl IntoIterator<Item = Archived>) -> Result<Database, Failure> {
+        let mut database = self.database().for_readers();
         for archived in needed {
-            assert!(users.attach(&self.fetch(&archived)?), "the stub is current");
+            assert!(database.attach(&self.fetch(&archived)?), "the stub is current");
         }
-        Ok(users)
+        Ok(database)
     }
 
     /// Checks the rooms whose stubs differ from `before`.
@@ -51,7 +51,7 @@ impl World {
 
     pub(super) fn read_something(&mut self) -> Outcome {
         let room = self.some_room();
-        let last = self.users().revision().0;
+        let last = self.database().revision().0;
         let revision = Revision(last.saturating_sub(self.random.below(120)));
         let most = self.pick(&[1, 3, 20, usize::MAX]);
         let (names, prefix) = ([member(&room)], self.pick(&["", "r/", "r/a", "r/b0/a"]));
@@ -66,9 +66,9 @@ impl World {
     }
 
     fn check_state(&self, room: &RoomName) -> Outcome {
-        let users = self.attached(self.users().archived_state(room))?;
-        let [read, expected] = [&users, self.log.model.users()].map(|users| {
-            let state = users.state();
+        let database = self.attached(self.database().archived_state(room))?;
+        let [read, expected] = [&database, self.log.model.database()].map(|database| {
+            let state = database.state();
             (state.entries(room, None, None).collect::<Vec<_>>(), state.room_bytes(room))
         });
         if read != expected {
@@ -78,14 +78,14 @@ impl World {
     }
 
     fn check_page(&self, room: &RoomName, before: Option<Revision>, limit: usize) -> Outcome {
-        let users = self.attached(self.users().archived_for_page(room, before, limit))?;
+        let database = self.attached(self.database().archived_for_page(room, before, limit))?;
         let [read, expected] =
-            [&users, self.log.model.users()].map(|it| it.messages_page(room, before, limit));
+            [&database, self.log.model.database()].map(|it| it.messages_page(room, before, limit));
         // An edit that enlarges the oldest message evicts the following ones instead.
         let is_spared = |it: &&Message| {
             let after = Some(Revision(it.revision.0 + 1));
             it.edit_revision.is_some()
-                && self.log.model.users().messages_page(room, after, 1).messages.contains(it)
+                && self.log.model.database().messages_page(room, after, 1).messages.contains(it)
         };
         let spared = read.messages.first().filter(is_spared);
         let rest = &read.messages[usize::from(spared.is_some())..];
@@ -110,12 +110,14 @@ impl World {
         most: usize,
     ) -> Outcome {
         let accepts = |stored: &StoredMessage| is_subscribed(scope, inbox, &stored.message);
-        let newest =
-            |users: &Users, most| users.messages().newest(scope, inbox, since, most, accepts);
-        let has_gap = |users: &Users| users.messages().has_gap_after(since, scope, inbox);
-        let (needed, _) = self.users().messages().archived_for(scope, inbox, since, most, accepts);
-        let users = self.attached(needed)?;
-        let (read, all) = (newest(&users, most), newest(self.log.model.users(), usize::MAX));
+        let newest = |database: &Database, most| {
+            database.messages().newest(scope, inbox, since, most, accepts)
+        };
+        let has_gap = |database: &Database| database.messages().has_gap_after(since, scope, inbox);
+        let (needed, _) =
+            self.database().messages().archived_for(scope, inbox, since, most, accepts);
+        let database = self.attached(needed)?;
+        let (read, all) = (newest(&database, most), newest(self.log.model.database(), usize::MAX));
 
         let is_read = |it: &StoredMessage| {
             read.binary_search_by_key(&it.message.revision, |it| it.message.revision).is_ok()
@@ -127,11 +129,11 @@ impl World {
             |it: &Arc<StoredMessage>| self.log.may_have_evicted(&it.message, self.now_ms);
         let what = if read != found || !lacking.iter().all(is_excused) {
             "the history differs"
-        } else if !lacking.is_empty() && !has_gap(&users) {
+        } else if !lacking.is_empty() && !has_gap(&database) {
             "an eviction is not reported"
-        } else if most == usize::MAX && has_gap(&users) && !self.log.evicts() {
+        } else if most == usize::MAX && has_gap(&database) && !self.log.evicts() {
             "a loss is reported without an eviction"
-        } else if !has_gap(self.users()) && newest(self.users(), usize::MAX) != all {
+        } else if !has_gap(self.database()) && newest(self.database(), usize::MAX) != all {
             "a resume would skip messages"
         } else {
             return Ok(());

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rollcall_replica::Users;
+use rollcall_replica::Database;
 use rollcall_replica::archive::{Archiver, Notice, ObjectId, Reply, Task, TaskId};
 
 use super::reads::OBJECTS;
@@ -14,7 +14,7 @@ use crate::sim::{Count, Failure, Outcome};
 pub(super) struct Process {
     archiver: Archiver,
     /// The last state that the server has published.
-    users: Users,
+    database: Database,
     paused_until_ms: u64,
     stops_at_ms: u64,
 }
@@ -35,9 +35,9 @@ impl World {
             process.stops_at_ms = process.stops_at_ms.min(stops_at_ms);
         }
         let archiver = Archiver::new(self.random.any(), Duration::from_millis(ERASE_WITHIN_MS));
-        let users = self.users().for_readers();
+        let database = self.database().for_readers();
         self.scheduled += 1;
-        let process = Process { archiver, users, paused_until_ms: 0, stops_at_ms: u64::MAX };
+        let process = Process { archiver, database, paused_until_ms: 0, stops_at_ms: u64::MAX };
         self.archivers.insert(self.scheduled, process);
     }
 
@@ -80,9 +80,9 @@ impl World {
             return Ok(());
         }
         if !is_lagging && process.stops_at_ms == u64::MAX {
-            process.users = self.log.actual.users().for_readers();
+            process.database = self.log.actual.database().for_readers();
         }
-        let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &process.users));
+        let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &process.database));
         let tasks: Vec<_> = tasks.collect();
         // An outdated archiver may miss objects that were swept, but must not take its successor for a copy.
         let mut notices = std::iter::from_fn(|| process.archiver.poll_notice());
@@ -167,8 +167,9 @@ impl World {
 
     fn check_unreferenced(&self, name: &str) -> Outcome {
         let id = ObjectId::parse(name);
-        let mut states = std::iter::once(self.users()).chain(&self.predecessor);
-        if id.is_none() || states.any(|users| users.archived().any(|it| Some(it.id()) == id)) {
+        let mut states = std::iter::once(self.database()).chain(&self.predecessor);
+        if id.is_none() || states.any(|database| database.archived().any(|it| Some(it.id()) == id))
+        {
             return Err(self.failure(OBJECTS, format!("{name} was deleted while in use")));
         }
         Ok(())

@@ -7,7 +7,7 @@ use rollcall_shared::id::{Revision, RoomName};
 
 use super::Archiver;
 use crate::directory::archive::{Archived, Fill, Folder, Key, Kind, RoomKey, STAYS_MS};
-use crate::directory::{Movable, Rule, Rules, Users};
+use crate::directory::{Database, Movable, Rule, Rules};
 use crate::fault::{Fault, planted};
 
 #[derive(Debug, Default)]
@@ -43,47 +43,50 @@ struct Candidates {
 type Rank = (bool, bool, u64);
 
 impl Archiver {
-    pub(super) fn plan(&mut self, users: &Users) {
+    pub(super) fn plan(&mut self, database: &Database) {
         if self.now_ms >= self.planner.next_check_ms {
             self.planner.next_check_ms = self.after(CHECK_MS);
             self.resting.retain(|_, until_ms| self.now_ms < *until_ms);
-            self.finish_abandoned_loads(users);
+            self.finish_abandoned_loads(database);
         }
         // Take one room of each budget in turn, so that a busy budget does not delay the others.
-        let rules: Vec<_> = users.rules().iter().filter(|rule| rule.is_archived()).collect();
+        let rules: Vec<_> = database.rules().iter().filter(|rule| rule.is_archived()).collect();
         let mut budgets: Vec<_> =
             rules.iter().flat_map(|rule| [(*rule, Kind::State), (*rule, Kind::Messages)]).collect();
         let first = (self.next_random() as usize).checked_rem(budgets.len()).unwrap_or(0);
         budgets.rotate_left(first);
-        self.load_expiring(users);
-        self.scan(users);
+        self.load_expiring(database);
+        self.scan(database);
         while !budgets.is_empty() {
-            budgets.retain(|(rule, kind)| self.relieve(users, rule, *kind).is_some());
+            budgets.retain(|(rule, kind)| self.relieve(database, rule, *kind).is_some());
         }
     }
 
     /// Starts archiving one room, if the budget is over three quarters full.
-    fn relieve(&mut self, users: &Users, rule: &Rule, kind: Kind) -> Option<()> {
-        let excess = users.fill(rule, kind).excess();
-        if excess == 0 || !self.has_capacity(WORKS) || excess <= self.pending(users, rule, kind).0 {
+    fn relieve(&mut self, database: &Database, rule: &Rule, kind: Kind) -> Option<()> {
+        let excess = database.fill(rule, kind).excess();
+        if excess == 0
+            || !self.has_capacity(WORKS)
+            || excess <= self.pending(database, rule, kind).0
+        {
             return None;
         }
         if kind == Kind::State {
-            let (name, room) = self.next_state(users, rule)?;
-            self.archive_state(users, &name, &room);
+            let (name, room) = self.next_state(database, rule)?;
+            self.archive_state(database, &name, &room);
         } else {
-            let (room, through) = users.messages().outside_window(rule).find(|(room, _)| {
+            let (room, through) = database.messages().outside_window(rule).find(|(room, _)| {
                 let key = (room.clone(), kind);
-                self.may_archive(users, &key)
-                    && users.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
+                self.may_archive(database, &key)
+                    && database.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
             })?;
-            self.rewrite_messages(users, room, through);
+            self.rewrite_messages(database, room, through);
         }
         Some(())
     }
 
-    fn next_state(&mut self, users: &Users, rule: &Rule) -> Option<(RoomName, Movable)> {
-        let state = users.state();
+    fn next_state(&mut self, database: &Database, rule: &Rule) -> Option<(RoomName, Movable)> {
+        let state = database.state();
         if state.transition.is_some() || state.next_leaving().is_some() {
             return None;
         }
@@ -92,14 +95,14 @@ impl Archiver {
         let pause_ms = (state.rooms() / RANKED_PER_MS) as u64;
         let pause_ms = if candidates.rooms.is_empty() { pause_ms + 1 } else { 10 * pause_ms + 100 };
         if self.now_ms.abs_diff(candidates.ranked_at_ms) >= pause_ms {
-            candidates = Candidates { rooms: self.rank(users, rule), ranked_at_ms: self.now_ms };
+            candidates = Candidates { rooms: self.rank(database, rule), ranked_at_ms: self.now_ms };
         }
         // Rooms that always have something about to expire would otherwise stop the expiry of all archived ones.
-        let Fill { used, limit } = users.fill(rule, Kind::State);
+        let Fill { used, limit } = database.fill(rule, Kind::State);
         let takes_turns = self.planner.overdue.contains(&rule.prefix)
-            && used > expiry_ceiling(limit) + self.pending(users, rule, Kind::State).0;
+            && used > expiry_ceiling(limit) + self.pending(database, rule, Kind::State).0;
         let next = std::iter::from_fn(|| candidates.rooms.pop()).find_map(|(rank, name)| {
-            let (current, room) = self.candidate(users, rule, &name)?;
+            let (current, room) = self.candidate(database, rule, &name)?;
             let (expires_soon, ..) = current;
             (current <= rank && (takes_turns || !expires_soon)).then_some((name, room))
         });
@@ -107,11 +110,11 @@ impl Archiver {
         next
     }
 
-    fn rank(&self, users: &Users, rule: &Rule) -> Vec<(Rank, RoomName)> {
+    fn rank(&self, database: &Database, rule: &Rule) -> Vec<(Rank, RoomName)> {
         let prefix = rule.prefix.as_deref().unwrap_or_default();
         let mut best = BinaryHeap::new();
-        for name in users.state().resident(prefix.strip_suffix('/').unwrap_or(prefix)) {
-            best.extend(self.candidate(users, rule, name).map(|(rank, _)| (rank, name)));
+        for name in database.state().resident(prefix.strip_suffix('/').unwrap_or(prefix)) {
+            best.extend(self.candidate(database, rule, name).map(|(rank, _)| (rank, name)));
             if best.len() > CANDIDATES {
                 best.pop();
             }
@@ -120,22 +123,28 @@ impl Archiver {
     }
 
     /// The rank of a room under `rule` whose state may be archived now.
-    fn candidate(&self, users: &Users, rule: &Rule, name: &RoomName) -> Option<(Rank, Movable)> {
-        let (room, key) = (users.state().movable(name)?, (RoomKey::from(name), Kind::State));
+    fn candidate(
+        &self,
+        database: &Database,
+        rule: &Rule,
+        name: &RoomName,
+    ) -> Option<(Rank, Movable)> {
+        let (room, key) = (database.state().movable(name)?, (RoomKey::from(name), Kind::State));
         let idle_ms = rule.state_age_ms.map(|age_ms| room.changed_at_ms.saturating_add(age_ms));
         let expires_soon =
             idle_ms.into_iter().chain(room.first_ttl_ms).any(|it| it < self.after(STAYS_MS));
         let is_eligible =
-            users.rule_of(&key.0).prefix == rule.prefix && self.may_archive(users, &key);
-        is_eligible.then(|| ((expires_soon, users.room_size(name) > 0, room.changed_at_ms), room))
+            database.rule_of(&key.0).prefix == rule.prefix && self.may_archive(database, &key);
+        is_eligible
+            .then(|| ((expires_soon, database.room_size(name) > 0, room.changed_at_ms), room))
     }
 
     /// Takes over the loads that made no progress since the last check.
-    fn finish_abandoned_loads(&mut self, users: &Users) {
-        let state = users.state().loading().map(|room| (RoomKey::from(room), Kind::State));
-        let messages = users.messages().loading().map(|room| (room.clone(), Kind::Messages));
+    fn finish_abandoned_loads(&mut self, database: &Database) {
+        let state = database.state().loading().map(|room| (RoomKey::from(room), Kind::State));
+        let messages = database.messages().loading().map(|room| (room.clone(), Kind::Messages));
         let before = std::mem::take(&mut self.planner.loads);
-        for archived in state.chain(messages).filter_map(|key| users.stub(&key)) {
+        for archived in state.chain(messages).filter_map(|key| database.stub(&key)) {
             let (key, progress) = (archived.key(), archived.stub.loaded);
             let is_abandoned =
                 before.get(&key) == Some(&progress) && !planted(Fault::LoadAbandoned);
@@ -147,10 +156,10 @@ impl Archiver {
     }
 
     /// Loads the state in which something is about to expire, so that it does so with the usual events.
-    fn load_expiring(&mut self, users: &Users) {
+    fn load_expiring(&mut self, database: &Database) {
         let mut last = self.planner.expiring.take();
         self.planner.overdue.clear();
-        let mut rooms = users.state().expiring(last.clone(), self.after(LEAD_MS));
+        let mut rooms = database.state().expiring(last.clone(), self.after(LEAD_MS));
         for _ in 0..SCANNED_AT_ONCE {
             if !self.has_capacity(CHORES) {
                 break;
@@ -158,54 +167,54 @@ impl Archiver {
             let Some(next) = rooms.next() else { return };
             last = Some(next.clone());
             let key = (RoomKey::from(&next.1), Kind::State);
-            let archived = users.stub(&key).filter(|it| it.stub.loaded.is_none());
+            let archived = database.stub(&key).filter(|it| it.stub.loaded.is_none());
             let Some(archived) = archived.filter(|_| self.is_free(&key)) else { continue };
-            if self.fits(users, &archived) {
+            if self.fits(database, &archived) {
                 self.load(archived);
             } else if next.0 < self.now_ms {
-                self.planner.overdue.insert(users.rule_of(&key.0).prefix.clone());
+                self.planner.overdue.insert(database.rule_of(&key.0).prefix.clone());
             }
         }
         self.planner.expiring = last;
     }
 
     /// Visits the next stubs, to expire their messages, load them after the archive was turned off, or copy them.
-    fn scan(&mut self, users: &Users) {
+    fn scan(&mut self, database: &Database) {
         let planner = &mut self.planner;
         let period_ms = self.period_ms / 2;
         let period_ms = if planner.has_failed { period_ms.min(CHECK_MS) } else { period_ms };
         let is_due = planner.scanned_at_ms.is_none_or(|it| self.now_ms.abs_diff(it) >= period_ms);
-        let folder = users.archive.head.folder;
-        let has_changed = planner.rules != *users.rules() || planner.folder != folder;
+        let folder = database.archive.head.folder;
+        let has_changed = planner.rules != *database.rules() || planner.folder != folder;
         if planner.scan.is_none() && is_due || has_changed {
             planner.folder = folder;
             (planner.scan, planner.scanned_at_ms) = (Some(None), Some(self.now_ms));
-            (planner.rules, planner.has_failed) = (users.rules().clone(), false);
+            (planner.rules, planner.has_failed) = (database.rules().clone(), false);
             planner.candidates.clear();
         }
         let Some(mut last) = planner.scan.take() else { return };
-        let mut stubs = users.archived_after(last.as_ref());
+        let mut stubs = database.archived_after(last.as_ref());
         for _ in 0..SCANNED_AT_ONCE {
             if !self.has_capacity(CHORES) {
                 break;
             }
             let Some(archived) = stubs.next() else { return };
             last = Some(archived.key());
-            self.maintain(users, archived);
+            self.maintain(database, archived);
         }
         self.planner.scan = Some(last);
     }
 
-    fn maintain(&mut self, users: &Users, archived: Archived) {
-        let (rule, stub) = (users.rule_of(&archived.room), &archived.stub);
+    fn maintain(&mut self, database: &Database, archived: Archived) {
+        let (rule, stub) = (database.rule_of(&archived.room), &archived.stub);
         if !self.is_free(&archived.key()) || stub.loaded.is_some() {
             return;
         }
         let has_expired = stub.earliest_ms.saturating_add(rule.message_age_ms) < self.now_ms;
         let is_too_large = stub.spans.iter().any(|span| span.bytes > rule.room_message_bytes);
         if archived.kind == Kind::Messages && (has_expired || is_too_large || stub.has_evicted) {
-            self.rewrite_messages(users, archived.room, Revision(0));
-        } else if !rule.is_archived() && self.fill_after(users, &archived).excess() == 0 {
+            self.rewrite_messages(database, archived.room, Revision(0));
+        } else if !rule.is_archived() && self.fill_after(database, &archived).excess() == 0 {
             self.load(archived);
         } else if self.place.is_some_and(|(folder, _)| folder != stub.id.folder) {
             self.copy(archived);
@@ -213,9 +222,9 @@ impl Archiver {
     }
 
     /// Whether expiring state may be loaded. Where the archiver can make space, it leaves some for the loads of clients.
-    fn fits(&self, users: &Users, archived: &Archived) -> bool {
-        let Fill { used, limit } = self.fill_after(users, archived);
-        if users.rule_of(&archived.room).is_archived() {
+    fn fits(&self, database: &Database, archived: &Archived) -> bool {
+        let Fill { used, limit } = self.fill_after(database, archived);
+        if database.rule_of(&archived.room).is_archived() {
             used - archived.bytes() <= expiry_ceiling(limit)
         } else {
             used <= limit
@@ -223,26 +232,29 @@ impl Archiver {
     }
 
     /// How full an object's budget is after its load and the running ones.
-    fn fill_after(&self, users: &Users, archived: &Archived) -> Fill {
-        let rule = users.rule_of(&archived.room);
-        let Fill { used, limit } = users.fill(rule, archived.kind);
-        Fill { used: used + self.pending(users, rule, archived.kind).1 + archived.bytes(), limit }
+    fn fill_after(&self, database: &Database, archived: &Archived) -> Fill {
+        let rule = database.rule_of(&archived.room);
+        let Fill { used, limit } = database.fill(rule, archived.kind);
+        Fill {
+            used: used + self.pending(database, rule, archived.kind).1 + archived.bytes(),
+            limit,
+        }
     }
 
     /// The bytes that the running works will remove from the budget of `rule`, and add to it.
-    fn pending(&self, users: &Users, rule: &Rule, kind: Kind) -> (usize, usize) {
+    fn pending(&self, database: &Database, rule: &Rule, kind: Kind) -> (usize, usize) {
         let owner = |rule: &'_ Rule| match kind {
             Kind::State => rule.state_bytes.and_then(|_| rule.prefix.clone()),
             Kind::Messages => rule.message_bytes.and_then(|_| rule.prefix.clone()),
         };
         let (budget, works) = (owner(rule), self.works.iter());
         let works =
-            works.filter(|(key, _)| key.1 == kind && owner(users.rule_of(&key.0)) == budget);
+            works.filter(|(key, _)| key.1 == kind && owner(database.rule_of(&key.0)) == budget);
         works.fold((0, 0), |sum, (_, work)| (sum.0 + work.freed, sum.1 + work.added))
     }
 
-    fn may_archive(&self, users: &Users, key: &Key) -> bool {
-        self.is_free(key) && !users.archive.was_just_loaded(key, self.now_ms)
+    fn may_archive(&self, database: &Database, key: &Key) -> bool {
+        self.is_free(key) && !database.archive.was_just_loaded(key, self.now_ms)
     }
 
     fn is_free(&self, key: &Key) -> bool {

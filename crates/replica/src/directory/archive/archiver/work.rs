@@ -13,7 +13,7 @@ use crate::directory::archive::{
     Archived, Folder, Items, Key, Kind, Object, ObjectId, PART_ITEMS, REMOVED_AT_ONCE, Rewrite,
     RoomKey, Span, Stub,
 };
-use crate::directory::{Movable, Users};
+use crate::directory::{Database, Movable};
 use crate::fault::{Fault, planted};
 
 /// The archiver's work on one stub.
@@ -59,11 +59,11 @@ struct Merge {
 }
 
 impl Archiver {
-    pub(super) fn archive_state(&mut self, users: &Users, name: &RoomName, room: &Movable) {
+    pub(super) fn archive_state(&mut self, database: &Database, name: &RoomName, room: &Movable) {
         let (id, key) = (self.next_id(), RoomKey::from(name));
         let (bytes, stub) =
-            object::encode(id, &key, &Items::State(users.state().stored_room(name)));
-        let last = users.messages().last_state_change(key.history());
+            object::encode(id, &key, &Items::State(database.state().stored_room(name)));
+        let last = database.messages().last_state_change(key.history());
         let stub = Stub {
             spans: [Span { items: room.entries, bytes: room.bytes, last }, Span::default()],
             earliest_ms: room.first_ttl_ms.unwrap_or(u64::MAX),
@@ -77,8 +77,13 @@ impl Archiver {
     }
 
     /// Merges a room's oldest messages up to the revision `through` into its object, and applies the retention limits.
-    pub(super) fn rewrite_messages(&mut self, users: &Users, room: RoomKey, through: Revision) {
-        let (messages, rule) = (users.messages(), users.rule_of(&room));
+    pub(super) fn rewrite_messages(
+        &mut self,
+        database: &Database,
+        room: RoomKey,
+        through: Revision,
+    ) {
+        let (messages, rule) = (database.messages(), database.rule_of(&room));
         let moved = messages.oldest(room.history(), through, REMOVED_AT_ONCE);
         let (mut copied, mut staying) =
             (Timelines::default(), messages.timeline_bytes(room.history()));
@@ -87,13 +92,13 @@ impl Archiver {
             staying[usize::from(stored.is_direct())] -= stored.bytes();
         }
         let key = (room.clone(), Kind::Messages);
-        let previous = users.stub(&key);
+        let previous = database.stub(&key);
         let rewrite = Rewrite {
             room,
             previous: previous.as_ref().map(|it| Stub::clone(&it.stub)),
             through: moved.last().map_or(Revision(0), |it| it.message.revision),
             copied: moved.len(),
-            as_of: users.revision(),
+            as_of: database.revision(),
             limits: (rule.message_age_ms, rule.room_message_bytes),
             evicted: [None; 2],
             stub: None,
@@ -161,11 +166,11 @@ impl Archiver {
         }
     }
 
-    /// Ends the works whose result `users` shows.
-    pub(super) fn settle(&mut self, users: &Users) {
+    /// Ends the works whose result `database` shows.
+    pub(super) fn settle(&mut self, database: &Database) {
         self.works.retain(|key, work| match work.stage {
             Stage::Settling(until_ms) => {
-                self.now_ms < until_ms && users.stub(key).map(|it| it.id()) == work.began_with
+                self.now_ms < until_ms && database.stub(key).map(|it| it.id()) == work.began_with
             }
             _ => true,
         });

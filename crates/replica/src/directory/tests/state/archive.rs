@@ -27,7 +27,7 @@ impl Rig {
         let archiver = Archiver::new(1, Duration::from_secs(40));
         let mut rig = Self { app, archiver, objects: BTreeMap::new(), most_visits: 0 };
         rig.run(2);
-        assert!(rig.app.users().archive_status().folder.is_some());
+        assert!(rig.app.database().archive_status().folder.is_some());
         rig
     }
 
@@ -36,7 +36,7 @@ impl Rig {
         for _ in 0..seconds {
             self.measure(|app| app.wait(1000));
             while let Some((id, task)) =
-                self.archiver.poll(self.app.now_ms, &self.app.users().for_readers())
+                self.archiver.poll(self.app.now_ms, &self.app.database().for_readers())
             {
                 let reply = self.execute(task);
                 self.archiver.handle(id, reply);
@@ -69,10 +69,10 @@ impl Rig {
 
     /// The calls that load all objects of a room.
     fn load_calls(&self, name: &str) -> Vec<Call> {
-        let users = self.app.users();
-        let stubs = users.archived_room(&name.parse().unwrap());
+        let database = self.app.database();
+        let stubs = database.archived_room(&name.parse().unwrap());
         let objects = stubs.map(|it| it.decode(&self.objects[&it.id().to_string()]).unwrap());
-        objects.flat_map(|it| users.load_calls(&it)).collect()
+        objects.flat_map(|it| database.load_calls(&it)).collect()
     }
 
     fn load(&mut self, name: &str) {
@@ -96,7 +96,7 @@ impl Rig {
     }
 
     fn archived(&self) -> Vec<String> {
-        self.app.users().archived().map(|it| it.room.to_string()).collect()
+        self.app.database().archived().map(|it| it.room.to_string()).collect()
     }
 
     /// A rig whose only room, `d/a`, has archived state.
@@ -216,16 +216,16 @@ fn a_large_room_leaves_and_enters_memory_in_bounded_steps() {
         let keys = (0..1000).map(|it| set(&format!("d/a:{thousand}.{it}"), "1"));
         assert_eq!(rig.commit(changing(keys)), None);
     }
-    let (room, before) = ("d/a".parse().unwrap(), rig.app.users().clone());
+    let (room, before) = ("d/a".parse().unwrap(), rig.app.database().clone());
     rig.run(1);
-    assert_eq!(rig.app.users().state().hidden(), 10_000 - REMOVED_AT_ONCE);
-    assert_eq!(rig.app.users().state().entries(&room, None, None).count(), 0);
+    assert_eq!(rig.app.database().state().hidden(), 10_000 - REMOVED_AT_ONCE);
+    assert_eq!(rig.app.database().state().entries(&room, None, None).count(), 0);
     rig.app.check_snapshot();
     rig.run(2);
-    assert_eq!(rig.app.users().state().hidden(), 0);
+    assert_eq!(rig.app.database().state().hidden(), 0);
     assert_eq!(rig.load_calls("d/a").len(), 10);
     rig.load("d/a");
-    assert!(rig.app.users().state() == before.state(), "a load restores revisions and times");
+    assert!(rig.app.database().state() == before.state(), "a load restores revisions and times");
     assert_eq!(rig.most_visits, REMOVED_AT_ONCE);
 }
 
@@ -237,11 +237,11 @@ fn a_long_history_is_archived_in_bounded_steps() {
         rig.app.call(Call::Publish { messages: messages.clone(), key: None });
     }
     rig.run(1);
-    let archived = rig.app.users().archived().next().unwrap();
+    let archived = rig.app.database().archived().next().unwrap();
     assert!(archived.items() > REMOVED_AT_ONCE && archived.kind == Kind::Messages);
-    assert_eq!(archived.items() + rig.app.users().messages().len(), 20_000);
+    assert_eq!(archived.items() + rig.app.database().messages().len(), 20_000);
     rig.load("d/a");
-    assert_eq!((rig.app.users().messages().len(), rig.most_visits), (20_000, REMOVED_AT_ONCE));
+    assert_eq!((rig.app.database().messages().len(), rig.most_visits), (20_000, REMOVED_AT_ONCE));
 }
 
 #[test]
@@ -260,9 +260,9 @@ fn many_stubs_slow_no_command_and_a_prefix_reads_the_newest_256() {
         assert!(matches!(rig.publish(&format!("d/{room}/ann")), Called::Published { .. }));
         rig.run(1);
     }
-    let users = rig.app.users().clone();
+    let database = rig.app.database().clone();
     let (needed, is_cut) =
-        users.messages().archived_for(Scope::Prefix("d/"), None, Revision(0), 300, |_| true);
+        database.messages().archived_for(Scope::Prefix("d/"), None, Revision(0), 300, |_| true);
     let archived_rooms = rig.archived();
     let newest = archived_rooms.iter().max_by_key(|it| (it.len(), *it)).unwrap();
     assert_eq!((needed.len(), is_cut, needed[0].room.as_str()), (256, true, &**newest));
@@ -271,20 +271,20 @@ fn many_stubs_slow_no_command_and_a_prefix_reads_the_newest_256() {
     let nested = Rule { prefix: Some("d/1".into()), ..archived(4000) };
     let rules = Rules::new(Rule::default(), vec![archived(4000), nested.clone()]);
     rig.measure(|app| app.apply(&Command::Rules(rules)));
-    assert!(rig.app.users().messages().is_applying_rules());
+    assert!(rig.app.database().messages().is_applying_rules());
     rig.app.check_snapshot();
-    while rig.app.users().messages().is_applying_rules() {
+    while rig.app.database().messages().is_applying_rules() {
         rig.measure(|app| app.wait(0));
     }
     let moved = archived_rooms.iter().filter(|it| it.starts_with("d/1")).count();
-    assert_eq!(rig.app.users().archive_used(&nested), moved * Rule::ARCHIVED_ROOM_BYTES);
+    assert_eq!(rig.app.database().archive_used(&nested), moved * Rule::ARCHIVED_ROOM_BYTES);
     assert!(rig.most_visits < 100, "{} visits", rig.most_visits);
 }
 
 #[test]
 fn a_damaged_object_is_reported_and_keeps_its_stub_until_it_is_discarded() {
     let mut rig = Rig::with_stub();
-    let stub = rig.app.users().archived().next().unwrap();
+    let stub = rig.app.database().archived().next().unwrap();
     let bytes = rig.objects.get_mut(&stub.id().to_string()).unwrap();
     bytes[20] ^= 1;
     assert_eq!(stub.decode(bytes), Err(Corrupt));
@@ -316,7 +316,7 @@ fn the_archive_starts_with_format_6() {
     assert!(!stored.has_archive());
     app.apply(&Command::Rules(stored));
     assert_eq!(app.directory.missing_rules(&rules), None);
-    assert!(Archiver::new(1, Duration::from_secs(1)).poll(1, app.users()).is_none());
+    assert!(Archiver::new(1, Duration::from_secs(1)).poll(1, app.database()).is_none());
 
     let step = crate::archive::suspend_sweeps(1, 1);
     assert_eq!(step.min_format(), Format(6));

@@ -89,7 +89,7 @@ fn read(app: &App) -> Model {
     for room in ["a", "a/b"].map(|room| RoomName::new(room).unwrap()) {
         let (mut after, mut more) = (None, true);
         while more {
-            let page = app.users().state_page(&room, None, after.as_ref(), 2);
+            let page = app.database().state_page(&room, None, after.as_ref(), 2);
             more = page.more;
             for entry in page.entries {
                 assert!(after.replace(entry.key.clone()) < Some(entry.key.clone()));
@@ -97,7 +97,7 @@ fn read(app: &App) -> Model {
                 found.insert(EntryId { room: room.clone(), key: entry.key }, value);
             }
         }
-        assert_eq!(app.users().state().room_bytes(&room), room_bytes(&found, &room));
+        assert_eq!(app.database().state().room_bytes(&room), room_bytes(&found, &room));
     }
     found
 }
@@ -120,11 +120,11 @@ proptest! {
                 (id(&entry), found.map_or(Revision(0), |it| it.1))
             };
             let commit = Commit { conditions: conditions.into_iter().map(condition).collect(), ..changing(changes) };
-            let before = app.users().revision().0;
+            let before = app.database().revision().0;
             let expected = expected(&model, &commit, before + 1);
             let taken = if expected.is_ok() { commit.revisions() as u64 } else { 0 };
             prop_assert_eq!(app.commit("app", commit).map(|it| it.0), expected.as_ref().err().copied());
-            prop_assert_eq!(app.users().revision().0, before + taken);
+            prop_assert_eq!(app.database().revision().0, before + taken);
             model = expected.unwrap_or(model);
             follow(&mut view, &mut app.effects);
             prop_assert_eq!(&read(&app), &model);

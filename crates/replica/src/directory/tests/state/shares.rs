@@ -21,7 +21,7 @@ impl App {
 
     /// Each subject's bytes in each budget, largest first.
     fn shares(&self) -> Vec<String> {
-        let listing = self.users().state().largest(10, None, self.users().rules());
+        let listing = self.database().state().largest(10, None, self.database().rules());
         let subjects = listing.subjects.into_iter().flatten();
         subjects
             .map(|it| format!("{}{} {}", it.prefix.unwrap_or_default(), it.subject, it.bytes))
@@ -43,7 +43,8 @@ fn one_subject_gets_half_of_what_the_others_leave() {
     assert_eq!(app.member("bob", [sized("a:3", 1000)]), None);
     assert_eq!(app.change([sized("c:1", 3000)]), None, "a publisher may use all that is left");
     assert_eq!(app.shares(), ["eve 8000", "ann 4000", "bob 1000"]);
-    let eve = app.users().state().largest(1, "eve".parse().ok().as_ref(), app.users().rules());
+    let eve =
+        app.database().state().largest(1, "eve".parse().ok().as_ref(), app.database().rules());
     assert_eq!((eve.rooms[0].bytes, eve.rooms[0].subject_bytes), (9000, Some(4000)));
 }
 

@@ -96,7 +96,7 @@ impl World {
     }
 
     pub(super) fn revision(&self) -> Revision {
-        self.backend.state().users.revision()
+        self.backend.state().database.revision()
     }
 
     /// Lets the entries with a `ttl_s` of up to a minute expire.

@@ -29,7 +29,7 @@ impl Rig {
     }
 
     fn assert_intact(&self, rooms: usize) {
-        let names = self.app.users().archived().map(|it| it.id().to_string());
+        let names = self.app.database().archived().map(|it| it.id().to_string());
         assert_eq!(names.filter(|it| self.objects.contains_key(it)).count(), rooms);
     }
 
@@ -72,13 +72,15 @@ fn two_running_copies_move_to_separate_folders_even_if_the_later_one_is_ahead() 
     for (delay_s, extra_rounds) in (0..12).flat_map(|it| [(it, 0), (it, 20)]) {
         let mut rig = Rig::with_stub();
         rig.run(20 + delay_s);
-        let (mut copy, shared) = (rig.copy(), rig.app.users().archive_status().folder);
+        let (mut copy, shared) = (rig.copy(), rig.app.database().archive_status().folder);
         rig.archive("d/b:x");
         copy.app.now_ms = rig.app.now_ms;
         rig.lend(&mut copy, |copy| {
             for seed in 0..extra_rounds {
                 copy.archiver = Archiver::new((seed + 2) << 50, Duration::from_secs(40));
-                while let Some((id, task)) = copy.archiver.poll(copy.app.now_ms, copy.app.users()) {
+                while let Some((id, task)) =
+                    copy.archiver.poll(copy.app.now_ms, copy.app.database())
+                {
                     let reply = copy.execute(task);
                     copy.archiver.handle(id, reply);
                 }
@@ -92,7 +94,7 @@ fn two_running_copies_move_to_separate_folders_even_if_the_later_one_is_ahead() 
         }
         rig.assert_intact(2);
         rig.lend(&mut copy, |copy| copy.assert_intact(2));
-        let [first, second] = [&rig, &copy].map(|it| it.app.users().archive_status());
+        let [first, second] = [&rig, &copy].map(|it| it.app.database().archive_status());
         assert!(first.folder != second.folder && first.folder != shared && second.folder != shared);
         assert_eq!((first.old_folders[0].1, second.old_folders[0].1), (0, 0));
     }
@@ -101,7 +103,7 @@ fn two_running_copies_move_to_separate_folders_even_if_the_later_one_is_ahead() 
 #[test]
 fn terms_shorter_than_the_period_of_sweeps_still_delete() {
     let mut rig = Rig::with_stub();
-    let name = rig.app.users().archived().next().unwrap().id().to_string();
+    let name = rig.app.database().archived().next().unwrap().id().to_string();
     rig.load("d/a");
     rig.commit(changing([delete("d/a:x")]));
     for _ in 0..12 {
@@ -109,7 +111,7 @@ fn terms_shorter_than_the_period_of_sweeps_still_delete() {
         rig.run(100);
     }
     assert!(!rig.objects.contains_key(&name));
-    assert_eq!(rig.app.users().archive_status().old_folders, []);
+    assert_eq!(rig.app.database().archive_status().old_folders, []);
 }
 
 #[test]
@@ -119,18 +121,21 @@ fn an_archive_stays_on_until_its_messages_fit_and_its_rule_until_it_is_empty() {
         assert!(matches!(rig.publish(&format!("d/{}/ann", room % 4)), Called::Published { .. }));
         rig.run(1);
     }
-    let rules = rig.app.users().rules().clone();
+    let rules = rig.app.database().rules().clone();
     let off = |budget| vec![Rule { archive_bytes: None, ..archived(budget) }];
     let shorter = Rule { prefix: Some(String::new()), message_age_ms: 1, ..archived(4000) };
     let outdated = Rule { message_age_ms: 1, room_message_bytes: 1, ..off(4000).remove(0) };
     for wanted in [Vec::new(), off(4000), vec![shorter], vec![outdated], Vec::new()] {
         rig.configure(wanted);
-        assert_eq!(rig.app.users().rules().of_name("d/0/ann"), rules.of_name("d/0/ann"));
+        assert_eq!(rig.app.database().rules().of_name("d/0/ann"), rules.of_name("d/0/ann"));
     }
     rig.configure(off(100_000));
-    assert_eq!((rig.app.users().uses_archive(), rig.app.users().messages().len()), (false, 40));
+    assert_eq!(
+        (rig.app.database().uses_archive(), rig.app.database().messages().len()),
+        (false, 40)
+    );
     rig.configure(Vec::new());
-    assert_eq!(rig.app.users().rules().iter().count(), 0);
+    assert_eq!(rig.app.database().rules().iter().count(), 0);
 }
 
 #[test]

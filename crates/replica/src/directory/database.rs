@@ -1,5 +1,5 @@
-//! The online users and recent messages. They are held in persistent ordered maps, so a snapshot at any revision
-//! costs only a pointer copy, and lookups and large responses need no lock.
+//! The part of the replicated state that requests read, and its map of online users. Everything is held in persistent
+//! structures, so a snapshot at any revision costs only pointer copies, and lookups and large responses need no lock.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -17,9 +17,10 @@ use super::{Edges, Revocations, RoomStates, Rules};
 use crate::Format;
 use crate::command::Principal;
 
-/// The online users and recent messages as of one revision.
+/// The online users, messages, room state, archive stubs, rules, revocations and webhooks as of one revision. Servers
+/// publish clones of it to their readers. Only [`Directory`](super::Directory) changes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Users {
+pub struct Database {
     pub(super) by_name: OrdMap<Username, User>,
     registrations: usize,
     /// For each token subject, the total number of registrations that its sessions hold.
@@ -98,7 +99,7 @@ impl User {
     }
 }
 
-impl Users {
+impl Database {
     pub(super) fn new(revision: Revision) -> Self {
         Self {
             by_name: OrdMap::new(),
@@ -195,9 +196,9 @@ impl Users {
     /// copy the rest.
     #[must_use]
     pub fn for_readers(&self) -> Self {
-        let mut users = self.clone();
-        users.messages.drop_budgets();
-        users
+        let mut database = self.clone();
+        database.messages.drop_budgets();
+        database
     }
 
     /// Sets the current revision, after a restore or a deletion.
@@ -240,14 +241,8 @@ impl Users {
 
     /// How many users are online.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub fn user_count(&self) -> usize {
         self.by_name.len()
-    }
-
-    /// Whether no user is online.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
     }
 
     /// How many devices are registered.
@@ -258,12 +253,12 @@ impl Users {
 
     /// The user with this name, if online.
     #[must_use]
-    pub fn get(&self, username: &Username) -> Option<&User> {
+    pub fn user(&self, username: &Username) -> Option<&User> {
         self.by_name.get(username)
     }
 
     /// The users after `after` whose name begins with `prefix`, in order of name.
-    pub fn matching<'a>(
+    pub fn users_matching<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&Username>,
