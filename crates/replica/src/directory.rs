@@ -54,7 +54,7 @@ pub use revocations::Revocations;
 pub use rules::{MembersSend, MembersWrite, Rule, Rules};
 use session::{Lookup, Session};
 use snapshot::{Builder, Cursor, MessageItem, Piece};
-use state::{Failure, Movable, StoredEntry};
+use state::{Failure, StoredEntry};
 pub use state::{KeyPrefixes, RoomStates, StateEvent, StateVersion};
 
 /// How many ended sessions are remembered for retries (R35 of docs/internals/replication.md).

@@ -2,7 +2,7 @@
 //!
 //! [`Directory`] is the state: it turns commands into outcomes and changes, identically on every server.
 //! [`Replica`] produces those commands from client requests, peer messages and time. [`History`] retains recent
-//! changes for resuming subscriptions.
+//! changes for resuming subscriptions. The [`archiver`] moves data between the state and object storage.
 //!
 //! The crate uses no sockets, clocks, threads, files or randomness; `rollcall-server` provides them.
 //!
@@ -10,6 +10,7 @@
 
 #![warn(missing_docs)]
 
+pub mod archiver;
 mod budget;
 mod caller;
 pub mod consensus;

@@ -8,7 +8,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_replica::archive::{Archiver, Folder, Reply, Task};
+use rollcall_replica::archive::Folder;
+use rollcall_replica::archiver::{Archiver, Reply, Task};
 use rollcall_replica::command::{
     Call, CallId, Called, Command, Commit, EntryId, MessageOptions, Operation, Publication,
     Submitted,

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rollcall_archive::Error;
 use rollcall_replica::Rule;
-use rollcall_replica::archive::{Archiver, Notice, Reply, Task};
+use rollcall_replica::archiver::{Archiver, Notice, Reply, Task};
 use tokio::time::sleep;
 
 use super::Archive;

@@ -1,13 +1,14 @@
 //! The archive: room state and older messages that object storage holds in place of memory (docs/internals/archive.md).
 //!
 //! This module owns the replicated folder and round, and the functions with which a server finds the objects that a
-//! request needs. The stubs are kept beside the data that they replace, in `state` and `messages`.
+//! request needs. The stubs are kept beside the data that they replace, in `state` and `messages`. The
+//! [archiver](crate::archiver) chooses the steps that change them.
 
-mod archiver;
 mod object;
 mod rules;
 mod step;
 mod stub;
+mod view;
 mod writes;
 
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -17,18 +18,21 @@ use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{Revision, RoomName};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::state::Movable;
 use super::{Database, Directory, Rule, Scope};
 use crate::Format;
 use crate::command::Call;
 use crate::fault::{Fault, planted};
-pub use archiver::{Archiver, Notice, Reply, Task, TaskId};
-pub(super) use object::Items;
+use object::Items;
 pub use object::{Corrupt, Object};
-pub(super) use step::Rewrite;
+pub(crate) use object::{Timelines, encode_messages};
+pub(crate) use step::{Op, Rewrite};
 pub use step::{Step, suspend_sweeps};
+pub(super) use stub::Totals;
 pub use stub::{Archived, Folder, Kind, ObjectId, RoomKey};
-pub(super) use stub::{Key, Span, Stub, Totals};
-pub(super) use writes::Fill;
+pub(crate) use stub::{Key, Span, Stub};
+pub(crate) use view::View;
+pub(crate) use writes::Fill;
 pub use writes::{Blocked, Footprint, Obstacle};
 
 /// The first log format that has an archive.
@@ -45,13 +49,13 @@ pub(super) struct Archive {
 
 /// The archive's folder and counters. The field order is part of the stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Head {
-    folder: Option<Folder>,
+pub(crate) struct Head {
+    pub(crate) folder: Option<Folder>,
     /// Whether a restore filled the folder for the next cluster incarnation.
     is_fresh: bool,
     /// The folders of earlier incarnations, oldest first.
-    old_folders: Vec<Folder>,
-    round: u32,
+    pub(crate) old_folders: Vec<Folder>,
+    pub(crate) round: u32,
     round_at_ms: u64,
     /// The id of each running backup, and until when it suspends sweeps.
     backups: Vec<(u64, u64)>,
@@ -60,7 +64,7 @@ pub(super) struct Head {
     /// The newest claims that this log has made in the folder, oldest first.
     claims: Vec<ObjectId>,
     /// When a sweep was last able to delete, or else the folder was created, in Unix milliseconds.
-    deleted_at_ms: u64,
+    pub(crate) deleted_at_ms: u64,
 }
 
 /// A summary of the archive for operators.
@@ -308,14 +312,14 @@ impl Head {
     }
 
     /// Whether only a copy of this cluster can have written this object (A8).
-    fn is_foreign(&self, id: ObjectId) -> bool {
+    pub(crate) fn is_foreign(&self, id: ObjectId) -> bool {
         let is_forgotten = self.claims.len() == CLAIMS && id.round < self.claims[0].round;
         self.folder == Some(id.folder)
             && (id.round > self.round
                 || id.is_claim() && !is_forgotten && !self.claims.contains(&id))
     }
 
-    fn is_suspended(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_suspended(&self, now_ms: u64) -> bool {
         self.backups.iter().any(|(_, until_ms)| now_ms < *until_ms)
             && !planted(Fault::SweepDuringBackup)
     }
@@ -333,4 +337,4 @@ const CLAIMS: usize = 16;
 pub(super) const REMOVED_AT_ONCE: usize = 4096;
 /// State stays in memory if anything in it expires within this time, unless an archived expiry is overdue.
 /// Changing it requires a new log format.
-pub(super) const STAYS_MS: u64 = 60_000;
+pub(crate) const STAYS_MS: u64 = 60_000;

@@ -134,7 +134,7 @@ impl StoredMessage {
         Self { message, recipients: Vec::new(), transient, except, is_locked: false }
     }
 
-    pub(super) const fn is_direct(&self) -> bool {
+    pub(crate) const fn is_direct(&self) -> bool {
         self.message.to.is_some()
     }
 

@@ -145,7 +145,7 @@ struct RegistrationItem {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct MessageItem {
+pub(crate) struct MessageItem {
     username: Username,
     device: Device,
     to: Option<Username>,

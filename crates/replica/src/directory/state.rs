@@ -32,7 +32,7 @@ use pins::Pins;
 pub use prefixes::KeyPrefixes;
 pub(super) use shares::Holding;
 use shares::Shares;
-pub(super) use stubs::Movable;
+pub(crate) use stubs::Movable;
 use stubs::Stubs;
 pub(super) use transition::Transition;
 use value::Value;
@@ -95,7 +95,7 @@ struct Room {
 
 /// A state entry as a snapshot stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct StoredEntry {
+pub(crate) struct StoredEntry {
     value: Data,
     is_bytes: bool,
     pub(super) revision: Revision,

@@ -20,16 +20,16 @@ pub struct Object {
     /// Sorted by key.
     pub(in crate::directory) entries: Vec<(EntryId, StateVersion)>,
     /// The public and the direct messages, each oldest first.
-    pub(in crate::directory) timelines: Timelines,
+    pub(crate) timelines: Timelines,
     bytes: usize,
 }
 
-pub(super) type Timelines = [Vec<Arc<StoredMessage>>; 2];
+pub(crate) type Timelines = [Vec<Arc<StoredMessage>>; 2];
 
 /// The content of an object or of a part of it, as it is stored. Messages are newest first in each timeline, which is
 /// the order of loading (A5).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::directory) enum Items {
+pub(crate) enum Items {
     State(Vec<(StateKey, StoredEntry)>),
     Messages(Vec<MessageItem>),
 }
@@ -136,7 +136,7 @@ impl Items {
 }
 
 /// Encodes a room's messages, and returns the object with its stub.
-pub(super) fn encode_messages(
+pub(crate) fn encode_messages(
     id: ObjectId,
     room: &RoomKey,
     timelines: &Timelines,

@@ -9,8 +9,8 @@ use rollcall_shared::id::{Device, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Archived, Blocked, CLAIMS, Folder, Head, Items, Key, Kind, Object, ObjectId, Obstacle, RoomKey,
-    Stub,
+    Archived, Blocked, CLAIMS, Folder, Head, Items, Key, Kind, Object, ObjectId, Obstacle,
+    PART_ITEMS, RoomKey, Stub,
 };
 use crate::command::{Call, Called};
 use crate::directory::{Change, Database, Directory, Edges, Effect, Event};
@@ -22,7 +22,7 @@ use crate::fault::{Fault, planted};
 pub struct Step(Arc<Op>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum Op {
+pub(crate) enum Op {
     /// Gives this incarnation its folder, whose marker is stored.
     Folder(Folder),
     /// Ends this round of this folder.
@@ -63,19 +63,19 @@ pub(super) enum Op {
 
 /// Replaces a room's message stub and its oldest messages in memory by a new stub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::directory) struct Rewrite {
-    pub(in crate::directory) room: RoomKey,
-    pub(in crate::directory) previous: Option<Stub>,
+pub(crate) struct Rewrite {
+    pub(crate) room: RoomKey,
+    pub(crate) previous: Option<Stub>,
     /// The `copied` messages up to this revision were copied from memory, at the revision `as_of`.
-    pub(in crate::directory) through: Revision,
-    pub(in crate::directory) copied: usize,
-    pub(in crate::directory) as_of: Revision,
+    pub(crate) through: Revision,
+    pub(crate) copied: usize,
+    pub(crate) as_of: Revision,
     /// The `message_age_ms` and `room_message_bytes` that were applied.
-    pub(in crate::directory) limits: (u64, usize),
+    pub(crate) limits: (u64, usize),
     /// The first and last public and direct message that those limits evicted.
-    pub(in crate::directory) evicted: [Option<(Revision, Revision)>; 2],
+    pub(crate) evicted: [Option<(Revision, Revision)>; 2],
     /// `None` if no message remains.
-    pub(in crate::directory) stub: Option<Stub>,
+    pub(crate) stub: Option<Stub>,
 }
 
 /// The call that suspends sweeps for `for_ms` on behalf of one backup. It replaces that backup's earlier calls, so 0
@@ -90,6 +90,11 @@ impl Archived {
     #[must_use]
     pub fn discard(&self) -> Call {
         Op::Discard(self.key(), self.id()).into()
+    }
+
+    /// The calls that load the rest of this stub's `object` into memory, in order.
+    pub(crate) fn load_calls(&self, object: Arc<Object>) -> impl Iterator<Item = Call> {
+        load_calls(object, Some(self.stub.loaded.unwrap_or(0)), PART_ITEMS)
     }
 }
 

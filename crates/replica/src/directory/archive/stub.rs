@@ -23,7 +23,7 @@ pub struct ObjectId {
     pub folder: Folder,
     /// The round in which the object was written.
     pub round: u32,
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 /// What an object holds.
@@ -42,37 +42,37 @@ pub enum Kind {
 pub struct RoomKey(SmolStr);
 
 /// Identifies a stub.
-pub(in crate::directory) type Key = (RoomKey, Kind);
+pub(crate) type Key = (RoomKey, Kind);
 
 /// The replicated description of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::directory) struct Stub {
-    pub(in crate::directory) id: ObjectId,
+pub(crate) struct Stub {
+    pub(crate) id: ObjectId,
     /// The CRC-32 and the length of the stored bytes.
-    pub(in crate::directory) checksum: u32,
-    pub(in crate::directory) size: u64,
+    pub(crate) checksum: u32,
+    pub(crate) size: u64,
     /// The state entries or public messages, and the direct messages, that only the object holds.
-    pub(in crate::directory) spans: [Span; 2],
+    pub(crate) spans: [Span; 2],
     /// The revision of the oldest public message.
-    pub(in crate::directory) first: Revision,
+    pub(crate) first: Revision,
     /// When the first `ttl_s` ends, or the oldest message was sent, in Unix milliseconds.
-    pub(in crate::directory) earliest_ms: u64,
+    pub(crate) earliest_ms: u64,
     /// When the state last changed, or the newest message was sent, in Unix milliseconds.
-    pub(in crate::directory) latest_ms: u64,
+    pub(crate) latest_ms: u64,
     /// The number of the object's items that the log has delivered, while it is being loaded.
-    pub(in crate::directory) loaded: Option<u32>,
+    pub(crate) loaded: Option<u32>,
     /// Whether the object holds evicted messages, which must be erased.
-    pub(in crate::directory) has_evicted: bool,
+    pub(crate) has_evicted: bool,
 }
 
 /// The totals of some items of an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::directory) struct Span {
-    pub(in crate::directory) items: usize,
+pub(crate) struct Span {
+    pub(crate) items: usize,
     /// The bytes that the items count against a budget.
-    pub(in crate::directory) bytes: usize,
+    pub(crate) bytes: usize,
     /// No item has a later revision. 0 if there are none.
-    pub(in crate::directory) last: Revision,
+    pub(crate) last: Revision,
 }
 
 /// A room's stub, as a server needs it to fetch the object.
@@ -82,7 +82,7 @@ pub struct Archived {
     pub room: RoomKey,
     /// What the object holds.
     pub kind: Kind,
-    pub(in crate::directory) stub: Arc<Stub>,
+    pub(crate) stub: Arc<Stub>,
 }
 
 /// The totals of the stubs of one kind.
@@ -226,7 +226,7 @@ impl Archived {
         Self { room, kind, stub: Arc::clone(stub) }
     }
 
-    pub(in crate::directory) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         (self.room.clone(), self.kind)
     }
 

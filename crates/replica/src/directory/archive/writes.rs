@@ -60,9 +60,9 @@ pub struct Footprint<'a> {
 
 /// How full a budget is, including the space that loads have reserved.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::directory) struct Fill {
-    pub(in crate::directory) used: usize,
-    pub(in crate::directory) limit: usize,
+pub(crate) struct Fill {
+    pub(crate) used: usize,
+    pub(crate) limit: usize,
 }
 
 impl Obstacle {
@@ -82,7 +82,7 @@ impl Obstacle {
 
 impl Fill {
     /// The bytes that the archiver must move to leave the budget three quarters full.
-    pub(in crate::directory) const fn excess(self) -> usize {
+    pub(crate) const fn excess(self) -> usize {
         self.used.saturating_sub(self.limit - self.limit / 4)
     }
 

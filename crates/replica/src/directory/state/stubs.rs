@@ -30,11 +30,11 @@ pub(super) struct Stubs {
 }
 
 /// A room that the archiver may move, because it has no ephemeral entry.
-pub(in crate::directory) struct Movable {
-    pub(in crate::directory) entries: usize,
-    pub(in crate::directory) bytes: usize,
-    pub(in crate::directory) changed_at_ms: u64,
-    pub(in crate::directory) first_ttl_ms: Option<u64>,
+pub(crate) struct Movable {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+    pub(crate) changed_at_ms: u64,
+    pub(crate) first_ttl_ms: Option<u64>,
 }
 
 impl RoomStates {

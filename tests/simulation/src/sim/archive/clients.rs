@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use rollcall_replica::archive::{Archived, Obstacle, Task};
+use rollcall_replica::archive::{Archived, Obstacle};
+use rollcall_replica::archiver::Task;
 use rollcall_replica::command::{
     Call, Command, Commit, Edit, EntryId, MessageOptions, Operation, Principal, Publication, Write,
 };

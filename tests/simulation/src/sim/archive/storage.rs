@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use rollcall_replica::Database;
-use rollcall_replica::archive::{Archiver, Notice, ObjectId, Reply, Task, TaskId};
+use rollcall_replica::archive::ObjectId;
+use rollcall_replica::archiver::{Archiver, Notice, Reply, Task, TaskId};
 
 use super::reads::OBJECTS;
 use super::{ERASE_WITHIN_MS, World};

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::archive::{Archiver, Blocked, Corrupt, Kind, Notice, ObjectId, Obstacle, Reply, Task};
+use crate::archive::{Blocked, Corrupt, Kind, ObjectId, Obstacle};
+use crate::archiver::{Archiver, Notice, Reply, Task};
 use crate::command::Publication;
 use crate::directory::archive::REMOVED_AT_ONCE;
 

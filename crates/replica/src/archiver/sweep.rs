@@ -8,10 +8,8 @@
 //! own log knows, and one that finds an unknown claim closes the folder for both clusters (A8).
 
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
+use crate::archive::{ObjectId, Op, View};
 use crate::command::Called;
-use crate::directory::Database;
-use crate::directory::archive::ObjectId;
-use crate::directory::archive::step::Op;
 use crate::fault::{Fault, planted};
 
 #[derive(Debug, Default)]
@@ -56,10 +54,10 @@ struct Garbage {
 
 impl Archiver {
     /// Takes the next step of the sweep. Returns whether new work must wait for it.
-    pub(super) fn sweep(&mut self, database: &Database) -> bool {
+    pub(super) fn sweep(&mut self, view: View<'_>) -> bool {
         let Some((folder, round)) = self.place else { return true };
-        let is_due = self.sweeper.due_at_ms <= self.now_ms
-            && !database.archive.head.is_suspended(self.now_ms);
+        let is_due =
+            self.sweeper.due_at_ms <= self.now_ms && !view.head().is_suspended(self.now_ms);
         self.sweeper.stage = match std::mem::take(&mut self.sweeper.stage) {
             Stage::Idle if is_due && !self.works.is_empty() => {
                 Stage::Draining(self.after(DRAIN_MS))
@@ -73,7 +71,7 @@ impl Archiver {
                 Stage::Starting(ObjectId { folder, round, number })
             }
             Stage::Draining(_) => Stage::Idle,
-            Stage::Listed(own, listed) if own.round <= round => self.compare(database, own, listed),
+            Stage::Listed(own, listed) if own.round <= round => self.compare(view, own, listed),
             stage => stage,
         };
         self.delete_some();
@@ -124,8 +122,8 @@ impl Archiver {
     }
 
     /// Compares the listing with the stubs and claims of a state that has reached the round of `own`.
-    fn compare(&mut self, database: &Database, own: ObjectId, mut listed: Vec<ObjectId>) -> Stage {
-        if let Some(&id) = listed.iter().find(|id| database.archive.head.is_foreign(**id)) {
+    fn compare(&mut self, view: View<'_>, own: ObjectId, mut listed: Vec<ObjectId>) -> Stage {
+        if let Some(&id) = listed.iter().find(|id| view.head().is_foreign(**id)) {
             self.start(Owner::Sweep, Task::Call(Op::Foreign(id).into()));
             return Stage::Confirming(id);
         }
@@ -133,7 +131,7 @@ impl Archiver {
         listed.sort_unstable();
         listed.dedup();
         let mut is_named = vec![false; listed.len()];
-        for at in database.archived().filter_map(|it| listed.binary_search(&it.id()).ok()) {
+        for at in view.stubs(None).filter_map(|it| listed.binary_search(&it.id()).ok()) {
             is_named[at] = true;
         }
         let deletes = self.sweeper.noted.is_some();
@@ -144,15 +142,15 @@ impl Archiver {
             |id: &ObjectId| noted.binary_search(id).is_ok() && !planted(Fault::OrphanKept);
         let (noted, new) = unnamed.partition(is_noted);
         let next_sweep_ms =
-            if deletes { self.after(self.period_ms) } else { self.second_sweep_ms(database) };
+            if deletes { self.after(self.period_ms) } else { self.second_sweep_ms(view) };
         self.start(Owner::Sweep, Task::Call(Op::Claim { id: own, deletes }.into()));
         Stage::Claiming(own, Garbage { noted, new, next_sweep_ms })
     }
 
     /// When a term first deletes. That depends on the last deletion, so that short terms cannot put it off. If this is a
     /// copy, the original sweeps half a period earlier, and so finds the copy's claim in time.
-    fn second_sweep_ms(&self, database: &Database) -> u64 {
-        let deleted_at_ms = database.archive.head.deleted_at_ms.min(self.now_ms);
+    fn second_sweep_ms(&self, view: View<'_>) -> u64 {
+        let deleted_at_ms = view.head().deleted_at_ms.min(self.now_ms);
         let due_at_ms = deleted_at_ms.saturating_add((self.period_ms / 2).saturating_mul(3));
         due_at_ms.max(self.after(self.period_ms.min(SECOND_SWEEP_MS)))
     }

@@ -1,5 +1,6 @@
-//! The archiver, which runs on the leader or coordinator. It reads published states, and asks its driver for storage
-//! operations and log calls. It keeps nothing that a successor needs, and an outdated one is harmless.
+//! The archiver, which runs on the leader or coordinator and is not replicated. It reads published states through a
+//! `View`, and asks its driver for storage operations and log calls. It keeps nothing that a successor needs, and an
+//! outdated one is harmless.
 //!
 //! `plan` chooses the work, `work` takes one room through its stages, and `sweep` deletes unreferenced objects.
 
@@ -10,10 +11,9 @@ mod work;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::step::Op;
-use super::{Archived, Folder, Key, ObjectId};
+use crate::Database;
+use crate::archive::{Archived, Folder, Key, ObjectId, Op, View};
 use crate::command::{Call, Called};
-use crate::directory::Database;
 use plan::Planner;
 use sweep::Sweeper;
 use work::Work;
@@ -143,11 +143,12 @@ impl Archiver {
     pub fn poll(&mut self, now_ms: u64, database: &Database) -> Option<(TaskId, Task)> {
         if self.tasks.is_empty() {
             self.now_ms = now_ms;
-            let head = &database.archive.head;
+            let view = View::new(database);
+            let head = view.head();
             self.place = head.folder.map(|it| (it, head.round)).or(self.place);
-            self.settle(database);
-            if self.has_access(database) && !self.sweep(database) {
-                self.plan(database);
+            self.settle(view);
+            if self.has_access(view) && !self.sweep(view) {
+                self.plan(view);
             }
         }
         self.tasks.pop_front()
@@ -189,19 +190,19 @@ impl Archiver {
     }
 
     /// Whether the marker was read since the last failure. If not, reads it, or creates the folder.
-    fn has_access(&mut self, database: &Database) -> bool {
-        let folder = database.archive.head.folder;
+    fn has_access(&mut self, view: View<'_>) -> bool {
+        let folder = view.head().folder;
         let (has_failed, is_due) = match self.access {
             Access::Confirmed(confirmed, until_ms)
                 if folder == Some(confirmed)
-                    && (self.now_ms < until_ms || !database.uses_archive()) =>
+                    && (self.now_ms < until_ms || !view.uses_archive()) =>
             {
                 return true;
             }
             Access::Confirmed(..) => (false, true),
             Access::Checking { .. } => return false,
             // An archive that was turned off only has garbage left, and this server may have no storage at all.
-            Access::Unknown { retry_at_ms, has_failed: true } if !database.uses_archive() => {
+            Access::Unknown { retry_at_ms, has_failed: true } if !view.uses_archive() => {
                 (true, retry_at_ms.saturating_add(self.period_ms) <= self.now_ms)
             }
             Access::Unknown { retry_at_ms, has_failed } => (has_failed, retry_at_ms <= self.now_ms),
@@ -209,8 +210,8 @@ impl Archiver {
         match folder {
             _ if !is_due => return false,
             Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(folder.marker())),
-            None if database.uses_archive() => {
-                if database.archive.head.old_folders.contains(&self.proposed) {
+            None if view.uses_archive() => {
+                if view.head().old_folders.contains(&self.proposed) {
                     self.proposed = Folder(self.next_random());
                 }
                 let folder = self.proposed;
@@ -219,7 +220,7 @@ impl Archiver {
             }
             None => return false,
         }
-        self.access = Access::Checking { has_failed: has_failed || !database.uses_archive() };
+        self.access = Access::Checking { has_failed: has_failed || !view.uses_archive() };
         false
     }
 

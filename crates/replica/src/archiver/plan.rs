@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use rollcall_shared::id::{Revision, RoomName};
 
 use super::Archiver;
-use crate::directory::archive::{Archived, Fill, Folder, Key, Kind, RoomKey, STAYS_MS};
-use crate::directory::{Database, Movable, Rule, Rules};
+use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, RoomKey, STAYS_MS, View};
 use crate::fault::{Fault, planted};
+use crate::{Rule, Rules};
 
 #[derive(Debug, Default)]
 pub(super) struct Planner {
@@ -43,66 +43,62 @@ struct Candidates {
 type Rank = (bool, bool, u64);
 
 impl Archiver {
-    pub(super) fn plan(&mut self, database: &Database) {
+    pub(super) fn plan(&mut self, view: View<'_>) {
         if self.now_ms >= self.planner.next_check_ms {
             self.planner.next_check_ms = self.after(CHECK_MS);
             self.resting.retain(|_, until_ms| self.now_ms < *until_ms);
-            self.finish_abandoned_loads(database);
+            self.finish_abandoned_loads(view);
         }
         // Take one room of each budget in turn, so that a busy budget does not delay the others.
-        let rules: Vec<_> = database.rules().iter().filter(|rule| rule.is_archived()).collect();
+        let rules: Vec<_> = view.rules().iter().filter(|rule| rule.is_archived()).collect();
         let mut budgets: Vec<_> =
             rules.iter().flat_map(|rule| [(*rule, Kind::State), (*rule, Kind::Messages)]).collect();
         let first = (self.next_random() as usize).checked_rem(budgets.len()).unwrap_or(0);
         budgets.rotate_left(first);
-        self.load_expiring(database);
-        self.scan(database);
+        self.load_expiring(view);
+        self.scan(view);
         while !budgets.is_empty() {
-            budgets.retain(|(rule, kind)| self.relieve(database, rule, *kind).is_some());
+            budgets.retain(|(rule, kind)| self.relieve(view, rule, *kind).is_some());
         }
     }
 
     /// Starts archiving one room, if the budget is over three quarters full.
-    fn relieve(&mut self, database: &Database, rule: &Rule, kind: Kind) -> Option<()> {
-        let excess = database.fill(rule, kind).excess();
-        if excess == 0
-            || !self.has_capacity(WORKS)
-            || excess <= self.pending(database, rule, kind).0
-        {
+    fn relieve(&mut self, view: View<'_>, rule: &Rule, kind: Kind) -> Option<()> {
+        let excess = view.fill(rule, kind).excess();
+        if excess == 0 || !self.has_capacity(WORKS) || excess <= self.pending(view, rule, kind).0 {
             return None;
         }
         if kind == Kind::State {
-            let (name, room) = self.next_state(database, rule)?;
-            self.archive_state(database, &name, &room);
+            let (name, room) = self.next_state(view, rule)?;
+            self.archive_state(view, &name, &room);
         } else {
-            let (room, through) = database.messages().outside_window(rule).find(|(room, _)| {
+            let (room, through) = view.outside_window(rule).find(|(room, _)| {
                 let key = (room.clone(), kind);
-                self.may_archive(database, &key)
-                    && database.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
+                self.may_archive(view, &key)
+                    && view.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
             })?;
-            self.rewrite_messages(database, room, through);
+            self.rewrite_messages(view, room, through);
         }
         Some(())
     }
 
-    fn next_state(&mut self, database: &Database, rule: &Rule) -> Option<(RoomName, Movable)> {
-        let state = database.state();
-        if state.transition.is_some() || state.next_leaving().is_some() {
+    fn next_state(&mut self, view: View<'_>, rule: &Rule) -> Option<(RoomName, Movable)> {
+        if view.is_trimming_state() {
             return None;
         }
         let mut candidates = self.planner.candidates.remove(&rule.prefix).unwrap_or_default();
         // Ranking visits every room in memory, so its frequency falls with their number.
-        let pause_ms = (state.rooms() / RANKED_PER_MS) as u64;
+        let pause_ms = (view.resident_count() / RANKED_PER_MS) as u64;
         let pause_ms = if candidates.rooms.is_empty() { pause_ms + 1 } else { 10 * pause_ms + 100 };
         if self.now_ms.abs_diff(candidates.ranked_at_ms) >= pause_ms {
-            candidates = Candidates { rooms: self.rank(database, rule), ranked_at_ms: self.now_ms };
+            candidates = Candidates { rooms: self.rank(view, rule), ranked_at_ms: self.now_ms };
         }
         // Rooms that always have something about to expire would otherwise stop the expiry of all archived ones.
-        let Fill { used, limit } = database.fill(rule, Kind::State);
+        let Fill { used, limit } = view.fill(rule, Kind::State);
         let takes_turns = self.planner.overdue.contains(&rule.prefix)
-            && used > expiry_ceiling(limit) + self.pending(database, rule, Kind::State).0;
+            && used > expiry_ceiling(limit) + self.pending(view, rule, Kind::State).0;
         let next = std::iter::from_fn(|| candidates.rooms.pop()).find_map(|(rank, name)| {
-            let (current, room) = self.candidate(database, rule, &name)?;
+            let (current, room) = self.candidate(view, rule, &name)?;
             let (expires_soon, ..) = current;
             (current <= rank && (takes_turns || !expires_soon)).then_some((name, room))
         });
@@ -110,11 +106,11 @@ impl Archiver {
         next
     }
 
-    fn rank(&self, database: &Database, rule: &Rule) -> Vec<(Rank, RoomName)> {
+    fn rank(&self, view: View<'_>, rule: &Rule) -> Vec<(Rank, RoomName)> {
         let prefix = rule.prefix.as_deref().unwrap_or_default();
         let mut best = BinaryHeap::new();
-        for name in database.state().resident(prefix.strip_suffix('/').unwrap_or(prefix)) {
-            best.extend(self.candidate(database, rule, name).map(|(rank, _)| (rank, name)));
+        for name in view.resident(prefix.strip_suffix('/').unwrap_or(prefix)) {
+            best.extend(self.candidate(view, rule, name).map(|(rank, _)| (rank, name)));
             if best.len() > CANDIDATES {
                 best.pop();
             }
@@ -123,28 +119,20 @@ impl Archiver {
     }
 
     /// The rank of a room under `rule` whose state may be archived now.
-    fn candidate(
-        &self,
-        database: &Database,
-        rule: &Rule,
-        name: &RoomName,
-    ) -> Option<(Rank, Movable)> {
-        let (room, key) = (database.state().movable(name)?, (RoomKey::from(name), Kind::State));
+    fn candidate(&self, view: View<'_>, rule: &Rule, name: &RoomName) -> Option<(Rank, Movable)> {
+        let (room, key) = (view.movable(name)?, (RoomKey::from(name), Kind::State));
         let idle_ms = rule.state_age_ms.map(|age_ms| room.changed_at_ms.saturating_add(age_ms));
         let expires_soon =
             idle_ms.into_iter().chain(room.first_ttl_ms).any(|it| it < self.after(STAYS_MS));
         let is_eligible =
-            database.rule_of(&key.0).prefix == rule.prefix && self.may_archive(database, &key);
-        is_eligible
-            .then(|| ((expires_soon, database.room_size(name) > 0, room.changed_at_ms), room))
+            view.rule_of(&key.0).prefix == rule.prefix && self.may_archive(view, &key);
+        is_eligible.then(|| ((expires_soon, view.has_members(name), room.changed_at_ms), room))
     }
 
     /// Takes over the loads that made no progress since the last check.
-    fn finish_abandoned_loads(&mut self, database: &Database) {
-        let state = database.state().loading().map(|room| (RoomKey::from(room), Kind::State));
-        let messages = database.messages().loading().map(|room| (room.clone(), Kind::Messages));
+    fn finish_abandoned_loads(&mut self, view: View<'_>) {
         let before = std::mem::take(&mut self.planner.loads);
-        for archived in state.chain(messages).filter_map(|key| database.stub(&key)) {
+        for archived in view.loading() {
             let (key, progress) = (archived.key(), archived.stub.loaded);
             let is_abandoned =
                 before.get(&key) == Some(&progress) && !planted(Fault::LoadAbandoned);
@@ -156,10 +144,10 @@ impl Archiver {
     }
 
     /// Loads the state in which something is about to expire, so that it does so with the usual events.
-    fn load_expiring(&mut self, database: &Database) {
+    fn load_expiring(&mut self, view: View<'_>) {
         let mut last = self.planner.expiring.take();
         self.planner.overdue.clear();
-        let mut rooms = database.state().expiring(last.clone(), self.after(LEAD_MS));
+        let mut rooms = view.expiring(last.clone(), self.after(LEAD_MS));
         for _ in 0..SCANNED_AT_ONCE {
             if !self.has_capacity(CHORES) {
                 break;
@@ -167,54 +155,54 @@ impl Archiver {
             let Some(next) = rooms.next() else { return };
             last = Some(next.clone());
             let key = (RoomKey::from(&next.1), Kind::State);
-            let archived = database.stub(&key).filter(|it| it.stub.loaded.is_none());
+            let archived = view.stub(&key).filter(|it| it.stub.loaded.is_none());
             let Some(archived) = archived.filter(|_| self.is_free(&key)) else { continue };
-            if self.fits(database, &archived) {
+            if self.fits(view, &archived) {
                 self.load(archived);
             } else if next.0 < self.now_ms {
-                self.planner.overdue.insert(database.rule_of(&key.0).prefix.clone());
+                self.planner.overdue.insert(view.rule_of(&key.0).prefix.clone());
             }
         }
         self.planner.expiring = last;
     }
 
     /// Visits the next stubs, to expire their messages, load them after the archive was turned off, or copy them.
-    fn scan(&mut self, database: &Database) {
+    fn scan(&mut self, view: View<'_>) {
         let planner = &mut self.planner;
         let period_ms = self.period_ms / 2;
         let period_ms = if planner.has_failed { period_ms.min(CHECK_MS) } else { period_ms };
         let is_due = planner.scanned_at_ms.is_none_or(|it| self.now_ms.abs_diff(it) >= period_ms);
-        let folder = database.archive.head.folder;
-        let has_changed = planner.rules != *database.rules() || planner.folder != folder;
+        let folder = view.head().folder;
+        let has_changed = planner.rules != *view.rules() || planner.folder != folder;
         if planner.scan.is_none() && is_due || has_changed {
             planner.folder = folder;
             (planner.scan, planner.scanned_at_ms) = (Some(None), Some(self.now_ms));
-            (planner.rules, planner.has_failed) = (database.rules().clone(), false);
+            (planner.rules, planner.has_failed) = (view.rules().clone(), false);
             planner.candidates.clear();
         }
         let Some(mut last) = planner.scan.take() else { return };
-        let mut stubs = database.archived_after(last.as_ref());
+        let mut stubs = view.stubs(last.as_ref());
         for _ in 0..SCANNED_AT_ONCE {
             if !self.has_capacity(CHORES) {
                 break;
             }
             let Some(archived) = stubs.next() else { return };
             last = Some(archived.key());
-            self.maintain(database, archived);
+            self.maintain(view, archived);
         }
         self.planner.scan = Some(last);
     }
 
-    fn maintain(&mut self, database: &Database, archived: Archived) {
-        let (rule, stub) = (database.rule_of(&archived.room), &archived.stub);
+    fn maintain(&mut self, view: View<'_>, archived: Archived) {
+        let (rule, stub) = (view.rule_of(&archived.room), &archived.stub);
         if !self.is_free(&archived.key()) || stub.loaded.is_some() {
             return;
         }
         let has_expired = stub.earliest_ms.saturating_add(rule.message_age_ms) < self.now_ms;
         let is_too_large = stub.spans.iter().any(|span| span.bytes > rule.room_message_bytes);
         if archived.kind == Kind::Messages && (has_expired || is_too_large || stub.has_evicted) {
-            self.rewrite_messages(database, archived.room, Revision(0));
-        } else if !rule.is_archived() && self.fill_after(database, &archived).excess() == 0 {
+            self.rewrite_messages(view, archived.room, Revision(0));
+        } else if !rule.is_archived() && self.fill_after(view, &archived).excess() == 0 {
             self.load(archived);
         } else if self.place.is_some_and(|(folder, _)| folder != stub.id.folder) {
             self.copy(archived);
@@ -222,9 +210,9 @@ impl Archiver {
     }
 
     /// Whether expiring state may be loaded. Where the archiver can make space, it leaves some for the loads of clients.
-    fn fits(&self, database: &Database, archived: &Archived) -> bool {
-        let Fill { used, limit } = self.fill_after(database, archived);
-        if database.rule_of(&archived.room).is_archived() {
+    fn fits(&self, view: View<'_>, archived: &Archived) -> bool {
+        let Fill { used, limit } = self.fill_after(view, archived);
+        if view.rule_of(&archived.room).is_archived() {
             used - archived.bytes() <= expiry_ceiling(limit)
         } else {
             used <= limit
@@ -232,29 +220,25 @@ impl Archiver {
     }
 
     /// How full an object's budget is after its load and the running ones.
-    fn fill_after(&self, database: &Database, archived: &Archived) -> Fill {
-        let rule = database.rule_of(&archived.room);
-        let Fill { used, limit } = database.fill(rule, archived.kind);
-        Fill {
-            used: used + self.pending(database, rule, archived.kind).1 + archived.bytes(),
-            limit,
-        }
+    fn fill_after(&self, view: View<'_>, archived: &Archived) -> Fill {
+        let rule = view.rule_of(&archived.room);
+        let Fill { used, limit } = view.fill(rule, archived.kind);
+        Fill { used: used + self.pending(view, rule, archived.kind).1 + archived.bytes(), limit }
     }
 
     /// The bytes that the running works will remove from the budget of `rule`, and add to it.
-    fn pending(&self, database: &Database, rule: &Rule, kind: Kind) -> (usize, usize) {
+    fn pending(&self, view: View<'_>, rule: &Rule, kind: Kind) -> (usize, usize) {
         let owner = |rule: &'_ Rule| match kind {
             Kind::State => rule.state_bytes.and_then(|_| rule.prefix.clone()),
             Kind::Messages => rule.message_bytes.and_then(|_| rule.prefix.clone()),
         };
         let (budget, works) = (owner(rule), self.works.iter());
-        let works =
-            works.filter(|(key, _)| key.1 == kind && owner(database.rule_of(&key.0)) == budget);
+        let works = works.filter(|(key, _)| key.1 == kind && owner(view.rule_of(&key.0)) == budget);
         works.fold((0, 0), |sum, (_, work)| (sum.0 + work.freed, sum.1 + work.added))
     }
 
-    fn may_archive(&self, database: &Database, key: &Key) -> bool {
-        self.is_free(key) && !database.archive.was_just_loaded(key, self.now_ms)
+    fn may_archive(&self, view: View<'_>, key: &Key) -> bool {
+        self.is_free(key) && !view.was_just_loaded(key, self.now_ms)
     }
 
     fn is_free(&self, key: &Key) -> bool {

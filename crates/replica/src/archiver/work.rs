@@ -6,14 +6,11 @@ use std::sync::Arc;
 use rollcall_shared::id::{Revision, RoomName};
 
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
-use crate::command::{Call, Called};
-use crate::directory::archive::object::{self, Timelines};
-use crate::directory::archive::step::{self, Op};
-use crate::directory::archive::{
-    Archived, Folder, Items, Key, Kind, Object, ObjectId, PART_ITEMS, REMOVED_AT_ONCE, Rewrite,
-    RoomKey, Span, Stub,
+use crate::archive::{
+    Archived, Folder, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub, Timelines,
+    View, encode_messages,
 };
-use crate::directory::{Database, Movable};
+use crate::command::{Call, Called};
 use crate::fault::{Fault, planted};
 
 /// The archiver's work on one stub.
@@ -59,17 +56,9 @@ struct Merge {
 }
 
 impl Archiver {
-    pub(super) fn archive_state(&mut self, database: &Database, name: &RoomName, room: &Movable) {
+    pub(super) fn archive_state(&mut self, view: View<'_>, name: &RoomName, room: &Movable) {
         let (id, key) = (self.next_id(), RoomKey::from(name));
-        let (bytes, stub) =
-            object::encode(id, &key, &Items::State(database.state().stored_room(name)));
-        let last = database.messages().last_state_change(key.history());
-        let stub = Stub {
-            spans: [Span { items: room.entries, bytes: room.bytes, last }, Span::default()],
-            earliest_ms: room.first_ttl_ms.unwrap_or(u64::MAX),
-            latest_ms: room.changed_at_ms,
-            ..stub
-        };
+        let (bytes, stub) = view.encode_state(id, name, room);
         let (call, key) = (Op::State(key.clone(), stub).into(), (key, Kind::State));
         let stage = self.upload(&key, id, bytes, call);
         let work = Work { stage, began_with: None, freed: room.bytes, added: 0, bytes: room.bytes };
@@ -77,28 +66,21 @@ impl Archiver {
     }
 
     /// Merges a room's oldest messages up to the revision `through` into its object, and applies the retention limits.
-    pub(super) fn rewrite_messages(
-        &mut self,
-        database: &Database,
-        room: RoomKey,
-        through: Revision,
-    ) {
-        let (messages, rule) = (database.messages(), database.rule_of(&room));
-        let moved = messages.oldest(room.history(), through, REMOVED_AT_ONCE);
-        let (mut copied, mut staying) =
-            (Timelines::default(), messages.timeline_bytes(room.history()));
+    pub(super) fn rewrite_messages(&mut self, view: View<'_>, room: RoomKey, through: Revision) {
+        let (rule, moved) = (view.rule_of(&room), view.oldest_messages(&room, through));
+        let (mut copied, mut staying) = (Timelines::default(), view.message_bytes(&room));
         for stored in &moved {
             copied[usize::from(stored.is_direct())].push(Arc::clone(stored));
             staying[usize::from(stored.is_direct())] -= stored.bytes();
         }
         let key = (room.clone(), Kind::Messages);
-        let previous = database.stub(&key);
+        let previous = view.stub(&key);
         let rewrite = Rewrite {
             room,
             previous: previous.as_ref().map(|it| Stub::clone(&it.stub)),
             through: moved.last().map_or(Revision(0), |it| it.message.revision),
             copied: moved.len(),
-            as_of: database.revision(),
+            as_of: view.revision(),
             limits: (rule.message_age_ms, rule.room_message_bytes),
             evicted: [None; 2],
             stub: None,
@@ -166,11 +148,11 @@ impl Archiver {
         }
     }
 
-    /// Ends the works whose result `database` shows.
-    pub(super) fn settle(&mut self, database: &Database) {
+    /// Ends the works whose result `view` shows.
+    pub(super) fn settle(&mut self, view: View<'_>) {
         self.works.retain(|key, work| match work.stage {
             Stage::Settling(until_ms) => {
-                self.now_ms < until_ms && database.stub(key).map(|it| it.id()) == work.began_with
+                self.now_ms < until_ms && view.stub(key).map(|it| it.id()) == work.began_with
             }
             _ => true,
         });
@@ -186,8 +168,7 @@ impl Archiver {
         let key = archived.key();
         Some(match purpose {
             Purpose::Load => {
-                let from = archived.stub.loaded.unwrap_or(0);
-                let calls = step::load_calls(archived.decode(&bytes).ok()?, Some(from), PART_ITEMS);
+                let calls = archived.load_calls(archived.decode(&bytes).ok()?);
                 self.submit(&key, calls.collect())
             }
             Purpose::Copy => {
@@ -224,7 +205,7 @@ impl Archiver {
             return self.submit(&key, [Op::Messages(Box::new(rewrite)).into()].into());
         }
         let id = self.next_id();
-        let (bytes, stub) = object::encode_messages(id, &key.0, &timelines);
+        let (bytes, stub) = encode_messages(id, &key.0, &timelines);
         rewrite.stub = Some(stub);
         self.upload(&key, id, bytes, Op::Messages(Box::new(rewrite)).into())
     }

@@ -1,0 +1,141 @@
+//! Everything that the [archiver](crate::archiver) may read of a published state. It changes the state only through
+//! the steps that it submits to the log.
+
+use std::sync::Arc;
+
+use rollcall_shared::id::{Revision, RoomName};
+
+use super::{
+    Archived, Fill, Head, Items, Key, Kind, Movable, ObjectId, REMOVED_AT_ONCE, RoomKey, Span,
+    Stub, object,
+};
+use crate::directory::{Database, Rule, Rules, StoredMessage};
+
+/// The archiver's read access to a [`Database`].
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a>(&'a Database);
+
+impl<'a> View<'a> {
+    pub(crate) const fn new(database: &'a Database) -> Self {
+        Self(database)
+    }
+
+    pub(crate) const fn revision(self) -> Revision {
+        self.0.revision()
+    }
+
+    pub(crate) fn head(self) -> &'a Head {
+        &self.0.archive.head
+    }
+
+    pub(crate) fn uses_archive(self) -> bool {
+        self.0.uses_archive()
+    }
+
+    pub(crate) const fn rules(self) -> &'a Rules {
+        self.0.rules()
+    }
+
+    pub(crate) fn rule_of(self, room: &RoomKey) -> &'a Rule {
+        self.0.rule_of(room)
+    }
+
+    pub(crate) fn fill(self, rule: &Rule, kind: Kind) -> Fill {
+        self.0.fill(rule, kind)
+    }
+
+    pub(crate) fn stub(self, key: &Key) -> Option<Archived> {
+        self.0.stub(key)
+    }
+
+    /// The stubs after `after`, or all of them, in the order of the rooms.
+    pub(crate) fn stubs(self, after: Option<&Key>) -> impl Iterator<Item = Archived> + use<'a> {
+        self.0.archived_after(after)
+    }
+
+    /// The stubs whose load has started.
+    pub(crate) fn loading(self) -> impl Iterator<Item = Archived> {
+        let state = self.0.state().loading().map(|room| (RoomKey::from(room), Kind::State));
+        let messages = self.0.messages().loading().map(|room| (room.clone(), Kind::Messages));
+        state.chain(messages).filter_map(move |key| self.stub(&key))
+    }
+
+    pub(crate) fn was_just_loaded(self, key: &Key, now_ms: u64) -> bool {
+        self.0.archive.was_just_loaded(key, now_ms)
+    }
+
+    /// The rooms after `last` in whose archived state something expires by `time_ms`, each with that time, the earliest
+    /// first.
+    pub(crate) fn expiring(
+        self,
+        last: Option<(u64, RoomName)>,
+        time_ms: u64,
+    ) -> impl Iterator<Item = &'a (u64, RoomName)> {
+        self.0.state().expiring(last, time_ms)
+    }
+
+    /// Whether `Trim` commands are still moving state to other budgets, or removing archived entries from memory.
+    pub(crate) fn is_trimming_state(self) -> bool {
+        self.0.state().is_trim_behind()
+    }
+
+    /// The number of rooms that have state in memory.
+    pub(crate) fn resident_count(self) -> usize {
+        self.0.state().rooms()
+    }
+
+    /// The rooms that have state in memory, and whose names start with `prefix`.
+    pub(crate) fn resident(self, prefix: &'a str) -> impl Iterator<Item = &'a RoomName> {
+        self.0.state().resident(prefix)
+    }
+
+    pub(crate) fn movable(self, name: &RoomName) -> Option<Movable> {
+        self.0.state().movable(name)
+    }
+
+    pub(crate) fn has_members(self, name: &RoomName) -> bool {
+        self.0.room_size(name) > 0
+    }
+
+    /// Encodes a room's state, and returns the object with its stub.
+    pub(crate) fn encode_state(
+        self,
+        id: ObjectId,
+        name: &RoomName,
+        room: &Movable,
+    ) -> (Vec<u8>, Stub) {
+        let (key, items) = (RoomKey::from(name), Items::State(self.0.state().stored_room(name)));
+        let (bytes, stub) = object::encode(id, &key, &items);
+        let last = self.0.messages().last_state_change(key.history());
+        let stub = Stub {
+            spans: [Span { items: room.entries, bytes: room.bytes, last }, Span::default()],
+            earliest_ms: room.first_ttl_ms.unwrap_or(u64::MAX),
+            latest_ms: room.changed_at_ms,
+            ..stub
+        };
+        (bytes, stub)
+    }
+
+    /// The rooms under `rule` that have messages outside the window, those with the most first, and the newest revision
+    /// outside the window. A room may be listed twice.
+    pub(crate) fn outside_window(
+        self,
+        rule: &Rule,
+    ) -> impl Iterator<Item = (RoomKey, Revision)> + use<'a> {
+        self.0.messages().outside_window(rule)
+    }
+
+    /// A room's oldest messages in memory up to the revision `through`, as many as one step may remove.
+    pub(crate) fn oldest_messages(
+        self,
+        room: &RoomKey,
+        through: Revision,
+    ) -> Vec<&'a Arc<StoredMessage>> {
+        self.0.messages().oldest(room.history(), through, REMOVED_AT_ONCE)
+    }
+
+    /// The bytes of a room's public and direct messages in memory.
+    pub(crate) fn message_bytes(self, room: &RoomKey) -> [usize; 2] {
+        self.0.messages().timeline_bytes(room.history())
+    }
+}
