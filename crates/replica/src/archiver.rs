@@ -2,11 +2,11 @@
 //! `View`, and asks its driver for storage operations and log calls. It keeps nothing that a successor needs, and an
 //! outdated one is harmless.
 //!
-//! `plan` chooses the work, `work` takes one room through its stages, and `sweep` deletes unreferenced objects.
+//! `plan` chooses the jobs, `job` takes one room through its stages, and `sweep` deletes unreferenced objects.
 
+mod job;
 mod plan;
 mod sweep;
-mod work;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,9 +14,9 @@ use std::time::Duration;
 use crate::Database;
 use crate::archive::{Archived, Folder, Key, ObjectId, Op, View};
 use crate::command::{Call, Called};
+use job::Job;
 use plan::Planner;
 use sweep::Sweeper;
-use work::Work;
 
 /// Moves data between memory and the archive. Call [`Archiver::poll`] until it returns `None` after every reply, and
 /// when the state or the time has changed. Both it and [`Archiver::handle`] may encode a large room or visit every
@@ -33,8 +33,8 @@ pub struct Archiver {
     /// The folder and round of the last polled state that had a folder.
     place: Option<(Folder, u32)>,
     access: Access,
-    works: BTreeMap<Key, Work>,
-    /// The rooms whose last work failed, and when they may be tried again.
+    jobs: BTreeMap<Key, Job>,
+    /// The rooms whose last job failed, and when they may be tried again.
     resting: BTreeMap<Key, u64>,
     planner: Planner,
     sweeper: Sweeper,
@@ -112,7 +112,7 @@ enum Owner {
     ReadMarker(Folder),
     WriteMarker(Folder),
     ClaimFolder,
-    Work(Key),
+    Job(Key),
     Sweep,
     Delete(ObjectId),
 }
@@ -128,7 +128,7 @@ impl Archiver {
             proposed: Folder(seed),
             place: None,
             access: Access::Unknown { retry_at_ms: 0, has_failed: false },
-            works: BTreeMap::new(),
+            jobs: BTreeMap::new(),
             resting: BTreeMap::new(),
             planner: Planner::default(),
             sweeper: Sweeper::default(),
@@ -172,7 +172,7 @@ impl Archiver {
                     Access::Unknown { retry_at_ms: self.after(RETRY_MS), has_failed: true };
             }
             (Owner::ClaimFolder, _) => self.doubt_access(),
-            (Owner::Work(key), reply) => self.advance(key, reply),
+            (Owner::Job(key), reply) => self.advance(key, reply),
             (Owner::Sweep, reply) => self.advance_sweep(reply),
             (Owner::Delete(id), reply) => self.handle_deleted(id, &reply),
         }

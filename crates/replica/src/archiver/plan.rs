@@ -1,4 +1,4 @@
-//! Chooses the archiver's next work. The orders that it needs are computed here from published states, so that writes
+//! Chooses the archiver's next jobs. The orders that it needs are computed here from published states, so that writes
 //! maintain no index for them.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -27,7 +27,7 @@ pub(super) struct Planner {
     expiring: Option<(u64, RoomName)>,
     /// The prefixes of the rules under which an archived room is past an expiry, and has no space to be loaded.
     overdue: BTreeSet<Option<String>>,
-    /// Whether work that a scan may have started has failed since.
+    /// Whether a job that a scan may have started has failed since.
     pub(super) has_failed: bool,
 }
 
@@ -65,7 +65,7 @@ impl Archiver {
     /// Starts archiving one room, if the budget is over three quarters full.
     fn relieve(&mut self, view: View<'_>, rule: &Rule, kind: Kind) -> Option<()> {
         let excess = view.fill(rule, kind).excess();
-        if excess == 0 || !self.has_capacity(WORKS) || excess <= self.pending(view, rule, kind).0 {
+        if excess == 0 || !self.has_capacity(JOBS) || excess <= self.pending(view, rule, kind).0 {
             return None;
         }
         if kind == Kind::State {
@@ -136,7 +136,7 @@ impl Archiver {
             let (key, progress) = (archived.key(), archived.stub.loaded);
             let is_abandoned =
                 before.get(&key) == Some(&progress) && !planted(Fault::LoadAbandoned);
-            if is_abandoned && self.is_free(&key) && self.has_capacity(2 * WORKS) {
+            if is_abandoned && self.is_free(&key) && self.has_capacity(2 * JOBS) {
                 self.load(archived);
             }
             self.planner.loads.insert(key, progress);
@@ -226,15 +226,15 @@ impl Archiver {
         Fill { used: used + self.pending(view, rule, archived.kind).1 + archived.bytes(), limit }
     }
 
-    /// The bytes that the running works will remove from the budget of `rule`, and add to it.
+    /// The bytes that the running jobs will remove from the budget of `rule`, and add to it.
     fn pending(&self, view: View<'_>, rule: &Rule, kind: Kind) -> (usize, usize) {
         let owner = |rule: &'_ Rule| match kind {
             Kind::State => rule.state_bytes.and_then(|_| rule.prefix.clone()),
             Kind::Messages => rule.message_bytes.and_then(|_| rule.prefix.clone()),
         };
-        let (budget, works) = (owner(rule), self.works.iter());
-        let works = works.filter(|(key, _)| key.1 == kind && owner(view.rule_of(&key.0)) == budget);
-        works.fold((0, 0), |sum, (_, work)| (sum.0 + work.freed, sum.1 + work.added))
+        let (budget, jobs) = (owner(rule), self.jobs.iter());
+        let jobs = jobs.filter(|(key, _)| key.1 == kind && owner(view.rule_of(&key.0)) == budget);
+        jobs.fold((0, 0), |sum, (_, job)| (sum.0 + job.freed, sum.1 + job.added))
     }
 
     fn may_archive(&self, view: View<'_>, key: &Key) -> bool {
@@ -242,18 +242,18 @@ impl Archiver {
     }
 
     fn is_free(&self, key: &Key) -> bool {
-        !self.works.contains_key(key) && self.resting.get(key).is_none_or(|it| *it <= self.now_ms)
+        !self.jobs.contains_key(key) && self.resting.get(key).is_none_or(|it| *it <= self.now_ms)
     }
 
-    /// Whether another work may start. Making space has the higher limit, but chores always get a few works.
+    /// Whether another job may start. Making space has the higher limit, but chores always get a few jobs.
     fn has_capacity(&self, limit: usize) -> bool {
-        let is_counted = |work: &&super::Work| (work.freed == 0) == (limit != WORKS);
+        let is_counted = |job: &&super::Job| (job.freed == 0) == (limit != JOBS);
         let (count, bytes) = self
-            .works
+            .jobs
             .values()
             .filter(is_counted)
-            .fold((0, 0), |sum, work| (sum.0 + 1, sum.1 + work.bytes));
-        count < limit && bytes < WORK_BYTES
+            .fold((0, 0), |sum, job| (sum.0 + 1, sum.1 + job.bytes));
+        count < limit && bytes < JOB_BYTES
     }
 }
 
@@ -263,11 +263,11 @@ const fn expiry_ceiling(limit: usize) -> usize {
 }
 
 /// The most rooms that are being archived at once.
-const WORKS: usize = 32;
+const JOBS: usize = 32;
 /// The most rooms that are being loaded, copied or expired at once.
 const CHORES: usize = 16;
-/// No further work of a sort starts while those that run hold this many bytes.
-const WORK_BYTES: usize = 16 << 20;
+/// No further job of a sort starts while those that run hold this many bytes.
+const JOB_BYTES: usize = 16 << 20;
 /// The most rooms that one ranking keeps.
 const CANDIDATES: usize = 4096;
 /// A budget's rooms are ranked at most once in a millisecond per this many rooms in memory.

@@ -26,7 +26,7 @@ pub(super) struct Sweeper {
 enum Stage {
     #[default]
     Idle,
-    /// Running works may finish until this time, because the new round would refuse their stubs.
+    /// Running jobs may finish until this time, because the new round would refuse their stubs.
     Draining(u64),
     Starting(ObjectId),
     Listing(ObjectId),
@@ -53,16 +53,14 @@ struct Garbage {
 }
 
 impl Archiver {
-    /// Takes the next step of the sweep. Returns whether new work must wait for it.
+    /// Takes the next step of the sweep. Returns whether new jobs must wait for it.
     pub(super) fn sweep(&mut self, view: View<'_>) -> bool {
         let Some((folder, round)) = self.place else { return true };
         let is_due =
             self.sweeper.due_at_ms <= self.now_ms && !view.head().is_suspended(self.now_ms);
         self.sweeper.stage = match std::mem::take(&mut self.sweeper.stage) {
-            Stage::Idle if is_due && !self.works.is_empty() => {
-                Stage::Draining(self.after(DRAIN_MS))
-            }
-            Stage::Draining(until_ms) if self.now_ms < until_ms && !self.works.is_empty() => {
+            Stage::Idle if is_due && !self.jobs.is_empty() => Stage::Draining(self.after(DRAIN_MS)),
+            Stage::Draining(until_ms) if self.now_ms < until_ms && !self.jobs.is_empty() => {
                 Stage::Draining(until_ms)
             }
             Stage::Idle | Stage::Draining(_) if is_due => {
@@ -182,7 +180,7 @@ impl Archiver {
     }
 }
 
-/// How long a sweep waits for running works.
+/// How long a sweep waits for running jobs.
 const DRAIN_MS: u64 = 10_000;
 /// The least time between the first two sweeps of a term, unless the period is shorter.
 const SECOND_SWEEP_MS: u64 = 60_000;

@@ -15,14 +15,14 @@ use crate::fault::{Fault, planted};
 
 /// The archiver's work on one stub.
 #[derive(Debug)]
-pub(super) struct Work {
+pub(super) struct Job {
     stage: Stage,
-    /// The object that the stub named when the work began.
+    /// The object that the stub named when the job began.
     began_with: Option<ObjectId>,
-    /// The bytes that the work removes from its budget, and those that it adds.
+    /// The bytes that the job removes from its budget, and those that it adds.
     pub(super) freed: usize,
     pub(super) added: usize,
-    /// The approximate memory that the work needs.
+    /// The approximate memory that the job needs.
     pub(super) bytes: usize,
 }
 
@@ -35,7 +35,7 @@ enum Stage {
     Confirming(Call),
     /// These calls follow the one in flight.
     Submitting(VecDeque<Call>),
-    /// The work is done, and until this time the published state may not show that yet.
+    /// The job is done, and until this time the published state may not show that yet.
     Settling(u64),
 }
 
@@ -61,8 +61,8 @@ impl Archiver {
         let (bytes, stub) = view.encode_state(id, name, room);
         let (call, key) = (Op::State(key.clone(), stub).into(), (key, Kind::State));
         let stage = self.upload(&key, id, bytes, call);
-        let work = Work { stage, began_with: None, freed: room.bytes, added: 0, bytes: room.bytes };
-        self.works.insert(key, work);
+        let job = Job { stage, began_with: None, freed: room.bytes, added: 0, bytes: room.bytes };
+        self.jobs.insert(key, job);
     }
 
     /// Merges a room's oldest messages up to the revision `through` into its object, and applies the retention limits.
@@ -101,7 +101,7 @@ impl Archiver {
                 self.merge(*merge, None)
             }
         };
-        self.works.insert(key, Work { stage, began_with, freed, added: 0, bytes });
+        self.jobs.insert(key, Job { stage, began_with, freed, added: 0, bytes });
     }
 
     pub(super) fn load(&mut self, archived: Archived) {
@@ -117,19 +117,19 @@ impl Archiver {
     fn begin_with_fetch(&mut self, archived: Archived, purpose: Purpose, added: usize) {
         let (key, began_with, bytes) = (archived.key(), Some(archived.id()), archived.bytes());
         let stage = self.fetch(archived, purpose);
-        self.works.insert(key, Work { stage, began_with, freed: 0, added, bytes });
+        self.jobs.insert(key, Job { stage, began_with, freed: 0, added, bytes });
     }
 
-    /// Handles the reply to a work's task.
+    /// Handles the reply to a job's task.
     pub(super) fn advance(&mut self, key: Key, reply: Reply) {
-        let Some(work) = self.works.remove(&key) else { return };
-        let stage = match (work.stage, reply) {
+        let Some(job) = self.jobs.remove(&key) else { return };
+        let stage = match (job.stage, reply) {
             (Stage::Fetching(archived, purpose), Reply::Bytes(bytes)) => {
                 self.use_fetched(&archived, purpose, bytes).ok_or_else(|| self.damaged(archived))
             }
             (Stage::Fetching(archived, _), Reply::Missing) => Err(self.damaged(archived)),
             (Stage::Uploading(folder, call), Reply::Done) => {
-                self.start(Owner::Work(key.clone()), Task::Get(folder.marker()));
+                self.start(Owner::Job(key.clone()), Task::Get(folder.marker()));
                 Ok(Stage::Confirming(call))
             }
             (Stage::Confirming(call), Reply::Bytes(_)) => Ok(self.submit(&key, [call].into())),
@@ -138,21 +138,21 @@ impl Archiver {
                 if !matches!(stage, Stage::Submitting(_)) {
                     self.handle_storage_failure();
                 }
-                self.planner.has_failed |= work.freed == 0;
+                self.planner.has_failed |= job.freed == 0;
                 Err(RETRY_MS)
             }
         };
         match stage {
-            Ok(stage) => _ = self.works.insert(key, Work { stage, ..work }),
+            Ok(stage) => _ = self.jobs.insert(key, Job { stage, ..job }),
             Err(delay_ms) => _ = self.resting.insert(key, self.after(delay_ms)),
         }
     }
 
-    /// Ends the works whose result `view` shows.
+    /// Ends the jobs whose result `view` shows.
     pub(super) fn settle(&mut self, view: View<'_>) {
-        self.works.retain(|key, work| match work.stage {
+        self.jobs.retain(|key, job| match job.stage {
             Stage::Settling(until_ms) => {
-                self.now_ms < until_ms && view.stub(key).map(|it| it.id()) == work.began_with
+                self.now_ms < until_ms && view.stub(key).map(|it| it.id()) == job.began_with
             }
             _ => true,
         });
@@ -211,21 +211,21 @@ impl Archiver {
     }
 
     fn fetch(&mut self, archived: Archived, purpose: Purpose) -> Stage {
-        self.start(Owner::Work(archived.key()), Task::Get(archived.id().to_string()));
+        self.start(Owner::Job(archived.key()), Task::Get(archived.id().to_string()));
         Stage::Fetching(archived, purpose)
     }
 
     fn upload(&mut self, key: &Key, id: ObjectId, bytes: Vec<u8>, call: Call) -> Stage {
-        self.start(Owner::Work(key.clone()), Task::Put(id.to_string(), bytes));
+        self.start(Owner::Job(key.clone()), Task::Put(id.to_string(), bytes));
         if planted(Fault::StubBeforeUpload) {
-            self.start(Owner::Work(key.clone()), Task::Call(call.clone()));
+            self.start(Owner::Job(key.clone()), Task::Call(call.clone()));
         }
         Stage::Uploading(id.folder, call)
     }
 
     fn submit(&mut self, key: &Key, mut calls: VecDeque<Call>) -> Stage {
         let Some(call) = calls.pop_front() else { return Stage::Settling(self.after(SETTLE_MS)) };
-        self.start(Owner::Work(key.clone()), Task::Call(call));
+        self.start(Owner::Job(key.clone()), Task::Call(call));
         Stage::Submitting(calls)
     }
 
