@@ -1,4 +1,4 @@
-//! Takes one room through the stages of archiving, rewriting, copying or loading it.
+//! Takes one room through the stages of archiving, pruning, copying or loading it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rollcall_shared::id::{Revision, RoomName};
 
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
+use crate::StoredMessage;
 use crate::archive::{
     Archived, Folder, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub, Timelines,
     View, encode_messages,
@@ -16,14 +17,25 @@ use crate::fault::{Fault, planted};
 /// The archiver's work on one stub.
 #[derive(Debug)]
 pub(super) struct Job {
+    pub(super) kind: JobKind,
     stage: Stage,
     /// The object that the stub named when the job began.
     began_with: Option<ObjectId>,
-    /// The bytes that the job removes from its budget, and those that it adds.
-    pub(super) freed: usize,
-    pub(super) added: usize,
     /// The approximate memory that the job needs.
     pub(super) bytes: usize,
+}
+
+/// What a job is for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum JobKind {
+    /// Moves state or messages out of memory, which frees this many bytes of their budget.
+    Archive { freed: usize },
+    /// Rewrites an object without the messages that are evicted or beyond a retention limit.
+    Prune,
+    /// Brings an object back into memory. It adds no bytes to the budget if an earlier load has reserved them.
+    Load { added: usize },
+    /// Copies an object of an earlier incarnation into the current folder.
+    Copy,
 }
 
 #[derive(Debug)]
@@ -39,6 +51,7 @@ enum Stage {
     Settling(u64),
 }
 
+/// What becomes of a fetched object.
 #[derive(Debug)]
 enum Purpose {
     Load,
@@ -55,21 +68,45 @@ struct Merge {
     staying: [usize; 2],
 }
 
+impl JobKind {
+    /// Whether the job makes no space in a budget. Chores have their own limit on concurrent jobs.
+    pub(super) const fn is_chore(self) -> bool {
+        !matches!(self, Self::Archive { .. })
+    }
+}
+
 impl Archiver {
     pub(super) fn archive_state(&mut self, view: View<'_>, name: &RoomName, room: &Movable) {
         let (id, key) = (self.next_id(), RoomKey::from(name));
         let (bytes, stub) = view.encode_state(id, name, room);
         let (call, key) = (Op::State(key.clone(), stub).into(), (key, Kind::State));
         let stage = self.upload(&key, id, bytes, call);
-        let job = Job { stage, began_with: None, freed: room.bytes, added: 0, bytes: room.bytes };
-        self.jobs.insert(key, job);
+        let kind = JobKind::Archive { freed: room.bytes };
+        self.jobs.insert(key, Job { kind, stage, began_with: None, bytes: room.bytes });
     }
 
-    /// Merges a room's oldest messages up to the revision `through` into its object, and applies the retention limits.
-    pub(super) fn rewrite_messages(&mut self, view: View<'_>, room: RoomKey, through: Revision) {
-        let (rule, moved) = (view.rule_of(&room), view.oldest_messages(&room, through));
+    /// Moves a room's oldest messages, up to the revision `through`, into its object.
+    pub(super) fn archive_messages(&mut self, view: View<'_>, room: RoomKey, through: Revision) {
+        let moved = view.oldest_messages(&room, through);
+        let kind = JobKind::Archive { freed: moved.iter().map(|it| it.bytes()).sum() };
+        self.rewrite_messages(view, kind, room, &moved);
+    }
+
+    pub(super) fn prune(&mut self, view: View<'_>, room: RoomKey) {
+        self.rewrite_messages(view, JobKind::Prune, room, &[]);
+    }
+
+    /// Merges the messages `moved` into a room's object, and applies the retention limits.
+    fn rewrite_messages(
+        &mut self,
+        view: View<'_>,
+        kind: JobKind,
+        room: RoomKey,
+        moved: &[&Arc<StoredMessage>],
+    ) {
+        let rule = view.rule_of(&room);
         let (mut copied, mut staying) = (Timelines::default(), view.message_bytes(&room));
-        for stored in &moved {
+        for stored in moved {
             copied[usize::from(stored.is_direct())].push(Arc::clone(stored));
             staying[usize::from(stored.is_direct())] -= stored.bytes();
         }
@@ -85,8 +122,8 @@ impl Archiver {
             evicted: [None; 2],
             stub: None,
         };
-        let freed = moved.iter().map(|it| it.bytes()).sum();
-        let bytes = freed + previous.as_ref().map_or(0, Archived::bytes);
+        let bytes = moved.iter().map(|it| it.bytes()).sum::<usize>()
+            + previous.as_ref().map_or(0, Archived::bytes);
         let began_with = previous.as_ref().map(Archived::id);
         let mut merge = Box::new(Merge { rewrite, copied, staying });
         let stage = match previous {
@@ -101,23 +138,22 @@ impl Archiver {
                 self.merge(*merge, None)
             }
         };
-        self.jobs.insert(key, Job { stage, began_with, freed, added: 0, bytes });
+        self.jobs.insert(key, Job { kind, stage, began_with, bytes });
     }
 
     pub(super) fn load(&mut self, archived: Archived) {
         let added = if archived.stub.loaded.is_none() { archived.bytes() } else { 0 };
-        self.begin_with_fetch(archived, Purpose::Load, added);
+        self.begin_with_fetch(archived, Purpose::Load, JobKind::Load { added });
     }
 
-    /// Copies an object of an earlier incarnation into the current folder.
     pub(super) fn copy(&mut self, archived: Archived) {
-        self.begin_with_fetch(archived, Purpose::Copy, 0);
+        self.begin_with_fetch(archived, Purpose::Copy, JobKind::Copy);
     }
 
-    fn begin_with_fetch(&mut self, archived: Archived, purpose: Purpose, added: usize) {
+    fn begin_with_fetch(&mut self, archived: Archived, purpose: Purpose, kind: JobKind) {
         let (key, began_with, bytes) = (archived.key(), Some(archived.id()), archived.bytes());
         let stage = self.fetch(archived, purpose);
-        self.jobs.insert(key, Job { stage, began_with, freed: 0, added, bytes });
+        self.jobs.insert(key, Job { kind, stage, began_with, bytes });
     }
 
     /// Handles the reply to a job's task.
@@ -138,7 +174,7 @@ impl Archiver {
                 if !matches!(stage, Stage::Submitting(_)) {
                     self.handle_storage_failure();
                 }
-                self.planner.has_failed |= job.freed == 0;
+                self.planner.has_failed |= job.kind.is_chore();
                 Err(RETRY_MS)
             }
         };

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use rollcall_shared::id::{Revision, RoomName};
+use rollcall_shared::id::RoomName;
 
 use super::Archiver;
+use super::job::JobKind;
 use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, RoomKey, STAYS_MS, View};
 use crate::fault::{Fault, planted};
 use crate::{Rule, Rules};
@@ -65,7 +66,8 @@ impl Archiver {
     /// Starts archiving one room, if the budget is over three quarters full.
     fn relieve(&mut self, view: View<'_>, rule: &Rule, kind: Kind) -> Option<()> {
         let excess = view.fill(rule, kind).excess();
-        if excess == 0 || !self.has_capacity(JOBS) || excess <= self.pending(view, rule, kind).0 {
+        if excess == 0 || !self.may_start_archiving() || excess <= self.pending(view, rule, kind).0
+        {
             return None;
         }
         if kind == Kind::State {
@@ -77,7 +79,7 @@ impl Archiver {
                 self.may_archive(view, &key)
                     && view.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
             })?;
-            self.rewrite_messages(view, room, through);
+            self.archive_messages(view, room, through);
         }
         Some(())
     }
@@ -136,7 +138,7 @@ impl Archiver {
             let (key, progress) = (archived.key(), archived.stub.loaded);
             let is_abandoned =
                 before.get(&key) == Some(&progress) && !planted(Fault::LoadAbandoned);
-            if is_abandoned && self.is_free(&key) && self.has_capacity(2 * JOBS) {
+            if is_abandoned && self.is_free(&key) && self.may_start_chore(TAKEOVER_CHORES) {
                 self.load(archived);
             }
             self.planner.loads.insert(key, progress);
@@ -149,7 +151,7 @@ impl Archiver {
         self.planner.overdue.clear();
         let mut rooms = view.expiring(last.clone(), self.after(LEAD_MS));
         for _ in 0..SCANNED_AT_ONCE {
-            if !self.has_capacity(CHORES) {
+            if !self.may_start_chore(CHORES) {
                 break;
             }
             let Some(next) = rooms.next() else { return };
@@ -183,7 +185,7 @@ impl Archiver {
         let Some(mut last) = planner.scan.take() else { return };
         let mut stubs = view.stubs(last.as_ref());
         for _ in 0..SCANNED_AT_ONCE {
-            if !self.has_capacity(CHORES) {
+            if !self.may_start_chore(CHORES) {
                 break;
             }
             let Some(archived) = stubs.next() else { return };
@@ -201,7 +203,7 @@ impl Archiver {
         let has_expired = stub.earliest_ms.saturating_add(rule.message_age_ms) < self.now_ms;
         let is_too_large = stub.spans.iter().any(|span| span.bytes > rule.room_message_bytes);
         if archived.kind == Kind::Messages && (has_expired || is_too_large || stub.has_evicted) {
-            self.rewrite_messages(view, archived.room, Revision(0));
+            self.prune(view, archived.room);
         } else if !rule.is_archived() && self.fill_after(view, &archived).excess() == 0 {
             self.load(archived);
         } else if self.place.is_some_and(|(folder, _)| folder != stub.id.folder) {
@@ -234,7 +236,11 @@ impl Archiver {
         };
         let (budget, jobs) = (owner(rule), self.jobs.iter());
         let jobs = jobs.filter(|(key, _)| key.1 == kind && owner(view.rule_of(&key.0)) == budget);
-        jobs.fold((0, 0), |sum, (_, job)| (sum.0 + job.freed, sum.1 + job.added))
+        jobs.fold((0, 0), |sum, (_, job)| match job.kind {
+            JobKind::Archive { freed } => (sum.0 + freed, sum.1),
+            JobKind::Load { added } => (sum.0, sum.1 + added),
+            JobKind::Prune | JobKind::Copy => sum,
+        })
     }
 
     fn may_archive(&self, view: View<'_>, key: &Key) -> bool {
@@ -245,14 +251,18 @@ impl Archiver {
         !self.jobs.contains_key(key) && self.resting.get(key).is_none_or(|it| *it <= self.now_ms)
     }
 
-    /// Whether another job may start. Making space has the higher limit, but chores always get a few jobs.
-    fn has_capacity(&self, limit: usize) -> bool {
-        let is_counted = |job: &&super::Job| (job.freed == 0) == (limit != JOBS);
-        let (count, bytes) = self
-            .jobs
-            .values()
-            .filter(is_counted)
-            .fold((0, 0), |sum, job| (sum.0 + 1, sum.1 + job.bytes));
+    fn may_start_archiving(&self) -> bool {
+        self.has_capacity(ARCHIVING_JOBS, |kind| !kind.is_chore())
+    }
+
+    fn may_start_chore(&self, limit: usize) -> bool {
+        self.has_capacity(limit, JobKind::is_chore)
+    }
+
+    /// Whether another job of the counted kinds may start. Archiving and chores count apart, so neither starves.
+    fn has_capacity(&self, limit: usize, is_counted: impl Fn(JobKind) -> bool) -> bool {
+        let jobs = self.jobs.values().filter(|job| is_counted(job.kind));
+        let (count, bytes) = jobs.fold((0, 0), |sum, job| (sum.0 + 1, sum.1 + job.bytes));
         count < limit && bytes < JOB_BYTES
     }
 }
@@ -263,10 +273,12 @@ const fn expiry_ceiling(limit: usize) -> usize {
 }
 
 /// The most rooms that are being archived at once.
-const JOBS: usize = 32;
-/// The most rooms that are being loaded, copied or expired at once.
+const ARCHIVING_JOBS: usize = 32;
+/// The most rooms that are being loaded, copied or pruned at once.
 const CHORES: usize = 16;
-/// No further job of a sort starts while those that run hold this many bytes.
+/// The higher limit on chores for taking over an abandoned load, for which writes may be waiting.
+const TAKEOVER_CHORES: usize = 64;
+/// No further chore starts while the running ones hold this many bytes. The same applies to archiving.
 const JOB_BYTES: usize = 16 << 20;
 /// The most rooms that one ranking keeps.
 const CANDIDATES: usize = 4096;
