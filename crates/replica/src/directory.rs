@@ -382,8 +382,12 @@ impl Directory {
             Command::Bounds(bounds) => self.bounds = bounds,
             Command::Grace(grace) => self.grace = grace,
             Command::Format(format) => self.database.format = self.format().max(format),
-            Command::SetMessageRetention(bounds) => self.database.messages_mut().set_bounds(bounds),
-            Command::EvictMessages(before) => self.database.messages_mut().evict_before(before),
+            Command::SetMessageRetention(bounds) => {
+                self.database.change_messages(|it| it.set_bounds(bounds))
+            }
+            Command::EvictMessages(before) => {
+                self.database.change_messages(|it| it.evict_before(before))
+            }
             Command::Members(members) => self.members = Some(members),
             Command::ExpireRecords(now_ms) => self.expire_records(now_ms, effects),
             Command::Rules(rules) => self.set_rules(rules),
@@ -408,7 +412,7 @@ impl Directory {
         let earlier_entries = loaded.earlier_entries.saturating_add(loaded.applied.0);
         let mut database = loaded.database.clone();
         database.set_revision(self.first);
-        database.messages_mut().restart_records(self.first);
+        database.change_messages(|it| it.restart_records(self.first));
         database.format = self.format();
         database.archive.restart();
         let Self { first, bounds, grace, .. } = *self;

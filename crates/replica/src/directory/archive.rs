@@ -9,6 +9,7 @@ mod rules;
 mod step;
 mod stub;
 mod view;
+mod weights;
 mod writes;
 
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -18,8 +19,9 @@ use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{Revision, RoomName};
 use serde::{Deserialize, Serialize};
 
+use super::messages::StatePlace;
 pub(crate) use super::state::Movable;
-use super::{Database, Directory, Rule, Scope};
+use super::{Database, Directory, Scope};
 use crate::Format;
 use crate::command::Call;
 use crate::fault::{Fault, planted};
@@ -32,6 +34,7 @@ pub(super) use stub::Totals;
 pub use stub::{Archived, Folder, Kind, ObjectId, RoomKey};
 pub(crate) use stub::{Key, Span, Stub};
 pub(crate) use view::View;
+pub(super) use weights::Weights;
 pub(crate) use writes::Fill;
 pub use writes::{Blocked, Footprint, Obstacle};
 
@@ -45,6 +48,7 @@ pub(super) struct Archive {
     /// When each recently loaded object became visible, in Unix milliseconds.
     pub(super) loaded: OrdMap<Key, u64>,
     loaded_by_time: OrdSet<(u64, Key)>,
+    pub(super) weights: Weights,
 }
 
 /// The archive's folder and counters. The field order is part of the stored format.
@@ -88,7 +92,12 @@ impl Database {
     /// Whether a rule has `archive_bytes`, or objects remain.
     #[must_use]
     pub fn uses_archive(&self) -> bool {
-        self.messages().has_stubs() || self.rules().has_archive()
+        self.has_stubs() || self.rules().has_archive()
+    }
+
+    /// Whether any room has a stub of either kind.
+    const fn has_stubs(&self) -> bool {
+        self.messages().has_stubs() || self.state().archived_totals().objects > 0
     }
 
     /// Whether this cluster incarnation has created a folder, which may hold unreferenced objects.
@@ -120,12 +129,6 @@ impl Database {
         }
     }
 
-    /// The bytes that count against the `archive_bytes` of `rule`.
-    #[must_use]
-    pub fn archive_used(&self, rule: &Rule) -> usize {
-        self.messages().archive_used(rule)
-    }
-
     /// Every stub, in the order of the rooms.
     pub fn archived(&self) -> impl Iterator<Item = Archived> {
         self.archived_after(None)
@@ -136,8 +139,9 @@ impl Database {
         after: Option<&Key>,
     ) -> impl Iterator<Item = Archived> + use<'_> {
         let start = after.map_or(Unbounded, |(room, _)| Included(room.history()));
-        let (rooms, after) = (self.messages().stubbed_rooms(start), after.cloned());
-        let stubs = rooms.flat_map(|room| self.stubs_of(room));
+        let rooms = self.has_stubs().then(|| self.messages().stubbed_rooms(start));
+        let after = after.cloned();
+        let stubs = rooms.into_iter().flatten().flat_map(|room| self.stubs_of(room));
         stubs.filter(move |it| after.as_ref().is_none_or(|after| it.key() > *after))
     }
 
@@ -202,7 +206,7 @@ impl Database {
         let is_named = self.stub(object.key()).is_some_and(|it| it.id() == object.id());
         match object.key().1 {
             Kind::State if is_named => self.state_mut().0.attach(object),
-            Kind::Messages if is_named => self.messages_mut().attach(object),
+            Kind::Messages if is_named => self.change_messages(|it| it.attach(object)),
             _ => {}
         }
         is_named
@@ -236,12 +240,19 @@ impl Database {
     /// Adds or replaces a stub. A room's first state stub hides its entries.
     fn set_stub(&mut self, (room, kind): &Key, stub: Stub) {
         if *kind == Kind::Messages {
-            return self.messages_mut().set_stub(room.history(), Some(stub));
+            return self.change_messages(|it| it.set_stub(room.history(), Some(stub)));
         }
         let name = room.name().expect("a room with state has a name");
-        self.messages_mut().set_archived_state(room.history(), stub.bytes(), true);
+        let before = self.archived_state_bytes(room);
         let (state, rules) = self.state_mut();
         state.set_stub(&name, stub, rules);
+        self.note_moved_state(room, before, Some(StatePlace::Archive));
+    }
+
+    /// Updates a room's record and weight after its state, of which `archived` bytes had a stub, has moved to `place`.
+    fn note_moved_state(&mut self, room: &RoomKey, archived: usize, place: Option<StatePlace>) {
+        self.change_messages(|messages| messages.mark_state(room.history(), place));
+        self.resize_archived_state(room, archived);
     }
 }
 

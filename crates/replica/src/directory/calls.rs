@@ -69,8 +69,8 @@ impl Directory {
         date_ms: Option<u64>,
     ) -> impl Iterator<Item = Command> + use<> {
         let messages = self.database.messages().retention_command(bounds, self.format(), date_ms);
-        let step =
-            self.database.state().is_trim_behind().then(|| Command::Trim(date_ms.unwrap_or(0)));
+        let is_behind = self.database.state().is_trim_behind() || self.database.is_recounting();
+        let step = is_behind.then(|| Command::Trim(date_ms.unwrap_or(0)));
         let due = date_ms.filter(|now| self.next_expiry_ms().is_some_and(|at| at <= *now));
         messages.or(step).into_iter().chain(due.map(Command::ExpireRecords))
     }
@@ -199,7 +199,7 @@ impl Directory {
             return Called::Full;
         }
         reserved.insert(prefix.clone());
-        self.database.messages_mut().reserve(prefix);
+        self.database.change_messages(|it| it.reserve(prefix));
         Called::Done
     }
 

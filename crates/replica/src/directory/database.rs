@@ -25,7 +25,8 @@ pub struct Database {
     registrations: usize,
     /// For each token subject, the total number of registrations that its sessions hold.
     by_subject: OrdMap<Subject, usize>,
-    messages: Messages,
+    /// Change it only through [`Database::change_messages`].
+    pub(super) messages: Messages,
     state: RoomStates,
     revision: Revision,
     pub(super) rooms: Rooms,
@@ -180,7 +181,7 @@ impl Database {
     }
 
     const fn is_applying_rules(&self) -> [bool; 2] {
-        [self.state.transition.is_some(), self.messages.is_applying_rules()]
+        [self.state.transition.is_some(), self.messages.is_applying_rules() || self.is_recounting()]
     }
 
     /// Whether the rules, the format, the reserved prefixes or the revocations differ from those of the clone `earlier`.
@@ -197,7 +198,7 @@ impl Database {
     #[must_use]
     pub fn for_readers(&self) -> Self {
         let mut database = self.clone();
-        database.messages.drop_budgets();
+        database.messages.drop_budgets(self.uses_archive());
         database
     }
 
@@ -218,10 +219,6 @@ impl Database {
         &self.messages
     }
 
-    pub(super) const fn messages_mut(&mut self) -> &mut Messages {
-        &mut self.messages
-    }
-
     /// The state of all rooms.
     #[must_use]
     pub const fn state(&self) -> &RoomStates {
@@ -236,7 +233,7 @@ impl Database {
     pub(super) fn push_message(&mut self, stored: Arc<StoredMessage>) {
         debug_assert!(stored.message.revision > self.revision, "revisions only grow");
         self.revision = stored.message.revision;
-        self.messages.push(stored);
+        self.change_messages(|messages| messages.push(stored));
     }
 
     /// How many users are online.

@@ -54,7 +54,7 @@ impl Directory {
         stored.is_locked = lock.unwrap_or(stored.is_locked);
         let stored = Arc::new(stored);
         self.database.set_revision(revision);
-        self.database.messages_mut().replace(Arc::clone(&stored));
+        self.database.change_messages(|it| it.replace(Arc::clone(&stored)));
         let edit = MessageEdited::new(room, edited, data, revision).encoding(encoding);
         let event = Event::Edited(Arc::new(edit));
         self.emit(Change { revision, event, ..stored.into() }, effects);
@@ -68,7 +68,8 @@ impl Directory {
         deleted: Revision,
         effects: &mut Vec<Effect>,
     ) -> Option<Revision> {
-        let stored = self.database.messages_mut().delete(Scope::from(&target), deleted)?;
+        let stored =
+            self.database.change_messages(|it| it.delete(Scope::from(&target), deleted))?;
         let revision = self.revision().next();
         self.database.set_revision(revision);
         let event = Event::Deleted(MessageDeleted::new(target, deleted, revision));

@@ -37,6 +37,7 @@ pub use scope::Scope;
 pub(super) use scope::is_subject_key;
 pub(super) use scope::room_of;
 pub(super) use scope::subject_key;
+pub(super) use stubs::StatePlace;
 use stubs::Stubs;
 use tree::{Date, Dated as _, Tree};
 
@@ -179,8 +180,8 @@ impl Messages {
     }
 
     /// Drops the budgets with their eviction order, except what the archiver reads.
-    pub(super) fn drop_budgets(&mut self) {
-        if !self.has_stubs() && !self.rules.has_archive() {
+    pub(super) fn drop_budgets(&mut self, uses_archive: bool) {
+        if !uses_archive {
             return self.index.budgets.clear();
         }
         let evicting = self.index.budgets.iter_mut().filter(|budget| budget.evicts);

@@ -283,7 +283,9 @@ impl Database {
     /// Whether applying the room rules to messages or room state has a backlog at `now_ms`, so that
     /// [`Command::Trim`](crate::command::Command::Trim) steps should follow each other quickly.
     pub(crate) fn is_trim_behind(&self, now_ms: u64) -> bool {
-        self.messages().is_trim_behind(now_ms) || self.state().is_trim_behind()
+        self.messages().is_trim_behind(now_ms)
+            || self.state().is_trim_behind()
+            || self.is_recounting()
     }
 }
 
@@ -294,11 +296,12 @@ impl Directory {
             let occupied: Vec<_> =
                 self.database.rooms("", None).map(|(it, _)| it.prefix()).collect();
             let revision = self.revision();
-            self.database.messages_mut().start_records(revision, &occupied);
+            self.database.change_messages(|it| it.start_records(revision, &occupied));
         }
         let (state, old) = self.database.state_mut();
         state.apply_rules(old, &rules);
-        self.database.messages_mut().set_rules(rules);
+        self.database.recount(&rules);
+        self.database.change_messages(|it| it.set_rules(rules));
     }
 
     /// Applies [`Command::Trim`](crate::command::Command::Trim).
@@ -308,7 +311,8 @@ impl Directory {
         if let Some(room) = state.next_leaving().cloned() {
             state.remove_hidden(&room);
         }
-        self.database.messages_mut().trim(now_ms);
+        self.database.continue_recount(&self.database.rules().clone());
+        self.database.change_messages(|it| it.trim(now_ms));
     }
 
     /// As much of these room rules as the log's format can store, unless that is in effect already.

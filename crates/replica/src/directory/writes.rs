@@ -115,7 +115,7 @@ impl Directory {
         let last = last_only.then(|| stored.clone());
         let revision = self.add_message(stored, effects);
         if let Some(last) = last {
-            self.database.messages_mut().keep_only(&last);
+            self.database.change_messages(|it| it.keep_only(&last));
         }
         revision
     }
@@ -132,7 +132,7 @@ impl Directory {
         let state = self.database.state();
         let has_state =
             matches!(&change.event, Event::State(it) if state.room_bytes(&it.id.room) > 0);
-        change.previous = self.database.messages_mut().record_change(&change, has_state);
+        change.previous = self.database.change_messages(|it| it.record_change(&change, has_state));
         self.database.webhooks.record(&change, &self.database.reserved);
         effects.push(Effect::Changed(change));
     }

@@ -5,10 +5,10 @@ use crate::directory::{Database, Rule, Rules};
 impl Database {
     /// The rules that the leader logs if `wanted` is configured. `None` while the archived rooms are being recounted.
     pub(in crate::directory) fn keeping_archives(&self, wanted: Rules) -> Option<Rules> {
-        if !self.messages().has_stubs() || wanted == *self.rules() {
+        if !self.has_stubs() || wanted == *self.rules() {
             return Some(wanted);
         }
-        if self.messages().uncounted_from().is_some() {
+        if self.is_recounting() {
             return None;
         }
         let mut rules: Vec<_> = wanted.iter().cloned().collect();

@@ -13,6 +13,7 @@ use super::{
     PART_ITEMS, RoomKey, Stub,
 };
 use crate::command::{Call, Called};
+use crate::directory::messages::StatePlace;
 use crate::directory::{Change, Database, Directory, Edges, Effect, Event};
 use crate::fault::{Fault, planted};
 
@@ -192,7 +193,7 @@ impl Database {
             }
             Op::Messages(rewrite) => {
                 require(rewrite.stub.as_ref().is_none_or(|it| head.accepts(it.id)))?;
-                require(self.messages_mut().rewrite(rewrite))?;
+                require(self.change_messages(|it| it.rewrite(rewrite)))?;
             }
             Op::Load { key, id, from, items, is_last } => {
                 // Another server has finished the load.
@@ -276,11 +277,11 @@ impl Database {
                 state.insert_hidden(&name, entries);
                 if is_last {
                     state.reveal(&name, rules);
-                    self.messages_mut().set_archived_state(room.history(), 0, true);
+                    self.note_moved_state(room, archived.bytes(), Some(StatePlace::Memory));
                 }
             }
             (Items::Messages(messages), Kind::Messages) => {
-                self.messages_mut().load(room.history(), stub, messages);
+                self.change_messages(|it| it.load(room.history(), stub, messages));
             }
             _ => return None,
         }
@@ -290,16 +291,16 @@ impl Database {
         Some(Called::Done)
     }
 
-    fn discard(&mut self, Archived { room, kind, .. }: Archived) -> Option<Called> {
+    fn discard(&mut self, Archived { room, kind, stub }: Archived) -> Option<Called> {
         if kind == Kind::Messages {
-            self.messages_mut().evict_archived(room.history(), [true; 2]);
+            self.change_messages(|it| it.evict_archived(room.history(), [true; 2]));
             return Some(Called::Done);
         }
         let (name, (state, rules)) = (room.name()?, self.state_mut());
         if !state.discard(&name, rules) {
             return Some(Called::Blocked(Blocked { room, by: Obstacle::Stub }));
         }
-        self.messages_mut().set_archived_state(room.history(), 0, false);
+        self.note_moved_state(&room, stub.bytes(), None);
         Some(Called::Done)
     }
 }

@@ -95,7 +95,7 @@ impl Fill {
 impl Database {
     /// The objects that must be loaded before a write can apply.
     pub fn archived_for<'a>(&self, write: impl Into<Footprint<'a>>) -> Vec<Archived> {
-        if !self.messages().has_stubs() {
+        if !self.has_stubs() {
             return Vec::new();
         }
         let Footprint { commit, changed, .. } = write.into();
@@ -132,7 +132,7 @@ impl Database {
         commit: &Commit,
         at_ms: u64,
     ) -> Result<(), Blocked> {
-        if !self.messages().has_stubs() {
+        if !self.has_stubs() {
             return Ok(());
         }
         let needed: Vec<_> = self.archived_for_commit(commit).collect();

@@ -31,8 +31,8 @@ pub(crate) struct Room {
     pub(super) marks: Marks,
     /// The stub of the room's archived messages.
     pub(super) stub: Option<Arc<Stub>>,
-    /// The bytes of the room's archived state.
-    pub(super) archived_state: usize,
+    /// Lets one walk over the records find the stubs of both kinds, in the order in which snapshots store them.
+    pub(super) has_state_stub: bool,
 }
 
 /// The revisions of a room's messages. It holds no `Arc`s to the messages, because every write copies the room's record,
@@ -121,7 +121,7 @@ impl Dated for Room {
         match date {
             Date::Message => self.public().revisions.newest().unwrap_or_default(),
             Date::Archived => self.span(false).last,
-            Date::Stubbed => Revision(u64::from(self.stub.is_some() || self.archived_state > 0)),
+            Date::Stubbed => Revision(u64::from(self.stub.is_some() || self.has_state_stub)),
             Date::Evicted => self.evicted,
             Date::InUse => Revision(u64::from(!self.is_idle())),
             Date::Change(kind) => self.last_change(kind),

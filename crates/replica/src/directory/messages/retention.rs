@@ -16,7 +16,6 @@ use super::{FIXED_BYTES, MessageBounds, Messages, Scope, StoredMessage};
 use crate::Format;
 use crate::command::Command;
 use crate::directory::Rules;
-use crate::directory::archive::RoomKey;
 use crate::fault::{Fault, planted};
 
 /// The message retention data in a snapshot, besides the messages and the per-room records. It includes the room rules.
@@ -103,11 +102,6 @@ impl Messages {
         if self.index.budgets.is_empty() || !self.rules.retains_like(&rules) {
             self.index.reset(&rules);
         }
-        if self.has_stubs()
-            && !self.rules.iter().map(|it| &it.prefix).eq(rules.iter().map(|it| &it.prefix))
-        {
-            self.recount_from(Some(RoomKey::new("")));
-        }
         (self.bounds, self.rules) = (rules.top().message_bounds(), rules);
         self.trim(0);
     }
@@ -115,7 +109,6 @@ impl Messages {
     /// Takes one bounded step in evicting the messages that exceed the room rules' size and age limits at `now_ms`, in
     /// Unix milliseconds.
     pub(crate) fn trim(&mut self, now_ms: u64) {
-        self.continue_recount();
         for _ in 0..self.sort(TRIMMED_AT_ONCE) {
             let Some(revision) = self.expired(now_ms).or_else(|| self.excess()) else { return };
             self.evict(revision);
@@ -130,9 +123,9 @@ impl Messages {
             || self.expired(now_ms.saturating_sub(OVERDUE_MS)).is_some()
     }
 
-    /// Whether the totals per rule are incomplete, because the rules have changed.
+    /// Whether the totals per budget are incomplete, because the rules have changed.
     pub(crate) const fn is_applying_rules(&self) -> bool {
-        !self.index.unsorted.is_empty() || self.uncounted_from().is_some()
+        !self.index.unsorted.is_empty()
     }
 
     /// When the next message exceeds its age limit, in Unix milliseconds.

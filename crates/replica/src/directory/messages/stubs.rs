@@ -1,7 +1,5 @@
 //! Archived messages. In each timeline, they are older than all messages in memory, so a stub's last revision divides
 //! the history: a load lowers it part by part, and readers see the same history throughout.
-//!
-//! A room's record also has the size of its archived state, because `archive_bytes` counts whole rooms.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -22,29 +20,24 @@ use crate::fault::{Fault, planted};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stubs {
     totals: Totals,
-    /// The number of rooms with a stub of either kind.
-    rooms: usize,
-    /// The bytes that count against each rule's `archive_bytes`, by its prefix.
-    used: OrdMap<String, usize>,
-    /// After a change of the rules, the first room that `used` does not include yet.
-    uncounted_from: Option<RoomKey>,
+    /// The rooms whose stubs the running change has resized, with their bytes before and after. Otherwise empty.
+    resized: Vec<(RoomKey, usize, usize)>,
     loading: OrdSet<RoomKey>,
     /// The fetched objects that a reader added to its clone.
     attached: OrdMap<SmolStr, Arc<Object>>,
+}
+
+/// Where a room's state is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::directory) enum StatePlace {
+    Memory,
+    Archive,
 }
 
 impl Room {
     /// The archived public or direct messages.
     pub(in crate::directory) fn span(&self, is_direct: bool) -> Span {
         self.stub.as_ref().map_or_else(Span::default, |it| it.spans[usize::from(is_direct)])
-    }
-
-    /// The bytes that the room counts against `archive_bytes`.
-    fn weight(&self) -> usize {
-        match self.archived_state + self.stub.as_ref().map_or(0, |it| it.bytes()) {
-            0 => 0,
-            bytes => bytes.max(Rule::ARCHIVED_ROOM_BYTES),
-        }
     }
 }
 
@@ -91,7 +84,7 @@ impl Messages {
         since: Revision,
         mut most: usize,
     ) -> impl Iterator<Item = &'a Room> {
-        let rooms = (self.stubs.totals.objects > 0).then(|| {
+        let rooms = self.has_stubs().then(|| {
             let inbox = Scope::Usernames(&[]).named(&self.rooms, inbox);
             let named = scope.named(&self.rooms, None).filter(|it| it.span(false).last > since);
             let mut named: Vec<_> = named.collect();
@@ -170,9 +163,8 @@ impl Messages {
         found.drain(..found.len().saturating_sub(most));
     }
 
-    /// Whether any room has a stub of either kind.
     pub(in crate::directory) const fn has_stubs(&self) -> bool {
-        self.stubs.rooms > 0
+        self.stubs.totals.objects > 0
     }
 
     pub(in crate::directory) fn stub(&self, key: &str) -> Option<&Arc<Stub>> {
@@ -184,16 +176,11 @@ impl Messages {
         &self,
         start: Bound<&str>,
     ) -> impl Iterator<Item = RoomKey> + use<'_> {
-        let rooms = self.has_stubs().then(|| self.rooms.iter_from(start, Some(Date::Stubbed)));
-        rooms.into_iter().flatten().map(|(key, _)| RoomKey::new(key))
+        self.rooms.iter_from(start, Some(Date::Stubbed)).map(|(key, _)| RoomKey::new(key))
     }
 
     pub(in crate::directory) const fn archived_totals(&self) -> &Totals {
         &self.stubs.totals
-    }
-
-    pub(in crate::directory) fn archive_used(&self, rule: &Rule) -> usize {
-        rule.prefix.as_ref().and_then(|it| self.stubs.used.get(it)).copied().unwrap_or(0)
     }
 
     pub(in crate::directory) fn has_in_memory(&self, key: &str) -> bool {
@@ -317,70 +304,36 @@ impl Messages {
         let old = self.stub(key).cloned();
         self.stubs.totals.replace(old.as_deref(), stub.as_ref());
         if stub.as_ref().is_some_and(|it| it.loaded.is_some()) {
-            self.stubs.loading.insert(room);
+            self.stubs.loading.insert(room.clone());
         } else {
             self.stubs.loading.remove(&room);
         }
-        self.update_weight(key, |room| room.stub = stub.map(Arc::new));
+        let [before, after] = [old.as_deref(), stub.as_ref()].map(|it| it.map_or(0, Stub::bytes));
+        self.stubs.resized.push((room, before, after));
+        self.update_record(key, |room| room.stub = stub.map(Arc::new));
     }
 
-    /// Records the size of a room's archived state, and whether it has any state.
-    pub(in crate::directory) fn set_archived_state(
-        &mut self,
-        key: &str,
-        bytes: usize,
-        has_state: bool,
-    ) {
-        self.update_weight(key, |room| {
-            (room.archived_state, room.marks.has_state) = (bytes, has_state);
+    /// The stubs that were set since the last call, in order: each room with its archived bytes before and after.
+    pub(in crate::directory) fn take_resized_stubs(&mut self) -> Vec<(RoomKey, usize, usize)> {
+        std::mem::take(&mut self.stubs.resized)
+    }
+
+    /// Notes in a room's record where its state is, if it has any.
+    pub(in crate::directory) fn mark_state(&mut self, key: &str, place: Option<StatePlace>) {
+        self.update_record(key, |room| {
+            room.marks.has_state = place.is_some();
+            room.has_state_stub = place == Some(StatePlace::Archive);
         });
     }
 
-    fn update_weight(&mut self, key: &str, update: impl FnOnce(&mut Room)) {
+    fn update_record(&mut self, key: &str, update: impl FnOnce(&mut Room)) {
         let room = self.room_mut(key);
-        let before = room.weight();
         update(room);
-        let after = room.weight();
         if room.is_idle() || room.marks.is_droppable() {
             self.update_idle(key);
         }
-        self.stubs.rooms = self.stubs.rooms + usize::from(after > 0) - usize::from(before > 0);
-        if self.stubs.uncounted_from.as_ref().is_none_or(|first| key < first.history()) {
-            self.count_weight(key, before, after);
-        }
-    }
-
-    fn count_weight(&mut self, key: &str, before: usize, after: usize) {
-        let Some(prefix) = &self.rules.of_history(key).prefix else { return };
-        match self.stubs.used.get(prefix).copied().unwrap_or(0) + after - before {
-            0 => _ = self.stubs.used.remove(prefix),
-            used => _ = self.stubs.used.insert(prefix.clone(), used),
-        }
-    }
-
-    /// The first room that the totals per rule do not include yet.
-    pub(in crate::directory) const fn uncounted_from(&self) -> Option<&RoomKey> {
-        self.stubs.uncounted_from.as_ref()
-    }
-
-    /// Starts counting the rooms from `first` on again. No earlier room may have been counted.
-    pub(in crate::directory) fn recount_from(&mut self, first: Option<RoomKey>) {
-        (self.stubs.used, self.stubs.uncounted_from) = (OrdMap::new(), first);
-    }
-
-    /// Adds the next archived rooms to the totals per rule.
-    pub(super) fn continue_recount(&mut self) {
-        let Some(first) = self.stubs.uncounted_from.take() else { return };
-        let tree = self.rooms.clone();
-        let mut rooms = tree.iter_from(Bound::Included(first.history()), Some(Date::Stubbed));
-        for (key, room) in rooms.by_ref().take(COUNTED_AT_ONCE) {
-            self.count_weight(key, 0, room.weight());
-        }
-        self.stubs.uncounted_from = rooms.next().map(|(key, _)| RoomKey::new(key));
     }
 }
 
 /// The most objects that one subscription reads.
 const READ_OBJECTS: usize = 256;
-/// The most rooms that one log command counts after a change of the rules. Changing it requires a new log format.
-const COUNTED_AT_ONCE: usize = if cfg!(test) { 3 } else { 4096 };

@@ -109,21 +109,23 @@ impl Builder {
                     if evicted > Revision(0) {
                         self.check_revision(evicted)?;
                     }
-                    let messages = self.directory.database.messages_mut();
-                    self.unsorted_from =
-                        messages.restore_head(bounds, evicted, total_bytes, retention);
+                    self.unsorted_from = self.directory.database.change_messages(|it| {
+                        it.restore_head(bounds, evicted, total_bytes, retention)
+                    });
                 }
                 Item::Room(name, evicted, marks) => {
                     if evicted > Revision(0) || !self.directory.database.has_rules() {
                         self.check_revision(evicted)?;
                     }
-                    self.directory.database.messages_mut().restore_record(&name, evicted, marks);
+                    self.directory
+                        .database
+                        .change_messages(|it| it.restore_record(&name, evicted, marks));
                 }
                 Item::Message(message) => {
                     self.check_revision(message.revision)?;
                     let is_sorted = self.unsorted_from.is_none_or(|it| message.revision < it);
                     let stored = Arc::new(message.into_stored());
-                    self.directory.database.messages_mut().insert(&stored, is_sorted);
+                    self.directory.database.change_messages(|it| it.insert(&stored, is_sorted));
                 }
                 Item::Members(members) => self.directory.members = Some(members),
                 Item::Record(record) => self.add_record(record)?,

@@ -153,8 +153,8 @@ impl Directory {
     }
 
     fn archive_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
-        let (archive, uncounted) =
-            (&self.database.archive, self.database.messages().uncounted_from());
+        let archive = &self.database.archive;
+        let uncounted = archive.weights.uncounted_from();
         let has_head = *place < RecordPlace::Archive && *archive.head != Head::default();
         let head = has_head.then(|| Record::Archive(Arc::clone(&archive.head), uncounted.cloned()));
         let (stubs, loads) = match place {
@@ -211,7 +211,7 @@ impl Builder {
                 fits = database.revocations.insert(subject, revocation)
             }
             Record::Reserved(prefix) => {
-                database.messages_mut().reserve(&prefix);
+                database.change_messages(|it| it.reserve(&prefix));
                 database.reserved.insert(prefix);
             }
             Record::Date(date_ms) => database.webhooks.date_ms = Some(date_ms),
@@ -234,7 +234,7 @@ impl Builder {
             }
             Record::Archive(head, uncounted) => {
                 database.archive.head = head;
-                database.messages_mut().recount_from(uncounted);
+                database.archive.weights = archive::Weights::counting_until(uncounted);
             }
             Record::Stub(key, stub) => {
                 if !database.restore_stub(&key, Arc::unwrap_or_clone(stub)) {

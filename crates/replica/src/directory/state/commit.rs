@@ -11,7 +11,7 @@ use rollcall_shared::meta::Data;
 use super::{Entry, Owner, RoomStates, StateEvent, Value, entry_bytes, member_of};
 use crate::archive::{Blocked, Fill, Obstacle};
 use crate::command::{Cause, Commit, EntryId, Operation, Uncommitted};
-use crate::directory::{Change, Directory, Edges, Effect, Event, MembersWrite, Messages, Rule};
+use crate::directory::{Change, Database, Directory, Edges, Effect, Event, MembersWrite, Rule};
 use crate::fault::{Fault, planted};
 
 /// Why a commit changed nothing.
@@ -71,7 +71,7 @@ impl Directory {
             return Err(refusal(Cause::NotText, index as usize).into());
         }
         let (plan, values) = state.plan(commit, client, first, at_ms)?;
-        state.check_bytes(&plan, commit, self.database.messages(), at_ms)?;
+        state.check_bytes(&plan, commit, &self.database, at_ms)?;
         state.check_ephemeral(&plan, client)?;
         self.database.check_messages(commit).map_err(Failure::Blocked)?;
         let (state, rules) = self.database.state_mut();
@@ -214,10 +214,10 @@ impl RoomStates {
         &self,
         plan: &Plan<'_>,
         commit: &Commit,
-        messages: &Messages,
+        database: &Database,
         at_ms: u64,
     ) -> Result<(), Failure> {
-        let rules = messages.rules();
+        let rules = database.rules();
         let mut rooms = BTreeMap::<_, Growth>::new();
         let mut members = BTreeMap::<_, Growth>::new();
         // An entry with a lifetime can keep its whole room in memory, so it needs a share just as growth does.
@@ -271,7 +271,7 @@ impl RoomStates {
                 if subject.is_some() && (Fill { used: needed, limit }).excess() > 0 {
                     return Err(refusal(Cause::ShareBytes, growth.index).into());
                 }
-                let by = self.obstacle(subject, owner, growth, &pins, messages, at_ms);
+                let by = self.obstacle(subject, owner, growth, &pins, database, at_ms);
                 let blocked = by
                     .map(|by| Blocked { room: (&commit.changes[growth.index].0.room).into(), by });
                 return blocked.map_or(Ok(()), |it| Err(Failure::Blocked(it)));
@@ -291,12 +291,12 @@ impl RoomStates {
         rule: &Rule,
         growth: Growth,
         pins: &[&RoomName],
-        messages: &Messages,
+        database: &Database,
         at_ms: u64,
     ) -> Option<Obstacle> {
-        let (archived, limit) = (messages.archive_used(rule), rule.archive_limit()?);
+        let (archived, limit) = (database.archive_used(rule), rule.archive_limit()?);
         let (fill, added) =
-            (self.fill(rule, messages.rules()), growth.added.saturating_sub(growth.removed));
+            (self.fill(rule, database.rules()), growth.added.saturating_sub(growth.removed));
         if added > 0 && archived >= limit {
             return Some(Obstacle::ArchiveBytes);
         }
@@ -306,7 +306,7 @@ impl RoomStates {
         if added > 0 && fill.lacks(added) {
             return Some(Obstacle::StateBudget);
         }
-        let (subject, rules) = (subject?, messages.rules());
+        let (subject, rules) = (subject?, database.rules());
         if fill.excess() > 0 {
             // What the archiver can move counts toward a subject's share only while it is making space.
             let pinned = self.pinned(subject, pins, rule, rules, at_ms).of_others;

@@ -315,7 +315,7 @@ proptest! {
                     app.call(Call::Delete { room: room(timeline.0), revision });
                 }
                 (1, Some(at)) => {
-                    let messages = app.directory.database.messages_mut();
+                    let messages = &mut app.directory.database.messages;
                     let mut stored = StoredMessage::clone(messages.get(kept[at].revision).unwrap());
                     (stored.message.data, stored.message.edit_revision) = (publication.data, edited);
                     kept[at].bytes = stored.bytes();

@@ -272,9 +272,9 @@ fn many_stubs_slow_no_command_and_a_prefix_reads_the_newest_256() {
     let nested = Rule { prefix: Some("d/1".into()), ..archived(4000) };
     let rules = Rules::new(Rule::default(), vec![archived(4000), nested.clone()]);
     rig.measure(|app| app.apply(&Command::Rules(rules)));
-    assert!(rig.app.database().messages().is_applying_rules());
+    assert!(rig.app.database().is_recounting());
     rig.app.check_snapshot();
-    while rig.app.database().messages().is_applying_rules() {
+    while rig.app.database().is_trim_behind(0) {
         rig.measure(|app| app.wait(0));
     }
     let moved = archived_rooms.iter().filter(|it| it.starts_with("d/1")).count();
