@@ -4,6 +4,7 @@
 //! changes on every server. It has no clock (expiry is a command) and does not track connections (see
 //! `sessions::attached`).
 
+mod admission;
 pub mod archive;
 mod call_results;
 mod calls;

@@ -19,6 +19,7 @@ use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{Revision, RoomName};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::admission::Fill;
 use super::messages::StatePlace;
 pub(crate) use super::state::Movable;
 use super::{Database, Directory, Scope};
@@ -35,7 +36,6 @@ pub use stub::{Archived, Folder, Kind, ObjectId, RoomKey};
 pub(crate) use stub::{Key, Span, Stub};
 pub(crate) use view::View;
 pub(super) use weights::Weights;
-pub(crate) use writes::Fill;
 pub use writes::{Blocked, Footprint, Obstacle};
 
 /// The first log format that has an archive.

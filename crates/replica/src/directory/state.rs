@@ -1,9 +1,11 @@
 //! Room state: each room's map from keys to JSON values, with its indexes and byte totals.
 //!
-//! Entries are never evicted. `commit` checks and applies clients' commits, and `expiry` removes entries whose
-//! lifetime has ended. All rooms share one persistent map, so a room with a single entry needs no tree of its own.
+//! Entries are never evicted. `commit` checks and applies clients' commits, `demand` measures them against the limits,
+//! and `expiry` removes entries whose lifetime has ended. All rooms share one persistent map, so a room with a single
+//! entry needs no tree of its own.
 
 mod commit;
+mod demand;
 mod expiry;
 mod pins;
 mod prefixes;

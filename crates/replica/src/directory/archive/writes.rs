@@ -1,4 +1,5 @@
-//! What the archive requires of a client's write: that the data it changes is in memory, and that it fits.
+//! What the archive requires of a client's write: that the data it changes is in memory, and that it fits. This
+//! module measures the write, and `admission` decides.
 //!
 //! The order of variants and fields is part of the stored format.
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Archived, Kind, RoomKey};
 use crate::command::{Call, Commit, Publication, Write};
+use crate::directory::admission::{self, Fill, Load, LoadBudget, MessageDemand};
 use crate::directory::{Database, Rule, StoredMessage, room_of};
 use crate::fault::{Fault, planted};
 
@@ -58,13 +60,6 @@ pub struct Footprint<'a> {
     changed: Option<(&'a RoomName, Revision, Option<&'a Data>)>,
 }
 
-/// How full a budget is, including the space that loads have reserved.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Fill {
-    pub(crate) used: usize,
-    pub(crate) limit: usize,
-}
-
 impl Obstacle {
     /// Whether the write should wait and be submitted again.
     #[must_use]
@@ -77,18 +72,6 @@ impl Obstacle {
             Kind::State => Self::StateBudget,
             Kind::Messages => Self::MessageBudget,
         }
-    }
-}
-
-impl Fill {
-    /// The bytes that the archiver must move to leave the budget three quarters full.
-    pub(crate) const fn excess(self) -> usize {
-        self.used.saturating_sub(self.limit - self.limit / 4)
-    }
-
-    /// Whether a write must wait for the archiver. Without an excess it would wait forever, so it may then overfill.
-    pub(in crate::directory) const fn lacks(self, added: usize) -> bool {
-        self.excess() > 0 && self.used + added > self.limit
     }
 }
 
@@ -136,39 +119,27 @@ impl Database {
             return Ok(());
         }
         let needed: Vec<_> = self.archived_for_commit(commit).collect();
-        let mut budgets: Vec<(&Rule, usize, usize)> = Vec::new();
+        let (mut owners, mut budgets, mut loads) = (Vec::<&Rule>::new(), Vec::new(), Vec::new());
         for archived in &needed {
-            let (owner, limit) = self.rules().state_budget(self.rule_of(&archived.room));
-            let at =
-                budgets.iter().position(|it| it.0.prefix == owner.prefix).unwrap_or_else(|| {
-                    budgets.push((owner, 0, 0));
-                    budgets.len() - 1
+            let (owner, _) = self.rules().state_budget(self.rule_of(&archived.room));
+            let budget =
+                owners.iter().position(|it| it.prefix == owner.prefix).unwrap_or_else(|| {
+                    owners.push(owner);
+                    budgets.push(self.load_budget(owner, Kind::State));
+                    owners.len() - 1
                 });
-            let (_, rooms, bytes) = &mut budgets[at];
-            (*rooms, *bytes) = (*rooms + 1, *bytes + archived.bytes());
-            let by = if *rooms > 1 && *bytes > limit / 2 {
-                Obstacle::LoadBytes
-            } else if owner.is_archived() || archived.is_loading() || self.has_space_for(archived) {
-                continue;
-            } else {
-                Obstacle::NoSpace
-            };
-            return Err(Blocked { room: archived.room.clone(), by });
+            loads.push(Load {
+                budget,
+                bytes: archived.bytes(),
+                has_started: archived.is_loading(),
+            });
         }
-        let mut checked = BTreeSet::new();
-        let is_over_share = |archived: &&Archived| {
-            let (rule, subject) = (self.rule_of(&archived.room), commit.subject.as_ref());
-            rule.is_archived()
-                && !archived.is_loading()
-                && checked.insert(&rule.prefix)
-                && subject
-                    .is_some_and(|it| self.state().is_over_share(it, rule, self.rules(), at_ms))
+        let held = |at: usize| {
+            let subject = commit.subject.as_ref()?;
+            Some(self.state().held_or_pinned(subject, owners[at], self.rules(), at_ms))
         };
-        if let Some(archived) = needed.iter().find(is_over_share) {
-            return Err(Blocked { room: archived.room.clone(), by: Obstacle::StateShare });
-        }
-        let first = needed.into_iter().next();
-        first.map_or(Ok(()), |it| Err(Blocked { room: it.room, by: Obstacle::Stub }))
+        admission::admit_loads(&loads, &budgets, held)
+            .map_err(|(by, at)| Blocked { room: needed[at].room.clone(), by })
     }
 
     /// Refuses a write that changes an archived message, or whose messages do not fit.
@@ -208,42 +179,39 @@ impl Database {
         budgets.into_iter().try_for_each(|(_, key, added)| self.check_message_space(key, added, 0))
     }
 
-    /// Whether members may not start this history. Messages have no shares, and a room's first one counts 64 KiB, so one
-    /// member could otherwise quickly use up the space of the existing rooms.
+    /// Whether members may not start this history.
     fn is_closed_to_members(&self, key: &str, rule: &Rule) -> bool {
-        rule.archive_limit().is_some_and(|limit| self.archive_used(rule) >= limit - limit / 8)
+        self.archive_fill(rule).is_some_and(|archive| !admission::admits_new_room(archive))
             && !self.messages().has_in_memory(key)
             && self.stubs_of(RoomKey::new(key)).next().is_none()
     }
 
-    /// `needed` is the bytes that must be in memory for the write. The archiver cannot move the window, so more than a
-    /// quarter of the budget might never fit beside it, and then does not count.
+    /// `needed` is the bytes that must be in memory for the write.
     fn check_message_space(&self, key: &str, added: usize, needed: usize) -> Result<(), Blocked> {
         let rule = self.rules().of_history(key);
-        let lacks_space = || {
-            let Fill { used, limit } = self.messages().fill(rule);
-            let used = if needed > limit / 4 { used.saturating_sub(needed) } else { used };
-            Fill { used, limit }.lacks(added)
-        };
-        let by = match rule.archive_limit().filter(|_| added > 0) {
-            Some(limit) if self.archive_used(rule) >= limit => Obstacle::ArchiveBytes,
-            Some(_) if planted(Fault::ArchiveBudgetEvicts) => return Ok(()),
-            Some(_) if lacks_space() => Obstacle::MessageBudget,
-            _ => return Ok(()),
-        };
-        Err(Blocked { room: RoomKey::new(key), by })
+        let Some(archive) = self.archive_fill(rule) else { return Ok(()) };
+        let fill = self.messages().fill(rule);
+        match admission::admit_messages(MessageDemand { fill, archive, added, needed }) {
+            Err(Obstacle::MessageBudget) if planted(Fault::ArchiveBudgetEvicts) => Ok(()),
+            verdict => verdict.map_err(|by| Blocked { room: RoomKey::new(key), by }),
+        }
     }
 
     /// Whether the load of an object may start.
     pub(super) fn has_space_for(&self, archived: &Archived) -> bool {
-        let rule = self.rule_of(&archived.room);
-        let Fill { used, limit } = self.fill(rule, archived.kind);
-        match archived.kind {
-            _ if rule.is_archived() => used < limit - limit / 8,
-            Kind::State => used + archived.bytes() <= limit,
-            // This budget evicts, so it is usually full. An archived message must stay deletable.
-            Kind::Messages => true,
-        }
+        let budget = self.load_budget(self.rule_of(&archived.room), archived.kind);
+        // Without an archive, a message budget evicts, so it is usually full. An archived message must stay deletable.
+        let evicts = archived.kind == Kind::Messages && !budget.is_archived;
+        evicts || budget.has_space_for(archived.bytes())
+    }
+
+    fn load_budget(&self, rule: &Rule, kind: Kind) -> LoadBudget {
+        LoadBudget { fill: self.fill(rule, kind), is_archived: rule.is_archived() }
+    }
+
+    /// How much of its `archive_bytes` a rule with that setting has used.
+    pub(in crate::directory) fn archive_fill(&self, rule: &Rule) -> Option<Fill> {
+        rule.archive_limit().map(|limit| Fill { used: self.archive_used(rule), limit })
     }
 
     pub(super) fn fill(&self, rule: &Rule, kind: Kind) -> Fill {

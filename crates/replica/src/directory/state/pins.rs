@@ -10,6 +10,7 @@ use rollcall_shared::id::{RoomName, Subject};
 use smol_str::SmolStr;
 
 use super::{Entry, RoomStates, resize};
+use crate::directory::admission::Pinned;
 use crate::directory::archive::STAYS_MS;
 use crate::directory::{Rule, Rules, count_visit};
 
@@ -63,15 +64,6 @@ impl Entry {
         }
         self.expires_at_ms.map(|it| it.saturating_sub(STAYS_MS).max(1))
     }
-}
-
-/// The rooms of one budget that a subject keeps in memory.
-#[derive(Default)]
-pub(super) struct Pinned {
-    pub(super) rooms: usize,
-    pub(super) bytes: usize,
-    /// The part of `bytes` that the subject does not hold itself.
-    pub(super) of_others: usize,
 }
 
 impl RoomStates {

@@ -96,21 +96,15 @@ impl RoomStates {
         self.stubs.by_expiry.range((start, Bound::Unbounded)).take_while(move |it| it.0 <= time_ms)
     }
 
-    /// Whether `subject` must wait for the archiver before it loads another room under `rule`. It could otherwise fill
-    /// the budget with rooms that it keeps in memory.
-    pub(in crate::directory) fn is_over_share(
+    /// The bytes in memory that `subject` holds or pins under `rule`.
+    pub(in crate::directory) fn held_or_pinned(
         &self,
         subject: &Subject,
         rule: &Rule,
         rules: &Rules,
         at_ms: u64,
-    ) -> bool {
-        let fill = self.fill(rule, rules);
-        let held = || {
-            self.shares.held(subject, rule)
-                + self.pinned(subject, &[], rule, rules, at_ms).of_others
-        };
-        fill.excess() > 0 && fill.used + held() > fill.limit
+    ) -> usize {
+        self.shares.held(subject, rule) + self.pinned(subject, &[], rule, rules, at_ms).of_others
     }
 
     /// The rooms in memory whose names start with `prefix`.

@@ -1,0 +1,245 @@
+//! Decides whether a write fits into its limits: sizes in, a verdict out. The callers measure the state and apply the
+//! write.
+//!
+//! A verdict is the result of a log entry, so a released rule never changes, and neither does the order of the checks.
+//! This file has the limits of every log format. The rules that share a budget with `archive_bytes` among its users
+//! belong to a format, and are in a module named after it (R38).
+
+mod format6;
+
+use rollcall_shared::limits;
+
+use crate::archive::Obstacle;
+use crate::command::Cause;
+pub(super) use format6::{admit_loads, admit_messages};
+
+/// What a commit adds to and removes from every total that has a limit.
+#[derive(Debug)]
+pub(super) struct Demand<'a> {
+    /// The bytes of each changed room, in the order of their names, against `room_state_bytes`.
+    pub(super) rooms: &'a [Total],
+    /// The bytes of the committing member's own entries in each room with `members_write = "own"`. The limit is that of
+    /// the whole room.
+    pub(super) members: &'a [Total],
+    /// The budgets of the changed rooms, in the order of their prefixes.
+    pub(super) budgets: &'a [Budget],
+    /// The number of the session's ephemeral entries, and how it changes.
+    pub(super) ephemeral: (usize, Growth),
+    pub(super) lifetimes: Lifetimes,
+}
+
+/// A limited total before a commit, and how the commit changes it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Total {
+    pub(super) fill: Fill,
+    pub(super) growth: Growth,
+}
+
+/// How much of a limit is used. For a budget, that includes the space that loads have reserved.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Fill {
+    pub(crate) used: usize,
+    pub(crate) limit: usize,
+}
+
+/// How a commit changes a total.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Growth {
+    pub(super) removed: usize,
+    /// The part of `removed` that the commit's subject held.
+    pub(super) removed_own: usize,
+    pub(super) added: usize,
+    /// The position, within the commit, of the last change that makes an entry larger.
+    pub(super) index: usize,
+}
+
+/// A `state_bytes` budget in which a commit changes rooms.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Budget {
+    pub(super) fill: Fill,
+    /// The part of `fill` that loads have reserved.
+    pub(super) reserved: usize,
+    pub(super) growth: Growth,
+    /// The bytes of the changed rooms before the commit.
+    pub(super) own_rooms: usize,
+    /// Whether any of those rooms grows. Deleting in one room does not excuse growth in another, or a subject could
+    /// keep moving others' space to its own rooms.
+    pub(super) has_larger_room: bool,
+    /// The use of `archive_bytes`, if the budget's rule has that setting.
+    pub(super) archive: Option<Fill>,
+    /// `None` if the commit has no subject.
+    pub(super) share: Option<Share>,
+}
+
+/// What the commit's subject holds of a budget.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Share {
+    /// The bytes in memory.
+    pub(super) held: usize,
+    /// The bytes that count against `archive_bytes`.
+    pub(super) archived: usize,
+}
+
+/// Whether a commit writes entries with a lifetime, in any budget. Such an entry can *pin* its room: keep all of it in
+/// memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lifetimes {
+    None,
+    /// Only in rooms in which the subject has an ephemeral entry already.
+    InPinnedRooms,
+    InOtherRooms,
+}
+
+/// The rooms of one budget that a subject pins.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pinned {
+    pub(super) rooms: usize,
+    pub(super) bytes: usize,
+    /// The part of `bytes` that the subject does not hold itself.
+    pub(super) of_others: usize,
+}
+
+/// An archived room that must be loaded for a commit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Load {
+    /// The position of the room's budget among those of the commit.
+    pub(super) budget: usize,
+    pub(super) bytes: usize,
+    pub(super) has_started: bool,
+}
+
+/// A budget into which an object is to be loaded.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LoadBudget {
+    pub(super) fill: Fill,
+    /// Whether its rule still has `archive_bytes`, so that the archiver makes space.
+    pub(super) is_archived: bool,
+}
+
+/// What a write adds to a `message_bytes` budget whose rule has `archive_bytes`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MessageDemand {
+    pub(super) fill: Fill,
+    pub(super) archive: Fill,
+    pub(super) added: usize,
+    /// The bytes that must be in memory for the write: those of an edited message's room.
+    pub(super) needed: usize,
+}
+
+/// Why a commit is not admitted, with the position of the change that is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Denial {
+    /// This is the commit's result.
+    Refused(Cause, usize),
+    /// The commit has no result, and may be submitted again (A6).
+    Blocked(Obstacle, usize),
+}
+
+/// Checks a commit whose rooms are in memory against each limit in turn, and reports the first that it exceeds.
+///
+/// `pinned` measures what the subject would pin in the budget at a position. That visits many rooms, so it is called
+/// only when the verdict depends on it.
+pub(super) fn admit(demand: &Demand<'_>, pinned: impl Fn(usize) -> Pinned) -> Result<(), Denial> {
+    for Total { fill, growth } in demand.rooms {
+        growth.check(*fill, Cause::RoomBytes)?;
+    }
+    for Total { fill, growth } in demand.members {
+        growth.check(Fill { limit: fill.limit / MEMBER_SHARES, ..*fill }, Cause::MemberBytes)?;
+    }
+    for (at, budget) in demand.budgets.iter().enumerate() {
+        match budget.archive {
+            Some(archive) => {
+                format6::admit_growth(budget, archive, demand.lifetimes, || pinned(at))?
+            }
+            None => admit_without_archive(budget)?,
+        }
+    }
+    let (used, growth) = demand.ephemeral;
+    growth.check(Fill { used, limit: limits::EPHEMERAL_ENTRIES }, Cause::Ephemeral)
+}
+
+fn admit_without_archive(budget: &Budget) -> Result<(), Denial> {
+    budget.growth.check(budget.fill, Cause::BudgetBytes)?;
+    let share = budget.share.filter(|_| budget.has_larger_room);
+    if share.is_some_and(|share| budget.exceeds_share(share, budget.fill.limit)) {
+        return Err(Denial::Refused(Cause::ShareBytes, budget.growth.index));
+    }
+    Ok(())
+}
+
+/// Whether a member may send the first message of a room, with this use of `archive_bytes`. Messages have no shares,
+/// and a room's first one counts 64 KiB, so one member could otherwise quickly use up the space of the existing rooms.
+pub(super) const fn admits_new_room(archive: Fill) -> bool {
+    archive.is_below_last_eighth()
+}
+
+impl Fill {
+    /// The bytes that the archiver must move to leave the budget three quarters full.
+    pub(crate) const fn excess(self) -> usize {
+        self.used.saturating_sub(self.limit - self.limit / 4)
+    }
+
+    /// Whether a write must wait for the archiver. Without an excess it would wait forever, so it may then overfill.
+    const fn lacks(self, added: usize) -> bool {
+        self.excess() > 0 && self.used + added > self.limit
+    }
+
+    const fn is_below_last_eighth(self) -> bool {
+        self.used < self.limit - self.limit / 8
+    }
+
+    const fn is_full(self) -> bool {
+        self.used >= self.limit
+    }
+}
+
+impl Growth {
+    pub(super) fn add(&mut self, other: Self) {
+        self.removed += other.removed;
+        self.removed_own += other.removed_own;
+        self.added += other.added;
+        if other.is_positive() {
+            self.index = self.index.max(other.index);
+        }
+    }
+
+    pub(super) const fn is_positive(self) -> bool {
+        self.added > self.removed
+    }
+
+    /// Refuses growth beyond the limit. A total that is already above a lowered limit may stay or shrink.
+    const fn check(self, fill: Fill, cause: Cause) -> Result<(), Denial> {
+        let fits = !self.is_positive() || fill.used + self.added - self.removed <= fill.limit;
+        if fits { Ok(()) } else { Err(Denial::Refused(cause, self.index)) }
+    }
+}
+
+impl Budget {
+    /// Whether the commit would leave its subject with more of `limit` than is still free. So one subject gets at most
+    /// half of what the others leave, and no commit is refused while the budget is at most half full.
+    const fn exceeds_share(&self, share: Share, limit: usize) -> bool {
+        let Growth { removed, removed_own, added, .. } = self.growth;
+        let held = (share.held + added).saturating_sub(removed_own);
+        let used = self.fill.used - self.reserved + added - removed;
+        used + held > limit
+    }
+}
+
+impl LoadBudget {
+    /// Whether the load of an object with this many bytes may start. Where the archiver makes space, it may overfill
+    /// the budget.
+    pub(super) const fn has_space_for(self, bytes: usize) -> bool {
+        if self.is_archived {
+            self.fill.is_below_last_eighth()
+        } else {
+            self.fill.used + bytes <= self.fill.limit
+        }
+    }
+}
+
+/// Under the setting `members_write = "own"`, one member's state entries may use the room's limit `room_state_bytes`
+/// divided by this number.
+const MEMBER_SHARES: usize = 8;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! How a log in format 6 shares a budget with `archive_bytes` among its users. Released logs replay with these rules,
+//! so they are frozen.
+
+use super::{Budget, Denial, Fill, Lifetimes, Load, LoadBudget, MessageDemand, Pinned, Share};
+use crate::archive::Obstacle;
+use crate::command::Cause;
+
+/// What keeps a commit that needs these archived rooms from applying, with the position of the room that is reported.
+/// [`Obstacle::Stub`] lets the loads start.
+///
+/// `held` measures what the subject holds or pins in the budget at a position, or returns `None` without a subject. It
+/// is called at most once per budget.
+pub(in crate::directory) fn admit_loads(
+    loads: &[Load],
+    budgets: &[LoadBudget],
+    held: impl Fn(usize) -> Option<usize>,
+) -> Result<(), (Obstacle, usize)> {
+    let mut totals = vec![(0, 0); budgets.len()];
+    for (at, load) in loads.iter().enumerate() {
+        let (budget, (rooms, bytes)) = (budgets[load.budget], &mut totals[load.budget]);
+        (*rooms, *bytes) = (*rooms + 1, *bytes + load.bytes);
+        if *rooms > 1 && *bytes > budget.fill.limit / 2 {
+            return Err((Obstacle::LoadBytes, at));
+        }
+        if !budget.is_archived && !load.has_started && !budget.has_space_for(load.bytes) {
+            return Err((Obstacle::NoSpace, at));
+        }
+    }
+    // A subject could otherwise fill the budget with rooms that it keeps in memory.
+    let mut is_checked = vec![false; budgets.len()];
+    for (at, load) in loads.iter().enumerate().filter(|(_, load)| !load.has_started) {
+        let LoadBudget { fill, is_archived } = budgets[load.budget];
+        if is_archived
+            && fill.excess() > 0
+            && !std::mem::replace(&mut is_checked[load.budget], true)
+            && held(load.budget).is_some_and(|held| fill.used + held > fill.limit)
+        {
+            return Err((Obstacle::StateShare, at));
+        }
+    }
+    if loads.is_empty() { Ok(()) } else { Err((Obstacle::Stub, 0)) }
+}
+
+/// Checks a commit against one budget, whose rule has used this much of its `archive_bytes`.
+pub(super) fn admit_growth(
+    budget: &Budget,
+    archive: Fill,
+    lifetimes: Lifetimes,
+    pinned: impl FnOnce() -> Pinned,
+) -> Result<(), Denial> {
+    let Budget { fill, growth, .. } = *budget;
+    // A pin needs a share just as growth does.
+    let share = budget.share.filter(|_| budget.has_larger_room || lifetimes != Lifetimes::None);
+    // The commit's own rooms must be in memory, so waiting for the archiver cannot make their space free.
+    let own_rooms = Fill { used: budget.own_rooms, limit: fill.limit };
+    growth.check(own_rooms, Cause::BudgetBytes)?;
+    if share.is_some() && own_rooms.excess() > 0 {
+        return Err(Denial::Refused(Cause::ShareBytes, growth.index));
+    }
+    let obstacle = if growth.is_positive() && archive.is_full() {
+        Some(Obstacle::ArchiveBytes)
+    } else if share.is_some_and(|share| archive.used + share.archived > archive.limit) {
+        Some(Obstacle::ArchiveShare)
+    } else if growth.is_positive() && fill.lacks(growth.added - growth.removed) {
+        Some(Obstacle::StateBudget)
+    } else {
+        share.and_then(|share| share_obstacle(budget, share, lifetimes, pinned))
+    };
+    obstacle.map_or(Ok(()), |it| Err(Denial::Blocked(it, growth.index)))
+}
+
+fn share_obstacle(
+    budget: &Budget,
+    share: Share,
+    lifetimes: Lifetimes,
+    pinned: impl FnOnce() -> Pinned,
+) -> Option<Obstacle> {
+    let Fill { used, limit } = budget.fill;
+    if budget.fill.excess() > 0 {
+        // What the archiver can move counts toward a subject's share only while it is making space.
+        let limit = limit.saturating_sub(pinned().of_others);
+        budget.exceeds_share(share, limit).then_some(Obstacle::StateShare)
+    } else if used > limit / 2 && lifetimes == Lifetimes::InOtherRooms {
+        // One room alone is allowed, however large it is.
+        let Pinned { rooms, bytes, .. } = pinned();
+        (rooms > 1 && used + bytes > limit).then_some(Obstacle::Pins)
+    } else {
+        None
+    }
+}
+
+/// Checks the bytes that new or edited messages add to one budget.
+pub(in crate::directory) const fn admit_messages(demand: MessageDemand) -> Result<(), Obstacle> {
+    let MessageDemand { fill: Fill { used, limit }, archive, added, needed } = demand;
+    // The archiver cannot move the window, so more than a quarter of the budget might never fit beside it, and then
+    // does not count.
+    let used = if needed > limit / 4 { used.saturating_sub(needed) } else { used };
+    if added == 0 {
+        Ok(())
+    } else if archive.is_full() {
+        Err(Obstacle::ArchiveBytes)
+    } else if (Fill { used, limit }).lacks(added) {
+        Err(Obstacle::MessageBudget)
+    } else {
+        Ok(())
+    }
+}
