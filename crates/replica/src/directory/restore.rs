@@ -1,0 +1,67 @@
+//! Restores a backup through the log, in chunks, as the start of a new cluster incarnation.
+
+use rollcall_shared::id::{ClientId, Revision};
+
+use super::call_results::CallResults;
+use super::snapshot::{Cursor, Piece};
+use super::{Bounds, Directory, LOAD_BYTES};
+use crate::consensus::ids::Index;
+
+impl Directory {
+    /// Creates an empty replicated state that waits to be restored from a backup by [`Command::Load`].
+    #[must_use]
+    pub fn to_be_loaded(first: Revision, bounds: Bounds) -> Self {
+        Self { loading: Some(Box::default()), ..Self::new(first, bounds) }
+    }
+
+    /// Splits the state into chunks for [`Command::Load`].
+    pub fn pieces(&self) -> impl Iterator<Item = Piece> + '_ {
+        let mut next = Some(Cursor::start());
+        std::iter::from_fn(move || {
+            let piece = self.piece(&next.take()?, LOAD_BYTES);
+            next.clone_from(&piece.next);
+            Some(piece)
+        })
+    }
+
+    /// Adds a chunk of the state being restored, and returns whether the restore is complete. Inconsistent chunks
+    /// abort the restore, identically on every server.
+    pub(super) fn load(&mut self, piece: Piece) -> bool {
+        let Some(mut builder) = self.loading.take() else { return false };
+        if builder.push(piece).is_err() {
+            return false;
+        }
+        if !builder.is_complete() {
+            self.loading = Some(builder);
+            return false;
+        }
+        let Ok(loaded) = builder.finish() else { return false };
+        let earlier_entries = loaded.earlier_entries.saturating_add(loaded.applied.0);
+        let mut database = loaded.database.clone();
+        database.set_revision(self.first);
+        database.change_messages(|it| it.restart_records(self.first));
+        database.format = self.format();
+        database.archive.restart();
+        let Self { first, bounds, grace, .. } = *self;
+        let (applied, members) = (Index(0), None);
+        *self =
+            Self { database, applied, first, earlier_entries, bounds, grace, members, ..loaded };
+        // Drop the results kept for retries of sessionless writes. Only servers of the cluster that was backed up
+        // could retry them.
+        self.call_results = CallResults::default();
+        self.clear_attachments();
+        true
+    }
+
+    /// After a restore from a backup, forgets which gateways each session was connected to. Gateways are identified
+    /// by log positions, which are meaningless in the new log.
+    fn clear_attachments(&mut self) {
+        let linked = self.sessions.iter().filter(|(_, session)| session.attached_at > Index(0));
+        let linked: Vec<ClientId> = linked.map(|(client, _)| client.clone()).collect();
+        for client in &linked {
+            if let Some(session) = self.session_mut(client) {
+                (session.attached, session.attached_at) = Default::default();
+            }
+        }
+    }
+}
