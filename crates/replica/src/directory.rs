@@ -1,8 +1,21 @@
-//! The replicated state: online users, the sessions that hold their registrations, and the sequence counter.
+//! The replicated state. Its [`Database`] is what requests read: online users, messages, room state, archive stubs,
+//! rules, revocations and webhooks. The [`Directory`] adds what only writes need: sessions, the results kept for
+//! retries, the sequence counter, and the cluster's limits and member list.
 //!
 //! The state machine is deterministic: the same commands in the same order produce the same states, outcomes and
 //! changes on every server. It has no clock (expiry is a command) and does not track connections (see
 //! `sessions::attached`).
+//!
+//! | Subject | Modules |
+//! |---|---|
+//! | Input and output | `command`, `change` |
+//! | Applying writes | `writes` in a session, `calls` without one, `edits`; `admission` decides what fits |
+//! | Sessions and retries | This file, `session`, `held`, `call_results`, `keys` |
+//! | Online users | `database`, `rooms`, `reserved` |
+//! | Room data | `messages`, `state`, their `rules`, and the `archive` of both |
+//! | Tokens and endpoints | `revocations`, `webhooks` |
+//! | Listings | `pages`, `usage` |
+//! | Stored form | `snapshot`, `restore` |
 
 mod admission;
 pub mod archive;

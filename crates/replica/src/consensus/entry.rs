@@ -21,7 +21,7 @@ pub enum Op {
         /// The boot id (random identity) of the server's new persistent state.
         boot: Boot,
     },
-    /// A command that changes the replicated state of users and sessions.
+    /// A command that changes the replicated state.
     Command(Command),
 }
 
