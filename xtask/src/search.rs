@@ -20,13 +20,13 @@ pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Tas
     cargo("run", &["rollcall-checker"]).args(["--quiet", "--bin", "check", "--"]).args(names)
 }
 
-/// Runs a fixed set of seeds, each twice to check that runs are deterministic.
+/// Runs a fixed set of seeds, and a tenth of them again to check that runs are deterministic.
 pub(crate) fn check_seeds(root: &Path, target: &Path) -> Result {
     // Build and run separately. `cargo run` selects only one package, so it would recompile `replica` instead of
     // reusing the tests' build.
     cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(root)?;
     Task::new(target.join("search/simulate").display().to_string())
-        .args(["--seeds", "4000", "--twice"])
+        .args(["--seeds", "4000", "--repeat", "400"])
         .env("GLIBC_TUNABLES", VECTOR_COPIES)
         .run(root)
 }

@@ -18,6 +18,7 @@ Simulates clusters and gateways from seeds and checks their protocols after ever
   --plan K      only runs of one kind: general, sessions, first-start, snapshots, hand-over,
                 lost-disks, liveness, leases, restored, gateways, members, archive
   --twice       each seed two times: equal seeds must give equal runs
+  --repeat N    as --twice, for the first N seeds only
 
 Of 4,000 seeds or more, all that is counted must happen somewhere.
 
@@ -31,7 +32,8 @@ struct Options {
     members: Option<u32>,
     kind: Option<Kind>,
     trace: bool,
-    twice: bool,
+    /// The number of seeds, from the first, that run twice.
+    repeat: u64,
 }
 
 fn main() -> ExitCode {
@@ -59,12 +61,13 @@ fn print_line(line: impl std::fmt::Display) {
 
 fn parse(args: &[String]) -> Result<Options, String> {
     let (kind, members) = (None, None);
-    let mut options = Options { from: 0, seeds: 1, members, kind, trace: false, twice: false };
+    let mut options = Options { from: 0, seeds: 1, members, kind, trace: false, repeat: 0 };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--trace" => options.trace = true,
-            "--twice" => options.twice = true,
+            "--twice" => options.repeat = u64::MAX,
+            "--repeat" => options.repeat = number(arg, args.next())?,
             "--seeds" => options.seeds = number(arg, args.next())?,
             "--from" | "--seed" => options.from = number(arg, args.next())?,
             "--plan" => {
@@ -194,12 +197,12 @@ fn run_seeds(options: Options) -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs one seed, twice with `--twice`. A panic is reported as a failure.
+/// Runs one seed, twice if the options say so. A panic is reported as a failure.
 fn run(options: Options, seed: u64) -> Result<Report, Failure> {
     let run = || rollcall_simulation::run(options.plan(seed), false).end;
     let run = || std::panic::catch_unwind(run).unwrap_or_else(|_| Err(panicked()));
     let first = run()?;
-    if options.twice {
+    if seed - options.from < options.repeat {
         let second = run()?;
         if second != first {
             let what = format!("{first:?}, then {second:?}");
