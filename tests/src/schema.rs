@@ -16,12 +16,9 @@ pub(crate) fn prepare() {
 /// Validates a message against the schema for its type.
 #[track_caller]
 pub fn check(message: &Value) {
-    // Skip validation in release builds, which benchmarks use.
-    if cfg!(debug_assertions) {
-        let kind = message["type"].as_str().unwrap_or_default();
-        let schema = MESSAGES.get(kind).unwrap_or_else(|| panic!("no schema for {message}"));
-        assert_valid(schema, message);
-    }
+    let kind = message["type"].as_str().unwrap_or_default();
+    let schema = MESSAGES.get(kind).unwrap_or_else(|| panic!("no schema for {message}"));
+    assert_valid(schema, message);
 }
 
 /// Validates an HTTP response body against the named schema in the OpenAPI document.
