@@ -25,8 +25,8 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: target/tools
-          key: tools-${{ matrix.group }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/macos.rs', 'xtask/package.json') }}
-      - run: cargo xtask test --group ${{ matrix.group }}
+          key: tools-${{ matrix.group }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/cross.rs', 'xtask/package.json') }}
+      - run: cargo xtask test --shipped --group ${{ matrix.group }}
   macos:
     runs-on: macos-latest
     timeout-minutes: 30

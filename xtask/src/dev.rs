@@ -9,9 +9,10 @@ use crate::{tools, web};
 
 /// The cargo flags that select the packages for unoptimized builds. Cargo unifies features over the selected
 /// packages, so any other selection would compile the dependencies again. The flags omit jemalloc, which takes a
-/// minute to compile and is slow when unoptimized.
+/// minute to compile and is slow when unoptimized. They include the hooks for planted faults, which only a unit test
+/// can activate.
 pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
-    --exclude rollcall-bench --no-default-features";
+    --exclude rollcall-bench --no-default-features --features faults";
 
 pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCode> {
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;
@@ -40,12 +41,18 @@ pub(crate) fn build(workspace: &Workspace) -> Result {
 
 /// Builds the `rollcall` binary with the release profile, statically linked if this machine can.
 pub(crate) fn build_release(workspace: &Workspace) -> Result {
+    build_optimized(workspace, "release")
+}
+
+/// Builds the `rollcall` binary with `release` or a profile that inherits from it.
+pub(crate) fn build_optimized(workspace: &Workspace, profile: &str) -> Result {
     tools::make(workspace)?;
     // The static linking flag applies only to the final link, so the compiled dependencies are shared with `cargo build
     // --release`.
     let linkage =
         tools::has_static_glibc(workspace).then_some(["--", "-Ctarget-feature=+crt-static"]);
-    Task::words("cargo rustc --locked --release --package rollcall-cli --bin rollcall")
+    Task::words("cargo rustc --locked --package rollcall-cli --bin rollcall --profile")
+        .arg(profile)
         .args(linkage.into_iter().flatten())
         .run(&workspace.root)
 }
@@ -58,9 +65,10 @@ pub(crate) fn exec(task: &Task, workspace: &Workspace) -> Result<ExitCode> {
     Err(format!("could not start ({error}): {task}").into())
 }
 
+/// Runs the task as a child, and returns its exit code.
 #[cfg(not(unix))]
-pub(crate) fn become_program(task: &Task, workspace: &Workspace) -> Result<ExitCode> {
-    task.run(&workspace.root).map(|()| ExitCode::SUCCESS)
+pub(crate) fn exec(task: &Task, workspace: &Workspace) -> Result<ExitCode> {
+    task.status(&workspace.root)
 }
 
 /// Builds the release binary of an earlier commit in a separate directory, and returns its path.

@@ -15,7 +15,7 @@ use crate::workspace::Workspace;
 use crate::{dev, npm, python, tools, web};
 
 /// Build the archive, the npm, PyPI and Debian packages and the clients in target/dist
-#[derive(clap::Args, Default)]
+#[derive(clap::Args)]
 pub(crate) struct Dist {
     /// Pack this binary instead of building one; omits the Debian package
     #[arg(long, value_name = "FILE")]
@@ -29,13 +29,7 @@ impl Dist {
             pack(workspace, &std::path::absolute(binary)?, &dist)?;
         } else {
             web::run(workspace)?;
-            dev::build_release(workspace)?;
-            pack(workspace, &workspace.binary("release"), &dist)?;
-            check_program(&dist.join(TREE).join("rollcall"))?;
-            if IS_LINUX {
-                tools::cargo_deb(workspace)?;
-                tools::package_for_debian(workspace, &dist)?;
-            }
+            build(workspace, "release", &dist)?;
         }
         for entry in fs::read_dir(&dist)? {
             let entry = entry?;
@@ -48,9 +42,26 @@ impl Dist {
     }
 }
 
+/// Builds the binary with this cargo profile, and all packages of it in `dist`.
+fn build(workspace: &Workspace, profile: &str, dist: &Path) -> Result {
+    dev::build_optimized(workspace, profile)?;
+    pack(workspace, &workspace.binary(profile), dist)?;
+    check_program(&dist.join(TREE).join("rollcall"))?;
+    if IS_LINUX {
+        tools::cargo_deb(workspace)?;
+        let tree = workspace.root.join(DEBIAN_TREE);
+        web::sync_dir(&tree, &web::Files::new())?;
+        Task::words("cp -R man completions")
+            .arg(tree.display().to_string())
+            .run(&dist.join(TREE))?;
+        tools::package_for_debian(workspace, profile, dist)?;
+    }
+    Ok(())
+}
+
 /// Replaces the directory `dist` with one that holds the clients, and the archive and the npm and PyPI packages of
 /// `binary`.
-pub(crate) fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result {
+fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result {
     if dist.exists() {
         fs::remove_dir_all(dist)?;
     }
@@ -110,6 +121,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The directory with the archive's contents. In the archive, its name also has the version and the platform.
 const TREE: &str = "rollcall";
+
+/// The directory in which `cli/Cargo.toml` expects the man pages and completions of the Debian package.
+const DEBIAN_TREE: &str = "target/debian-tree";
 
 /// The size limit of the stripped binary, in bytes.
 const PROGRAM_BYTES: u64 = 30_000_000;

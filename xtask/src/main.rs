@@ -3,6 +3,7 @@
 //! This file defines only the command line. Each command is implemented in its own module.
 
 mod bench;
+mod cross;
 mod dev;
 mod dist;
 mod example;
@@ -10,7 +11,6 @@ mod figures;
 mod fuzz;
 mod javascript;
 mod lint;
-mod macos;
 mod npm;
 mod packaged;
 mod process;
@@ -100,7 +100,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Example { name, args } => name.run(workspace, args.args),
         Command::TeamApp(Args { args }) => Example::TeamApp.run(workspace, args),
         Command::Test(test) => test.run(workspace),
-        Command::CheckMacos => macos::run(workspace).map(|()| ExitCode::SUCCESS),
+        Command::CheckMacos => cross::macos(workspace).map(|()| ExitCode::SUCCESS),
         Command::Simulate(Args { args }) => search::simulation(args).status(&workspace.root),
         Command::Check(Args { args }) => search::models(args).status(&workspace.root),
         Command::Soak(soak) => soak.run(workspace),

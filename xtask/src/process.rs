@@ -1,11 +1,12 @@
 //! Builds and runs external commands, and prints them in a form that can be pasted into a shell.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::error::Error;
 use std::fmt;
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
@@ -13,9 +14,17 @@ use std::time::Duration;
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 thread_local! {
-    /// The nice value (CPU priority) of the commands that this thread starts. If set, they run in the background
-    /// and show their output only on failure.
-    pub(crate) static BACKGROUND: Cell<Option<u8>> = const { Cell::new(None) };
+    /// If set, the commands that this thread starts run in the background.
+    pub(crate) static BACKGROUND: RefCell<Option<Background>> = const { RefCell::new(None) };
+}
+
+/// How commands run beside those of other threads.
+#[derive(Clone)]
+pub(crate) struct Background {
+    /// The nice value (CPU priority).
+    pub(crate) nice: u8,
+    /// The file to which the output is appended, in place of standard error.
+    pub(crate) log: PathBuf,
 }
 
 /// A command line with its environment.
@@ -58,8 +67,9 @@ impl Task {
         // Use the cargo that started xtask, so that the toolchain stays the same.
         let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
         let program = if self.program == "cargo" { &cargo } else { &self.program };
-        let mut command = Command::new(BACKGROUND.get().map_or(program.as_str(), |_| "nice"));
-        if let Some(nice) = BACKGROUND.get() {
+        let nice = BACKGROUND.with_borrow(|it| it.as_ref().map(|it| it.nice));
+        let mut command = Command::new(nice.map_or(program.as_str(), |_| "nice"));
+        if let Some(nice) = nice {
             command.args(["-n", &nice.to_string(), program]);
         }
         command.args(&self.args).current_dir(dir);
@@ -77,9 +87,10 @@ impl Task {
     /// Runs the task to completion and passes its output through. Unless the output goes to a terminal, the error
     /// repeats the last lines, because a log's reader may see only its end.
     pub(crate) fn run(&self, dir: &Path) -> Result {
-        eprintln!("$ {self}");
+        writeln!(output()?, "$ {self}")?;
         let mut command = self.command(dir);
-        let (status, last) = if io::stderr().is_terminal() && BACKGROUND.get().is_none() {
+        let is_foreground = BACKGROUND.with_borrow(Option::is_none);
+        let (status, last) = if io::stderr().is_terminal() && is_foreground {
             (command.status(), String::new())
         } else {
             run_capturing(&mut command)
@@ -160,6 +171,14 @@ impl Excerpt {
     }
 }
 
+/// The destination of this thread's command output.
+fn output() -> io::Result<Box<dyn io::Write + Send>> {
+    BACKGROUND.with_borrow(|background| match background {
+        Some(it) => Ok(Box::new(File::options().create(true).append(true).open(&it.log)?) as _),
+        None => Ok(Box::new(io::stderr()) as _),
+    })
+}
+
 /// Runs a command to completion and forwards its output. Returns its status and the excerpt to repeat on failure.
 fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -168,12 +187,11 @@ fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
         child.stdout.take().map(|pipe| Box::new(pipe) as _),
         child.stderr.take().map(|pipe| Box::new(pipe) as _),
     ];
-    let is_quiet = BACKGROUND.get().is_some();
     let (done, all_read) = mpsc::channel();
     for pipe in pipes.into_iter().flatten() {
-        let (excerpt, done) = (Arc::clone(&excerpt), done.clone());
+        let (excerpt, done, output) = (Arc::clone(&excerpt), done.clone(), output()?);
         std::thread::spawn(move || {
-            forward_output(pipe, &excerpt, is_quiet);
+            forward_output(pipe, output, &excerpt);
             // Ignore a send error: the thread that waits on this channel may have timed out.
             let _ = done.send(());
         });
@@ -187,15 +205,13 @@ fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     Ok((status, excerpt.text()))
 }
 
-/// Copies a pipe to standard error unless `is_quiet`, and records its lines for the failure excerpt.
-fn forward_output(pipe: impl Read, excerpt: &Mutex<Excerpt>, is_quiet: bool) {
+/// Copies a pipe to `output`, and records its lines for the failure excerpt.
+fn forward_output(pipe: impl Read, mut output: impl io::Write, excerpt: &Mutex<Excerpt>) {
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();
     while pipe.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
-        if !is_quiet {
-            // A closed standard error is no reason to stop reading.
-            let _ = io::stderr().write_all(&line);
-        }
+        // A closed standard error is no reason to stop reading.
+        let _ = output.write_all(&line);
         let mut excerpt = excerpt.lock().unwrap_or_else(PoisonError::into_inner);
         excerpt.push(String::from_utf8_lossy(&line).into_owned());
         line.clear();

@@ -1,18 +1,18 @@
-//! `cargo xtask test`: selects steps, runs them and prints a report. A failure skips only the steps
-//! that need the failed one, so one run shows every problem.
+//! `cargo xtask test`: selects steps, has them run and prints a report.
 
 mod integration;
 mod plan;
+mod run;
+mod step;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
-use std::sync::{Mutex, MutexGuard};
-use std::time::Instant;
 
-use crate::process::{BACKGROUND, Result};
+use crate::process::Result;
 use crate::tools;
 use crate::workspace::Workspace;
-use plan::{Group, Step, plan};
+use run::{Report, Run};
+use step::{Group, Step};
 
 /// Run the quick tests, or every check with --all
 #[derive(clap::Args, Default)]
@@ -25,6 +25,9 @@ pub(crate) struct Test {
     /// Run one group of steps
     #[arg(long, conflicts_with_all = ["all", "filter"])]
     group: Option<Group>,
+    /// Build the tested packages exactly as `dist` does, with link-time optimization; takes several minutes longer
+    #[arg(long)]
+    shipped: bool,
     /// Print the steps and what they would install, without running them
     #[arg(long)]
     list: bool,
@@ -32,7 +35,7 @@ pub(crate) struct Test {
 
 impl Test {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result<ExitCode> {
-        let steps = self.select(plan(workspace))?;
+        let steps = self.select(workspace)?;
         let mut out = io::stdout();
         writeln!(out, "steps: {}", names(&steps).join(", "))?;
         for what in steps.iter().filter_map(|step| step.installs) {
@@ -47,19 +50,23 @@ impl Test {
                 "note: {free} MB of disk space are free; a first full run needs {DISK_MB} MB"
             );
         }
-        let run = Run { workspace, report: Mutex::default() };
+        let run = Run::new(workspace);
         if self.group.is_none() && self.filter.is_none() {
-            run.with_background(&steps);
+            let logs = workspace.target.join("test-logs");
+            writeln!(out, "the output of each step goes to {}", logs.display())?;
+            run.side_by_side(&steps, &logs)?;
         } else {
-            steps.iter().for_each(|step| run.step(step));
+            run.in_order(&steps);
         }
-        let Report { table, errors, passed, .. } = &*run.report();
+        let Report { table, errors, passed } = &*run.report();
+        let passed = passed.values().filter(|passed| **passed).count();
         writeln!(out, "\n{table}{}{passed} passed, {} failed", errors.concat(), errors.len())?;
         Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
     /// The requested steps and their prerequisites, in order.
-    fn select(&self, steps: Vec<Step>) -> Result<Vec<Step>> {
+    fn select(&self, workspace: &Workspace) -> Result<Vec<Step>> {
+        let steps = plan::plan(workspace, if self.shipped { "release" } else { "release-test" });
         let is_requested = |step: &Step| match &self.filter {
             Some(filter) => step.name.contains(filter),
             None => self.all || step.group == self.group.or(Some(Group::Quick)),
@@ -78,78 +85,13 @@ impl Test {
                 selected.insert(0, step);
             }
         }
+        plan::build_for(&mut selected);
         Ok(selected)
     }
 }
 
 fn names(steps: &[Step]) -> Vec<&str> {
     steps.iter().map(|step| step.name.as_str()).collect()
-}
-
-struct Run<'a> {
-    workspace: &'a Workspace,
-    report: Mutex<Report>,
-}
-
-#[derive(Default)]
-struct Report {
-    table: String,
-    errors: Vec<String>,
-    passed: usize,
-    /// Steps that failed or were skipped.
-    missing: Vec<String>,
-}
-
-impl Run<'_> {
-    /// Runs the test steps in order. Each group of consecutive background steps runs on its own thread instead.
-    fn with_background(&self, steps: &[Step]) {
-        std::thread::scope(|scope| {
-            for group in steps.chunk_by(|a, b| a.background == b.background) {
-                let run = || group.iter().for_each(|step| self.step(step));
-                if group[0].background.is_some() {
-                    scope.spawn(move || {
-                        BACKGROUND.set(group[0].background);
-                        run();
-                    });
-                } else {
-                    run();
-                }
-            }
-        });
-    }
-
-    fn step(&self, Step { name, needs, action, .. }: &Step) {
-        let is_skipped = self.report().missing.iter().any(|name| needs.contains(&name.as_str()));
-        eprintln!("\n== {name}");
-        let start = Instant::now();
-        let result = (!is_skipped).then(|| action(self.workspace));
-        let mut report = self.report();
-        let outcome = match result {
-            Some(Ok(())) => {
-                report.passed += 1;
-                "ok"
-            }
-            Some(Err(error)) => {
-                report.missing.push(name.clone());
-                report.errors.push(format!(
-                    "\n== {name} failed: {error}\n   rerun: cargo xtask test '{name}'\n"
-                ));
-                "FAILED"
-            }
-            None => {
-                report.missing.push(name.clone());
-                "not run"
-            }
-        };
-        let seconds = start.elapsed().as_secs_f64();
-        let note = if BACKGROUND.get().is_some() { " (in the background)" } else { "" };
-        eprintln!("== {name}: {outcome} in {seconds:.1} s");
-        report.table += &format!("{outcome:<8}{name:<30}{seconds:>8.1} s{note}\n");
-    }
-
-    fn report(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().expect("no step runs while the report is locked")
-    }
 }
 
 /// Approximate size of the target directory after a full run, in megabytes.
@@ -159,28 +101,52 @@ const DISK_MB: u64 = 10_000;
 mod tests {
     use clap::ValueEnum as _;
 
+    use super::step::Lane;
     use super::*;
 
     fn workspace() -> Workspace {
-        let tests = ["durability", "end_to_end", "tidy", "wire"].map(str::to_owned).to_vec();
-        Workspace { root: "root".into(), target: "target".into(), tests }
+        Workspace::load().unwrap()
     }
 
+    fn all() -> Vec<Step> {
+        Test { all: true, ..Test::default() }.select(&workspace()).unwrap()
+    }
+
+    /// Otherwise lanes could wait for each other forever. Suites start in any order.
     #[test]
-    fn prerequisites_are_earlier_foreground_steps() {
-        let steps = plan(&workspace());
+    fn prerequisites_are_earlier_steps_and_no_suites() {
+        let steps = all();
         for (index, step) in steps.iter().enumerate() {
             for need in &step.needs {
                 let found = steps[..index].iter().find(|earlier| earlier.name == *need);
-                assert!(found.is_some_and(|it| it.background.is_none()), "{}: {need}", step.name);
+                assert!(found.is_some_and(|it| it.lane != Lane::Suites), "{}: {need}", step.name);
             }
         }
     }
 
     #[test]
+    fn every_integration_test_has_one_step() {
+        let steps = all();
+        let mut tests: Vec<_> =
+            names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
+        tests.sort_unstable();
+        assert_eq!(tests, workspace().tests);
+    }
+
+    #[test]
+    fn the_quick_tests_compile_only_the_suites_that_they_run() {
+        let steps = Test::default().select(&workspace()).unwrap();
+        let targets = steps.iter().flat_map(|step| &step.targets);
+        let compiled: Vec<_> = targets.filter_map(|flag| flag.strip_prefix("--test=")).collect();
+        let run: Vec<_> =
+            names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
+        assert_eq!(compiled, run);
+    }
+
+    #[test]
     fn a_filter_selects_from_all_steps_and_adds_prerequisites() {
         let select = |filter: &str| {
-            Test { filter: Some(filter.into()), ..Test::default() }.select(plan(&workspace()))
+            Test { filter: Some(filter.into()), ..Test::default() }.select(&workspace())
         };
         assert_eq!(names(&select("fmt").unwrap()), ["fmt"]);
         let durability = ["make", "wasm target", "strace", "web", "build", "test durability"];
@@ -190,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_quick_tests_need_only_compilers() {
-        let mut steps = Test::default().select(plan(&workspace())).unwrap();
+        let mut steps = Test::default().select(&workspace()).unwrap();
         assert!(names(&steps).contains(&"test wire"));
         steps.retain(|step| step.installs.is_some());
         assert_eq!(names(&steps), ["make", "wasm target"]);
@@ -198,25 +164,9 @@ mod tests {
 
     #[test]
     fn continuous_integration_runs_every_step() {
-        let all = Test { all: true, ..Test::default() }.select(plan(&workspace())).unwrap();
-        assert_eq!(all.len(), plan(&workspace()).len());
+        assert_eq!(all().len(), plan::plan(&workspace(), "release").len());
         assert!(include_str!("../../.ci/run").contains("cargo xtask test --all\n"));
         let groups = format!("group: {:?}", Group::value_variants()).to_lowercase();
         assert!(include_str!("../../.github/workflows/test.yml").contains(&groups), "{groups}");
-    }
-
-    #[test]
-    fn a_failure_is_reported_and_skips_only_its_dependents() {
-        let run = Run { workspace: &workspace(), report: Mutex::default() };
-        run.with_background(&[
-            plan::call(Group::Search, "background", &[], |_| Err("broken".into()))
-                .in_background(19),
-            plan::call(Group::Quick, "a", &[], |_| Err("broken".into())),
-            plan::call(Group::Quick, "b", &["a"], |_| Ok(())),
-            plan::call(Group::Quick, "c", &["b"], |_| Ok(())),
-            plan::call(Group::Quick, "d", &[], |_| Ok(())),
-        ]);
-        let report = run.report();
-        assert_eq!((report.passed, report.errors.len(), report.missing.len()), (1, 2, 4));
     }
 }

@@ -407,12 +407,12 @@ pub(crate) fn compress(dir: &Path, tree: &str, archive: &str) -> Result {
         .run(dir)
 }
 
-/// Writes a Debian package of the existing release build to `dir`.
-pub(crate) fn package_for_debian(workspace: &Workspace, dir: &Path) -> Result {
+/// Writes a Debian package of the existing build with this cargo profile to `dir`.
+pub(crate) fn package_for_debian(workspace: &Workspace, profile: &str, dir: &Path) -> Result {
     CARGO_DEB
         .task(workspace)?
         .args("--quiet --no-build --strip --locked --package rollcall-cli --output".split(' '))
-        .arg(dir.display().to_string())
+        .args([&dir.display().to_string(), "--profile", profile])
         .run(&workspace.root)
 }
 

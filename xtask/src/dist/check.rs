@@ -3,15 +3,17 @@
 
 use std::fs;
 
-use super::Dist;
 use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
 
-/// Builds the packages, then validates the Debian package's configuration and systemd unit.
-pub(crate) fn debian(workspace: &Workspace) -> Result {
-    Dist::default().run(workspace)?;
-    let dist = workspace.root.join("target/dist");
+/// The directory of the packages under test. It is not `target/dist`, so that they are never shipped by mistake.
+pub(crate) const PACKAGES: &str = "target/packages";
+
+/// Builds the packages with this cargo profile, then validates the Debian package's configuration and systemd unit.
+pub(crate) fn debian(workspace: &Workspace, profile: &str) -> Result {
+    let dist = workspace.root.join(PACKAGES);
+    super::build(workspace, profile, &dist)?;
     let unpacked = dist.join("unpacked");
     for entry in fs::read_dir(&dist)? {
         let package = entry?.path();
@@ -26,7 +28,6 @@ pub(crate) fn debian(workspace: &Workspace) -> Result {
         .args(["check-config", "rollcall.toml", "--data-dir"])
         .arg(dist.join("data").display().to_string())
         .run(&unpacked.join("etc/rollcall"))?;
-    tools::systemd(workspace)?;
     let unit = fs::read_to_string(unpacked.join("usr/lib/systemd/system/rollcall.service"))?;
     let program = unpacked.join("usr/bin/rollcall").display().to_string();
     fs::write(dist.join("rollcall.service"), unit.replace("/usr/bin/rollcall", &program))?;

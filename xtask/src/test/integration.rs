@@ -5,6 +5,13 @@ use crate::process::Task;
 use crate::tools;
 use crate::workspace::Workspace;
 
+/// A cargo command on the packages of the development build. Arguments after the subcommand follow that selection.
+pub(super) fn cargo(workspace: &Workspace, line: &str) -> Task {
+    let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
+    Task::words(&format!("cargo {command} {PACKAGES} {rest}"))
+        .env("ROLLCALL_BIN", workspace.binary("debug").display().to_string())
+}
+
 /// Runs the integration tests called `name`, of whichever packages have one.
 pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
     let mut variables = vec![("ROLLCALL_BIN", workspace.binary("debug").display().to_string())];
@@ -91,6 +98,14 @@ const INDEPENDENT_OF_BACKEND: &str = "no request reaches the backend";
 const RESTARTS_ON_A_NEW_LOG: &str = "a restarted test gateway gets a new, empty log";
 const NEEDS_CLUSTER_SECRET: &str = "an exposed gateway needs a secret and a URL";
 
+/// The `wire` tests that measure a server's memory. That depends on the allocator, so only the optimized build runs them.
+pub(super) const ON_RELEASE_ONLY: [&str; 4] = [
+    "bad_input::flood_of_bad_input_leaks_no_memory",
+    "limits::idle_connection_uses_little_memory",
+    "memory::a_member_keeps_at_most",
+    "memory::tls_adds_only",
+];
+
 /// Tests that are not repeated on PostgreSQL, because they would find nothing that the run on etcd does not.
 pub(super) const ON_ETCD_ONLY: [&str; 13] = [
     "bursts::",
@@ -129,10 +144,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_skipped_on_gateways_exist() {
+    fn skipped_tests_exist() {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
         let left_out = NOT_ON_GATEWAYS.map(|(name, _)| name);
-        for name in left_out.into_iter().chain(ON_ETCD_ONLY) {
+        for name in left_out.into_iter().chain(ON_ETCD_ONLY).chain(ON_RELEASE_ONLY) {
             let (module, test) = name.rsplit_once("::").expect("the name has a module");
             let module = module.replace("::", "/");
             let found = ["wire", "clients"].map(|dir| {

@@ -1,0 +1,101 @@
+//! What a step of `cargo xtask test` consists of. `plan` lists the steps.
+
+use crate::process::{Result, Task};
+use crate::workspace::Workspace;
+
+/// A check, a test or a preparation.
+pub(super) struct Step {
+    pub(super) name: String,
+    /// The step's test group. Without one, the step runs only as a prerequisite of another step.
+    pub(super) group: Option<Group>,
+    pub(super) lane: Lane,
+    /// Earlier steps without which this one cannot run or would test something stale.
+    pub(super) needs: Vec<&'static str>,
+    /// The tools that this test step installs if they are missing. They are announced before the tests run.
+    pub(super) installs: Option<&'static str>,
+    /// The cargo flags that select this step's test targets. The step `build` compiles those of all selected steps.
+    pub(super) targets: Vec<String>,
+    pub(super) action: Box<dyn Fn(&Workspace) -> Result + Sync>,
+}
+
+/// A set of `cargo xtask test` steps that can run as one CI job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Group {
+    /// Unit, protocol, CLI and cluster tests, and a short simulation
+    Quick,
+    /// Linters, documentation, licences and the checks for other systems
+    Lint,
+    /// The simulator and the model checker
+    Search,
+    /// The optimized build and its packages
+    Package,
+    /// Disk faults, gateways and monitoring
+    Storage,
+    /// The Rust, JavaScript and Python clients
+    Clients,
+    /// Tests in Chromium
+    Browser,
+}
+
+/// A queue of steps. Lanes run side by side.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lane {
+    /// Installs tools and packages. Package managers cannot run beside each other.
+    Tools,
+    /// Compiles in the `dev` profile. These steps hold cargo's lock, which a suite needs to start, so `build` is last.
+    Build,
+    /// Tests that start servers, two at a time.
+    Suites,
+    /// Tests and linters that need only CPU.
+    Checks,
+    /// The optimized build, and the tests of it.
+    Package,
+    /// The simulator and the model checker.
+    Search,
+}
+
+impl Lane {
+    /// The nice value (CPU priority). Work that no other lane waits for uses the time in which suites wait for servers.
+    pub(super) const fn nice(self) -> u8 {
+        match self {
+            Self::Tools | Self::Build | Self::Suites => 0,
+            Self::Checks | Self::Package => 10,
+            Self::Search => 12,
+        }
+    }
+}
+
+impl Step {
+    pub(super) fn on(self, lane: Lane) -> Self {
+        Self { lane, ..self }
+    }
+
+    pub(super) fn installing(self, what: &'static str) -> Self {
+        Self { installs: Some(what), ..self }
+    }
+
+    pub(super) fn with_targets(self, flags: &str) -> Self {
+        Self { targets: flags.split(' ').map(str::to_owned).collect(), ..self }
+    }
+}
+
+pub(super) fn task(group: Group, name: &str, needs: &[&'static str], task: Task) -> Step {
+    call(group, name, needs, move |workspace| task.run(&workspace.root))
+}
+
+pub(super) fn call(
+    group: Group,
+    name: &str,
+    needs: &[&'static str],
+    action: impl Fn(&Workspace) -> Result + Sync + 'static,
+) -> Step {
+    Step {
+        name: name.to_owned(),
+        group: Some(group),
+        lane: Lane::Checks,
+        needs: needs.to_vec(),
+        installs: None,
+        targets: Vec::new(),
+        action: Box::new(action),
+    }
+}
