@@ -216,9 +216,13 @@ async fn bytes_that_no_gateway_signed_are_counted_and_ignored() {
             format!("PUB {} {}\r\n{body}\r\n", line.split(' ').nth(1).unwrap(), body.len());
         socket.write_all(command.as_bytes()).await.unwrap();
     }
-    drops_exceed(&two, 1.0).await;
-    assert_eq!(Metrics::of(&two).await.value(INVALID), 2.0);
+    eventually("both are counted", async || match Metrics::of(&two).await.value(INVALID) {
+        2.0.. => Ok(()),
+        count => Err(count.to_string()),
+    })
+    .await;
     assert_next_is_new(&mut sender, &mut listener).await;
+    assert_eq!(Metrics::of(&two).await.value(INVALID), 2.0);
 }
 
 #[tokio::test]

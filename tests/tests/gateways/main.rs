@@ -15,7 +15,7 @@ use rollcall_tests::{
     proxy::Network,
     rounds,
     server::{Server, StorageMode, new_directory, parse_ready_line},
-    wire::{Client, eventually},
+    wire::{Client, eventually, failed},
     witness::Witness,
 };
 use serde_json::json;
@@ -170,7 +170,9 @@ async fn killed_gateway_expires_only_its_own_users_once(log_store: &impl LogStor
     cluster.restart(2).await;
     cluster.wait_ready().await;
     witness.wait_for_progress(&ALL).await;
-    assert_eq!(watcher.unread().count(), 0);
+    // A second expiry would precede this marker.
+    other.register("of-2/marker", 1).await;
+    assert_eq!(watcher.expect_push("UserConnected").await["username"], "of-2/marker");
     witness.finish(&ALL).await;
 }
 
@@ -220,9 +222,11 @@ async fn partitioned_gateway_reports_not_ready_and_recovers(log_store: &impl Log
     assert!(client.is_online("ann").await);
     proxy.cut();
     let write = client.submit("GetSequenceNumber", json!({})).await;
-    for _ in 0..LOOKUPS {
-        client.refused("GetUserAddress", json!({ "usernames": ["ann"] }), "no_quorum").await;
-    }
+    // Send the lookups together, because the gateway closes the connection after five seconds without its store.
+    let lookup = json!({ "usernames": ["ann"] });
+    let first = client.submit("GetUserAddress", lookup.clone()).await;
+    client.refused("GetUserAddress", lookup, "no_quorum").await;
+    failed("no_quorum", &client.reply(first).await);
     // The write may have reached the log store, in which case its outcome is unknown.
     let code = client.reply(write).await["payload"]["code"].clone();
     assert!(code == "outcome_unknown" || code == "no_quorum", "{code}");
@@ -235,9 +239,6 @@ async fn partitioned_gateway_reports_not_ready_and_recovers(log_store: &impl Log
     witness.wait_for_progress(&ALL).await;
     witness.finish(&ALL).await;
 }
-
-/// The number of lookups that a partitioned gateway refuses before it disconnects its clients.
-const LOOKUPS: u32 = 2;
 
 async fn state_is_recovered_after_all_gateways_are_killed(log_store: &impl LogStore) {
     let mut cluster = gateways(log_store, StorageMode::OnDisk).await;

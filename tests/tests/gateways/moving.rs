@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use rollcall_tests::{
-    cluster::Cluster,
     command::run_with,
     etcd::Etcd,
     server::{Server, StorageMode, new_directory},
@@ -14,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     ALL, client_per_gateway, gateways,
-    support::{FENCED, spawn},
+    support::{FENCED, becomes_ready, spawn, start},
     wait_until_all_unavailable,
 };
 
@@ -48,14 +47,14 @@ async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
 
     let etcd = Etcd::start(1).await;
     let data = StorageMode::In(folder.join("for-gateway"));
-    let gateway = Cluster::of_gateways(&[etcd.address("it")], data).await;
+    let gateway = start(&etcd.address("it"), data, &[]).await;
     // A later gateway gets the restored state from the first gateway, not from the log.
-    let others = Cluster::of_gateways(&[etcd.address("it")], StorageMode::Memory).await;
-    let number = next_number(others.server(1)).await;
+    let other = start(&etcd.address("it"), StorageMode::Memory, &[]).await;
+    let number = next_number(&other).await;
     assert!(Some(number) >= first.as_u64().map(|first| first + 5), "{number} after {first}");
-    assert!(next_number(gateway.server(1)).await > number);
+    assert!(next_number(&gateway).await > number);
 
-    run_ok(folder, &["backup", "two", "--server", &gateway.url(1)]).await;
+    run_ok(folder, &["backup", "two", "--server", &gateway.url()]).await;
     run_ok(folder, &["restore", "two", "--data-dir", "for-server"]).await;
     let server = Server::with_storage(StorageMode::In(folder.join("for-server")), &[]);
     assert!(next_number(&server).await > number + 1);
@@ -65,23 +64,24 @@ async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
 #[tokio::test]
 async fn new_gateway_gets_a_snapshot_and_keeps_it_across_restarts() {
     let etcd = Etcd::start(1).await;
-    let log = [etcd.address("it")];
-    let first = Cluster::of_gateways(&log, StorageMode::Memory).await;
-    let mut client = Client::new(first.server(1)).await;
+    let store = etcd.address("it");
+    let first = start(&store, StorageMode::Memory, &[]).await;
+    let mut client = Client::new(&first).await;
     client.register("ann", 7).await;
     for _ in 0..1_100 {
         client.call("GetSequenceNumber", json!({})).await;
     }
-    let mut other = Cluster::of_gateways(&log, StorageMode::OnDisk).await;
-    assert!(first.log(1).contains("sending a snapshot to another gateway"));
-    let mut number = next_number(other.server(1)).await;
+    let mut other = start(&store, StorageMode::OnDisk, &[]).await;
+    first.wait_for_log("sending a snapshot to another gateway").await;
+    let mut number = next_number(&other).await;
     drop(first);
     for _ in 0..2 {
-        other.terminate(1);
-        other.exited(1).await;
+        other.terminate();
+        other.exited().await;
         etcd.compact().await;
-        other.restart(1).await;
-        let next = next_number(other.server(1)).await;
+        other.begin_restart();
+        becomes_ready(&mut other).await;
+        let next = next_number(&other).await;
         assert!(next > number, "{next} after {number}");
         number = next;
     }
@@ -93,25 +93,26 @@ async fn gateway_persists_a_snapshot_received_from_another_gateway() {
     let folder = new_directory();
     let folder = folder.path();
     let server = Server::with_long_timeouts();
-    Client::new(&server).await.register("ann", 7).await;
+    let mut client = Client::new(&server).await;
+    client.register("ann", 7).await;
     run_ok(folder, &["backup", "one", "--server", &server.url()]).await;
     run_ok(folder, &["restore", "one", "--data-dir", "for-gateway"]).await;
 
     let etcd = Etcd::start(1).await;
     let data = StorageMode::In(folder.join("for-gateway"));
-    let first = Cluster::of_gateways(&[etcd.address("it")], data).await;
-    let mut other = Cluster::of_gateways(&[etcd.address("it")], StorageMode::OnDisk).await;
-    next_number(other.server(1)).await;
-    let saved_path = other.server(1).data_dir().join("gateway");
+    let first = start(&etcd.address("it"), data, &[]).await;
+    let mut other = start(&etcd.address("it"), StorageMode::OnDisk, &[]).await;
+    next_number(&other).await;
+    let saved_path = other.data_dir().join("gateway");
     eventually("the state is saved", async || match saved_path.exists() {
         true => Ok(()),
         false => Err(format!("there is no {}", saved_path.display())),
     })
     .await;
     drop(first);
-    other.kill9(1);
-    other.restart(1).await;
-    next_number(other.server(1)).await;
+    other.begin_restart();
+    becomes_ready(&mut other).await;
+    next_number(&other).await;
 }
 
 /// After the log store has lost entries, an operator can restore a newer Rollcall backup instead of running
@@ -139,9 +140,9 @@ async fn backup_recovers_a_directory_after_an_etcd_rollback() {
     drop(cluster);
     spawn(&etcd.address("it"), StorageMode::Memory, &[]).wait_for_log(FENCED).await;
     let data = StorageMode::In(folder.join("anew"));
-    let cluster = Cluster::of_gateways(&[etcd.address("anew")], data).await;
-    assert!(next_number(cluster.server(1)).await >= first.expect("a number") + 5);
-    let mut again = Client::with_id(cluster.server(1), ann.id()).await;
+    let gateway = start(&etcd.address("anew"), data, &[]).await;
+    assert!(next_number(&gateway).await >= first.expect("a number") + 5);
+    let mut again = Client::with_id(&gateway, ann.id()).await;
     again.skip_ids_to(ann.last_id());
     // Only the session that registered ann may unregister her, so the session was restored too.
     again.unregister("ann").await;

@@ -70,8 +70,9 @@ async fn a_user_that_may_not_compact_is_reported_at_startup() {
     for (user, is_reported) in [("rollcall", true), ("root", false)] {
         let gateway = Server::with(&[&format!("--log=etcd://{user}:{PASSWORD}@{proxy}/{user}")]);
         accepts_writes(&gateway).await;
-        let log = gateway.log();
-        assert_eq!(log.contains("etcdctl user grant-role USER root"), is_reported, "{log}");
+        let advice = "etcdctl user grant-role USER root";
+        let log = if is_reported { gateway.wait_for_log(advice).await } else { gateway.log() };
+        assert_eq!(log.contains(advice), is_reported, "{log}");
     }
 }
 
@@ -120,4 +121,4 @@ async fn http(etcd: &Etcd, request: &str, headers: &str, body: &str) -> String {
     response.text()
 }
 
-const FAST_LOGINS: &str = "--bcrypt-cost=4";
+pub(crate) const FAST_LOGINS: &str = "--bcrypt-cost=4";

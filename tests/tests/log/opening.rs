@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{gateway::Gateway, order::settings};
+use crate::{etcd_auth::FAST_LOGINS, gateway::Gateway, order::settings};
 
 async fn refused(settings: Settings) -> (OpenError, String) {
     let why = open(settings, vec![]).await.expect_err("opening the log fails");
@@ -54,7 +54,7 @@ pub(crate) async fn enable_authentication(etcd: &Etcd) {
 
 #[tokio::test]
 async fn etcd_login_is_checked_and_repeated_after_a_restart() {
-    let mut etcd = Etcd::start(1).await;
+    let mut etcd = Etcd::start_with(1, &[FAST_LOGINS]).await;
     enable_authentication(&etcd).await;
     let user = |name: &str, password: &str| Settings {
         user: Some((name.to_owned(), password.to_owned().into())),

@@ -1,7 +1,7 @@
 //! All gateways receive the same log entries in the same order, including joins and lease expiries, and learn of
 //! trims.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use rollcall_log_store::{
     BATCH_BYTES_MAX, Entry, Event, Gateway as Known, Request, Settings, open,
@@ -16,15 +16,22 @@ pub(crate) fn settings(log_store: &impl LogStore, name: &str) -> Settings {
     Settings { lease: Duration::from_secs(2), ..Settings::new(address) }
 }
 
+/// Settings whose lease outlasts the test, so that no stall adds an expiry to the log. On PostgreSQL, all gateways of
+/// a log need the same lease.
+fn lasting(log_store: &impl LogStore, name: &str) -> Settings {
+    Settings { lease: Duration::from_secs(3600), ..settings(log_store, name) }
+}
+
 for_both! {
     all_gateways_receive_the_same_entries_in_the_same_order
-    lease_ends_with_its_gateway_and_frees_the_node_id
+    lease_ends_with_its_gateway
+    expired_lease_frees_the_node_id
     following_from_a_trimmed_position_reports_trimmed
 }
 
 async fn all_gateways_receive_the_same_entries_in_the_same_order(log_store: &impl LogStore) {
-    let (mut ann, first) = Gateway::join(settings(log_store, "a"), "ann").await;
-    let (mut bob, second) = Gateway::join(settings(log_store, "a"), "bob").await;
+    let (mut ann, first) = Gateway::join(lasting(log_store, "a"), "ann").await;
+    let (mut bob, second) = Gateway::join(lasting(log_store, "a"), "bob").await;
     assert_eq!((first, second), (NodeId(1), NodeId(2)));
     // A second replicated log in the same log store is independent.
     let (mut other, first) = Gateway::join(settings(log_store, "b"), "other").await;
@@ -65,9 +72,9 @@ async fn all_gateways_receive_the_same_entries_in_the_same_order(log_store: &imp
     }
 }
 
-async fn lease_ends_with_its_gateway_and_frees_the_node_id(log_store: &impl LogStore) {
-    let (mut ann, _) = Gateway::join(settings(log_store, ""), "ann").await;
-    let (mut bob, second) = Gateway::join(settings(log_store, ""), "bob").await;
+async fn lease_ends_with_its_gateway(log_store: &impl LogStore) {
+    let (mut ann, _) = Gateway::join(lasting(log_store, ""), "ann").await;
+    let (mut bob, _) = Gateway::join(lasting(log_store, ""), "bob").await;
     let log = open(settings(log_store, ""), b"too late".to_vec()).await.expect("the log opens");
     assert_eq!(log.base, "base");
     let known = log.gateways().await.expect("the store lists the gateways");
@@ -78,28 +85,40 @@ async fn lease_ends_with_its_gateway_and_frees_the_node_id(log_store: &impl LogS
         [(1, "ann".into()), (2, "bob".into())]
     );
 
-    let is_gone = |event: &Event| {
-        matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(2) }, .. })
-    };
+    bob.leave();
+    ann.wait_for_event("bob's departure", is_gone(NodeId(2))).await;
+    assert_eq!([1, 2].map(|id| ann.count(is_gone(NodeId(id)))), [0, 1]);
+}
+
+async fn expired_lease_frees_the_node_id(log_store: &impl LogStore) {
+    let (mut bob, first) = Gateway::join(settings(log_store, ""), "bob").await;
     // Pause bob's gateway for longer than its lease.
     let stopped = bob.stop();
-    ann.wait_for_event("bob's lease expiry", is_gone).await;
-    let (_eve, third) = Gateway::join(settings(log_store, ""), "eve").await;
-    assert_eq!(third, second);
+    let (mut ann, _) = Gateway::join(settings(log_store, ""), "ann").await;
+    ann.wait_for_event("bob's lease expiry", is_gone(first)).await;
+    let _eve = Gateway::join(settings(log_store, ""), "eve").await;
     drop(stopped);
-    bob.wait_for_event("bob's own lease expiry", is_gone).await;
-    assert_eq!(bob.acquire_lease("bob again").await, NodeId(3));
+    bob.wait_for_event("bob's own lease expiry", is_gone(first)).await;
+    bob.acquire_lease("bob again").await;
 
-    // On shutdown, the gateway `bob` releases its second lease.
-    bob.leave();
-    let is_gone = |event: &Event| {
-        matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(3) }, .. })
-    };
-    ann.wait_for_event("bob's departure", is_gone).await;
-    assert_eq!(
-        ann.count(|event| matches!(event, Event::Entry { entry: Entry::Gone { .. }, .. })),
-        2
-    );
+    // A stall can end the other leases too, so take the free node ids from the log.
+    let (mut held, mut joins) = (BTreeSet::new(), 0);
+    for (_, entry) in bob.entries() {
+        match entry {
+            Entry::Joined { node, .. } => {
+                assert_eq!(Some(node), (1..).map(NodeId).find(|it| !held.contains(it)));
+                held.insert(node);
+                joins += 1;
+            }
+            Entry::Gone { node } => assert!(held.remove(&node), "{node:?} left twice"),
+            _ => {}
+        }
+    }
+    assert_eq!(joins, 4);
+}
+
+fn is_gone(id: NodeId) -> impl Fn(&Event) -> bool {
+    move |event| matches!(event, Event::Entry { entry: Entry::Gone { node }, .. } if *node == id)
 }
 
 async fn following_from_a_trimmed_position_reports_trimmed(log_store: &impl LogStore) {

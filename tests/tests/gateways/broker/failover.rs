@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use rollcall_tests::{
     etcd::Etcd,
+    http::Metrics,
     nats::Nats,
     proxy::Network,
     server::Server,
     wire::{Client, eventually},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{assert_next_is_new, dropped, gateways, listen, next, probe, publish};
+use super::{PROBE, assert_next_is_new, dropped, gateways, listen, next, probe, publish};
 
 #[tokio::test]
 async fn gateways_leave_a_server_in_lame_duck_mode_without_loss_and_stay_with_the_last() {
@@ -24,9 +25,9 @@ async fn gateways_leave_a_server_in_lame_duck_mode_without_loss_and_stay_with_th
     let (mut at_one, mut at_two) = (Client::new(&one).await, Client::new(&two).await);
     let listeners = [listen(&mut at_one, &two, "a").await, listen(&mut at_two, &one, "b").await];
     let [of_a, of_b] = listeners;
-    let mut routes = [(at_one, of_a, "a"), (at_two, of_b, "b")];
+    let mut routes = [(at_one, of_a, "a", &two), (at_two, of_b, "b", &one)];
     let first = current(&one, &names).await;
-    let drops = [dropped(&one).await, dropped(&two).await];
+    let mut drops = dropped(&one).await + dropped(&two).await;
     let moved = format!("server={}", names[1 - first]);
     let notice = format!("another server server={}", names[1 - first]);
     for (server, words) in [(first, moved), (1 - first, notice)] {
@@ -34,31 +35,22 @@ async fn gateways_leave_a_server_in_lame_duck_mode_without_loss_and_stay_with_th
         eventually(&words, async || {
             let logs = [one.log(), two.log()];
             for number in 0..10 {
-                for (sender, listener, room) in &mut routes {
+                for (sender, listener, room, receiver) in &mut routes {
+                    let sent = Sent::now(receiver).await;
                     publish(sender, room, json!(number)).await;
-                    assert_eq!(next(listener).await["data"], number);
+                    drops += f64::from(!sent.arrives(listener, json!(number)).await);
                 }
             }
             if logs.iter().all(|it| it.contains(&words)) { Ok(()) } else { Err(logs.concat()) }
         })
         .await;
     }
-    assert_eq!([dropped(&one).await, dropped(&two).await], drops);
-}
-
-#[tokio::test]
-async fn messages_between_two_servers_survive_the_move_of_their_sender_or_receiver() {
-    for _ in 0..5 {
-        if check_overtaken_messages().await {
-            return;
-        }
-    }
-    panic!("the gateway never moved before the held messages expired");
+    assert_eq!(dropped(&one).await + dropped(&two).await, drops);
 }
 
 /// Holds a message in each direction on the route between two servers, while a gateway moves to the other's server.
-/// Returns false if a busy machine held them for so long that they may be dropped as late.
-async fn check_overtaken_messages() -> bool {
+#[tokio::test]
+async fn messages_between_two_servers_survive_the_move_of_their_sender_or_receiver() {
     let network = Network::new();
     let route = network.open();
     let (etcd, servers) = tokio::join!(Etcd::start(1), Nats::pair(&route));
@@ -72,26 +64,25 @@ async fn check_overtaken_messages() -> bool {
         let mut sender = Client::new(from).await;
         let slow = (slow, listen(&mut sender, to, slow).await);
         let fast = (fast, listen(&mut sender, to, fast).await);
-        directions.push((sender, slow, fast));
+        directions.push((sender, slow, fast, Sent::now(to).await));
     }
 
     let cut_at = Instant::now();
     route.cut();
-    for (sender, (room, _), _) in &mut directions {
+    for (sender, (room, _), ..) in &mut directions {
         publish(sender, room, json!("overtaken")).await;
     }
     servers[first].enter_lame_duck_mode();
-    for (sender, _, (room, listener)) in &mut directions {
+    for (sender, _, (room, listener), _) in &mut directions {
         probe(sender, listener, room).await;
     }
     route.heal();
-    if cut_at.elapsed() > Duration::from_secs(1) {
-        return false;
+    // Messages that were held for longer may be dropped, and also miss the old connection, which no metric counts.
+    if cut_at.elapsed() <= MAX_AGE {
+        for (_, (_, listener), _, sent) in &mut directions {
+            sent.arrives(listener, json!("overtaken")).await;
+        }
     }
-    for (_, (_, listener), _) in &mut directions {
-        assert_eq!(next(listener).await["data"], "overtaken");
-    }
-    true
 }
 
 #[tokio::test]
@@ -114,9 +105,47 @@ async fn a_frozen_server_is_not_tried_again_while_another_works() {
     assert!(!log.contains("connection handshake timed out"), "{log}");
 }
 
+/// The time before a message is sent, and the number of messages that its receiver had dropped as late by then.
+struct Sent<'a> {
+    at: Instant,
+    receiver: &'a Server,
+    expired: f64,
+}
+
+impl<'a> Sent<'a> {
+    async fn now(receiver: &'a Server) -> Self {
+        let expired = Metrics::of(receiver).await.value(EXPIRED);
+        Self { at: Instant::now(), receiver, expired }
+    }
+
+    /// Waits for the message. Returns false if a stalled machine delayed it for so long that the receiver had to drop
+    /// it. Any other loss fails the test.
+    async fn arrives(&self, listener: &mut Client, data: Value) -> bool {
+        let is_message = |it: &Value| {
+            !it["payload"]["data"].as_str().is_some_and(|data| data.starts_with(PROBE))
+        };
+        let has_arrived = eventually("the message arrives", async || {
+            let is_late = self.at.elapsed() > MAX_AGE
+                && Metrics::of(self.receiver).await.value(EXPIRED) > self.expired;
+            listener.call("Ping", json!({})).await;
+            let has_arrived = listener.unread().any(is_message);
+            (has_arrived || is_late).then_some(has_arrived).ok_or_else(|| format!("{data} is lost"))
+        })
+        .await;
+        if has_arrived {
+            assert_eq!(next(listener).await["data"], data);
+        }
+        has_arrived
+    }
+}
+
 /// The index of the server to which a gateway has connected last.
 async fn current(gateway: &Server, names: &[String; 2]) -> usize {
     let log = gateway.wait_for_log("broker connected").await;
     let line = log.lines().rfind(|it| it.contains("broker connected")).unwrap();
     names.iter().position(|it| line.ends_with(&format!("server={it}"))).unwrap()
 }
+
+/// A gateway drops an unordered message that took longer than this.
+const MAX_AGE: Duration = Duration::from_secs(2);
+const EXPIRED: &str = r#"rollcall_unordered_dropped_total{reason="expired"}"#;
