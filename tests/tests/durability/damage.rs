@@ -3,11 +3,10 @@
 
 use rollcall_tests::{cluster::Cluster, roaming::ServerEndpoint, server::Server, wire::Client};
 use serde_json::json;
-use tokio::time::{Duration, sleep};
 
 use crate::{
     LONG_GRACE, draw,
-    frames::{Files, boundaries},
+    frames::{Files, boundaries, pause_at_marker},
     load::Load,
     rounds,
 };
@@ -77,9 +76,7 @@ async fn damaged_journal_is_recovered_completely_or_refused() {
         client.register("ann", port).await;
     }
     let number = client.call("GetSequenceNumber", json!({})).await["first"].as_u64();
-    // Give the idle server time to append a marker that says the journal is durable up to here. The marker lets it
-    // detect any missing record after a restart.
-    sleep(Duration::from_millis(100)).await;
+    pause_at_marker(&server).await;
     server.kill9();
     let folder = server.data_dir();
     let intact = Files::read(&folder);
@@ -125,7 +122,7 @@ async fn damaged_journal_never_makes_a_majority_lose_writes() {
     let load = Load::new(60).write_batch(cluster.endpoint(leader), 100).await;
     cluster.kill9(late);
     let load = load.write_batch(cluster.endpoint(leader), 300).await;
-    sleep(Duration::from_millis(100)).await;
+    pause_at_marker(cluster.server(damaged)).await;
     for id in [damaged, leader] {
         cluster.kill9(id);
     }
@@ -182,7 +179,7 @@ async fn a_damaged_snapshot_is_not_used() {
     for load in &mut loads {
         load.assert_nothing_lost(cluster.endpoint(victim)).await;
     }
-    sleep(Duration::from_millis(100)).await;
+    pause_at_marker(cluster.server(victim)).await;
     cluster.kill9(victim);
     let intact = Files::read(&folder);
     let name = intact.newest("snapshot-");

@@ -3,6 +3,8 @@
 
 use std::{fs, path::Path};
 
+use rollcall_tests::{server::Server, wire::eventually};
+
 /// An in-memory copy of a stopped server's files, which can be restored repeatedly.
 #[derive(Clone)]
 pub(crate) struct Files(Vec<(String, Vec<u8>)>);
@@ -63,6 +65,24 @@ pub(crate) fn boundaries(file: &[u8]) -> Vec<usize> {
         boundaries.push(at);
     }
     boundaries
+}
+
+/// Waits until an idle server has ended its journal with the empty frame that marks all earlier ones as durable.
+/// Without it, the server would take damage in the last frame for a torn write. The server is then left paused, so
+/// that no later frame follows.
+pub(crate) async fn pause_at_marker(server: &Server) {
+    let folder = server.data_dir();
+    eventually("the journal ends with a marker", async || {
+        server.stop().await;
+        let journal = fs::read(folder.join(crate::newest_journal(&folder)));
+        let ends = boundaries(&journal.expect("the listed file exists"));
+        if matches!(ends[..], [.., last, end] if end - last == FRAME) {
+            return Ok(());
+        }
+        server.resume();
+        Err(format!("its last frames end at {:?}", ends.last_chunk::<2>()))
+    })
+    .await;
 }
 
 /// Rewrites a file's header to claim a future format version.

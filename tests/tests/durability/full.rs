@@ -7,25 +7,30 @@ use std::time::{Duration, Instant};
 use rollcall_tests::{
     cluster::Cluster,
     disk::SmallDisk,
-    roaming::ServerEndpoint,
+    random_client_id,
+    roaming::{Link, ServerEndpoint, refusal},
     server::{Server, StorageMode},
     strace::injecting,
     wire::{Client, eventually},
     witness::Witness,
 };
+use serde_json::json;
 use tokio::time::sleep;
 
-use crate::{LONG_GRACE, assert_contains, load::Load};
+use crate::{
+    LONG_GRACE, assert_contains,
+    load::{Load, RunningLoad},
+};
 
 #[tokio::test]
 async fn server_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     let mut disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
-    let mut server = Server::with_storage(StorageMode::In(folder.clone()), LONG_GRACE);
+    let mut server = Server::with_storage(StorageMode::In(folder.clone()), &flags());
     let place = ServerEndpoint { id: 1, address: server.address() };
     let witness = Witness::start(vec![place]).await;
     let writer = Load::new(LARGE).start(vec![place]);
-    wait_for_exit(&mut server).await;
+    fill_journal(&mut server, &writer).await;
     let log = server.wait_for_failure().await;
     let folder = folder.display().to_string();
     assert_contains(&log, &[&folder, "No space left", "free disk space"]);
@@ -54,15 +59,14 @@ async fn server_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
 
 #[tokio::test]
 async fn another_server_leads_when_the_leaders_disk_is_full() {
-    // The server with the highest id is the first leader.
     let mut disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
     let storage = |id| if id == 3 { StorageMode::In(folder.clone()) } else { StorageMode::OnDisk };
-    let mut cluster = Cluster::with_storage(3, LONG_GRACE, storage).await;
+    let mut cluster = Cluster::with_storage(3, &flags(), storage).await;
+    make_leader(&cluster, 3).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
-    assert_eq!(cluster.leader().await, 3);
     let writer = Load::new(LARGE).start(cluster.endpoints());
-    wait_for_exit(cluster.server_mut(3)).await;
+    fill_journal(cluster.server_mut(3), &writer).await;
     let log = cluster.wait_for_failure(3).await;
     assert_contains(&log, &[&folder.display().to_string(), "No space left", "free disk space"]);
     witness.wait_for_progress(&[1, 2]).await;
@@ -123,13 +127,39 @@ async fn cluster_stays_available_when_a_followers_disk_is_full() {
     witness.finish(&[1, 2]).await;
 }
 
-/// Waits for the server to exit, which happens once the load has filled its journal segment.
-async fn wait_for_exit(server: &mut Server) {
+/// Causes elections until this server leads. The server with the highest id usually leads from the start.
+async fn make_leader(cluster: &Cluster, id: u64) {
+    while let leader = cluster.leader().await
+        && leader != id
+    {
+        cluster.isolate(leader);
+        cluster.leader_among(&cluster.others(leader)).await;
+        cluster.heal();
+    }
+}
+
+/// Publishes large messages beside the writer until the server exits. The writer alone would need over 15,000 writes
+/// to fill a journal segment.
+async fn fill_journal(server: &mut Server, writer: &RunningLoad) {
+    writer.wait_for_writes(200).await;
+    let place = ServerEndpoint { id: server.id(), address: server.address() };
+    let message = json!({ "room": "filler", "data": "x".repeat(100_000), "store": false });
     let deadline = Instant::now() + FILL_TIMEOUT;
     while server.is_running() {
         assert!(Instant::now() < deadline, "the disk is not full after {FILL_TIMEOUT:?}");
-        sleep(Duration::from_millis(20)).await;
+        let Some(mut link) = Link::open(place, Some(&random_client_id())).await else {
+            sleep(Duration::from_millis(20)).await;
+            continue;
+        };
+        if let Ok(reply) = link.request(1, "Publish", &message).await {
+            assert!(reply["type"] != "Error" || refusal(&reply).is_some(), "{reply}");
+        }
     }
+}
+
+/// The flags of a server that [`fill_journal`] can fill.
+fn flags() -> Vec<&'static str> {
+    [LONG_GRACE, &["--data-bytes=131072"]].concat()
 }
 
 /// The size of a small test disk, in MiB. It fits one 16 MiB journal segment plus the space reserved for a restart.

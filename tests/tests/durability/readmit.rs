@@ -8,11 +8,10 @@ use rollcall_tests::{
     command::{Finished, run},
     http::Metrics,
     server::Server,
-    wire::Client,
+    wire::{Client, eventually},
     witness::Witness,
 };
 use serde_json::Value;
-use tokio::time::{Duration, sleep};
 
 use crate::{
     LONG_GRACE, assert_contains, files_of,
@@ -51,7 +50,7 @@ async fn readmit_resets_a_damaged_server_which_rejoins_as_a_voter() {
         cluster.restart(victim).await;
         cluster.wait_admitted(victim).await;
         witness.wait_for_progress(&[1, 2, 3]).await;
-        assert_follower(&cluster, victim).await;
+        assert_voter(&cluster, victim).await;
         // Losing the leader is only tolerated if the readmitted server votes.
         let leader = cluster.leader().await;
         cluster.kill9(leader);
@@ -67,15 +66,19 @@ async fn readmit_resets_a_damaged_server_which_rejoins_as_a_voter() {
     witness.finish(&[1, 2, 3]).await;
 }
 
-/// Asserts that the metrics and `rollcall status` both show the server as a follower.
-async fn assert_follower(cluster: &Cluster, id: u64) {
-    let metrics = Metrics::of(cluster.server(id)).await;
-    assert_eq!(metrics.value("rollcall_role{role=\"follower\"}"), 1.0, "server {id}");
-    assert_eq!(metrics.value("rollcall_role{role=\"blank\"}"), 0.0, "server {id}");
-    let status = run(&["status", "--server", &cluster.url(id), "--json"]).await;
-    assert_eq!(status.code, Some(0), "{}", status.stderr);
-    let status: Value = serde_json::from_str(&status.stdout).expect("valid JSON");
-    assert_eq!((&status["node"], &status["role"]), (&id.into(), &"follower".into()), "{status}");
+/// Asserts that the metrics and `rollcall status` both show the server as a follower, unless it has won an election.
+async fn assert_voter(cluster: &Cluster, id: u64) {
+    eventually("both show the server's role", async || {
+        let role = if cluster.leader().await == id { "leader" } else { "follower" };
+        let metrics = Metrics::of(cluster.server(id)).await;
+        assert_eq!(metrics.value("rollcall_role{role=\"blank\"}"), 0.0, "server {id}");
+        let gauge = metrics.value(&format!("rollcall_role{{role=\"{role}\"}}"));
+        let status = run(&["status", "--server", &cluster.url(id), "--json"]).await;
+        let shown: Value = serde_json::from_str(&status.stdout).unwrap_or_default();
+        let agree = gauge > 0.0 && shown["node"] == id && shown["role"] == role;
+        if agree && status.code == Some(0) { Ok(()) } else { Err(format!("{gauge}, {status:?}")) }
+    })
+    .await;
 }
 
 /// Flips a bit in the journal's first records, where it cannot be mistaken for a torn write.
@@ -100,7 +103,6 @@ async fn readmit_leaves_an_intact_data_directory_alone() {
     assert_eq!(running.code, Some(1), "{running:?}");
     assert_contains(&running.stderr, &["in use", &format!("pid {}", server.pid())]);
 
-    sleep(Duration::from_millis(50)).await;
     server.kill9();
     let before = files_of(&folder);
     let sound = readmit(&server, 1).await;

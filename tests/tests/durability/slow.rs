@@ -108,8 +108,8 @@ async fn hung_disk_stops_the_leader_and_the_cluster_stays_available() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
     let leader = cluster.leader().await;
-    let injection = hang(cluster.server(leader));
     let began = Instant::now();
+    let injection = hang(cluster.server(leader));
     let log = cluster.wait_for_failure(leader).await;
     let took = began.elapsed();
     drop(injection);
@@ -147,7 +147,7 @@ async fn single_server_with_a_hung_disk_exits_without_acknowledging() {
 /// The metric for the total time spent in syncs, in seconds.
 const SYNCS: &str = "rollcall_storage_sync_seconds_sum";
 
-/// Delays every sync of the server beyond its disk timeout.
+/// Delays every sync of the server beyond its disk timeout. The process cannot exit before the delay ends.
 fn hang(server: &Server) -> Injection {
     Injection::begin(server.pid(), "fdatasync", "delay_enter=15000000")
 }
