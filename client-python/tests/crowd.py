@@ -139,7 +139,8 @@ class Follower:
 
 async def main(urls: list[str]) -> None:
     crowd = Crowd()
-    clients = [await Rollcall.connect(urls[at % len(urls)]) for at in range(CALLERS)]
+    # The timeout allows for slow elections, but ends before three missed heartbeats would reveal a paused server.
+    clients = [await Rollcall.connect(urls[at % len(urls)], timeout=14) for at in range(CALLERS)]
     followers = [Follower(client) for client in clients]
     for follower in followers:
         await follower.begin()

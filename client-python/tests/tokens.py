@@ -8,15 +8,18 @@ from base64 import urlsafe_b64encode
 from collections.abc import Callable
 from hashlib import sha256
 from hmac import digest
+from unittest.mock import patch
+from uuid import uuid4
 
 from rollcall import Rollcall, RollcallError, Room
+from rollcall._tokens import Token
 
-LIFE_S = 3
-"""Tokens are good for so long, and renewed when a quarter of that is left."""
+LIFE_S = 600
+"""The lifetime of tokens. They are renewed a minute before it ends."""
 
 
 def sign(subject: str, secret: str, **rights: bool) -> str:
-    claims = {"sub": subject, "exp": int(time.time()) + LIFE_S, "rollcall": rights}
+    claims = {"sub": subject, "jti": uuid4().hex, "exp": int(time.time()) + LIFE_S, "rollcall": rights}
     parts = [{"alg": "HS256", "typ": "JWT", "kid": "python"}, claims]
     text = b".".join(encode(json.dumps(part).encode()) for part in parts)
     return (text + b"." + encode(digest(secret.encode(), text, sha256))).decode()
@@ -28,21 +31,28 @@ def encode(part: bytes) -> bytes:
 
 async def renewals(url: str, secret: str) -> object:
     """What a client whose token was renewed twice can do, and which states it had."""
-    asked = 0
+    accepted = 0
     is_renewed = asyncio.Event()
+    set_lifetime = Token.set_lifetime
+
+    def hurry(token: Token, now: float, left_s: float) -> None:
+        # A token that really is short-lived expires if the machine stalls, so skip most of the wait instead.
+        nonlocal accepted
+        set_lifetime(token, now, left_s)
+        token.due_at -= LIFE_S - 61
+        accepted += 1
+        if accepted == 3:
+            is_renewed.set()
 
     async def get_token() -> str:
-        nonlocal asked
-        asked += 1
-        if asked == 3:
-            is_renewed.set()
         return sign("ann", secret)
 
-    async with await Rollcall.connect(url, get_token=get_token) as rollcall:
-        states = [rollcall.state]
-        events = rollcall.events()
-        await is_renewed.wait()
-        await rollcall.get_sequence_number()
+    with patch.object(Token, "set_lifetime", hurry):
+        async with await Rollcall.connect(url, get_token=get_token) as rollcall:
+            states = [rollcall.state]
+            events = rollcall.events()
+            await is_renewed.wait()
+            await rollcall.get_sequence_number()
     states += [event.state async for event in events if event.type == "state"]
     return states
 
@@ -93,7 +103,7 @@ async def end(url: str, secret: str) -> object:
 
 
 async def main(url: str, secret: str) -> None:
-    seen = await asyncio.gather(renewals(url, secret), places(url, secret), end(url, secret))
+    seen = [await part(url, secret) for part in (renewals, places, end)]
     print(json.dumps(seen))
 
 

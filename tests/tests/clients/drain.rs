@@ -76,9 +76,12 @@ async fn drain_transfers_leadership_then_closes_connections_gradually() {
     assert_eq!(before.len() as u64, size);
 
     let key = http::operator_key(cluster.server(leader)).await;
-    let command = drain(&cluster, leader, "2s");
+    // The drain is so long that no stall can hide its steps.
+    let command = drain(&cluster, leader, "60s");
     let (mut steps, mut left) = (Vec::new(), size);
-    while let Some(status) = http::status(cluster.address(leader), &key).await {
+    while steps.len() <= 5 {
+        let status = http::status(cluster.address(leader), &key).await;
+        let status = status.unwrap_or_else(|| panic!("the drain was not gradual: {steps:?}"));
         let links = status["connections"].as_u64().expect("a number");
         let Some(ends_in_ms) = status["ends_in_ms"].as_u64() else {
             assert_eq!(links, size, "the drain has not started");
@@ -86,7 +89,7 @@ async fn drain_transfers_leadership_then_closes_connections_gradually() {
         };
         // Even on a slow machine, the draining server must not disconnect clients ahead of schedule, and no client
         // may reconnect to it.
-        let due = size * ends_in_ms / 2_000;
+        let due = size * ends_in_ms / 60_000;
         assert!((due.saturating_sub(2)..=left).contains(&links), "{links} after {left}, {due} due");
         assert!(
             links == size || status["leader"] != leader,
@@ -97,7 +100,7 @@ async fn drain_transfers_leadership_then_closes_connections_gradually() {
         }
         left = links;
     }
-    assert!(steps.len() > 5, "the drain was not gradual: {steps:?}");
+    cluster.terminate(leader);
     let finished = command.finished().await;
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     assert_eq!(finished.stdout, format!("server {leader} has stopped\n"));

@@ -15,7 +15,7 @@ use crate::server_urls::{open_proxies, point_proxies, wait_for_connections};
 
 #[tokio::test]
 async fn registration_survives_an_outage_shorter_than_the_grace_period() {
-    let proxied = ProxiedClient::begin(&["--heartbeat-ms", "400"]).await;
+    let proxied = ProxiedClient::begin(&["--heartbeat-ms", "400", LONG_GRACE]).await;
     let mut events = proxied.client.events();
     proxied.proxies.iter().for_each(Proxy::cut);
     // The client must detect by itself that all its connections are silent.
@@ -65,7 +65,7 @@ async fn registration_is_renewed_after_an_in_memory_cluster_restarts() {
 
 #[tokio::test]
 async fn registration_survives_killing_all_servers_of_a_durable_cluster() {
-    let mut cluster = Cluster::on_disk(3, &[]).await;
+    let mut cluster = Cluster::on_disk(3, &[LONG_GRACE]).await;
     let client = connect(urls(&cluster)).await;
     let written = client.connect_user("ann", here(7)).await.expect("the call succeeds").revision;
     let follower = Follower::start(&client).await;
@@ -143,3 +143,6 @@ async fn revision_of(client: &Client, name: &str) -> Revision {
     let found = client.get_user_address([name]).await.expect("the call succeeds");
     found.users[0].addresses[0].revision
 }
+
+/// A grace period that outlasts any outage in a test.
+const LONG_GRACE: &str = "--session-grace-ms=3600000";

@@ -2,12 +2,17 @@
 
 #![allow(deprecated, reason = "released programs read a `Room` as a stream")]
 
-use std::collections::BTreeSet;
+use std::{cell::Cell, collections::BTreeSet};
 
 use futures::{FutureExt as _, StreamExt as _, future::join_all};
 use rollcall_client::{Client, Code, ErrorCode, Registration, Room, RoomEvent, RoomEventKind, api};
 use rollcall_tests::{
-    TEST_TIMEOUT, cluster::Cluster, crowd, fault::Fault, server::Server, wire::within,
+    TEST_TIMEOUT,
+    cluster::Cluster,
+    crowd,
+    fault::Fault,
+    server::Server,
+    wire::{eventually, within},
 };
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::timeout};
@@ -16,17 +21,20 @@ use tokio::{sync::watch, time::timeout};
 type Received = Vec<(String, Value)>;
 
 /// Sends messages until `running` turns false, and receives until every member has sent its final message.
-async fn exchange_messages(mut room: Room, own: &str, running: watch::Receiver<bool>) -> Received {
+async fn exchange_messages(
+    mut room: Room,
+    own: &str,
+    sent: &Cell<u64>,
+    running: watch::Receiver<bool>,
+) -> Received {
     let speaker = room.speaker();
     let speak = async {
-        let mut sent = 0;
         while *running.borrow() {
-            sent += 1;
-            speaker.send(sent).await.expect("every send succeeds");
+            speaker.send(sent.get() + 1).await.expect("every send succeeds");
+            sent.set(sent.get() + 1);
             tokio::time::sleep(PACE).await;
         }
         speaker.send("end").await.expect("the last one too");
-        assert!(sent > 10, "{own} sent only {sent} messages");
     };
     let listen = async {
         let (mut received, mut ends) = (Received::new(), 0);
@@ -51,7 +59,8 @@ async fn no_message_is_lost_while_each_server_is_restarted_and_killed() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut rooms = Vec::new();
     for name in NAMES {
-        let client = Client::connect(crowd::urls(&cluster)).await.expect("the client connects");
+        let builder = Client::builder().servers(crowd::urls(&cluster)).timeout(TEST_TIMEOUT);
+        let client = builder.connect().await.expect("the client connects");
         rooms.push(client.join("hall", name).await.expect("the name is free"));
     }
     // Each room member has received a join event for every member that joined after it.
@@ -64,15 +73,21 @@ async fn no_message_is_lost_while_each_server_is_restarted_and_killed() {
         assert_eq!(room.members().map(|(name, _)| name).collect::<Vec<_>>(), NAMES);
     }
     let (stop, running) = watch::channel(true);
-    let talks = rooms
-        .into_iter()
-        .zip(NAMES)
-        .map(|(room, name)| exchange_messages(room, name, running.clone()));
+    let sent = NAMES.map(|_| Cell::new(0));
+    let members = rooms.into_iter().zip(NAMES).zip(&sent);
+    let talks =
+        members.map(|((room, name), sent)| exchange_messages(room, name, sent, running.clone()));
     let (received, ()) = tokio::join!(join_all(talks), async {
         for fault in [Fault::Restart, Fault::Kill] {
             for id in cluster.running() {
                 fault.begin(&mut cluster, id).await;
                 fault.end(&mut cluster, id).await;
+                let before = sent.clone();
+                eventually("every member sends again", async || {
+                    let all = sent.iter().zip(&before).all(|(now, it)| now.get() > it.get() + 1);
+                    all.then_some(()).ok_or_else(|| format!("{before:?}, then {sent:?}"))
+                })
+                .await;
             }
         }
         stop.send(false).expect("the members are running");

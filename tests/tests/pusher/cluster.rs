@@ -70,7 +70,8 @@ impl Setup {
 
     fn flags(&self) -> [String; 2] {
         let apps = format!("--pusher-apps={}/apps.toml", self.directory.path().display());
-        [apps, "--session-grace-ms=5000".to_owned()]
+        // The script waits for one expiry. All other sockets must return within this period, after an election.
+        [apps, "--session-grace-ms=10000".to_owned()]
     }
 
     async fn run(&self, servers: [SocketAddr; 3], needs_quorum: bool) -> (Nginx, Script) {

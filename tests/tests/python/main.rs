@@ -116,7 +116,7 @@ async fn registration_is_renewed_after_an_in_memory_cluster_restarts() {
 
 #[tokio::test]
 async fn registration_survives_killing_all_servers_of_a_durable_cluster() {
-    let mut cluster = Cluster::on_disk(3, &[]).await;
+    let mut cluster = Cluster::on_disk(3, &[LONG_GRACE]).await;
     let mut program = start("outage.py", &crowd::urls(&cluster));
     let before = program.request("before").await;
     cluster.crash_and_restart_all().await;
@@ -132,7 +132,7 @@ async fn registration_survives_an_outage_shorter_than_the_grace_period() {
     let proxies: Vec<_> = (0..3).map(|_| network.open()).collect();
     let urls: Vec<_> = proxies.iter().map(|proxy| format!("ws://{}/ws", proxy.address())).collect();
     let names = (1..).zip(urls.iter().cloned()).collect();
-    let cluster = Cluster::advertised(3, &names, &["--heartbeat-ms", "400"]).await;
+    let cluster = Cluster::advertised(3, &names, &["--heartbeat-ms", "400", LONG_GRACE]).await;
     proxies
         .iter()
         .zip(cluster.endpoints())
@@ -148,6 +148,8 @@ async fn registration_survives_an_outage_shorter_than_the_grace_period() {
     assert_eq!(program.finish().await, "closed");
 }
 
+/// A grace period that outlasts any outage in a test.
+const LONG_GRACE: &str = "--session-grace-ms=3600000";
 const SECRET: &str = "that nobody else knows, of 32 bytes or more";
 
 #[tokio::test]

@@ -236,8 +236,8 @@ fn shell_commands(Sample { language, code, prints, location, .. }: &Sample) -> S
     }
     match language.as_str() {
         "toml" => format!("cat > rollcall.toml <<'END'\n{code}END\n"),
-        // Sleep longer than documented, to tolerate a busy machine.
-        _ => code.replace("sleep 1;", "sleep 3;"),
+        // The quickstart's pause gives a background command time to register ann. Wait for that instead.
+        _ => code.replace("sleep 1;", "until rollcall lookup ann; do sleep 0.05; done;"),
     }
 }
 

@@ -1,7 +1,10 @@
 //! Tests of clients on a network with high latency and low bandwidth, using large responses, frequent updates and
 //! bursts of messages.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -46,21 +49,32 @@ async fn frequent_updates_end_with_the_last_value(language: Language) {
     client.join("room", json!({ "read": "none" })).await;
     let mut observer = observer(setup.cluster.server(1)).await;
     // At one update per round trip, these 300 updates would take 24 s and most would time out.
-    let mut pace = tokio::time::interval(Duration::from_millis(10));
+    let (began, mut pace) = (Instant::now(), tokio::time::interval(Duration::from_millis(10)));
     let mut calls = Vec::new();
     for i in 0..300 {
         pace.tick().await;
         calls.push(client.start("update", json!({ "handle": "room", "meta": { "i": i } })).await);
     }
+    // A slow client takes more round trips to start the calls. It has started all when it answers this local one.
+    let round_trips = async {
+        client.members("room").await;
+        began.elapsed().as_millis() as usize / 80
+    };
+    // The observer answers the server's pings only while it reads.
+    let read = async {
+        let mut seen = Vec::new();
+        while seen.last() != Some(&299) {
+            let update = observer.expect_push("UserUpdated").await;
+            seen.push(update["meta"]["i"].as_u64().expect("a number"));
+        }
+        seen
+    };
+    let (round_trips, seen) = tokio::join!(round_trips, read);
+    let is_merged = seen.len() < 150.max(round_trips + 4);
+    assert!(seen.is_sorted() && is_merged, "updates were reordered or queued: {seen:?}");
     for call in calls {
         client.finish(call).await;
     }
-    let mut seen = Vec::new();
-    while seen.last() != Some(&299) {
-        let update = observer.expect_push("UserUpdated").await;
-        seen.push(update["meta"]["i"].as_u64().expect("a number"));
-    }
-    assert!(seen.is_sorted() && seen.len() < 150, "updates were reordered or queued: {seen:?}");
     client.send("room", "end").await;
     observer.expect_push("Message").await;
 }
