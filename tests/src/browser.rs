@@ -59,13 +59,13 @@ impl Browser {
         };
         let mut builder = ClientBuilder::new(HttpConnector::new());
         builder.capabilities(capabilities);
-        let Ok(session) = timeout(TEST_TIMEOUT, builder.connect(&driver.url())).await else {
-            panic!("{name}: Chromium did not start in {TEST_TIMEOUT:?}");
+        let Ok(session) = timeout(DEFAULT_TIMEOUT, builder.connect(&driver.url())).await else {
+            panic!("{name}: Chromium did not start in {DEFAULT_TIMEOUT:?}");
         };
         let client = session.unwrap_or_else(|error| {
             panic!("{name}: Chromium did not start: {error}\n{}", process::HOW_TO_INSTALL)
         });
-        let browser = Self { client, driver, name: name.to_owned(), timeout: TEST_TIMEOUT };
+        let browser = Self { client, driver, name: name.to_owned(), timeout: DEFAULT_TIMEOUT };
         browser.goto(url).await;
         browser
     }
@@ -232,7 +232,7 @@ impl Browser {
         what: &str,
         act: impl Fn(Element) -> F,
     ) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + self.timeout;
         loop {
             let done = match self.client.find(Locator::Css(css)).await {
                 Ok(element) => act(element).await,
@@ -276,6 +276,9 @@ fn screenshot_dir() -> PathBuf {
     fs::create_dir_all(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     folder.canonicalize().unwrap_or(folder)
 }
+
+/// The default limit on each command and wait. Pages need much CPU time, which other suites compete for.
+const DEFAULT_TIMEOUT: Duration = TEST_TIMEOUT.saturating_mul(2);
 
 /// The interval at which a page is polled.
 const POLL: Duration = Duration::from_millis(50);

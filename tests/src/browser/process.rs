@@ -95,6 +95,8 @@ impl Driver {
                 "prefs": { "session.restore_on_startup": 4, "session.startup_urls": ["about:blank"] },
             },
             "goog:loggingPrefs": { "browser": "ALL" },
+            // `Browser` limits each command itself. The default of 30 s would end a script before that.
+            "timeouts": { "script": 600_000 },
         })
     }
 

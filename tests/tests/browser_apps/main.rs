@@ -18,7 +18,7 @@ use std::{
     process::Stdio,
 };
 
-use rollcall_tests::{browser::Browser, program::Program};
+use rollcall_tests::{TEST_TIMEOUT, browser::Browser, program::Program};
 use tokio::process::Command;
 
 /// A web server process. Dropping it sends SIGTERM, so that it stops its own children.
@@ -29,8 +29,10 @@ impl WebServer {
         Self(Program::spawn(command.stdin(Stdio::null())))
     }
 
+    /// Reads the next line of output. A web server may compile its application first.
     async fn line(&mut self) -> String {
-        self.0.line().await
+        let line = tokio::time::timeout(6 * TEST_TIMEOUT, self.0.next_line()).await;
+        line.expect("the web server prints a line in time").expect("the web server is running")
     }
 
     /// Sends SIGTERM and waits for a successful exit.

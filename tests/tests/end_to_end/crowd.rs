@@ -157,7 +157,7 @@ async fn keyboard_navigates_all_rows_and_their_details() {
 }
 
 /// Starts a server with `people` users, all registered by one client.
-async fn crowd(people: u64) -> (Server, Client) {
+pub(crate) async fn crowd(people: u64) -> (Server, Client) {
     let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     for number in 0..people {

@@ -7,7 +7,7 @@ use crate::console::Console;
 
 #[tokio::test]
 async fn markup_in_names_and_meta_is_escaped_and_lookalikes_are_flagged() {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let markup = "<img/src=x/onerror=document.title='taken'>";
     let meta = "</pre><script>document.title = 'taken'</script><b>bold</b>\u{202e}\u{9b}31m";
     let mut stranger = Client::new(&server).await;

@@ -24,6 +24,7 @@ async fn console_shows_a_killed_leader_its_successor_and_its_return() {
     assert_status_matches_types(&cluster).await;
 
     let first = console.panel("who leads", Panel::leader).await;
+    let earlier = timeline(&console).await;
     cluster.kill9(first);
     let second = console
         .panel("another leader, the old one missing", |panel| {
@@ -40,12 +41,10 @@ async fn console_shows_a_killed_leader_its_successor_and_its_return() {
         .await;
     console.wait_for_feed_line(&format!("Server {first} is unreachable")).await;
     console.wait_for_feed_line(&format!("Server {second} is the new leader")).await;
-    let timeline = "return [...document.querySelectorAll('#leaders li')].map(it => it.dataset.leader).filter(it => it !== 'null')";
-    let leaders = console.page.value(timeline).await;
-    let [newest, .., oldest] = leaders.as_array().map(Vec::as_slice).unwrap_or_default() else {
-        panic!("the timeline has {leaders}");
-    };
-    assert_eq!([newest, oldest], [&json!(second.to_string()), &json!(first.to_string())]);
+    // A busy machine can cause further elections, before and after the kill.
+    let leaders = timeline(&console).await;
+    let added = leaders.strip_suffix(&earlier[..]).unwrap_or_default();
+    assert!(earlier.contains(&first) && added.contains(&second), "{earlier:?}, then {leaders:?}");
     assert_status_matches_types(&cluster).await;
 
     let _bob = join(&cluster, cluster.running()[0], "bob").await;
@@ -78,7 +77,7 @@ async fn console_fails_over_when_its_server_is_killed() {
     let both = [("ann", "default"), ("bea", "phone")];
     console.rows(&both).await;
     let before = console.panel("the whole cluster", Panel::healthy_leader).await;
-    let primary = primary_of(&console).await;
+    let primary = primary_of(&console, &cluster).await;
 
     cluster.kill9(primary);
     let (leader, own) = console
@@ -133,7 +132,7 @@ async fn console_fails_over_when_its_server_is_paused() {
     let _ann = join(&cluster, 2, "ann").await;
     console.rows(&[("ann", "default")]).await;
     console.panel("the whole cluster", Panel::healthy_leader).await;
-    let primary = primary_of(&console).await;
+    let primary = primary_of(&console, &cluster).await;
 
     cluster.stop(primary).await;
     let own = console
@@ -155,12 +154,23 @@ async fn console_fails_over_when_its_server_is_paused() {
     console.assert_only_connection_errors().await;
 }
 
-/// The server of the page's primary connection, which is chosen at random. Waits first, because the page refreshes
-/// its status only once per second.
-async fn primary_of(console: &Console) -> u64 {
-    let delay_script = "return new Promise((done) => setTimeout(() => done(true), 2200))";
-    console.page.value(delay_script).await;
-    console.panel("the page's server", Panel::own).await
+/// The leaders in the console's timeline, newest first.
+async fn timeline(console: &Console) -> Vec<u64> {
+    let script = "return [...document.querySelectorAll('#leaders li')] \
+        .map(it => JSON.parse(it.dataset.leader)).filter(it => it !== null)";
+    serde_json::from_value(console.page.value(script).await).expect("numbers")
+}
+
+/// The server of the page's primary connection, which is chosen at random. The panel may still show an earlier one, so
+/// this waits for the page's next status request.
+async fn primary_of(console: &Console, cluster: &Cluster) -> u64 {
+    let script = "const { send } = WebSocket.prototype; \
+        return new Promise((done) => { WebSocket.prototype.send = function (text) { \
+        if (text.includes('GetStatus')) done(this.url); \
+        send.call(this, text); }; })";
+    let url = console.page.value(script).await;
+    let primary = cluster.running().into_iter().find(|id| url == cluster.url(*id));
+    primary.unwrap_or_else(|| panic!("{url} is no server's URL"))
 }
 
 /// Checks each running server's status against the browser client's TypeScript declarations.

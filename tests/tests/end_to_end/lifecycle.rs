@@ -10,7 +10,7 @@
 use rollcall_tests::{cluster::Cluster, server::Server};
 use serde_json::json;
 
-use crate::test_page::TestPage;
+use crate::test_page::{LONG_GRACE, TestPage};
 
 #[tokio::test]
 async fn hidden_page_with_throttled_timers_misses_no_event() {
@@ -38,7 +38,7 @@ async fn hidden_page_with_throttled_timers_misses_no_event() {
 
 #[tokio::test]
 async fn hidden_page_with_throttled_timers_fails_over() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::with(3, LONG_GRACE).await;
     let mut tab = TestPage::of_cluster("hidden-killed", &cluster).await;
     tab.page.hide().await;
     tab.page.wait_true("slow timers", SLOW).await;
@@ -54,7 +54,7 @@ async fn hidden_page_with_throttled_timers_fails_over() {
 
 #[tokio::test]
 async fn frozen_page_resumes_without_a_gap_after_its_server_was_killed() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::with(3, LONG_GRACE).await;
     let mut tab = TestPage::of_cluster("frozen", &cluster).await;
     let primary = primary(&tab, &cluster).await;
     tab.page.hide().await;
@@ -76,13 +76,13 @@ async fn frozen_page_resumes_without_a_gap_after_its_server_was_killed() {
 
 #[tokio::test]
 async fn a_page_that_is_frozen_for_long_keeps_its_registration() {
-    let server = Server::with(&["--heartbeat-ms", "300", "--session-grace-ms", "4000"]);
+    let server = Server::with(&["--heartbeat-ms", "1500", "--session-grace-ms", "5000"]);
     let mut tab = TestPage::begin("frozen-long", &server, &[server.url()]).await;
     tab.page.hide().await;
     tab.page.freeze().await;
     tab.cycle_guest(&server).await;
     // Keep the page frozen for three heartbeat intervals plus the grace period, and half a second of margin.
-    tab.page.wait_true("a frozen page", "return life.still() > 5400").await;
+    tab.page.wait_true("a frozen page", "return life.still() > 10_000").await;
     tab.assert_no_new_events().await;
     tab.assert_registered(&server).await;
     tab.page.thaw().await;
@@ -93,7 +93,7 @@ async fn a_page_that_is_frozen_for_long_keeps_its_registration() {
 
 #[tokio::test]
 async fn page_resumes_after_navigating_away_and_back() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::with(3, LONG_GRACE).await;
     let mut tab = TestPage::of_cluster("left", &cluster).await;
     tab.leave().await;
     tab.cycle_guest(cluster.server(1)).await;
@@ -110,7 +110,7 @@ async fn page_resumes_after_navigating_away_and_back() {
 
 #[tokio::test]
 async fn next_page_of_a_site_takes_over_the_previous_pages_session() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::with(3, LONG_GRACE).await;
     let tab = TestPage::of_cluster("turned", &cluster).await;
     let client = "return life.rollcall.welcome.client";
     let before = tab.page.value(client).await;

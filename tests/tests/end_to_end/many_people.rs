@@ -1,17 +1,12 @@
 //! Tests of the web console with thousands of users, including keyboard use and a phone-sized window.
 
-use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;
 
-use crate::console::Console;
+use crate::{console::Console, crowd::crowd};
 
 #[tokio::test]
 async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {
-    let server = Server::with_long_timeouts();
-    let mut client = Client::new(&server).await;
-    for number in 0..PEOPLE {
-        client.register(&format!("person-{number:04}"), 4711).await;
-    }
+    let (server, mut client) = crowd(PEOPLE).await;
     let console = Console::open("many_people", &server).await;
     let page = &console.page;
     let count = "return Number(document.getElementById('people-count').dataset.value)";

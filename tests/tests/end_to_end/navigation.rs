@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 #[tokio::test]
 async fn cached_page_leaves_its_rooms_and_rejoins_on_back() {
-    let server = Server::with(&SHORT_GRACE);
+    // No page has to return within this grace period.
+    let server = Server::with(&["--session-grace-ms=1000", "--heartbeat-ms=60000"]);
     let mut observer = Observer::new(&server).await;
     let (site, page) = open("cached", &server, "").await;
     page.value("await tab.join('kept', { keepOnReload: true }); await tab.join('a')").await;
@@ -214,4 +215,4 @@ async fn open(name: &str, server: &Server, query: &str) -> (Site, Browser) {
 
 /// Server flags with a grace period long enough for a page load on a busy machine. They also make heartbeats so
 /// rare that the observing client's idle connections stay open for the whole test.
-const SHORT_GRACE: [&str; 4] = ["--session-grace-ms", "5000", "--heartbeat-ms", "60000"];
+const SHORT_GRACE: [&str; 4] = ["--session-grace-ms", "8000", "--heartbeat-ms", "60000"];

@@ -53,12 +53,15 @@ async fn an_operator_ends_a_session_and_drains_the_server() {
         if right { Ok(()) } else { Err(words.to_owned()) }
     })
     .await;
-    page.fill("#dialog [name=over]", "1").await;
+    page.fill("#dialog [name=over]", "600").await;
     page.click("#dialog .danger").await;
-    console.wait_for_feed_line("Server 1 is draining and stops in 1 s").await;
-    ann.expect_push("GoingAway").await;
+    console.wait_for_feed_line("Server 1 is draining and stops in 600 s").await;
+
     let card = "return document.querySelector('#members .figures').textContent";
     page.wait("the server's card", card, begins_with("draining: stops in")).await;
+    // SIGTERM cuts the drain short. The `sub_path` test lets one run to its end.
+    server.terminate();
+    ann.expect_push("GoingAway").await;
     server.exited().await;
 }
 

@@ -8,11 +8,11 @@ use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server, wire::C
 use serde_json::{Value, json};
 
 use crate::recipes;
-use crate::test_page::{TestPage, registered};
+use crate::test_page::{LONG_GRACE, TestPage, registered};
 
 #[tokio::test]
 async fn duplicated_tab_gets_its_own_session_and_reloads_keep_both() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::with(3, LONG_GRACE).await;
     let mut tab = TestPage::of_cluster("duplicated", &cluster).await;
     let original = tab.page.value(CLIENT).await;
     let [first, _copy] = tab.duplicate_tab("copy").await;

@@ -150,3 +150,6 @@ async fn client(server: &Server) -> Client {
     let builder = Client::builder().servers([server.url()]).timeout(TEST_TIMEOUT);
     builder.connect().await.expect("the server runs")
 }
+
+/// Server flags for a session that must outlast a page's absence, however slow the browser is.
+pub(crate) const LONG_GRACE: &[&str] = &["--session-grace-ms=3600000"];

@@ -95,16 +95,30 @@ async fn token_is_renewed_without_a_reconnect() {
     let server = Server::with_auth("[auth]\nkeys = \"keys.json\"\n", &files, &[]);
     let page = page("renewed", &server).await;
     let token = |seconds: u64| issuer.sign(&json!({ "sub": "ann", "exp": now() + seconds }));
+    page.value(SHORTEN_FIRST_TOKEN).await;
     let script = format!(
         "const tokens = ['{}', '{}']; window.states = []; window.asked = 0; \
          window.ann = await connect(() => tokens[Math.min(asked++, 1)]); \
          ann.on('state', (event) => states.push(event)); return true",
-        token(3),
-        token(600)
+        token(600),
+        token(7200)
     );
     page.value(&script).await;
-    page.wait_equal("another token", "return asked", 2).await;
-    tokio::time::sleep(std::time::Duration::from_millis(3200)).await;
+    page.wait_true("the server's new deadline", "return lifetimes[1] > 3_600_000").await;
     page.value("await ann.connectUser('ann'); return true").await;
-    page.assert_equal("states", page.value("return states").await, json!([])).await;
+    let found = page.value("return [asked, states]").await;
+    page.assert_equal("token requests and states", found, json!([2, []])).await;
 }
+
+/// A script that records the token lifetimes that the server reports, and tells the client that the first is 400 ms.
+/// A token that really is short-lived expires if the machine stalls.
+const SHORTEN_FIRST_TOKEN: &str = r#"window.lifetimes = [];
+    window.WebSocket = class extends WebSocket {
+        constructor(...args) {
+            super(...args);
+            this.addEventListener('message', (event) => {
+                const value = event.data.replace(/(?<="token_expires_in_ms":)\d+/, (ms) => (lifetimes.push(Number(ms)) === 1 ? 400 : ms));
+                Object.defineProperty(event, 'data', { value });
+            });
+        }
+    }"#;
