@@ -1,4 +1,4 @@
-//! Runs a real Prometheus (Debian package `prometheus`) on loopback for the duration of a test, with very short
+//! Runs a real Prometheus (Debian package `prometheus`) on loopback for the duration of a test, with short
 //! scrape and evaluation intervals.
 
 use std::{collections::BTreeSet, fs, net::SocketAddr, path::Path, process::Command};
@@ -124,7 +124,7 @@ pub fn check(what: &str, file: &Path) {
     assert!(checked.status.success(), "{}: {errors}", file.display());
 }
 
-/// The scrape interval and timeout.
-const SCRAPE: &str = "500ms";
+/// The scrape interval and timeout. A scrape that times out restarts the `for` duration of its server's alerts.
+const SCRAPE: &str = "2s";
 /// The rule evaluation interval.
 const EVALUATION: &str = "250ms";

@@ -99,7 +99,7 @@ fn speed_up(rules: &str) -> String {
         Some(time) => {
             let minutes = time.strip_suffix('m').and_then(|minutes| minutes.parse().ok());
             let minutes: u32 = minutes.unwrap_or_else(|| panic!("{line:?} is not in minutes"));
-            let time = Duration::from_secs(60) * minutes / SPEED_UP;
+            let time = (Duration::from_secs(60) * minutes / SPEED_UP).max(SHORTEST_FOR);
             format!("        for: {}ms\n", time.as_millis())
         }
         None => format!("{line}\n"),
@@ -109,6 +109,8 @@ fn speed_up(rules: &str) -> String {
 
 /// The speed-up of alerts: one minute of `for` becomes one second. Range selectors are unchanged.
 const SPEED_UP: u32 = 60;
+/// The shortest `for` duration. A stall that costs one or two scrapes must fire no alert.
+const SHORTEST_FOR: Duration = Duration::from_secs(5);
 
 /// The path of a file under `packaging`.
 fn shipped(name: &str) -> PathBuf {
