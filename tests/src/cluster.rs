@@ -457,7 +457,7 @@ impl Cluster {
     }
 
     /// Reconnects two servers over a line of this bandwidth. Unlike a partition, it delays data without closing the
-    /// connection, provided that each message crosses it well within the `suspect` timeout of 400 ms.
+    /// connection, provided that replication messages keep arriving within the `suspect` timeout of 400 ms.
     pub async fn slow_down(&self, one: u64, other: u64, bytes_per_s: u32) {
         let line = SlowLine::new(Duration::ZERO, bytes_per_s);
         for (from, to) in [(one, other), (other, one)] {

@@ -1,6 +1,6 @@
 //! Tests of `unordered_transient`: messages with `store: false` that bypass the log.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rollcall_tests::{
     api::{Events, JSON, publish, send},
@@ -14,7 +14,7 @@ use rollcall_tests::{
     wire::{Client, eventually, failed, log_in, revision},
 };
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const FLAG: &str = "--unordered-transient";
 
@@ -268,21 +268,28 @@ async fn a_peer_drops_a_message_that_arrives_after_its_senders_revocation() {
     let bearer = |subject: &str| format!("Authorization: Bearer {}\r\n", token(subject));
     let followers = cluster.others(cluster.leader().await);
     let [from, to] = [0, 1].map(|it| cluster.server(followers[it]));
-    cluster.slow_down(followers[0], followers[1], 10_000).await;
     let mut listener = log_in(to, &token("app")).await;
     listener.call("Subscribe", json!({ "room": "a", "messages": 0 })).await;
-    let message = |bytes| json!({ "room": "a", "data": "x".repeat(bytes), "store": false });
-    let ann = bearer("ann");
-    eventually("the subscription has reached the other server", async || {
-        publish(from, &ann, &message(1)).await;
-        (count(to, "received").await > 0.0).then_some(()).ok_or_else(|| to.log())
+    let mut attempt = 0;
+    // A message can also be lost because the subscription is new, or because the cut connection is closed.
+    eventually("a message is dropped as revoked", async || {
+        attempt += 1;
+        let subject = format!("ann{attempt}");
+        // A revocation takes effect at the next full second. Start shortly before it, because a longer cut closes the
+        // connection.
+        let millis = UNIX_EPOCH.elapsed().unwrap().subsec_millis();
+        sleep(Duration::from_millis(u64::from((1850 - millis) % 1000))).await;
+        cluster.cut(&followers[..1], &followers[1..]);
+        publish(from, &bearer(&subject), &json!({ "room": "a", "data": 1, "store": false })).await;
+        let body = json!({ "sub": subject }).to_string();
+        send(to, "POST /v1/revocations", &(bearer("app") + JSON), &body).await;
+        cluster.heal();
+        listener.call("Ping", json!({})).await;
+        let count =
+            Metrics::of(to).await.value(r#"rollcall_unordered_dropped_total{reason="revoked"}"#);
+        if count > 0.0 { Ok(()) } else { Err("none was".to_owned()) }
     })
     .await;
-    // These messages take five seconds on the slow line, which the revocation does not cross.
-    publish(from, &ann, &json!({ "messages": vec![message(500); 80] })).await.expect(200);
-    send(to, "POST /v1/revocations", &(bearer("app") + JSON), r#"{"sub":"ann"}"#).await.expect(200);
-    let dropped = r#"rollcall_unordered_dropped_total{reason="revoked"}"#;
-    Metrics::wait_for(to, dropped, |count| count > 0.0).await;
 }
 
 #[tokio::test]
@@ -379,28 +386,33 @@ async fn a_stalled_peer_costs_only_unordered_messages_and_delivery_resumes() {
     let leader = cluster.leader().await;
     let stalled = cluster.others(leader)[0];
     let mut sender = Client::new(cluster.server(leader)).await;
-    let message =
-        json!({ "room": "a", "data": "x".repeat(2000), "event": "probe", "store": false });
-    // Fill the window over a slow line, because the connection to a paused server may close before the messages arrive.
-    // The line frees the window by eight messages per second.
-    cluster.slow_down(leader, stalled, 16_000).await;
-    let _listener = listen(&cluster, stalled).await;
-    let (before, started) = (count(cluster.server(leader), "forwarded").await, Instant::now());
-    for _ in 0..200 {
-        sender.submit("Publish", message.clone()).await;
-    }
-    sender.call("Publish", json!({ "room": "b", "data": "stored" })).await;
-    eventually("the window is full", async || {
+    let large =
+        json!({ "room": "a", "data": "x".repeat(16_000), "event": "probe", "store": false });
+    // On a busy machine, the leader can close the silent connection before the messages arrive.
+    loop {
+        let _listener = listen(&cluster, stalled).await;
+        let before = count(cluster.server(leader), "forwarded").await;
+        cluster.stop(stalled).await;
+        for _ in 0..30 {
+            sender.submit("Publish", large.clone()).await;
+        }
+        sender.call("Publish", json!({ "room": "b", "data": "stored" })).await;
         let forwarded = count(cluster.server(leader), "forwarded").await - before;
-        let most = 40.0 + 8.0 * started.elapsed().as_secs_f64();
-        assert!(forwarded <= most, "{forwarded} messages exceed the window");
-        if forwarded > 24.0 { Ok(()) } else { Err(forwarded.to_string()) }
+        assert!(forwarded <= 5.0, "{forwarded} messages exceed the window");
+        if forwarded > 3.0 {
+            break;
+        }
+        cluster.cont(stalled);
+        cluster.wait_ready().await;
+    }
+    eventually("the drops are counted", async || {
+        let metrics = Metrics::of(cluster.server(leader)).await;
+        let of = |reason| {
+            metrics.value(&format!("rollcall_unordered_dropped_total{{reason=\"{reason}\"}}"))
+        };
+        if of("unreachable") > 0.0 { Ok(()) } else { Err("none".to_owned()) }
     })
     .await;
-    cluster.stop(stalled).await;
-    sender.call("Publish", json!({ "room": "b", "data": "stored" })).await;
-    let dropped = r#"rollcall_unordered_dropped_total{reason="unreachable"}"#;
-    Metrics::wait_for(cluster.server(leader), dropped, |count| count > 0.0).await;
     cluster.cont(stalled);
     cluster.wait_ready().await;
     listen(&cluster, stalled).await;
