@@ -121,11 +121,12 @@ async fn resume_on_another_server_replays_missed_messages_once_in_order() {
 
 #[tokio::test]
 async fn subscriber_receives_every_message_despite_a_presence_gap() {
-    let mut cluster = Cluster::with(3, &["--history-changes", "20"]).await;
+    // Retain so little that a gap does not depend on how fast the machine writes.
+    let mut cluster = Cluster::with(3, &["--history-changes", "1"]).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
     for (round, id) in [1, 2, 3].into_iter().cycle().take(12).enumerate() {
-        // Repeat until a subscriber has fallen so far behind that it needed a snapshot. On a slow machine, too few
-        // writes may happen during one server pause to cause that.
+        // Repeat until a subscriber has fallen so far behind that it needed a snapshot. No write happens
+        // during an election, so a pause of the leader may not cause that.
         if round >= 3 && witness.counts().snapshots > 0 {
             break;
         }

@@ -155,6 +155,8 @@ async fn flood_of_bad_input_leaks_no_memory_and_affects_no_other_client() {
     let mut watcher = Client::new(&server).await;
     let all = watcher.call("Subscribe", json!({ "all": true })).await["subscription"].take();
     let mut actor = Client::new(&server).await;
+    // Meet the deadline for the first message before the flood.
+    actor.call("Ping", json!({})).await;
     // Warm up, so that the server reaches its steady memory use.
     barrage(&server, 400).await;
     let before = server.resident_kib();

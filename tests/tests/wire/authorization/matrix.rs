@@ -3,7 +3,7 @@
 use rollcall_shared::wire::RequestKind;
 use rollcall_tests::{
     http::operator_key,
-    server::Server,
+    server::{LONG_TIMEOUT_FLAGS, Server},
     tokens::{now, sha256},
     wire::Client,
 };
@@ -130,7 +130,11 @@ fn the_table_has_every_request_type_that_needs_a_permission() {
 async fn permission_matrix_holds_with_permissive_defaults() {
     let config = format!("[auth]\nsecret_file = 'secret'\n{}", static_tokens());
     let files = [("secret", SECRET), ("legacy.toml", "[tokens]\nlegacy = 'ann'")];
-    let server = Server::with_auth(&config, &files, &["--tokens", "legacy.toml"]);
+    let server = Server::with_auth(
+        &config,
+        &files,
+        &[&["--tokens", "legacy.toml"], LONG_TIMEOUT_FLAGS].concat(),
+    );
     let tokens = [
         (Some("srlwn"), sign(&json!({ "sub": "ann", "exp": now() + 600 }))),
         (Some("srln"), token("ann", &json!({ "watch": ["other/*"] }))),
@@ -148,8 +152,11 @@ async fn permission_matrix_holds_with_permissive_defaults() {
 
 #[tokio::test]
 async fn permission_matrix_holds_with_no_defaults_and_public_rooms() {
-    let server =
-        Server::with_auth(&[STRICT, &static_tokens()].concat(), &[("secret", SECRET)], &[]);
+    let server = Server::with_auth(
+        &[STRICT, &static_tokens()].concat(),
+        &[("secret", SECRET)],
+        LONG_TIMEOUT_FLAGS,
+    );
     let revoked = token("ann", &json!({ "rooms": ["team"], "publish": ["*"], "admin": true }));
     revoke(&server, &json!({ "sub": "ann" })).await;
     let tokens = [
