@@ -165,7 +165,8 @@ impl Join {
                 client.finish(subscribed).await
             }
         };
-        let feed = client.retry_forbidden(attempt).await.map_err(|it| with_argument(it, &name))?;
+        let feed = client.retry_forbidden(attempt).await;
+        let feed = feed.map_err(|it| with_argument(client, it, &name))?;
         let client = client.clone();
         let events = RoomEvents::joined(&client, feed.inbox, me, prefix, feed.users);
         let mut room = Room { guard, watch: feed.id, events };
@@ -186,11 +187,14 @@ pub(crate) fn check_history(history: u32) -> Result<(), Error> {
 }
 
 /// Changes the `field` of a server's error to the name of the [`Client::join`] argument that caused the error.
-fn with_argument(mut error: Error, name: &str) -> Error {
+fn with_argument(client: &Client, mut error: Error, name: &str) -> Error {
     // Decide which argument is invalid: the room name or the member name. Both passed the client's validation, so
-    // the server can only have refused an invisible character. An ASCII member name has none, so in that case the
-    // room name is the cause.
-    let is_room = error.code == Code::Refused(ErrorCode::InvalidArgument) && name.is_ascii();
+    // the server can only have refused an invisible character. A server before 0.5.0 does not say where, but an ASCII
+    // member name has none.
+    let is_room = client.reason_of(&error).map_or_else(
+        || error.code == Code::Refused(ErrorCode::InvalidArgument) && name.is_ascii(),
+        |reason| reason == crate::error_reason::INVISIBLE_IN_ROOM,
+    );
     let argument = match error.field.as_deref() {
         Some("username" | "inbox") if !is_room => "name",
         Some("username" | "prefix") => "room",
