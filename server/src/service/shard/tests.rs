@@ -2,6 +2,7 @@
 
 mod costs;
 mod pusher;
+mod reasons;
 mod reloads;
 mod revocations;
 mod rooms;

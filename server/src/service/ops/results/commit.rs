@@ -47,7 +47,7 @@ fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
     };
     let too_large = |limit, message: String| {
         service.context.metrics.limited(limit);
-        error_texts::because(ErrorCode::TooLarge, error_reason::STORAGE_FULL, message)
+        storage_full(message)
     };
     let room_limit =
         || format!("{} ({} bytes)", rule.setting("room_state_bytes"), rule.room_state_bytes);
@@ -101,15 +101,16 @@ fn refused_change(service: &Service, cause: Cause, id: &EntryId) -> Error {
             );
             too_large("state_share", message)
         }
-        Cause::Ephemeral => {
-            let message = format!(
-                "a session may own at most {EPHEMERAL_ENTRIES} ephemeral entries; delete some"
-            );
-            error_texts::because(ErrorCode::TooLarge, error_reason::STORAGE_FULL, message)
-                .field("ephemeral".to_owned())
-        }
+        Cause::Ephemeral => storage_full(format!(
+            "a session may own at most {EPHEMERAL_ENTRIES} ephemeral entries; delete some"
+        ))
+        .field("ephemeral".to_owned()),
         Cause::NotMember | Cause::Condition(_) => error_texts::unexpected(),
     }
+}
+
+fn storage_full(message: String) -> Error {
+    error_texts::because(ErrorCode::TooLarge, error_reason::STORAGE_FULL, message)
 }
 
 fn entry(id: &EntryId) -> String {
