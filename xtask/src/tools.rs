@@ -4,7 +4,7 @@
 //! Tools are installed only into the Rust toolchain, as system packages, or into `target/tools`.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
@@ -287,6 +287,9 @@ pub(crate) fn schemathesis(workspace: &Workspace) -> Result {
 
 /// Creates `target/tools/NAME` with these packages, and returns its interpreter.
 pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -> Result<String> {
+    // Test steps that run side by side may need the same environment.
+    static CREATING: Mutex<()> = Mutex::new(());
+    let _creating = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
     let root = &workspace.root;
     let dir = root.join("target/tools").join(name);
     let python = dir.join("bin/python").display().to_string();
@@ -333,6 +336,7 @@ fn ensure_installed(
     if are_installed() {
         return Ok(());
     }
+    let mut is_updated = APT_IS_UPDATED.lock().unwrap_or_else(PoisonError::into_inner);
     if !on_path("apt-get") {
         return Err(
             format!("{requirement}; there is no apt-get here, so install them by hand").into()
@@ -346,9 +350,9 @@ fn ensure_installed(
         )
         .into());
     };
-    if !APT_IS_UPDATED.load(Ordering::Relaxed) {
+    if !*is_updated {
         Task::words(&format!("{prefix} apt-get update")).run(root)?;
-        APT_IS_UPDATED.store(true, Ordering::Relaxed);
+        *is_updated = true;
     }
     Task::words(&format!("{prefix} env DEBIAN_FRONTEND=noninteractive {install}")).run(root)?;
     if are_installed() {
@@ -358,7 +362,8 @@ fn ensure_installed(
     }
 }
 
-static APT_IS_UPDATED: AtomicBool = AtomicBool::new(false);
+/// Locked during an installation, because apt-get fails beside another one.
+static APT_IS_UPDATED: Mutex<bool> = Mutex::new(false);
 
 /// The words to put before a command to run it as root, such as `sudo -n`. `None` if that would need a password.
 pub(crate) fn root_prefix(dir: &Path) -> Option<&'static str> {
