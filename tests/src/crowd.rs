@@ -87,7 +87,9 @@ struct State {
 
 /// Connects a client to the servers at `urls`.
 pub async fn connect(urls: Vec<String>) -> Client {
-    Client::connect(urls).await.expect("the client connects")
+    // A call must outlast an election on a busy machine, but still fail before three heartbeats are missed.
+    let builder = Client::builder().servers(urls).timeout(Duration::from_secs(14));
+    builder.connect().await.expect("the client connects")
 }
 
 /// The WebSocket URLs of all servers in a cluster.

@@ -8,9 +8,7 @@ use serde_json::{Value, json};
 
 /// Compiles the validators, which would otherwise block a test at its first message, while server timers run.
 pub(crate) fn prepare() {
-    if cfg!(debug_assertions) {
-        LazyLock::force(&MESSAGES);
-    }
+    LazyLock::force(&MESSAGES);
 }
 
 /// Validates a message against the schema for its type.

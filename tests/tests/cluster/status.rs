@@ -98,18 +98,16 @@ async fn all_servers_report_the_same_cluster_status() {
 async fn leader_reports_follower_lag() {
     let cluster = Cluster::start(3).await;
     let late = cluster.others(cluster.leader().await)[0];
-    let wait_for_lags = async |is_expected: fn(&[u64]) -> bool| {
+    let wait_for_lags = async |is_expected: &dyn Fn(&Value) -> bool| {
         eventually("the leader reports the lag", async || {
             let statuses = join_all([1, 2, 3].map(|id| cluster.expect_status(id))).await;
             let status = statuses.iter().find(|it| it["role"] == "leader").ok_or("no leader")?;
-            let followers = (1..=3).filter(|id| status["node"] != *id);
-            let lags: Vec<_> =
-                followers.filter_map(|id| member(status, id)["lag"].as_u64()).collect();
-            if is_expected(&lags) { Ok(()) } else { Err(status.to_string()) }
+            if is_expected(status) { Ok(()) } else { Err(status.to_string()) }
         })
         .await;
     };
-    wait_for_lags(|lags| lags == [0, 0]).await;
+    let lag = |status: &Value, id| member(status, id)["lag"].as_u64();
+    wait_for_lags(&|it| (1..=3).all(|id| it["node"] == id || lag(it, id) == Some(0))).await;
     // The leader reports no lag for a follower that is down, so keep it connected but always one write behind.
     for other in cluster.others(late) {
         cluster.slow_down(other, late, 10_000).await;
@@ -120,9 +118,13 @@ async fn leader_reports_follower_lag() {
             writer.call("Publish", json!({ "room": "a", "data": "x".repeat(1000) })).await;
         }
     };
+    // If an election has made `late` the leader, the slow connections hold up one of its followers instead.
+    let is_behind = |status: &Value| {
+        (1..=3).any(|id| (id == late || status["node"] == late) && lag(status, id) > Some(0))
+    };
     tokio::select! {
-    () = write => {}
-    () = wait_for_lags(|lags| lags.iter().any(|lag| *lag > 0)) => {}
+        () = write => {}
+        () = wait_for_lags(&is_behind) => {}
     }
 }
 
