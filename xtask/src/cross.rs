@@ -16,7 +16,8 @@ pub(crate) fn macos(workspace: &Workspace) -> Result {
 }
 
 pub(crate) fn xtask_on_windows(workspace: &Workspace) -> Result {
-    clippy(workspace, "x86_64-pc-windows-gnu", "--locked --package xtask")
+    // Zig cannot compile libdeflate's AVX-512 code, so check for ARM.
+    clippy(workspace, "aarch64-pc-windows-gnullvm", "--locked --package xtask")
 }
 
 fn clippy(workspace: &Workspace, target: &str, selection: &str) -> Result {
