@@ -8,13 +8,13 @@ use super::{Bounds, Directory, LOAD_BYTES};
 use crate::consensus::ids::Index;
 
 impl Directory {
-    /// Creates an empty replicated state that waits to be restored from a backup by [`Command::Load`].
+    /// Creates an empty replicated state that waits to be restored from a backup by [`Load`](crate::command::Command::Load).
     #[must_use]
     pub fn to_be_loaded(first: Revision, bounds: Bounds) -> Self {
         Self { loading: Some(Box::default()), ..Self::new(first, bounds) }
     }
 
-    /// Splits the state into chunks for [`Command::Load`].
+    /// Splits the state into chunks for [`Load`](crate::command::Command::Load).
     pub fn pieces(&self) -> impl Iterator<Item = Piece> + '_ {
         let mut next = Some(Cursor::start());
         std::iter::from_fn(move || {
