@@ -46,7 +46,8 @@ impl Dist {
 fn build(workspace: &Workspace, profile: &str, dist: &Path) -> Result {
     dev::build_optimized(workspace, profile)?;
     pack(workspace, &workspace.binary(profile), dist)?;
-    check_program(&dist.join(TREE).join("rollcall"))?;
+    let limit = if profile == "release" { PROGRAM_BYTES } else { PROGRAM_BYTES_WITHOUT_LTO };
+    check_program(&dist.join(TREE).join("rollcall"), limit)?;
     if IS_LINUX {
         tools::cargo_deb(workspace)?;
         let tree = workspace.root.join(DEBIAN_TREE);
@@ -75,10 +76,10 @@ fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result {
 }
 
 /// Checks that the stripped binary is small and, on Linux, needs no shared library.
-fn check_program(program: &Path) -> Result {
+fn check_program(program: &Path, limit: u64) -> Result {
     let size = fs::metadata(program)?.len();
-    if size > PROGRAM_BYTES {
-        return Err(format!("the program has {size} bytes, of {PROGRAM_BYTES} at most").into());
+    if size > limit {
+        return Err(format!("the program has {size} bytes, of {limit} at most").into());
     }
     let headers = Task::words("readelf --program-headers").arg(program.display().to_string());
     if IS_LINUX && headers.output(Path::new("."))?.contains("INTERP") {
@@ -127,6 +128,8 @@ const DEBIAN_TREE: &str = "target/debian-tree";
 
 /// The size limit of the stripped binary, in bytes.
 const PROGRAM_BYTES: u64 = 30_000_000;
+/// The same limit for the `release-test` profile, whose binary is about 15 % larger.
+const PROGRAM_BYTES_WITHOUT_LTO: u64 = 34_000_000;
 
 /// Repository files that are copied into the archive.
 const EXTRA_FILES: [&str; 5] =
