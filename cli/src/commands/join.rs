@@ -226,9 +226,10 @@ impl Screen {
 
     fn line(&mut self, text: String) -> Result<(), Failure> {
         match &mut self.terminal {
-            Some((printer, _)) => printer
-                .print(text + "\n")
-                .map_err(|error| Failure::Refused(format!("terminal error: {error}"))),
+            // The printer fails if the line editor has just ended, as after Ctrl-D. No input line is left to protect.
+            Some((printer, _)) => {
+                printer.print(format!("{text}\n")).or_else(|_| output::line(text))
+            }
             None => output::line(text),
         }
     }
