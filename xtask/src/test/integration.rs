@@ -58,7 +58,7 @@ pub(super) fn skip_args(names: impl IntoIterator<Item = &'static str>) -> Vec<&'
 
 /// The `wire` and `clients` tests that are skipped on gateways, each with its reason. `docs/internals/gateways.md`
 /// describes how gateways differ.
-pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 24] = [
+pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 25] = [
     ("arguments::", INDEPENDENT_OF_BACKEND),
     ("attacks::", INDEPENDENT_OF_BACKEND),
     ("authorization::revocation::without_a_quorum", "a single gateway is available"),
@@ -89,6 +89,7 @@ pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 24] = [
     ("outages::registration_is_renewed_after_an_in_memory", "the store outlives its gateways"),
     ("pusher::refusals::user_info_follows_its_setting", RESTARTS_ON_A_NEW_LOG),
     ("quotas::direct_client_in_a_trusted_proxy_network_is_limited", NEEDS_CLUSTER_SECRET),
+    ("reasons::a_server_without_a_leader", "a single gateway is available"),
     ("sessions::server_reports_its_configured_id", "the store assigns the id"),
     ("state::increments::a_crash_keeps_the_result", RESTARTS_ON_A_NEW_LOG),
     ("state::state_survives_a_crash", RESTARTS_ON_A_NEW_LOG),
