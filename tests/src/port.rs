@@ -44,8 +44,9 @@ pub fn free_port() -> u16 {
     std::mem::ManuallyDrop::new(Port::reserve()).number()
 }
 
-/// Below the ephemeral range, and below the range in which `rollcall dev --base-port 0` searches.
-const PORTS: Range<u16> = 10_000..20_000;
+/// Above 10080, the highest port that browsers and `fetch` refuse to connect to. Below the ephemeral range, and below
+/// the range in which `rollcall dev --base-port 0` searches.
+const PORTS: Range<u16> = 10_081..20_000;
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
