@@ -11,4 +11,4 @@ mod variables;
 
 pub use error::{Error, OpenError};
 pub use location::Location;
-pub use store::{Store, with_retries};
+pub use store::{Listed, Store, with_retries};

@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 
 use crate::bucket::Bucket;
 use crate::directory::Directory;
@@ -23,6 +23,23 @@ use crate::variables::Variables;
 /// runtime with timers, and fails if the storage does not respond.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listed {
+    /// The full name.
+    pub name: String,
+    /// When the object was written, in Unix milliseconds by the storage's clock. Copying an object may renew it.
+    pub modified_ms: u64,
+}
+
+impl From<ObjectMeta> for Listed {
+    fn from(object: ObjectMeta) -> Self {
+        let modified_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
+        Self { name: object.location.into(), modified_ms }
+    }
+}
 
 struct Inner {
     location: Option<Location>,
@@ -107,10 +124,10 @@ impl Store {
         or_default(self.request(|it| async move { it.delete(&path).await }).await)
     }
 
-    /// The full names of all objects below a folder, in any order. The stream ends after an error. In a directory,
+    /// All objects below a folder, in any order. The stream ends after an error. In a directory,
     /// this first removes abandoned uploads from the folder.
     #[must_use]
-    pub fn list(&self, folder: &str) -> BoxStream<'static, Result<String, Error>> {
+    pub fn list(&self, folder: &str) -> BoxStream<'static, Result<Listed, Error>> {
         let (store, folder) = (self.clone(), folder.to_owned());
         let start = async move {
             let path = path(&folder)?;
@@ -128,15 +145,26 @@ impl Store {
                     let (page, listing) =
                         store.run(async { (listing.next().await, listing) }).await?;
                     let Some(page) = page else { return Ok(None) };
-                    let names = page.into_iter().map(|it| it.map(|it| String::from(it.location)));
-                    let names: Result<Vec<_>, _> = names.collect();
-                    let names = names.map_err(|error| store.unreachable(&error))?;
-                    Ok::<_, Error>(Some((stream::iter(names).map(Ok), listing)))
+                    let page: Result<Vec<_>, _> = page.into_iter().collect();
+                    let page = page.map_err(|error| store.unreachable(&error))?;
+                    Ok::<_, Error>(Some((stream::iter(page).map(Listed::from).map(Ok), listing)))
                 }
             });
             Ok::<_, Error>(pages.try_flatten())
         };
         start.try_flatten_stream().boxed()
+    }
+
+    /// The objects directly in a folder, without those in its subfolders, in any order.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub async fn list_top(&self, folder: &str) -> Result<Vec<Listed>, Error> {
+        let path = path(folder)?;
+        let list = |it: Arc<dyn ObjectStore>| async move {
+            Ok(it.list_with_delimiter(Some(&path)).await?.objects)
+        };
+        Ok(or_default(self.request(list).await)?.into_iter().map(Listed::from).collect())
     }
 
     /// The names of the top-level folders, sorted.
@@ -282,12 +310,17 @@ mod tests {
         for name in ["f/0/a", "g/0/a"] {
             store.put(name, Bytes::new()).await.unwrap();
         }
-        let long_ago = SystemTime::now() - Duration::from_secs(3600);
+        let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(3600);
         for name in ["f/0/a", "f/0/old#1", "g/0/old#1"] {
             File::create(root.path().join(name)).unwrap().set_modified(long_ago).unwrap();
         }
         File::create(root.path().join("f/0/new#1")).unwrap();
-        assert_eq!(store.list("f").try_collect::<Vec<_>>().await.unwrap(), ["f/0/a"]);
+        let listed: Vec<_> = store.list("f").try_collect().await.unwrap();
+        assert_eq!(listed, [Listed { name: "f/0/a".to_owned(), modified_ms: 3_600_000 }]);
+        assert_eq!(store.list_top("f/0").await, Ok(listed));
+        for without_objects in ["f", "missing"] {
+            assert_eq!(store.list_top(without_objects).await, Ok(vec![]));
+        }
         let exists =
             ["f/0/old#1", "f/0/new#1", "g/0/old#1"].map(|it| root.path().join(it).exists());
         assert_eq!(exists, [false, true, true]);

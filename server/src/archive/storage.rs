@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use rollcall_archive::{Error, Store};
+use rollcall_archive::{Error, Listed, Store};
 use rollcall_replica::archive::{Archived, Folder, Object, ObjectId};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -91,7 +91,7 @@ impl Storage {
     }
 
     pub(super) async fn list(&self, folder: Folder) -> Result<Vec<ObjectId>, Error> {
-        let parse = |name: String| std::future::ready(Ok(ObjectId::parse(&name)));
+        let parse = |it: Listed| std::future::ready(Ok(ObjectId::parse(&it.name)));
         let list = async {
             self.store()?.list(&folder.to_string()).try_filter_map(parse).try_collect().await
         };

@@ -113,7 +113,7 @@ mod s3 {
     async fn delete_folder(seaweed: &Seaweed, folder: &str) {
         let store = &seaweed.store();
         let delete = |name: String| async move { store.delete(&name).await };
-        store.list(folder).try_for_each_concurrent(8, delete).await.unwrap();
+        store.list(folder).map_ok(|it| it.name).try_for_each_concurrent(8, delete).await.unwrap();
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ async fn check(store: &Store, count: usize) {
         store.delete(&deleted).await.unwrap();
         assert_eq!(store.get(&deleted).await, Err(Error::Missing));
     }
-    let mut listed: Vec<_> = store.list("f").try_collect().await.unwrap();
+    let mut listed: Vec<_> = store.list("f").map_ok(|it| it.name).try_collect().await.unwrap();
     listed.sort();
     names.sort();
     assert_eq!(listed, names);

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use rollcall_archive::{Error, Location, Store, with_retries};
+use rollcall_archive::{Error, Listed, Location, Store, with_retries};
 use rollcall_replica::Directory;
 use rollcall_replica::archive::Folder;
 use rollcall_storage::Folder as _;
@@ -201,7 +201,7 @@ async fn execute(store: &Store, folder: Folder, request: Request) -> Result<usiz
                 let error = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound);
                 return error.map_or(Ok(0), |it| Err(Error::Unreachable(it.to_string())));
             }
-            let delete = |name: String| async move { store.delete(&name).await };
+            let delete = |it: Listed| async move { store.delete(&it.name).await };
             store
                 .list(&folder.to_string())
                 .try_for_each_concurrent(MAX_UPLOADS, delete)
