@@ -146,7 +146,9 @@ export function readOptions(method, given, known) {
     throw invalid("options", `of ${method}() must be an object such as { ${known[0]}: … }, got ${describe(given)}`);
   }
   for (const name of Object.keys(given)) {
-    if (!known.includes(name)) warnOnce(`rollcall: ${method}() ignores the unknown option "${name}"; its options are ${known.join(", ")}`);
+    if (known.includes(name)) continue;
+    if (DESTRUCTIVE.test(method) && NARROWING.test(name)) throw unknownOption(method, name, known);
+    warnOnce(`rollcall: ${method}() ignores the unknown option "${name}"; its options are ${known.join(", ")}`);
   }
   /** @type {Options} */
   const options = {};
@@ -174,9 +176,16 @@ export function readOptions(method, given, known) {
 export function readStrictOptions(method, given, known) {
   const names = typeof given === "object" && !Array.isArray(given) ? Object.keys(given ?? {}) : [];
   const unknown = names.find((name) => !known.includes(name));
-  if (unknown !== undefined) throw invalid(unknown, `is unknown to ${method}(); use ${known.join(", ")}`);
+  if (unknown !== undefined) throw unknownOption(method, unknown, known);
   return readOptions(method, given, known);
 }
+
+/**
+ * @param {string} method
+ * @param {string} name
+ * @param {string[]} known
+ */
+const unknownOption = (method, name, known) => invalid(name, `is unknown to ${method}(); use ${known.join(", ")}`);
 
 /** @param {string} text */
 export function warnOnce(text) {
@@ -192,6 +201,9 @@ const byteLength = (text) => new TextEncoder().encode(text).length;
 export const TEMPORARY_CODES = ["timeout", "unreachable", "no_quorum", "overloaded", "rate_limited", "outcome_unknown", "unauthenticated"];
 /** @type {Set<string>} */
 const warnings = new Set();
+/** The methods that would delete or overwrite more than intended if they ignored an option that matches `NARROWING`. */
+const DESTRUCTIVE = /^(endSession|disconnectUser|deleteMessage|edit)/;
+const NARROWING = /^(if|unless|condition|expect|only|except|where|filter|dry|preview|simulate|device.|session|socket|connection)/i;
 const MAX_HISTORY = 1000;
 const MAX_WARNINGS = 100;
 const NAME_OPTIONS = ["device", "to", "prefix", "inbox", "room", "user", "from", "after", "key"];

@@ -3,6 +3,7 @@
 mod addresses;
 pub(crate) mod bodies;
 pub(crate) mod events;
+pub(crate) mod narrowing;
 pub(crate) mod parts;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -96,7 +97,8 @@ impl Protocol for Native {
         let request = charged
             .and_then(|()| shard.sessions().bind(link, incoming.origin.as_ref()))
             .and_then(|()| authorize::require_token(service, link, kind))
-            .and_then(|()| incoming.request());
+            .and_then(|()| incoming.request())
+            .and_then(|request| narrowing::check(kind, text).map(|()| request));
         if kind == RequestKind::Hello && request.is_ok() {
             self.part_bytes.set(part_bytes);
             self.compact.replace(incoming.compact.then(Encoder::default));

@@ -8,6 +8,7 @@ mod body;
 mod client_address;
 mod cors;
 mod counted;
+mod destructive;
 mod download;
 mod drain;
 mod error;

@@ -130,6 +130,8 @@ test("invalid writes name their argument, and leave the connection open", async 
     [() => state.set("k", 1, { ttl_s: 0 }), "invalid_argument", "changes[0].ttl_s"],
     [() => state.set("k", 1, { ttl: 5 }), "invalid_argument", "ttl"],
     [() => state.append("k", "x", { if_revision: 7 }), "invalid_argument", "if_revision"],
+    [() => client.endSession("bad/ann", { deviceId: "phone" }), "invalid_argument", "deviceId"],
+    [() => client.deleteMessage({ room: "bad", revision: 1, dryRun: true }), "invalid_argument", "dryRun"],
     [() => state.delete("k", { revision: 7 }), "invalid_argument", "revision"],
     [() => state.commit({ condition: [], changes: [{ key: "k", set: 1 }] }), "invalid_argument", "condition"],
     [() => state.commit({ changes: [{ key: "k", set: 1, ifRevision: 7 }] }), "invalid_argument", "changes[0].ifRevision"],

@@ -1,6 +1,7 @@
 //! Tests of access control for private and public rooms, and of token revocation.
 
 mod authors;
+mod destructive;
 mod matrix;
 mod members;
 mod revocation;

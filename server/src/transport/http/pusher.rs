@@ -18,6 +18,7 @@ use send_wrapper::SendWrapper;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
+use super::destructive::Scope;
 use super::error::{ApiError, wrong_method};
 use super::exchange::Exchange;
 use super::{body, client_address, files, guards, operators};
@@ -121,7 +122,10 @@ impl<'a> AppRequest<'a> {
         let answer = match route {
             Route::Events => self.trigger(rest::trigger(app, &body)?).await?,
             Route::BatchEvents => self.trigger(rest::batch(app, &body)?).await?,
-            Route::Terminate(user) => self.terminate(user).await?,
+            Route::Terminate(user) => {
+                Scope::CONNECTIONS.check(self.head, &body)?;
+                self.terminate(user).await?
+            }
             Route::Channel(name) => self.query(ChannelQuery::attributes(app, name, info)?).await?,
             Route::Users(name) => self.query(ChannelQuery::users(name)?).await?,
             Route::Channels => {

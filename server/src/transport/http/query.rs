@@ -99,6 +99,15 @@ pub(super) fn parse<T: Json>(name: &str, text: &str) -> Result<T, Error> {
     })
 }
 
+/// All names and values of a form-encoded text. An invalid escape is left as it is.
+pub(super) fn pairs(form: &str) -> impl Iterator<Item = (String, String)> {
+    let lenient = |text: &str| form_decoded("", text).unwrap_or_else(|_| text.to_owned());
+    let pairs = form.split('&').filter(|pair| !pair.is_empty());
+    pairs
+        .map(move |pair| pair.split_once('=').unwrap_or((pair, "")))
+        .map(move |(name, value)| (lenient(name), lenient(value)))
+}
+
 fn form_decoded(name: &str, value: &str) -> Result<String, Error> {
     decoded(&value.replace('+', " "))
         .ok_or_else(|| Error::in_field(name, format!("{name} is not percent-encoded UTF-8")))

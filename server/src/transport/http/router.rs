@@ -12,6 +12,7 @@ use hyper::{Method, Request};
 use rollcall_shared::wire::RequestKind as Kind;
 use tower_service::Service as _;
 
+use super::destructive::{self, Scope};
 use super::exchange::Exchange;
 use super::{
     archive, backup, cors, drain, error, events, files, guards, handshake, members, messages,
@@ -25,15 +26,27 @@ fn routes() -> Routes {
     Routes(Router::new())
         .route("/v1/messages", Kind::Publish, post(messages::publish))
         .route("/v1/messages", Kind::GetMessages, get(messages::history))
-        .route("/v1/messages/{revision}", Kind::DeleteMessage, delete(messages::delete))
-        .route("/v1/messages/{revision}", Kind::EditMessage, patch(messages::edit))
-        .route("/v1/commits", Kind::Commit, post(state::commit))
+        .route(
+            "/v1/messages/{revision}",
+            Kind::DeleteMessage,
+            destructive(Scope::SINGLE, delete(messages::delete)),
+        )
+        .route(
+            "/v1/messages/{revision}",
+            Kind::EditMessage,
+            destructive(Scope::WRITE, patch(messages::edit)),
+        )
+        .route("/v1/commits", Kind::Commit, destructive(Scope::WRITE, post(state::commit)))
         .route("/v1/state", Kind::GetState, get(state::read))
-        .route("/v1/state", Kind::Commit, delete(state::clear))
+        .route("/v1/state", Kind::Commit, destructive(Scope::CLEAR, delete(state::clear)))
         .route("/v1/rooms", Kind::GetRooms, get(rooms::list))
         .route("/v1/presence", Kind::GetUserAddress, get(rooms::members))
         .route("/v1/sequence", Kind::GetSequenceNumber, post(sequence::allocate))
-        .route("/v1/revocations", Kind::EndSession, post(revocations::create))
+        .route(
+            "/v1/revocations",
+            Kind::EndSession,
+            destructive(Scope::REVOCATION, post(revocations::create)),
+        )
         .stream("/v1/events", get(events::open))
         .with_cors()
         .route("/v1/users/", Kind::GetUserAddress, get(users::look_up))
@@ -41,12 +54,12 @@ fn routes() -> Routes {
         .route("/pusher/apps", Kind::GetStatus, get(pusher_console::apps))
         .route("/pusher/apps/{id}", Kind::GetStatus, get(pusher_console::app))
         .operator("/archive/verify", post(archive::verify))
-        .operator("/archive/discard", post(archive::discard))
+        .operator("/archive/discard", destructive(Scope::ARCHIVE, post(archive::discard)))
         .operator("/backup", get(backup::serve))
-        .operator("/drain", post(drain::begin))
-        .operator(members::PATH, post(members::change))
+        .operator("/drain", destructive(Scope::SINGLE, post(drain::begin)))
+        .operator(members::PATH, destructive(Scope::SINGLE, post(members::change)))
         .operator("/refusals", get(refusals::list))
-        .operator("/webhooks/skip", post(webhooks::skip))
+        .operator("/webhooks/skip", destructive(Scope::SINGLE, post(webhooks::skip)))
         .internal("/archive", get(archive::status))
         .internal("/metrics", get(monitoring::metrics))
         .internal("/v1/state/rooms", get(state::largest_rooms))
@@ -89,6 +102,11 @@ pub(super) async fn route(
 pub(super) fn is_publish<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST
         && matches!(request.uri().path(), "/v1/messages" | "/v1/commits")
+}
+
+/// Marks a handler that deletes or overwrites, and so must not ignore input that would narrow its effect.
+fn destructive(scope: Scope, handler: MethodRouter) -> MethodRouter {
+    handler.route_layer(from_fn_with_state(scope, destructive::guard))
 }
 
 struct Routes(Router);

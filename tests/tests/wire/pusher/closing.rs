@@ -195,6 +195,12 @@ async fn a_termination_reaches_presence_members_by_option() {
     backend.call("ConnectUser", json!({ "username": native })).await;
     let mut other_app = Socket::open_with(&server, 2, "").await;
     other_app.join("presence-a", user("bob")).await;
+    let (path, one_socket) = ("users/bob/terminate_connections", r#"{"socket_id":"1.1"}"#);
+    let target = signed_target(1, path, "af98409df9b277b92af017913582b6a1");
+    assert_eq!(
+        fetch(server.address(), &format!("POST {target}"), "", one_socket).await.status,
+        400
+    );
     for id in [2, 1] {
         let target = signed_target(
             id,

@@ -1,0 +1,77 @@
+//! Recognizes unknown fields that are meant to narrow a destructive request, such as a condition or a dry run.
+//! Ignoring one would destroy more than the sender intended. Other unknown fields stay ignored.
+
+use rollcall_shared::json::Object;
+use rollcall_shared::wire::{Commit, EndSession, Error, RequestKind};
+use serde_json::value::RawValue;
+
+use super::bodies::QUOTED_BYTES;
+
+/// Whether a name starts with a stem that narrows any request, or with one of `stems`, in any case.
+pub(crate) fn narrows(name: &str, stems: &[&str]) -> bool {
+    let name = name.trim_start_matches(['_', '-', '$']).as_bytes();
+    let starts_with = |stem: &&str| {
+        name.get(..stem.len()).is_some_and(|it| it.eq_ignore_ascii_case(stem.as_bytes()))
+    };
+    CONDITIONS.iter().chain(stems).any(starts_with)
+}
+
+/// The refusal of the unknown field `name`. `place` says where the request has it.
+pub(crate) fn refusal(name: &str, place: &str) -> Error {
+    let name = &name[..name.floor_char_boundary(QUOTED_BYTES)];
+    let message = format!(
+        "{name:?} in the {place} would be ignored, so the request could affect more than intended; \
+         request not applied, correct or remove it"
+    );
+    Error::in_field(name, message)
+}
+
+/// Checks the payload of a WebSocket request that has been decoded from `frame`.
+pub(super) fn check(kind: RequestKind, frame: &str) -> Result<(), Error> {
+    let (known, stems): (&[&str], &[&str]) = match kind {
+        RequestKind::EndSession => (EndSession::FIELDS, DEVICES),
+        RequestKind::Commit => (Commit::FIELDS, &[]),
+        RequestKind::DeleteMessage | RequestKind::EditMessage | RequestKind::DisconnectUser => {
+            (&[], &[])
+        }
+        _ => return Ok(()),
+    };
+    // Most commits have no such name anywhere, and are not parsed again.
+    if !frame.split('"').any(|text| narrows(text, stems)) {
+        return Ok(());
+    }
+    let check_names = |object: &Object<'_>| {
+        let found = object.names().find(|name| !known.contains(name) && narrows(name, stems));
+        found.map_or(Ok(()), |name| Err(refusal(name, "payload")))
+    };
+    let envelope = Object::read(frame)?;
+    let payload = Object::read(envelope.text("payload").unwrap_or("{}"))?;
+    check_names(&payload)?;
+    let changes = payload.text("changes").filter(|_| kind == RequestKind::Commit);
+    let changes = changes.and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok());
+    for (index, change) in changes.into_iter().flatten().enumerate() {
+        let change = Object::read(change.get())?;
+        if let Some(name) = change.names().find(|name| narrows(name, &[])) {
+            return Err(refusal(name, "change").in_item("changes", index));
+        }
+    }
+    Ok(())
+}
+
+/// The stems of names that select some of a user's connections.
+pub(crate) const DEVICES: &[&str] =
+    &["device", "session", "socket", "connection", "room", "channel"];
+
+const CONDITIONS: [&str; 11] = [
+    "if",
+    "unless",
+    "condition",
+    "expect",
+    "only",
+    "except",
+    "where",
+    "filter",
+    "dry",
+    "preview",
+    "simulate",
+];
