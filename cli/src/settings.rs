@@ -24,7 +24,6 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use clap::builder::StyledStr;
 use clap::parser::ValueSource;
@@ -240,8 +239,9 @@ struct Setting {
 enum Kind {
     Boolean,
     Integer,
-    /// A duration. The configuration file gives it in milliseconds as an integer, while flags and environment
-    /// variables accept a unit.
+    /// A size or duration: an integer in the unit of the setting's name, or a string with its own unit.
+    Quantity,
+    /// A duration whose plain number is milliseconds in the configuration file, but seconds in a flag or variable.
     Milliseconds,
     Text,
     Texts,
@@ -295,13 +295,13 @@ impl Setting {
             TypeId::of::<u32>(),
             TypeId::of::<u16>(),
             TypeId::of::<NodeId>(),
-            // Durations are given in milliseconds.
-            TypeId::of::<Duration>(),
         ];
+        let value_name = self.arg.get_value_names().and_then(<[_]>::first).map(|it| it.as_str());
         match self.arg.get_action() {
             ArgAction::SetTrue => Kind::Boolean,
             ArgAction::Append if self.key == "members" => Kind::Members,
             ArgAction::Append => Kind::Texts,
+            _ if matches!(value_name, Some("BYTES" | "MS" | "SECONDS")) => Kind::Quantity,
             _ if numbers.into_iter().any(is) => Kind::Integer,
             _ if is(TypeId::of::<Timeout>()) => Kind::Milliseconds,
             _ => Kind::Text,

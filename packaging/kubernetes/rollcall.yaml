@@ -20,7 +20,7 @@ data:
     listen_inside = "0.0.0.0:7102"
     log_format = "json"
     # Time for load balancers to see /readyz fail before the server stops.
-    shutdown_notice_ms = 5000
+    shutdown_notice_ms = "5s"
     # No authentication: any client may do everything except administration. Replace this with an `[auth]` table
     # before exposing the service.
     open_to_all = true

@@ -26,7 +26,7 @@ use super::client;
 use crate::output;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
-use crate::settings::values::whole;
+use crate::settings::values::{seconds, whole};
 use rollcall_shared::limits;
 
 /// Benchmark running servers
@@ -50,7 +50,7 @@ pub(crate) struct Bench {
           value_parser = whole(1..=limits::WINDOW as u64))]
     in_flight: u64,
     /// Measure for this many seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = whole(1..=3_600))]
+    #[arg(long, value_name = "SECONDS", default_value = "5s", value_parser = seconds(1..=3_600))]
     seconds: u64,
     /// Register this many users before measuring lookups
     #[arg(long, value_name = "COUNT", default_value_t = 10_000,

@@ -442,4 +442,4 @@ EXAMPLES
     rollcall dev --listen 0.0.0.0
 
   Use other ports, and expire registrations one second after their client disconnects:
-    rollcall dev --base-port 7201 --session-grace-ms 1000";
+    rollcall dev --base-port 7201 --session-grace-ms 1s";

@@ -86,9 +86,9 @@ cluster_secret = "cluster.secret"
 # archive = "s3://bucket/path"
 #
 # [[rooms]]
-# prefix = ""                    # all rooms
-# archive_bytes = 137438953472   # 128 GiB
-# message_age_s = 31536000       # one year
+# prefix = ""   # all rooms
+# archive_bytes = "128GiB"
+# message_age_s = "365d"
 
 [auth]
 keys = "keys.json"        # verifies tokens signed with signing-key.pem

@@ -14,7 +14,7 @@ use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
-use crate::settings::values::{self, whole};
+use crate::settings::values::{self, seconds};
 
 /// Revoke all signed tokens issued to a subject so far
 ///
@@ -29,7 +29,7 @@ pub(crate) struct Revoke {
     #[arg(value_name = "SUB", value_parser = values::subject)]
     subject: String,
     /// Refuse the tokens for this many seconds; use at least their lifetime [default: 30 days]
-    #[arg(long, value_name = "SECONDS", value_parser = whole(1..=REVOCATION_S))]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=REVOCATION_S))]
     ttl_s: Option<u64>,
     #[command(flatten)]
     client: ClientArgs,
@@ -87,4 +87,4 @@ EXAMPLES
     rollcall revoke mallory
 
   From another machine, for tokens that are valid for one hour:
-    ROLLCALL_TOKEN=… rollcall revoke mallory --ttl-s 3600 --server wss://rollcall.example";
+    ROLLCALL_TOKEN=… rollcall revoke mallory --ttl-s 1h --server wss://rollcall.example";

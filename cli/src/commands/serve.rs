@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use rollcall_config_files::units::Unit::Milliseconds;
 use rollcall_server::config::{self, Config};
 use rollcall_server::{RunError, Server, StartError};
 use rollcall_shared::id::NodeId;
@@ -95,8 +96,8 @@ pub(crate) struct ServerArgs {
     advertise: Vec<String>,
     /// Keep serving for this many milliseconds after a shutdown signal, while /readyz returns 503. Behind a load
     /// balancer, use its health check interval times its failure threshold
-    #[arg(long, value_name = "MS", default_value_t = config::SHUTDOWN_NOTICE_MS,
-          value_parser = values::whole(config::SHUTDOWN_NOTICE_MS_RANGE))]
+    #[arg(long, value_name = "MS", default_value = Milliseconds.format(config::SHUTDOWN_NOTICE_MS),
+          value_parser = Milliseconds.parser(config::SHUTDOWN_NOTICE_MS_RANGE))]
     shutdown_notice_ms: u64,
     #[command(flatten)]
     storage: Storage,

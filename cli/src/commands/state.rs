@@ -19,7 +19,7 @@ use crate::output;
 use crate::output::escape::{Escaped, escaped_json};
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
-use crate::settings::values::whole;
+use crate::settings::values::seconds;
 
 /// Read, follow or change the state of rooms
 ///
@@ -65,7 +65,7 @@ enum Action {
         #[arg(long, value_name = "JSON", value_parser = json_value, allow_negative_numbers = true)]
         data: Option<Box<RawValue>>,
         /// Delete the entry after this many seconds
-        #[arg(long, value_name = "SECONDS", value_parser = whole(1..=u32::MAX.into()))]
+        #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=u32::MAX.into()))]
         ttl_s: Option<u64>,
     },
     /// Extend the text of an entry, or create it
@@ -286,7 +286,7 @@ EXAMPLES
     rollcall state watch board/7
 
   Deploy unless another job has started within ten minutes:
-    rollcall state set deploys lock \"$HOSTNAME\" --if-revision 0 --ttl-s 600 && ./deploy
+    rollcall state set deploys lock \"$HOSTNAME\" --if-revision 0 --ttl-s 10min && ./deploy
 
   Stream a program's output into one entry:
     make 2>&1 | rollcall state append builds/7 log

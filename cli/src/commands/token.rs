@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
-use crate::settings::values::{self, whole};
+use crate::settings::values::{self, seconds};
 
 /// Create or inspect a token
 ///
@@ -28,7 +28,7 @@ pub(crate) struct Token {
     #[arg(value_name = "SUBJECT", value_parser = values::subject)]
     subject: Option<String>,
     /// Expire the token after this many seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = whole(1..=315_360_000))]
+    #[arg(long, value_name = "SECONDS", default_value = "1h", value_parser = seconds(1..=315_360_000))]
     lifetime_s: u64,
     /// Grant these permissions, as JSON such as `{"watch": ["*"]}`; omitted permissions keep their defaults
     #[arg(long, value_name = "JSON", value_parser = values::rights)]

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use rollcall_config_files::environment::QUOTES;
+use rollcall_config_files::units::missing_quotes;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
@@ -90,7 +91,8 @@ fn parse(
     reader.diagnostics.retain(|(line, _)| !invalid_lines.contains(line));
     for (line, error) in invalid_lines.into_iter().zip(&errors) {
         if !reader.diagnostics.iter().any(|(known, _)| *known == line) {
-            let advice = text.lines().nth(line - 1).and_then(typography).unwrap_or_default();
+            let advice = |line| typography(line).or_else(|| missing_quotes(line));
+            let advice = text.lines().nth(line - 1).and_then(advice).unwrap_or_default();
             reader.diagnostics.push((line, format!("invalid TOML: {}{advice}", error.message())));
         }
     }
@@ -216,11 +218,18 @@ fn texts(kind: Kind, value: &DeValue<'_>) -> Result<Vec<String>, &'static str> {
     match (kind, value) {
         (Kind::Boolean, DeValue::Boolean(value)) => Ok(vec![value.to_string()]),
         (Kind::Boolean, _) => Err("must be true or false"),
-        (Kind::Integer, DeValue::Integer(number)) => Ok(vec![decimal(number)]),
+        (Kind::Integer | Kind::Quantity, DeValue::Integer(number)) => Ok(vec![decimal(number)]),
         (Kind::Milliseconds, DeValue::Integer(number)) => {
             Ok(vec![format!("{}ms", decimal(number))])
         }
-        (Kind::Integer | Kind::Milliseconds, _) => Err("must be a whole number"),
+        // The flag would read this as seconds, although the key says milliseconds.
+        (Kind::Milliseconds, DeValue::String(plain)) if plain.parse::<u64>().is_ok() => {
+            Ok(vec![format!("{plain}ms")])
+        }
+        (Kind::Quantity | Kind::Milliseconds, value) => text(value)
+            .map(|one| vec![one])
+            .ok_or("must be a whole number, or a string with a unit"),
+        (Kind::Integer, _) => Err("must be a whole number"),
         (Kind::Text, value) => text(value).map(|one| vec![one]).ok_or("must be a string"),
         (Kind::Texts | Kind::Members, DeValue::String(one)) => Ok(vec![one.to_string()]),
         (Kind::Texts | Kind::Members, DeValue::Array(array)) => array
@@ -252,7 +261,7 @@ fn example(setting: &Setting) -> String {
     match (setting.kind(), default) {
         (Kind::Boolean, _) => format!("{key} = true"),
         (Kind::Integer, default) => format!("{key} = {}", default.unwrap_or("1")),
-        (Kind::Milliseconds, _) => format!("{key} = 5000"),
+        (Kind::Milliseconds, _) | (Kind::Quantity, None) => format!("{key} = \"5s\""),
         (Kind::Members, _) => format!(r#"{key} = {{ 2 = "ws://127.0.0.1:7102/peer" }}"#),
         (kind, default) => {
             let text = default.unwrap_or_else(|| sample(key));

@@ -63,6 +63,11 @@ fn setting_row(setting: &Setting) -> String {
             let range = error.strip_prefix("must be a whole number from ");
             range.map_or_else(|| "integer".to_owned(), |range| format!("integer, {range}"))
         }
+        Kind::Quantity => {
+            let error = setting.check("x").expect_err("this is no number");
+            let range = error.split_once(", or a ").and_then(|it| it.1.split_once(" (units"));
+            range.expect("the setting accepts units").0.replace(" from ", ", ")
+        }
         Kind::Milliseconds => "duration".to_owned(),
         Kind::Text => "string".to_owned(),
         Kind::Texts => "list".to_owned(),
@@ -197,12 +202,31 @@ Name the file with `--config` or `ROLLCALL_CONFIG`; there is no default file. Se
 | Type | In the file | In an environment variable |
 |---|---|---|
 | boolean | `true` or `false` | `true`, `1`, `yes`, `on`, or `false`, `0`, `no`, `off` |
-| duration | milliseconds: `1500` | `1500ms`, `5s`, `2m` or a number of seconds |
+| size | `"128GiB"`, or a number of bytes | `128GiB`, or a number of bytes |
+| duration | `"365d"`, or a number in the unit that ends the key (`_ms`, `_s`) | `365d`, or a number in the unit that ends the name, otherwise seconds |
 | list | `["a", "b"]` | `a,b` |
 | table from id to URL | `{ 2 = "ws://10.0.0.2:7101/peer" }` | `2=ws://10.0.0.2:7101/peer` |
 
 An empty variable counts as unset. Paths are relative to the working directory. Tables and the contents of files can
 [come from variables too](../deployment/configuration.md#environment-variables).
+
+## Units
+
+Every setting for a size or a duration accepts a unit, also as a flag and in the tables above. Case is ignored, and a
+space may precede the unit.
+
+| Type | Units | Examples |
+|---|---|---|
+| size | `B`; `KiB`, `MiB`, `GiB`, `TiB`, `PiB` (powers of 1024, also without the `B`); `kB`, `MB`, `GB`, `TB`, `PB` (powers of 1000) | `64KiB`, `1.5GB` |
+| duration | `ms`, `s`, `min` or `m`, `h`, `d`, `w`, `y` (365 days), or their English names | `500ms`, `1h30m`, `30 days` |
+
+Nothing is rounded, so `1500ms` is an error for a setting in seconds. These ambiguous values are errors too:
+
+| Value | Could mean | Write |
+|---|---|---|
+| `128G`, `128Gb` | Powers of 1000 or 1024, or bits | `128GiB` or `128GB` |
+| `6M`, `6mo`, and `6m` for `message_age_s` or `state_age_s` | Minutes, or months of varying length | `6min` or `180d` |
+| `1.500MB` | A fraction, or a thousands separator | `1.5MB` or `1500MB` |
 "#;
 
 const CLI: &str = "# Command-line reference

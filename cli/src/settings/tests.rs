@@ -89,7 +89,7 @@ fn precedence_is_flags_then_environment_then_file_then_defaults() {
     check("serve --heartbeat-ms 100", &variable, file, &["--heartbeat-ms=100"]);
     check("serve", &variable, file, &["--heartbeat-ms=200"]);
     check("serve", &[], file, &["--heartbeat-ms=300"]);
-    check("serve", &[], None, &["--heartbeat-ms=5000"]);
+    check("serve", &[], None, &["--heartbeat-ms=5s"]);
     let empty = [("ROLLCALL_HEARTBEAT_MS", "")];
     check("serve", &empty, file, &["--heartbeat-ms=300"]);
 }
@@ -147,6 +147,43 @@ fn each_table_of_the_file_applies_to_its_command() {
     check("bench", &[], file, &["--workload=mixed"]);
     let invocation = resolve("status", &[], file).expect("the input is valid");
     assert_eq!(invocation.cli.global.log_format, LogFormat::Json);
+}
+
+#[test]
+fn units_and_plain_numbers_give_the_same_configuration_from_every_source() {
+    let config = |arguments, environment: &[(&str, &str)], file| {
+        let Invocation { cli, errors, .. } = resolve(arguments, environment, file).unwrap();
+        assert_eq!(errors, [""; 0]);
+        let crate::Command::Serve(serve) = cli.command else { panic!("expected serve") };
+        serve.config()
+    };
+    let plain = "state_bytes = 1073741824\nmessage_age_s = 31536000\nheartbeat_ms = 1500";
+    let plain = config("serve", &[], Some(plain));
+    let file = "state_bytes = '1GiB'\nmessage_age_s = '365d'\nheartbeat_ms = '1.5s'";
+    let flags = "serve --state-bytes 1024MiB --message-age-s 1y --heartbeat-ms 1s500ms";
+    let variables = [
+        ("ROLLCALL_STATE_BYTES", "1Gi"),
+        ("ROLLCALL_MESSAGE_AGE_S", "365 days"),
+        ("ROLLCALL_HEARTBEAT_MS", "1500ms"),
+    ];
+    assert_eq!(config("serve", &[], Some(file)), plain);
+    assert_eq!(config(flags, &[], None), plain);
+    assert_eq!(config("serve", &variables, None), plain);
+    check("status", &[], Some("client.timeout_ms = '2s'"), &["--timeout=2s"]);
+    check("status", &[], Some("client.timeout_ms = '2'"), &["--timeout=2ms"]);
+}
+
+#[test]
+fn every_setting_named_after_a_unit_accepts_units() {
+    for setting in settings(&command()) {
+        let is_named = ["_bytes", "_bytes_s", "_ms"].iter().any(|it| setting.key.ends_with(it));
+        let is_count = setting.arg.get_value_names().is_some_and(|it| it[0] == "COUNT");
+        if is_named || (setting.key.ends_with("_s") && !is_count) {
+            assert!(matches!(setting.kind(), Kind::Quantity | Kind::Milliseconds), "{setting:?}");
+            let is_valid = |value: &&str| setting.check(value).is_ok();
+            assert!(["5s", "1KiB", "1MiB"].iter().any(is_valid), "{}", setting.key);
+        }
+    }
 }
 
 #[test]
@@ -233,9 +270,17 @@ fn file_errors_name_the_file_line_key_and_fix() {
     );
     error(
         "\n\nheartbeat_ms = 1\n",
-        &[".toml:3: ", "heartbeat_ms is \"1\" but must be", "10 to 600000", "heartbeat_ms = 5000"],
+        &[
+            ".toml:3: ",
+            "heartbeat_ms is \"1\" but must be",
+            "10 to 600000",
+            "heartbeat_ms = \"5s\"",
+        ],
     );
-    error("heartbeat_ms = \"5000\"", &[":1: ", "must be a whole number", "heartbeat_ms = 5000"]);
+    error("heartbeat_ms = 1.5", &[":1: ", "must be a whole number, or a string with a unit"]);
+    error("heartbeat_ms = 5s # often", &[":1: ", "needs quotes: heartbeat_ms = \"5s\""]);
+    error("state_bytes = \"1G\"", &[":1: ", "is \"1G\" but must not be ambiguous: write 1GiB"]);
+    error("threads = \"4\"", &[":1: ", "must be a whole number", "threads = 0"]);
     error("in_memory = 1", &["in_memory must be true or false", "in_memory = true"]);
     error("listen = \"here\"", &["listen is \"here\"", "listen = \"127.0.0.1:7101\""]);
     error("log_format = \"xml\"", &["must be one of human, json", "log_format = \"human\""]);
@@ -245,7 +290,7 @@ fn file_errors_name_the_file_line_key_and_fix() {
     error("[client]\nlisten = \"a\"", &[":2: ", "in [client]", "top level, above the first"]);
     error("client = 3", &[":1: ", "must be a table, which begins with the line [client]"]);
     error("[clent]\njson = true", &[":1: ", "\"clent\"", "did you mean \"client\"?"]);
-    error("[client]\ntimeout_ms = \"5s\"", &[":2: ", "client.timeout_ms", "timeout_ms = 5000"]);
+    error("[client]\ntimeout_ms = \"5x\"", &[":2: ", "client.timeout_ms", "timeout_ms = \"5s\""]);
     error("zzz = 1", &["unknown key \"zzz\"; valid keys", "heartbeat_ms"]);
     error("config = \"other.toml\"", &["unknown key \"config\""]);
     error("id = 1\nid = 2", &[":2: ", "invalid TOML"]);

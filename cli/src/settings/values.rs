@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rollcall_config_files::units::Unit;
 pub(crate) use rollcall_server::config::whole;
 use rollcall_server::config::{self, IpNet, MAX_MEMBERS};
 use rollcall_shared::id::{Device, NodeId, Prefix, Subject, Username};
@@ -78,21 +79,21 @@ pub(crate) fn network(text: &str) -> Result<IpNet, String> {
 }
 
 pub(crate) fn timeout(text: &str) -> Result<Timeout, String> {
-    parse_duration(text).filter(|time| TIMEOUT_RANGE.contains(time)).map(Timeout).ok_or_else(|| {
-        "must be a duration such as 5s, 500ms, 2m or 5 (seconds), up to 1 hour".into()
+    let is_plain = text.bytes().all(|it| it.is_ascii_digit());
+    let text = if is_plain { format!("{text}s") } else { text.to_owned() };
+    // Without this check, `+5` would be read as milliseconds.
+    let millis =
+        Unit::Milliseconds.parse(&text, &TIMEOUT_MS).ok().filter(|_| !text.starts_with('+'));
+    millis.map(|it| Timeout(Duration::from_millis(it))).ok_or_else(|| {
+        "must be a duration such as 5s, 500ms, 2m or 5 (seconds), from 1ms up to 1 hour".into()
     })
 }
 
-fn parse_duration(text: &str) -> Option<Duration> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u32 = number.parse().ok()?;
-    match unit {
-        "ms" => Some(Duration::from_millis(number.into())),
-        "" | "s" => Some(Duration::from_secs(number.into())),
-        "m" => Duration::from_secs(60).checked_mul(number),
-        _ => None,
-    }
+/// A parser of durations within a range of seconds.
+pub(crate) fn seconds(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync + 'static {
+    Unit::Seconds.parser(range)
 }
 
 pub(crate) fn token(text: &str) -> Result<String, String> {
@@ -176,8 +177,7 @@ pub(crate) fn log_filter(text: &str) -> Result<String, String> {
         .to_owned())
 }
 
-const TIMEOUT_RANGE: RangeInclusive<Duration> =
-    Duration::from_millis(1)..=Duration::from_secs(3600);
+const TIMEOUT_MS: RangeInclusive<u64> = 1..=3_600_000;
 
 #[cfg(test)]
 mod tests {
@@ -189,8 +189,9 @@ mod tests {
         assert_eq!(millis("5s"), Ok(5000));
         assert_eq!(millis("500ms"), Ok(500));
         assert_eq!(millis("2m"), Ok(120_000));
+        assert_eq!(millis("1h"), Ok(3_600_000));
         assert_eq!(millis("7"), Ok(7000));
-        for bad in ["", "s", "0", "5 s", "-1", "1.5s", "2h", "61m", "5sec", "99999999999"] {
+        for bad in ["", "s", "0", "+5", "-1", "1.5", "2h", "61m", "0.5ms", "99999999999"] {
             assert!(timeout(bad).is_err(), "{bad}");
         }
     }

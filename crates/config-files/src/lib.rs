@@ -8,6 +8,7 @@
 
 pub mod environment;
 pub mod pem;
+pub mod units;
 
 use std::fs::File;
 use std::io::{self, Read as _};

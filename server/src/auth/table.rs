@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use rollcall_config_files::units::Unit;
 use rollcall_shared::id::{RoomName, Subject};
 use serde::Deserialize;
 use toml::Spanned;
@@ -13,6 +14,7 @@ use super::jwks::RemoteKeys;
 use super::keys::{Key, KeySet};
 use super::rights::{Claimed, Defaults, Permissions};
 use super::{Auth, Digest, file_stamp};
+use crate::config::tables::quantity;
 use crate::net::http_client::Url;
 
 /// One static token's entry in the `[auth.tokens]` configuration table.
@@ -92,10 +94,8 @@ impl Auth {
             "audience" => self.rules.audiences = accepted()?,
             "client_id" => self.rules.client_ids = accepted()?,
             "iat_backdated_s" => {
-                let seconds = value.as_integer().and_then(|it| it.as_str().parse().ok());
-                let seconds = seconds.filter(|it| *it <= 3600);
-                self.rules.iat_backdated_s =
-                    seconds.ok_or_else(|| expected("a whole number from 0 to 3600"))?;
+                let seconds = quantity(value, Unit::Seconds, 0..=3600);
+                self.rules.iat_backdated_s = seconds.map_err(|it| format!("`{name}` {it}"))?;
             }
             "rooms_claim" => self.rules.rooms_claim = Some(claim()?),
             "subject_claim" => self.rules.subject_claim = Some(claim()?),

@@ -4,11 +4,14 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
+use rollcall_config_files::units::Unit;
 use rollcall_replica::webhooks::EventTypes;
 use toml::Spanned;
 use toml::de::DeValue;
 
-use super::tables::{self, Reader, Shape, positive, quote, request_timeout, string, strings};
+use super::tables::{
+    self, Reader, Shape, positive, quantity, quote, request_timeout, string, strings,
+};
 use super::{Config, origin, origin_warning};
 use crate::error::StartError;
 use crate::net::http_client::Url;
@@ -69,13 +72,13 @@ fn app(
     let [client_events, track_public, history, terminate_members, debug] =
         ["client_events", "track_public", "history", "terminate_members", "debug"]
             .map(|key| reader.value(table, key, boolean).unwrap_or(false));
-    let [max_members, user_info_bytes, activity_timeout_s] = [
-        ("max_members", MEMBERS_MAX),
-        ("user_info_bytes", USER_INFO_BYTES_MAX),
-        ("activity_timeout_s", ACTIVITY_TIMEOUT_S_MAX),
+    let max_members = reader.value(table, "max_members", |it| positive(it, MEMBERS_MAX));
+    let [user_info_bytes, activity_timeout_s, heartbeat_ms] = [
+        ("user_info_bytes", Unit::Bytes, 1..=USER_INFO_BYTES_MAX),
+        ("activity_timeout_s", Unit::Seconds, 1..=ACTIVITY_TIMEOUT_S_MAX),
+        ("heartbeat_ms", Unit::Milliseconds, 10..=600_000),
     ]
-    .map(|(key, max)| reader.value(table, key, |it| positive(it, max)));
-    let heartbeat = reader.value(table, "heartbeat_ms", heartbeat);
+    .map(|(key, unit, range)| reader.value(table, key, |it| quantity(it, unit, range)));
     let origins = reader.value(table, "origins", origins);
     let webhooks = table.get("webhooks").and_then(|it| webhooks(reader, it)).unwrap_or_default();
     let app = App::new(&id?, &key?, &secret?);
@@ -87,18 +90,12 @@ fn app(
         debug,
         max_members: max_members.map_or(app.max_members, |max| max as usize),
         user_info_bytes: user_info_bytes.map_or(app.user_info_bytes, |max| max as usize),
-        heartbeat,
+        heartbeat: heartbeat_ms.map(Duration::from_millis),
         activity_timeout_s: activity_timeout_s.unwrap_or(app.activity_timeout_s),
         origins: origins.unwrap_or(app.origins),
         webhooks,
         ..app
     })
-}
-
-fn heartbeat(value: &DeValue<'_>) -> Result<Duration, String> {
-    let ms = positive(value, 600_000).ok().filter(|ms| *ms >= 10);
-    ms.map(Duration::from_millis)
-        .ok_or_else(|| "must be a whole number from 10 to 600000".to_owned())
 }
 
 fn webhooks(reader: &mut Reader<'_>, value: &Spanned<DeValue<'_>>) -> Option<Vec<AppWebhook>> {

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use rollcall_config_files::environment::QUOTES;
+use rollcall_config_files::units::Unit::{Bytes, Retention};
 use rollcall_replica::{MembersSend, MembersWrite, Rule, Rules};
 use rollcall_shared::id::Prefix;
 use rollcall_shared::limits::{MAX_DATA_BYTES, RESERVED_PREFIX};
@@ -10,7 +11,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::Tuning;
-use super::tables::{self, Reader, Shape, quote, string};
+use super::tables::{self, Reader, Shape, quantity, quote, string};
 use super::tuning::{MAX_AGE_S, MAX_BUDGET_BYTES};
 use crate::error::StartError;
 
@@ -102,14 +103,17 @@ fn rule(
 ) -> Option<Rule> {
     let table = reader.table(value, &RULE)?;
     let prefix = reader.value(table, "prefix", |it| prefix(string(it)?, prefixes));
-    let [message_age_ms, state_age_ms] = ["message_age_s", "state_age_s"]
-        .map(|key| reader.value(table, key, |it| whole(it, 1, MAX_AGE_S)).map(|it| it * 1000));
+    let [message_age_ms, state_age_ms] = ["message_age_s", "state_age_s"].map(|key| {
+        reader.value(table, key, |it| quantity(it, Retention, 1..=MAX_AGE_S)).map(|it| it * 1000)
+    });
     let (room_message_bytes, message_bytes) =
         budget(reader, table, ("room_message_bytes", "message_bytes"), top.message_bytes);
     let (room_state_bytes, state_bytes) =
         budget(reader, table, ("room_state_bytes", "state_bytes"), top.state_bytes);
-    let data_bytes = reader.value(table, "data_bytes", |it| whole(it, 1, MAX_DATA_BYTES as u64));
-    let archive_bytes = reader.value(table, "archive_bytes", |it| whole(it, 64 << 10, 1 << 50));
+    let data_bytes =
+        reader.value(table, "data_bytes", |it| quantity(it, Bytes, 1..=MAX_DATA_BYTES as u64));
+    let archive_bytes =
+        reader.value(table, "archive_bytes", |it| quantity(it, Bytes, 64 << 10..=1 << 50));
     let members_send = reader.value(table, "members_send", |it| word(it, SEND));
     let members_write = reader.value(table, "members_write", |it| word(it, WRITE));
     let [members_edit, unordered_transient] = ["members_edit", "unordered_transient"].map(|key| {
@@ -156,7 +160,8 @@ fn budget(
     (room_key, budget_key): (&str, &str),
     shared: Option<usize>,
 ) -> (Option<usize>, Option<usize>) {
-    let bytes = |value: &DeValue<'_>| whole(value, 0, MAX_BUDGET_BYTES).map(|it| it as usize);
+    let bytes =
+        |value: &DeValue<'_>| quantity(value, Bytes, 0..=MAX_BUDGET_BYTES).map(|it| it as usize);
     let own = reader.value(table, budget_key, bytes);
     let (owner, budget) =
         if table.contains_key(budget_key) { ("rule's", own) } else { ("top-level", shared) };
@@ -168,14 +173,6 @@ fn budget(
         (room, _) => Ok(room),
     });
     (room, own)
-}
-
-fn whole(value: &DeValue<'_>, min: u64, max: u64) -> Result<u64, String> {
-    let number =
-        value.as_integer().and_then(|it| u64::from_str_radix(it.as_str(), it.radix()).ok());
-    number
-        .filter(|number| (min..=max).contains(number))
-        .ok_or_else(|| format!("must be a whole number from {min} to {max}"))
 }
 
 fn word<T: Copy>(value: &DeValue<'_>, words: [(&str, T); 3]) -> Result<T, String> {

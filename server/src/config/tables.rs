@@ -1,9 +1,10 @@
 //! Reads TOML tables that contain secrets. It reports every error with its line, and never the source text.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::time::Duration;
 
+use rollcall_config_files::units::{self, Unit};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -25,7 +26,12 @@ pub(crate) fn read<T>(
     let mut reader = Reader { text: &text, errors: Vec::new() };
     let parsed = match DeTable::parse(&text) {
         Ok(root) => parse(&mut reader, root.get_ref()),
-        Err(error) => reader.fail(error.span().unwrap_or_default(), "invalid TOML"),
+        Err(error) => {
+            let at = error.span().unwrap_or_default();
+            let line = text.lines().nth(reader.line(&at) - 1);
+            let advice = line.and_then(units::missing_quotes).unwrap_or_default();
+            reader.fail(at, format!("invalid TOML{advice}"))
+        }
     };
     reader.errors.sort();
     let errors = reader.errors.iter().map(|(line, error)| invalid(format!(":{line}: {error}")));
@@ -93,9 +99,12 @@ impl Reader<'_> {
     }
 
     pub(crate) fn fail<T>(&mut self, at: Range<usize>, error: impl Into<String>) -> Option<T> {
-        let before = self.text.get(..at.start).unwrap_or(self.text);
-        self.errors.push((before.matches('\n').count() + 1, error.into()));
+        self.errors.push((self.line(&at), error.into()));
         None
+    }
+
+    fn line(&self, at: &Range<usize>) -> usize {
+        self.text.get(..at.start).unwrap_or(self.text).matches('\n').count() + 1
     }
 }
 
@@ -108,16 +117,30 @@ pub(crate) fn strings<'a>(value: &'a DeValue<'_>) -> Option<Vec<&'a str>> {
 }
 
 pub(crate) fn positive(value: &DeValue<'_>, max: u64) -> Result<u64, String> {
-    let number =
-        value.as_integer().and_then(|it| u64::from_str_radix(it.as_str(), it.radix()).ok());
-    number
+    integer(value)
         .filter(|number| (1..=max).contains(number))
         .ok_or_else(|| format!("must be a whole number from 1 to {max}"))
 }
 
+/// A size or duration: an integer in `unit`, or a string with its own unit.
+pub(crate) fn quantity(
+    value: &DeValue<'_>,
+    unit: Unit,
+    range: RangeInclusive<u64>,
+) -> Result<u64, String> {
+    match value.as_str() {
+        Some(text) => unit.parse(text, &range).map_err(|it| format!("is {} but {it}", quote(text))),
+        None => integer(value).filter(|it| range.contains(it)).ok_or_else(|| unit.expected(&range)),
+    }
+}
+
+fn integer(value: &DeValue<'_>) -> Option<u64> {
+    value.as_integer().and_then(|it| u64::from_str_radix(it.as_str(), it.radix()).ok())
+}
+
 /// The `timeout_ms` of a webhook endpoint.
 pub(crate) fn request_timeout(value: &DeValue<'_>) -> Result<Duration, String> {
-    positive(value, 600_000).map(Duration::from_millis)
+    quantity(value, Unit::Milliseconds, 1..=600_000).map(Duration::from_millis)
 }
 
 /// Quotes an invalid configuration value for an error message. A value that looks like a webhook secret is

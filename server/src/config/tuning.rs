@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
 use rollcall_archive::Location;
+use rollcall_config_files::units::Unit::{Bytes, Milliseconds, Retention, Seconds};
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::{MessageBounds, Rule, erasure};
 use rollcall_shared::limits;
@@ -43,40 +44,40 @@ pub struct Tuning {
     /// Keep a session's registrations for this many milliseconds after its last connection closes. Allow enough
     /// time for failover, or each reconnect appears as a leave and a join. The leader's value applies
     #[arg(id = "session_grace_ms", long = "session-grace-ms", value_name = "MS",
-          default_value = "10000", value_parser = millis(0..=3_600_000))]
+          default_value = "10s", value_parser = millis(0..=3_600_000))]
     pub(crate) session_grace: Duration,
     /// Ping idle connections at this interval, in milliseconds; three missed heartbeats close a connection
     #[arg(id = "heartbeat_ms", long = "heartbeat-ms", value_name = "MS",
-          default_value = "5000", value_parser = millis(10..=600_000))]
+          default_value = "5s", value_parser = millis(10..=600_000))]
     pub(crate) heartbeat: Duration,
     /// Wait this many milliseconds for the headers of an HTTP request, and again for the first WebSocket message
     #[arg(id = "first_message_ms", long = "first-message-ms", value_name = "MS",
-          default_value = "5000", value_parser = millis(10..=600_000))]
+          default_value = "5s", value_parser = millis(10..=600_000))]
     pub(crate) first_message: Duration,
     /// Answer with `Connection: close` once an HTTP connection is this many milliseconds old. One response may take
     /// as long, but at least 15 s
     // A client that reads responses slowly or never must not hold a connection slot forever.
     #[arg(id = "http_connection_ms", long = "http-connection-ms", value_name = "MS",
-          default_value = "60000", value_parser = millis(100..=3_600_000))]
+          default_value = "1min", value_parser = millis(100..=3_600_000))]
     pub(crate) http_connection: Duration,
     /// Close an HTTP connection that is idle for this many milliseconds after a response. Keep it above the idle
     /// timeout of your load balancer
     #[arg(id = "http_idle_ms", long = "http-idle-ms", value_name = "MS",
-          default_value = "620000", value_parser = millis(100..=86_400_000))]
+          default_value = "620s", value_parser = millis(100..=86_400_000))]
     pub(crate) http_idle: Duration,
     /// Retain this many changes for subscribers that resume with `since`
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,
           value_parser = count(0..=100_000_000))]
     pub(crate) history_changes: usize,
     /// Limit the memory for retained changes, in bytes; --history-changes also applies
-    #[arg(long, value_name = "BYTES", default_value_t = 32 << 20,
-          value_parser = count(0..=64 << 30))]
+    #[arg(long, value_name = "BYTES", default_value = "32MiB",
+          value_parser = size(0..=64 << 30))]
     pub(crate) history_bytes: usize,
     /// Limit the send queue of one connection, in bytes; a slow consumer that exceeds it is closed with code 4000.
     /// The minimum holds four maximum-size messages
     // A few maximum-size messages must fit, or a client that keeps up would be treated as a slow consumer.
-    #[arg(long, value_name = "BYTES", default_value_t = 4 * limits::MESSAGE_BYTES,
-          value_parser = count(4 * limits::MESSAGE_BYTES as u64..=1 << 30))]
+    #[arg(long, value_name = "BYTES", default_value = Bytes.format((4 * limits::MESSAGE_BYTES) as u64),
+          value_parser = size(4 * limits::MESSAGE_BYTES as u64..=1 << 30))]
     pub(crate) link_queue_bytes: usize,
     /// Limit concurrent WebSocket clients; further clients get HTTP 503. Reduced if the open file limit is too low
     #[arg(long, value_name = "COUNT", default_value_t = 100_000,
@@ -124,7 +125,7 @@ pub struct Tuning {
     pub(crate) user_presence_s: u64,
     /// Limit bytes of writes per second per user across sessions, on each server (burst: 8 times this value). A
     /// message or state change counts as at least 1 KiB
-    #[arg(long, value_name = "BYTES", default_value_t = 512 << 10, value_parser = whole(BYTE_RATE))]
+    #[arg(long, value_name = "BYTES", default_value = "512KiB", value_parser = Bytes.parser(BYTE_RATE))]
     pub(crate) user_bytes_s: u64,
     /// Limit joins, and separately updates, per second per back end or, without a token, per IP address, on each
     /// server (burst: 100 and 10 times this value); loopback is exempt
@@ -132,12 +133,12 @@ pub struct Tuning {
     pub(crate) shared_presence_s: u64,
     /// Limit bytes of writes per second per back end or, without a token, per IP address, on each
     /// server (burst: 8 times this value); loopback is exempt
-    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20, value_parser = whole(BYTE_RATE))]
+    #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = Bytes.parser(BYTE_RATE))]
     pub(crate) shared_bytes_s: u64,
     /// Limit the memory for the send buffers, receive buffers and subscriptions of all connections, in bytes; a
     /// connection that exceeds its share is closed with code 1013
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30,
-          value_parser = count(1 << 20..=1 << 40))]
+    #[arg(long, value_name = "BYTES", default_value = "1GiB",
+          value_parser = size(1 << 20..=1 << 40))]
     pub(crate) buffer_bytes: usize,
     /// Limit registrations in the cluster; further ones fail with `overloaded`. Lowering the limit keeps existing
     /// registrations. The leader's value applies
@@ -156,20 +157,20 @@ pub struct Tuning {
     pub(crate) subject_registrations: usize,
     /// Limit the memory for message history, in bytes; the rooms that hold the most lose their oldest messages
     /// first. The leader's value applies
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20,
-          value_parser = count(0..=MAX_BUDGET_BYTES))]
+    #[arg(long, value_name = "BYTES", default_value = "64MiB",
+          value_parser = size(0..=MAX_BUDGET_BYTES))]
     pub(crate) message_bytes: usize,
     /// Limit the message history of each room and each subject, in bytes. The leader's value applies
-    #[arg(long, value_name = "BYTES", default_value_t = MessageBounds::ROOM_BYTES,
-          value_parser = count(0..=MAX_BUDGET_BYTES))]
+    #[arg(long, value_name = "BYTES", default_value = Bytes.format(MessageBounds::ROOM_BYTES as u64),
+          value_parser = size(0..=MAX_BUDGET_BYTES))]
     pub(crate) room_message_bytes: usize,
     /// Retain message history for this many seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 24 * 60 * 60,
-          value_parser = whole(1..=MAX_AGE_S))]
+    #[arg(long, value_name = "SECONDS", default_value = "1d",
+          value_parser = Retention.parser(1..=MAX_AGE_S))]
     pub(crate) message_age_s: u64,
     /// Limit the data of one message or state value, in bytes of compact JSON. The leader's value applies
-    #[arg(long, value_name = "BYTES", default_value_t = limits::DATA_BYTES,
-          value_parser = count(1..=limits::MAX_DATA_BYTES as u64))]
+    #[arg(long, value_name = "BYTES", default_value = Bytes.format(limits::DATA_BYTES as u64),
+          value_parser = size(1..=limits::MAX_DATA_BYTES as u64))]
     pub(crate) data_bytes: usize,
     /// Deliver messages with `store: false` outside the replicated log: faster and without a disk write, but unordered
     /// relative to other senders. Clients before version 0.3 ignore them. The leader's value applies
@@ -180,22 +181,22 @@ pub struct Tuning {
     pub(crate) default_unordered_prefix: Option<String>,
     /// Limit the memory for the state of rooms, in bytes; a write that does not fit is refused. The leader's value
     /// applies
-    #[arg(long, value_name = "BYTES", default_value_t = Rule::STATE_BYTES,
-          value_parser = count(0..=MAX_BUDGET_BYTES))]
+    #[arg(long, value_name = "BYTES", default_value = Bytes.format(Rule::STATE_BYTES as u64),
+          value_parser = size(0..=MAX_BUDGET_BYTES))]
     pub(crate) state_bytes: usize,
     /// Limit the state of each room, in bytes. The leader's value applies
-    #[arg(long, value_name = "BYTES", default_value_t = Rule::ROOM_STATE_BYTES,
-          value_parser = count(0..=MAX_BUDGET_BYTES))]
+    #[arg(long, value_name = "BYTES", default_value = Bytes.format(Rule::ROOM_STATE_BYTES as u64),
+          value_parser = size(0..=MAX_BUDGET_BYTES))]
     pub(crate) room_state_bytes: usize,
     /// Erase deleted, expired, evicted, refused and `store: false` messages from the data directory within this many
     /// seconds. Each erasure writes a snapshot, at most twice in this time. On gateways, the coordinator's value applies
-    #[arg(long, value_name = "SECONDS", default_value_t = erasure::DEFAULT_WITHIN.as_secs(),
-          value_parser = whole(1..=30 * 24 * 60 * 60))]
+    #[arg(long, value_name = "SECONDS", default_value = Seconds.format(erasure::DEFAULT_WITHIN.as_secs()),
+          value_parser = Seconds.parser(1..=30 * 24 * 60 * 60))]
     pub(crate) erase_within_s: u64,
     /// Write a snapshot when the journal reaches this many bytes or the size of the previous snapshot, whichever is
     /// larger. A lower value needs less disk space and more I/O (not for gateways)
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20,
-          value_parser = whole(1 << 20..=64 << 30))]
+    #[arg(long, value_name = "BYTES", default_value = "64MiB",
+          value_parser = Bytes.parser(1 << 20..=64 << 30))]
     pub(crate) journal_bytes: u64,
     /// Serve connections on this many threads; 0 means one per core and at least two. With 1, clients and
     /// replication share a thread
@@ -204,7 +205,7 @@ pub struct Tuning {
     /// Keep log entries in etcd or PostgreSQL for this long after all gateways have saved them, in milliseconds
     /// (gateways only)
     #[arg(id = "store_retention_ms", long = "store-retention-ms", value_name = "MS",
-          default_value = "60000", value_parser = millis(100..=86_400_000))]
+          default_value = "1min", value_parser = millis(100..=86_400_000))]
     pub(crate) store_retention: Duration,
     // The broker is not a field of `Config` for the same reason as `tokens`. Only `rollcall gateway` has its flags.
     #[arg(skip)]
@@ -270,12 +271,18 @@ fn count(
     move |text| whole(text).map(|value| usize::try_from(value).unwrap_or(usize::MAX))
 }
 
-/// A parser of milliseconds within a range.
+/// A parser of sizes within a range of bytes.
+fn size(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<usize, String> + Clone + Send + Sync + 'static {
+    move |text| Bytes.parse(text, &range).map(|value| usize::try_from(value).unwrap_or(usize::MAX))
+}
+
+/// A parser of durations within a range of milliseconds.
 fn millis(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
-    let whole = whole(range);
-    move |text| whole(text).map(Duration::from_millis)
+    move |text| Milliseconds.parse(text, &range).map(Duration::from_millis)
 }
 
 /// The highest configurable memory limit for the message history or state of rooms, in bytes.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rollcall_config_files::units::Unit;
 use rollcall_replica::webhooks::{Endpoint, EventType, EventTypes, MAX_ENDPOINTS};
 use rollcall_shared::id::Prefix;
 use toml::Spanned;
@@ -12,7 +13,7 @@ use toml::de::DeValue;
 use super::encoding::Encoding;
 use super::standard::Secret;
 use crate::config::tables::{
-    self, Reader, Shape, positive, quote, request_timeout, string, strings,
+    self, Reader, Shape, positive, quantity, quote, request_timeout, string, strings,
 };
 use crate::config::{Config, InvalidConfig};
 use crate::error::StartError;
@@ -92,7 +93,7 @@ fn webhook(
     let events = reader.value(keys, "events", events);
     let prefix = reader.value(keys, "prefix", prefix).flatten();
     let backlog_bytes = reader
-        .value(keys, "backlog_bytes", |it| positive(it, BACKLOG_BYTES_MAX))
+        .value(keys, "backlog_bytes", |it| quantity(it, Unit::Bytes, 1..=BACKLOG_BYTES_MAX))
         .unwrap_or(BACKLOG_BYTES);
     let timeout = reader.value(keys, "timeout_ms", request_timeout).unwrap_or(TIMEOUT);
     let refusals = reader.value(keys, "skip_refused", refusals).unwrap_or_default();

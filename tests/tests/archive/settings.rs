@@ -90,8 +90,7 @@ async fn a_reload_that_starts_archiving_is_refused_in_a_cluster_without_a_locati
 
 #[tokio::test]
 async fn a_rule_can_come_from_variables() {
-    let rule =
-        [("ROLLCALL_ROOMS_0_PREFIX", r#""""#), ("ROLLCALL_ROOMS_0_ARCHIVE_BYTES", "17179869184")];
+    let rule = [("ROLLCALL_ROOMS_0_PREFIX", r#""""#), ("ROLLCALL_ROOMS_0_ARCHIVE_BYTES", "16GiB")];
     let refused = check_config("members = ['2=ws://127.0.0.1:1/peer']", &rule).await;
     assert_refused(&refused, "archive must be given");
 }

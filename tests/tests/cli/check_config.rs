@@ -153,6 +153,29 @@ async fn as_root_files_unreadable_by_the_server_user_are_errors() {
 }
 
 #[tokio::test]
+async fn every_table_accepts_units_and_explains_wrong_ones() {
+    let valid = "[auth]\npublic_rooms = ['a']\ndefault_rights = 'none'\niat_backdated_s = '5min'\n\
+        [[rooms]]\nprefix = 'a/'\narchive_bytes = '128GiB'\nmessage_age_s = '365d'\nstate_age_s = '1w'\n\
+        data_bytes = '64KiB'\nmessage_bytes = '8MiB'\nroom_message_bytes = '8MiB'\n\
+        [[webhooks]]\nname = 'a'\nurl = 'http://127.0.0.1:1/'\nevents = ['message']\n\
+        secret = 'whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY='\nbacklog_bytes = '4MB'\ntimeout_ms = '2s'\n\
+        [[pusher.apps]]\nid = '1'\nkey = 'a'\nsecret = '0123456789abcdef0123456789abcdef'\n\
+        user_info_bytes = '2KiB'\nactivity_timeout_s = '1m'\nheartbeat_ms = '30s'\n";
+    let directory = new_directory();
+    for (from, to, errors) in [
+        ("", "", &[][..]),
+        ("'128GiB'", "'128G'", &[":7: archive_bytes is \"128G\" but must not be ambiguous"]),
+        ("'365d'", "'6m'", &[":8: message_age_s is \"6m\" but must not be ambiguous"]),
+        ("'5min'", "'1500ms'", &["must be a whole number of seconds, such as 2s"]),
+        ("'2s'", "'-2s'", &["or a duration from 1ms to 10min"]),
+        ("\nmessage_bytes = '8MiB'", "\nmessage_bytes = '8MB'", &["is 8388608, but the rule's"]),
+    ] {
+        fs::write(directory.path().join("rollcall.toml"), valid.replace(from, to)).unwrap();
+        check(&run_with(&["check-config", "rollcall.toml"], &[], directory.path()).await, errors);
+    }
+}
+
+#[tokio::test]
 async fn room_rules_with_duplicate_prefixes_or_impossible_budgets_are_reported() {
     let directory = new_directory();
     let invalid = "message_bytes = 1000\n[[rooms]]\nprefix = 'a/'\nroom_message_bytes = 2000\n\
