@@ -160,3 +160,53 @@ class LostRoom(unittest.TestCase):
         for change in ({"room": "b", "revision": 1, "more": True}, kept):
             self.assertIsNone(updates.take_change(change))
         self.assertEqual(updates.forget_room("b").changes, (kept,))
+
+
+class View:
+    """Ann's optimistic view of the key `k`. Each step returns its value."""
+
+    def __init__(self, value, *changes):
+        self.state, self.writes = SharedState("r", None), []
+        self.snapshot(1, value)
+        for change in changes:
+            self.write(change)
+
+    def write(self, change):
+        self.writes.append(self.state.optimistic._add({"key": "k", **change}, "ann"))
+        return self.settle()
+
+    def answer(self, number, revision):
+        self.writes[number - 1].revision = revision
+        return self.settle()
+
+    def set(self, revision, by, value):
+        self.state._apply({"key": "k", "revision": revision, "by": by, "set": value})
+        return self.settle()
+
+    def snapshot(self, revision, value):
+        self.state._replace([{"key": "k", "value": value, "revision": revision}], revision)
+        return self.settle()
+
+    def settle(self):
+        self.state.optimistic._settle(self.state.revision("k"))
+        return self.state.optimistic["k"]
+
+
+class Rebasing(unittest.TestCase):
+    def test_increments_are_rebased_on_those_of_others(self):
+        one = {"increment": 1}
+        view = View(0, one, one)
+        self.assertEqual([view.set(2, "bob", 1), view.set(3, "ann", 2), view.answer(1, 3)], [3, 3, 3])
+        self.assertEqual([view.answer(2, 5), view.set(4, "bob", 3), view.write(one)], [3, 4, 5])
+        self.assertEqual(view.set(5, "ann", 4), 5)
+
+    def test_a_response_corrects_an_echo_from_another_device(self):
+        view = View(0, {"increment": 1})
+        self.assertEqual([view.set(2, "ann", 1), view.set(3, "ann", 2), view.write({"increment": 1})], [1, 2, 3])
+        self.assertEqual([view.answer(1, 3), view.set(4, "ann", 3), view.answer(2, 5)], [3, 3, 4])
+
+    def test_a_snapshot_shows_no_write_twice(self):
+        view = View(0, {"increment": 2}, {"increment": 3})
+        self.assertEqual([view.snapshot(3, 3), view.answer(1, 2)], [6, 6])
+        view = View("a", {"append": "b"}, {"append": "c"})
+        self.assertEqual([view.snapshot(3, "axb"), view.answer(1, 3)], ["axbc", "axbc"])

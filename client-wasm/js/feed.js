@@ -109,7 +109,7 @@ export class Feed {
     this.#lost = new Map(refused.map(({ room, error }) => [room, error]));
     this.#gaps = live.gaps;
     this.#handledCursor = this.#iterator.cursor;
-    this.#store = state && new StateStore(state, async (commit) => client.sendRequest("Commit", { ...commit, by: this.#author() }));
+    this.#store = state && new StateStore(state, async (commit) => client.sendRequest("Commit", { ...commit, by: this.#author() }), this.#author());
     this.#reloader = new Reloader(client, (event) => this.#emit(event));
     client.on("resync", this.#checkForGap);
     if (holder) {

@@ -1,8 +1,8 @@
 // The view of a room's state that shows a handle's own writes before the server has confirmed them.
 //
-// A write's event can arrive before its response, and only the response has the revision that identifies the event. So
-// the writes of a key are not applied to the confirmed copy, which may include some of them, but to a `base` that
-// includes none.
+// The view is the confirmed copy with the writes that it lacks. A write's event can arrive before its response, and only
+// the response has the revision that identifies the event. Until then, an increment or append counts as shown if an
+// echo, which is a later event with the same author and effect, has arrived. A set or deletion can be applied twice.
 
 import { describe, invalid } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
@@ -11,8 +11,9 @@ import { compareCodePoints } from "./values.js";
 
 /** @import { Options } from "./arguments.js" */
 /** @import { FollowedKeys } from "./state_prefixes.js" */
-/** @typedef {{ key: string, change: Options, revision?: number }} Write It has a revision once its commit has succeeded. */
-/** @typedef {{ base: unknown, writes: Write[], value: unknown }} Queue `value` is `base` after the writes; `undefined` stands for absent. */
+/** @typedef {{ key: string, change: Options, after: number, revision?: number }} Write Its echo has a revision above `after`. It has a revision once its commit has succeeded. */
+/** @typedef {{ revision: number, effect: number | string }} Echo `effect` is the added number or text. */
+/** @typedef {{ writes: Write[], echoes: Echo[], value: unknown }} Queue `value` is what the view shows; `undefined` stands for absent. */
 /** @typedef {(change: { keys: string[], cause: "write" | "server" }) => void} Listener */
 
 /** The writes to one room that its confirmed copy does not show yet. */
@@ -23,18 +24,24 @@ export class PendingWrites {
   listeners = new Set();
   /** @type {Set<string>} The keys that the listeners have yet to be notified of. */
   #changed = new Set();
+  /** @type {Set<string>} The keys whose `value` the next `settle` must compute again. */
+  #outdated = new Set();
+  #member;
 
-  /** @param {Map<string, { value: unknown, revision: number }>} entries The confirmed copy. */
-  constructor(entries) {
+  /**
+   * @param {Map<string, { value: unknown, revision: number }>} entries The confirmed copy.
+   * @param {string | undefined} member The `by` of the writes.
+   */
+  constructor(entries, member) {
     this.entries = entries;
+    this.#member = member;
   }
 
   /** @param {Options} given A change as it is sent. */
   add(given) {
     const key = String(given.key);
-    const write = { key, change: copyOf(given) };
-    const base = this.entries.get(key)?.value;
-    const queue = this.queues.get(key) ?? { base, writes: [], value: base };
+    const queue = this.queues.get(key) ?? { writes: [], echoes: [], value: this.entries.get(key)?.value };
+    const write = { key, change: copyOf(given), after: queue.echoes[queue.echoes.length - 1]?.revision ?? 0 };
     this.queues.set(key, queue);
     queue.writes.push(write);
     queue.value = apply(queue.value, write);
@@ -47,21 +54,60 @@ export class PendingWrites {
     const queue = this.queues.get(write.key);
     if (!queue) return;
     queue.writes = queue.writes.filter((other) => other !== write);
-    this.#recompute(write.key, queue);
+    this.#outdated.add(write.key);
+  }
+
+  /**
+   * @param {Write} write
+   * @param {number} revision
+   */
+  confirm(write, revision) {
+    write.revision = revision;
+    this.#outdated.add(write.key);
+  }
+
+  /**
+   * Records an event, before the confirmed copy applies it.
+   * @param {{ key: string, revision: number, by?: string, set?: unknown, append?: string }} change
+   */
+  observe({ key, revision, by, set, append }) {
+    const queue = this.queues.get(key);
+    if (!queue) return;
+    this.#outdated.add(key);
+    const effect = append ?? (typeof set === "number" ? difference(this.entries.get(key)?.value, set) : undefined);
+    if (by === this.#member && effect !== undefined) queue.echoes.push({ revision, effect });
+  }
+
+  /**
+   * Records a snapshot's entry, before the confirmed copy takes it. The writes that fit its growth count as shown.
+   * @param {{ key: string, value: unknown, revision: number }} entry
+   */
+  observeGap({ key, value, revision }) {
+    const queue = this.queues.get(key);
+    if (!queue) return;
+    let rest = difference(this.entries.get(key)?.value, value);
+    for (const write of unshown(queue)) {
+      const effect = effectOf(write);
+      if (typeof effect === "number" && typeof rest === "number" && rest / effect >= 1) rest -= effect;
+      else if (typeof effect === "string" && typeof rest === "string" && rest.includes(effect)) rest = rest.slice(rest.indexOf(effect) + effect.length);
+      else continue;
+      if (write.revision === undefined) queue.echoes.push({ revision, effect });
+    }
   }
 
   /** @param {number} shown The revision up to which the confirmed copy shows all writes. */
   settle(shown) {
     for (const [key, queue] of this.queues) {
-      const count = queue.writes.findIndex(({ revision }) => revision === undefined || revision > shown);
-      if (count === 0) continue;
-      const entry = this.entries.get(key);
-      for (const write of queue.writes.splice(0, count < 0 ? Infinity : count)) {
-        // The write's exact result also has what others changed before it.
-        queue.base = entry && entry.revision === write.revision ? entry.value : apply(queue.base, write);
-      }
-      this.#recompute(key, queue);
+      // Writes are applied in order, so those before a shown one are shown too, or have failed.
+      const count = queue.writes.reduce((count, { revision }, at) => (revision !== undefined && revision <= shown ? at + 1 : count), 0);
+      if (count === 0 && shown !== Infinity && !this.#outdated.has(key)) continue;
+      const last = queue.writes.splice(0, count).pop()?.revision ?? 0;
+      queue.echoes = queue.echoes.filter(({ revision }) => revision > last);
+      queue.value = unshown(queue).reduce(apply, this.entries.get(key)?.value);
+      if (queue.writes.length === 0) this.queues.delete(key);
+      this.#changed.add(key);
     }
+    this.#outdated.clear();
   }
 
   /**
@@ -79,16 +125,6 @@ export class PendingWrites {
         console.error("rollcall: an onChange listener threw an exception", error);
       }
     }
-  }
-
-  /**
-   * @param {string} key
-   * @param {Queue} queue
-   */
-  #recompute(key, queue) {
-    queue.value = queue.writes.reduce(apply, queue.base);
-    if (queue.writes.length === 0) this.queues.delete(key);
-    this.#changed.add(key);
   }
 }
 
@@ -148,6 +184,36 @@ export class OptimisticState {
       this.#pending.listeners.delete(entry);
     };
   }
+}
+
+/**
+ * The writes that the confirmed copy lacks.
+ * @param {Queue} queue
+ */
+function unshown({ writes, echoes }) {
+  let unclaimed = [...echoes];
+  return writes.filter((write) => {
+    const effect = effectOf(write);
+    // What follows a set, a deletion or a write that is known to be missing must be applied too.
+    if (effect === undefined || write.revision !== undefined) unclaimed = [];
+    const at = unclaimed.findIndex((echo) => echo.effect === effect && echo.revision > write.after);
+    if (at >= 0) unclaimed.splice(at, 1);
+    return at < 0;
+  });
+}
+
+/** @param {Write} write */
+const effectOf = ({ change }) => change.increment ?? change.append;
+
+/**
+ * The number or text that was added to a value, if any.
+ * @param {unknown} before
+ * @param {unknown} after
+ */
+function difference(before, after) {
+  if (typeof after === "number") return typeof before === "number" ? after - before : before === undefined ? after : undefined;
+  const start = before ?? "";
+  return typeof after === "string" && typeof start === "string" && after.startsWith(start) ? after.slice(start.length) : undefined;
 }
 
 /**

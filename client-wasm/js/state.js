@@ -30,13 +30,14 @@ export class StateStore {
   /**
    * @param {StateUpdate} snapshot
    * @param {(commit: Options) => Promise<{ revisions: number[] }>} send
+   * @param {string} [member] The `by` of its commits.
    */
-  constructor(snapshot, send) {
+  constructor(snapshot, send, member) {
     this.#followed = new FollowedKeys(snapshot.prefixes);
     for (const { room } of snapshot.rooms ?? []) {
       const entries = new Map();
       this.#rooms.set(room, entries);
-      const pending = new PendingWrites(entries);
+      const pending = new PendingWrites(entries, member);
       this.#pending.set(room, pending);
       this.#views.set(room, new SharedState(entries, this.#followed, (commit) => this.#commit(readCommit(commit, room), send), new OptimisticState(pending, this.#followed)));
     }
@@ -101,6 +102,7 @@ export class StateStore {
     /** @type {StateEvent} */
     const event = { type: "state", room, key, value: undefined, revision };
     if (by !== undefined) event.by = by;
+    this.#pending.get(room)?.observe(change);
     if (change.delete) {
       entries?.delete(key);
       return { ...event, deleted: true };
@@ -128,6 +130,7 @@ export class StateStore {
       const known = gone.delete(key) && entries.get(key);
       // A restored cluster can reuse a revision for another value.
       if (known && known.revision === revision && isSame(known.value, value)) continue;
+      this.#pending.get(room)?.observeGap({ key, value, revision });
       entries.set(key, { value, revision });
       events.push({ type: "state", room, key, value, revision });
     }
@@ -174,7 +177,7 @@ export class StateStore {
     for (const { pending } of writes) pending.notify("write");
     try {
       const result = await sending;
-      for (const { write, at } of writes) write.revision = result.revisions[at];
+      for (const { pending, write, at } of writes) pending.confirm(write, result.revisions[at]);
       return result;
     } catch (error) {
       for (const { pending, write } of writes) pending.rollBack(write);

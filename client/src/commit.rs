@@ -114,8 +114,8 @@ impl Commit {
         });
         let request = Request::Commit(commit).checked().map_err(|it| client.explain(it.into()))?;
         let pending = match (&state, &request) {
-            (Some(state), Request::Commit(wire::Commit { changes: Some(changes), .. })) => {
-                Some(state.live.begin(changes))
+            (Some(state), Request::Commit(wire::Commit { changes: Some(changes), by, .. })) => {
+                Some(state.live.begin(by.as_ref().map(Username::as_str), changes))
             }
             _ => None,
         };

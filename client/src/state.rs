@@ -185,11 +185,15 @@ impl LiveState {
     }
 
     /// Adds a commit's changes to the optimistic view.
-    pub(crate) fn begin(&self, changes: &[wire::StateChange]) -> PendingCommit<'_> {
+    pub(crate) fn begin(
+        &self,
+        by: Option<&str>,
+        changes: &[wire::StateChange],
+    ) -> PendingCommit<'_> {
         self.catch_up();
         let mut number = 0;
         let followed = changes.iter().enumerate().filter(|(_, it)| self.follows(it.key.as_str()));
-        self.local.send_modify(|it| number = it.pending.add(&it.entries, followed));
+        self.local.send_modify(|it| number = it.pending.add(&it.entries, by, followed));
         PendingCommit { live: self, number, revisions: Vec::new() }
     }
 
@@ -209,7 +213,10 @@ impl LiveState {
             let mut is_modified = false;
             while let Poll::Ready(next) = self.inbox.pop() {
                 match &next {
-                    Some((WatchEvent::State(update), _)) => drop(entries.apply(update)),
+                    Some((WatchEvent::State(update), _)) => {
+                        pending.observe(entries, update);
+                        entries.apply(update);
+                    }
                     Some((WatchEvent::Lost(lost), _)) => entries.lose(lost),
                     Some(_) => continue,
                     None => {

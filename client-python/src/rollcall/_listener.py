@@ -340,9 +340,9 @@ class Listener:
         author = self._author()
         by = {} if author is None else {"by": self._scope.split(author[0])[1]}
         states = {room: it for room, it in self._states.items() if room not in self._lost and self._subscription}
-        with shown_as_pending(states, payload.get("changes", ()), lambda: self._state_revision) as confirmed:
+        with shown_as_pending(states, payload.get("changes", ()), by.get("by"), lambda: self._state_revision) as known:
             revisions = read_committed(await self._client._call("Commit", {**payload, **by}, author))
-            confirmed += revisions
+            known += revisions
         changes = zip(payload.get("changes", ()), revisions, strict=False)
         rooms = {room: state._prefixes for room, state in self._states.items() if room not in self._lost}
         last = max((at for change, at in changes if change["key"].startswith(rooms.get(change["room"], ()))), default=0)

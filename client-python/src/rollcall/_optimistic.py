@@ -1,8 +1,8 @@
 """The view of a room's state that shows a handle's own writes before the server has confirmed them.
 
-A write's event can arrive before its response, and only the response has the revision that identifies the event. So
-the writes of a key are not applied to the confirmed copy, which may include some of them, but to a base that includes
-none.
+The view is the confirmed copy with the writes that it lacks. A write's event can arrive before its response, and only
+the response has the revision that identifies the event. Until then, an increment or append counts as shown if an echo,
+which is a later event with the same author and effect, has arrived. A set or deletion can be applied twice.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import reduce
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 
 from . import _arguments as arguments
 from ._arguments import Name
@@ -28,25 +28,48 @@ SAFE_INTEGER = 2**53 - 1
 @dataclass(eq=False)
 class Write:
     change: dict[str, Any]
+    after: int
+    """Its echo has a later revision."""
     revision: float = inf
     """Known once the commit has succeeded."""
+
+    @property
+    def effect(self) -> int | str | None:
+        effect: int | str | None = self.change.get("increment", self.change.get("append"))
+        return effect
+
+
+class Echo(NamedTuple):
+    revision: int
+    effect: int | str
+    """The added number or text."""
 
 
 @dataclass
 class Queue:
-    base: Any
+    by: str | None
     writes: list[Write] = field(default_factory=list)
+    echoes: list[Echo] = field(default_factory=list)
+
+    def unshown(self) -> Iterator[Write]:
+        """The writes that the confirmed copy lacks."""
+        unclaimed = list(self.echoes)
+        for write in self.writes:
+            # What follows a set, a deletion or a write that is known to be missing must be applied too.
+            if write.effect is None or write.revision != inf:
+                unclaimed.clear()
+            if echo := next((it for it in unclaimed if it.effect == write.effect and it.revision > write.after), None):
+                unclaimed.remove(echo)
+            else:
+                yield write
 
 
 class OptimisticState(Mapping[str, Any]):
     """A room's state with the handle's pending writes applied. A write that fails or is cancelled disappears."""
 
-    def __init__(
-        self, confirmed: Mapping[str, Any], revision_of: Callable[[str], int], to_prefix: Callable[[Name], str]
-    ) -> None:
+    def __init__(self, confirmed: Mapping[str, Any], to_prefix: Callable[[Name], str]) -> None:
         """Use `SharedState.optimistic`."""
         self._confirmed = confirmed
-        self._revision_of = revision_of
         self._to_prefix = to_prefix
         self._queues: dict[str, Queue] = {}
         self._listeners: dict[object, Callable[[], object]] = {}
@@ -88,16 +111,39 @@ class OptimisticState(Mapping[str, Any]):
         return remove
 
     def _pending_value(self, key: str) -> Any:
-        queue = self._queues[key]
-        return reduce(applied, queue.writes, queue.base)
+        return reduce(applied, self._queues[key].unshown(), self._confirmed.get(key, ABSENT))
 
-    def _add(self, change: dict[str, Any]) -> Write:
-        key = change["key"]
-        if key not in self._queues:
-            self._queues[key] = Queue(self._confirmed.get(key, ABSENT))
+    def _add(self, change: dict[str, Any], by: str | None) -> Write:
+        queue = self._queues.setdefault(change["key"], Queue(by))
         # The caller may modify its value, and the view must show what other clients will read.
-        self._queues[key].writes.append(write := Write(json.loads(encode(change))))
+        write = Write(json.loads(encode(change)), queue.echoes[-1].revision if queue.echoes else 0)
+        queue.writes.append(write)
         return write
+
+    def _observe(self, change: dict[str, Any]) -> None:
+        """Records an event, before the confirmed copy applies it."""
+        queue = self._queues.get(change["key"])
+        if queue is None or change.get("by") != queue.by:
+            return
+        effect = change.get("append")
+        if type(change.get("set")) is int:
+            effect = difference(self._confirmed.get(change["key"], ABSENT), change["set"])
+        if effect is not None:
+            queue.echoes.append(Echo(change["revision"], effect))
+
+    def _observe_gap(self, key: str, value: Any, revision: int) -> None:
+        """Records a snapshot's entry before the confirmed copy takes it. Writes that fit its growth count as shown."""
+        queue, rest = self._queues[key], difference(self._confirmed.get(key, ABSENT), value)
+        for write in list(queue.unshown()):
+            effect = write.effect
+            if isinstance(effect, int) and isinstance(rest, int) and (0 < effect <= rest or rest <= effect < 0):
+                rest -= effect
+            elif isinstance(effect, str) and isinstance(rest, str) and effect in rest:
+                rest = rest[rest.index(effect) + len(effect) :]
+            else:
+                continue
+            if write.revision == inf:
+                queue.echoes.append(Echo(revision, effect))
 
     def _roll_back(self, write: Write) -> None:
         queue = self._queues.get(write.change["key"])
@@ -107,11 +153,11 @@ class OptimisticState(Mapping[str, Any]):
     def _settle(self, shown: float) -> None:
         """Removes the confirmed writes up to this revision, and notifies the listeners."""
         for key, queue in list(self._queues.items()):
-            while queue.writes and queue.writes[0].revision != inf and queue.writes[0].revision <= shown:
-                write = queue.writes.pop(0)
-                # The write's exact result also has what others changed before it.
-                is_exact = self._revision_of(key) == write.revision
-                queue.base = self._confirmed[key] if is_exact else applied(queue.base, write)
+            # Writes are applied in order, so those before a shown one are shown too, or have failed.
+            done = [at for at, it in enumerate(queue.writes) if it.revision != inf and it.revision <= shown]
+            if done:
+                queue.echoes = [it for it in queue.echoes if it.revision > queue.writes[done[-1]].revision]
+                del queue.writes[: done[-1] + 1]
             if not queue.writes:
                 del self._queues[key]
         self._notify()
@@ -123,6 +169,16 @@ class OptimisticState(Mapping[str, Any]):
             except Exception as error:
                 context = {"message": "rollcall: an on_change listener raised an exception", "exception": error}
                 asyncio.get_running_loop().call_exception_handler(context)
+
+
+def difference(before: Any, after: Any) -> int | str | None:
+    """The number or text that was added to a value, if any."""
+    start = (0 if type(after) is int else "") if before is ABSENT else before
+    if type(after) is int and type(start) is int:
+        return after - start
+    if isinstance(after, str) and isinstance(start, str) and after.startswith(start):
+        return after[len(start) :]
+    return None
 
 
 def applied(value: Any, write: Write) -> Any:

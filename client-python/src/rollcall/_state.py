@@ -52,7 +52,7 @@ class SharedState(Mapping[str, Any]):
         self._json_default = default
         self._prefixes = tuple(prefixes)
         self._entries: dict[str, Entry] = {}
-        self.optimistic = OptimisticState(self, self.revision, self._followed_prefix)
+        self.optimistic = OptimisticState(self, self._followed_prefix)
         """The same entries with this handle's pending writes applied."""
 
     def __getitem__(self, key: Name) -> Any:
@@ -135,8 +135,10 @@ class SharedState(Mapping[str, Any]):
 
     def _replace(self, entries: Iterable[dict[str, Any]], revision: int) -> list[dict[str, Any]]:
         """Takes a snapshot. Returns its differences from the previous entries, in the form of pushes."""
-        old = self._entries
-        self._entries = {it["key"]: Entry(read_value(it, "value"), it["revision"]) for it in entries}
+        taken = {it["key"]: Entry(read_value(it, "value"), it["revision"]) for it in entries}
+        for key in taken.keys() & self.optimistic.pending_keys:
+            self.optimistic._observe_gap(key, taken[key].value(), taken[key].revision)
+        old, self._entries = self._entries, taken
         differences = dict.fromkeys(sorted(old.keys() - self._entries.keys()), revision)
         for key, new in self._entries.items():
             # After a cluster restart, a revision may stand for another value.
@@ -146,6 +148,7 @@ class SharedState(Mapping[str, Any]):
 
     def _apply(self, change: dict[str, Any]) -> None:
         key, revision = change["key"], change["revision"]
+        self.optimistic._observe(change)
         if "set" in change:
             self._entries[key] = Entry(read_value(change, "set"), revision)
         elif "append" in change:
@@ -159,11 +162,11 @@ class SharedState(Mapping[str, Any]):
 
 @contextmanager
 def shown_as_pending(
-    states: Mapping[str, SharedState], changes: Iterable[dict[str, Any]], shown: Callable[[], int]
+    states: Mapping[str, SharedState], changes: Iterable[dict[str, Any]], by: str | None, shown: Callable[[], int]
 ) -> Iterator[list[int]]:
     """Shows changes in the optimistic views. They are rolled back unless the block adds their revisions to the list."""
     writes = [
-        (at, state.optimistic, state.optimistic._add(change))
+        (at, state.optimistic, state.optimistic._add(change, by))
         for at, change in enumerate(changes)
         if (state := states.get(change["room"])) is not None and change["key"].startswith(state._prefixes)
     ]

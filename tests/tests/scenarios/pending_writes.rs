@@ -138,7 +138,23 @@ async fn shows_pending_writes(language: Language, late: &'static str) {
     }
     assert_eq!(client.call("state_optimistic", room.clone()).await, pending);
 
+    // Another writer makes the same changes while the client's are pending.
+    let changes = json!([
+        { "room": "hall", "key": "text", "append": "b" },
+        { "room": "hall", "key": "votes", "increment": 2 },
+    ]);
+    backend.call("Commit", json!({ "changes": changes })).await;
+    let after = json!([["n", 2], ["text", "abcb"], ["votes", 7], ["z", bytes]]);
+    if late == "Committed" {
+        client.expect("room", json!({ "type": "state", "key": "text" })).await;
+        client.expect("room", json!({ "type": "state", "key": "votes" })).await;
+        assert_eq!(client.call("state_optimistic", room.clone()).await["entries"], after);
+    }
+
     client.call("get_rooms", json!({})).await;
+    if late != "Committed" {
+        while client.expect("room", json!({ "type": "state" })).await["value"] != 7 {}
+    }
     for call in calls {
         client.finish(call).await;
     }

@@ -8,6 +8,7 @@ import { Order } from "rollcall-client/order.js";
 import { YjsProvider } from "rollcall-client/yjs";
 import { reactive, readonly, ref } from "vue";
 import * as Y from "yjs";
+import { StateStore } from "./node_modules/rollcall-client/state.js";
 
 const clients = [];
 afterEach(() => clients.splice(0).forEach((client) => client.close()));
@@ -208,6 +209,50 @@ test("the optimistic view reports each step of a write, and never flickers", asy
   stop();
   await state.delete("k");
   assert.equal(steps.length, 2);
+});
+
+test("during a burst of increments, the optimistic view has exactly its own and the confirmed ones of others", async () => {
+  const [ann, bob] = await Promise.all(["ann", "bob"].map(async (as) => (await (await connect()).join("burst", { as, state: true })).state));
+  const steps = [];
+  let written = 0;
+  ann.optimistic.onChange(() => steps.push({ view: ann.optimistic.get("n"), others: Math.floor((ann.get("n") ?? 0) / 1000), written }));
+  await Promise.all(Array.from({ length: 100 }, () => [bob.increment("n", 1000), (written++, ann.increment("n"))]).flat());
+  assert.deepEqual(steps.filter(({ view, others, written }) => view !== 1000 * others + written), []);
+});
+
+/** Ann's optimistic view of the key `k`, without a server. Each step resolves to its value. */
+function scriptedView(value, ...changes) {
+  const responses = [];
+  const snapshot = (revision, value) => ({ revision, rooms: [{ room: "r", entries: [{ key: "k", value, revision }] }] });
+  const store = new StateStore(snapshot(1, value), () => new Promise((resolve) => responses.push(resolve)), "ann");
+  const step = (action) => async (...args) => (action(...args), await new Promise((resolve) => setTimeout(resolve)), store.of("r").optimistic.get("k"));
+  const write = step((change) => store.of("r").commit({ changes: [{ key: "k", ...change }] }));
+  changes.forEach((change) => write(change));
+  return {
+    write,
+    answer: step((number, revision) => responses[number - 1]({ revisions: [revision] })),
+    set: step((revision, by, set) => store.apply({ revision, changes: [{ room: "r", key: "k", revision, by, set }] })),
+    snapshot: step((revision, value) => store.apply(snapshot(revision, value))),
+    end: () => store.end(),
+  };
+}
+
+test("the optimistic view counts each write once, in any order of events, responses and snapshots", async () => {
+  const one = { increment: 1 };
+  let view = scriptedView(0, one, one);
+  assert.deepEqual([await view.set(2, "bob", 1), await view.set(3, "ann", 2), await view.answer(1, 3)], [3, 3, 3]);
+  assert.deepEqual([await view.answer(2, 5), await view.set(4, "bob", 3), await view.write(one), await view.set(5, "ann", 4)], [3, 4, 5, 5]);
+  // Revisions 2 and 4 are from Ann's other device.
+  view = scriptedView(0, one);
+  assert.deepEqual([await view.set(2, "ann", 1), await view.set(3, "ann", 2), await view.write(one)], [1, 2, 3]);
+  assert.deepEqual([await view.answer(1, 3), await view.set(4, "ann", 3), await view.answer(2, 5)], [3, 3, 4]);
+  view.end();
+  view = scriptedView(4, { set: 5 }, one);
+  assert.deepEqual([await view.set(2, "ann", 5), await view.answer(1, 2), await view.set(3, "ann", 6)], [6, 6, 6]);
+  view = scriptedView(0, { increment: 2 }, { increment: 3 });
+  assert.deepEqual([await view.snapshot(3, 3), await view.answer(1, 2)], [6, 6]);
+  view = scriptedView("a", { append: "b" }, { append: "c" });
+  assert.deepEqual([await view.snapshot(3, "axb"), await view.answer(1, 3)], ["axbc", "axbc"]);
 });
 
 test("a change that cannot be serialized fails its commit, and leaves nothing pending", async () => {
