@@ -45,7 +45,7 @@ export interface YjsOptions<A extends Awareness = ProviderAwareness> {
   connect?: boolean | undefined;
   /** For a viewer: shares awareness, but never changes the stored document. */
   readOnly?: boolean | undefined;
-  /** Records in the room that all editors must keep deleted content, for `Y.snapshot`. The default is `!doc.gc`. */
+  /** Records in the room that all editors must keep deleted content, for `Y.snapshot`. By default, `gc: false` implies it. */
   keepVersions?: boolean | undefined;
   /** With `false`, subdocuments are left to other providers. */
   subdocuments?: boolean | undefined;
@@ -106,11 +106,25 @@ export class YjsProvider<A extends Awareness = ProviderAwareness> {
 /** The client of `rollcall-client/server`. */
 export type DocumentApi = Pick<RollcallServer, "getState" | "commit">;
 
+export interface DocumentOptions {
+  /** Skips each stored update that Yjs cannot apply, and reports it here. Without it, the call rejects with that error. */
+  onInvalid?: ((error: InvalidUpdateError) => void) | undefined;
+}
+
+export interface InvalidUpdateError extends Error {
+  code: "malformed";
+  /** The state key of one of the update's parts. */
+  key: string;
+}
+
 /** Reads the room's document over HTTP, with the edits that were stored before the call. It does not follow later ones. */
-export function readDocument(api: DocumentApi, room: string): Promise<Doc>;
+export function readDocument(api: DocumentApi, room: string, options?: DocumentOptions): Promise<Doc>;
 
 /** Reads the document, awaits `change` once, and stores its edits, which merge with concurrent ones. */
-export function changeDocument(api: DocumentApi, room: string, change: (doc: Doc) => unknown): Promise<Doc>;
+export function changeDocument(api: DocumentApi, room: string, change: (doc: Doc) => unknown, options?: DocumentOptions): Promise<Doc>;
 
-/** Stores what `fill` puts into an empty document, unless the room has one. Resolves to whether it did. */
-export function seedDocument(api: DocumentApi, room: string, fill: (doc: Doc) => unknown): Promise<boolean>;
+/** Stores what `fill` puts into an empty document, unless the room has one. Resolves to whether it did. Equal seeds merge into one. */
+export function seedDocument(api: DocumentApi, room: string, fill: (doc: Doc) => unknown, options?: DocumentOptions): Promise<boolean>;
+
+/** Ends the keeping of versions, and rewrites the document without its deleted content. Earlier snapshots become unusable. */
+export function discardVersions(api: DocumentApi, room: string): Promise<void>;

@@ -2,7 +2,7 @@
 
 import * as Y from "yjs";
 import { failure } from "../arguments.js";
-import { PREFIX, concatenate, subdocumentPrefix } from "./log.js";
+import { PREFIX, concatenate, markInvalid, subdocumentPrefix } from "./log.js";
 import { findMissing } from "./plan.js";
 import { isFormattingCleanup, lacksDeletedContent } from "./updates.js";
 
@@ -96,7 +96,7 @@ export class Documents {
     /** @type {Followed} */
     const followed = { doc, prefix, isOpen: false, isApplying: false, unobserve };
     this.#followed.set(doc, followed);
-    if (this.#keepsVersions) doc.gc = false;
+    if (this.#keepsVersions) this.#stopCollecting(doc);
     doc.on("afterTransaction", classify);
     doc.on("afterTransactionCleanup", listen);
     doc.on("subdocs", this.#onSubdocs);
@@ -130,13 +130,27 @@ export class Documents {
 
   /**
    * Turns garbage collection off, so that whatever these documents write has its deleted content.
-   * @param {() => void} [onLost] Called when another editor has stored a document without that content.
+   * @param {() => void} [onLost] Called when another editor has stored a document without that content. Without it,
+   * versions are only the room's choice.
    */
   keepVersions(onLost) {
     if (this.#keepsVersions) return;
     this.#onVersionsLost = onLost;
     this.#keepsVersions = true;
-    for (const doc of this.#followed.keys()) doc.gc = false;
+    for (const doc of this.#followed.keys()) this.#stopCollecting(doc);
+  }
+
+  /** Undoes `keepVersions` where it was only the room's choice. */
+  resumeCollecting() {
+    if (!this.#keepsVersions || this.#onVersionsLost) return;
+    this.#keepsVersions = false;
+    for (const doc of this.#followed.keys()) if (OVERRULED.delete(doc)) doc.gc = true;
+  }
+
+  /** @param {Y.Doc} doc */
+  #stopCollecting(doc) {
+    if (doc.gc && !this.#onVersionsLost) OVERRULED.add(doc);
+    doc.gc = false;
   }
 
   /** @param {boolean} isSynced Settles `whenSynced` and `whenLoaded`. */
@@ -288,8 +302,7 @@ export class Documents {
       if (onVersionsLost && lacksDeletedContent(update, doc)) onVersionsLost();
       Y.applyUpdate(doc, update, this.#origin);
     } catch (cause) {
-      stored.status = "invalid";
-      this.#onError(failure("malformed", `cannot apply the update in the state key "${[...stored.parts.keys()][0]}": ${cause}`, cause));
+      this.#onError(markInvalid(stored, cause));
     }
   }
 
@@ -302,6 +315,12 @@ export class Documents {
     }
   }
 }
+
+/**
+ * Whether the application, and not an earlier provider, turned garbage collection off.
+ * @param {Y.Doc} doc
+ */
+export const impliesVersions = (doc) => !doc.gc && !OVERRULED.has(doc);
 
 /**
  * A subdocument with a room of its own may have other readers, so its parent's provider must stop storing it.
@@ -318,6 +337,8 @@ const OWNERS = new WeakMap();
 const CLIENT_IDS = new WeakMap();
 /** @type {WeakSet<Y.Doc>} The subdocuments whose client id is known to be their own. */
 const RESERVED = new WeakSet();
+/** @type {WeakSet<Y.Doc>} The documents that collect no garbage only because their room keeps versions. */
+const OVERRULED = new WeakSet();
 
 /** @param {Y.Doc} doc */
 const instanceKey = ({ clientID, guid }) => `${clientID} ${guid}`;

@@ -10,13 +10,14 @@ import { contentsOfUpdate, subtract } from "./updates.js";
 /** @import { SharedState, StateChange } from "rollcall-client" */
 /** @import { Contents } from "./updates.js" */
 /** @typedef {{ count: number, parts: Map<string, Uint8Array>, status: "incomplete" | "complete" | "invalid", contents?: Contents }} Stored */
+/** @typedef {"stated" | "implied"} Versions Why deleted content is kept: for `keepVersions: true`, or only for `gc: false`. */
 /**
  * @typedef {object} Write
  * @property {string} prefix That of the document's keys.
  * @property {Uint8Array} [update]
  * @property {string[]} [replaces] The keys that the update makes unnecessary.
  * @property {boolean} [dropsVersions] Whether it replaces them without their deleted content.
- * @property {boolean} [keepsVersions] Whether it records that deleted content must be kept.
+ * @property {Versions} [versions] Records that deleted content must be kept.
  */
 
 export class UpdateLog {
@@ -48,8 +49,15 @@ export class UpdateLog {
     return false;
   }
 
-  get keepsVersions() {
-    return this.#state.has(VERSIONS);
+  /** @returns {Versions | undefined} Version 0.4.0 records every choice as stated. */
+  get versions() {
+    if (!this.#state.has(VERSIONS)) return undefined;
+    return this.#state.get(VERSIONS)?.[EMPTY_UPDATE.length] === IMPLIED ? "implied" : "stated";
+  }
+
+  /** The prefixes of the documents that have keys. */
+  get prefixes() {
+    return [...this.#documents.keys()];
   }
 
   /** The length of the longest update that one commit holds. */
@@ -116,6 +124,11 @@ export class UpdateLog {
     // A merge is among the newest, so the large, old updates are rarely parsed.
     for (const stored of this.updates(prefix).reverse()) if (contents.size > 0) subtract(contents, contentsOf(stored));
     return contents;
+  }
+
+  /** @param {Versions} versions A stated choice replaces an implied one, but not the reverse. */
+  records(versions) {
+    return this.versions === "stated" || this.versions === versions;
   }
 
   /** @param {Write[]} writes */
@@ -197,7 +210,8 @@ export class UpdateLog {
    */
   #toBatches(writes, ids) {
     const parts = writes.flatMap(({ prefix, update }, at) => (update ? split(ids[at], update, prefix) : []));
-    if (writes.some((write) => write.keepsVersions)) parts.unshift({ key: VERSIONS, set: Uint8Array.from(EMPTY_UPDATE) });
+    const versions = writes.find((write) => write.versions)?.versions;
+    if (versions) parts.unshift({ key: VERSIONS, set: Uint8Array.from(versions === "implied" ? [...EMPTY_UPDATE, IMPLIED] : EMPTY_UPDATE) });
     const batches = toBatches(parts, writes.flatMap(({ replaces = [] }) => replaces), this.#partsPerCommit);
     // The commit that creates the main document also ends the seeds in flight.
     const last = this.exists ? undefined : parts.filter(({ key }) => parseKey(key)?.prefix === PREFIX).pop();
@@ -274,6 +288,17 @@ export function concatenate({ parts }) {
 }
 
 /**
+ * Excludes an update from reads and merges, and returns the error to report.
+ * @param {Stored} stored
+ * @param {unknown} cause What Yjs threw.
+ */
+export function markInvalid(stored, cause) {
+  stored.status = "invalid";
+  const [key] = stored.parts.keys();
+  return Object.assign(failure("malformed", `cannot apply the update in the state key "${key}": ${cause}`, cause), { key });
+}
+
+/**
  * Groups changes into commits. If the parts need several, the deletions follow in commits of their own.
  * @param {{ key: string, set: Uint8Array }[]} parts
  * @param {string[]} replaces
@@ -330,6 +355,8 @@ export const SEED = "yjs/seed";
  */
 export const VERSIONS = "yjs/keep-versions/0/1";
 export const EMPTY_UPDATE = [0, 0];
+/** Follows the empty update in `VERSIONS`, where Yjs ignores it. */
+const IMPLIED = 1;
 const PART_KEY = /^(yjs\/(?:sub\/[^/]*\/)?)(\w+)\/(\d+)\/([1-9]\d*)$/;
 /** A frozen tab keeps its session, so the lock also needs a time limit. */
 export const LOCK_TTL_S = 15;

@@ -93,6 +93,19 @@ function planRewrite(document, all, bytes) {
   return { prefix, update, replaces: keysOf(all), dropsVersions: doc.gc };
 }
 
+/**
+ * Plans a rewrite without the deleted content, if that saves space.
+ * @param {UpdateLog} log
+ * @param {string} prefix
+ * @returns {Write | undefined}
+ */
+export function planCollection(log, prefix) {
+  const valid = log.updates(prefix);
+  const update = Y.encodeStateAsUpdate(build(valid.map(concatenate), true));
+  const isSmaller = update.length < valid.reduce((sum, stored) => sum + byteLength(stored), 0);
+  return isSmaller ? { prefix, update, replaces: keysOf(valid), dropsVersions: true } : undefined;
+}
+
 /** @param {Y.Doc} doc */
 const estimate = (doc) => ESTIMATE_SHARE * estimateBytes(doc) + 1;
 

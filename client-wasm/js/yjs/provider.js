@@ -6,7 +6,7 @@ import { bindHandle, unwrap } from "../handle.js";
 import { Awareness } from "./awareness.js";
 import { AwarenessChannel } from "./channel.js";
 import { Compactor } from "./compactor.js";
-import { Documents } from "./documents.js";
+import { Documents, impliesVersions } from "./documents.js";
 import { PREFIX, UpdateLog, VERSIONS } from "./log.js";
 import { RemoteState } from "./server_state.js";
 import { Writer } from "./writer.js";
@@ -14,6 +14,7 @@ import { Writer } from "./writer.js";
 /** @import { Feed, Room, StateEvent } from "rollcall-client" */
 /** @import { Failure } from "../arguments.js" */
 /** @import { Session } from "./channel.js" */
+/** @import { Versions } from "./log.js" */
 
 export class YjsProvider extends Y.AbstractConnector {
   #room;
@@ -33,7 +34,12 @@ export class YjsProvider extends Y.AbstractConnector {
   #isSynced = false;
   /** Whether the application said so. A `listen` handle cannot write either. */
   #isReadOnly;
-  #keepVersions;
+  /** @type {Versions | undefined} */
+  #versions;
+  /** Whether the application passed `keepVersions: false`. */
+  #declinesVersions;
+  /** Whether further events of a commit follow. */
+  #isInCommit = false;
   /** @type {Set<string>} Each is reported once. */
   #mismatches = new Set();
 
@@ -52,7 +58,7 @@ export class YjsProvider extends Y.AbstractConnector {
     const given = readOptions("YjsProvider", options, ["awareness", "connect", "readOnly", "keepVersions", "subdocuments"]);
     const connect = toBoolean("connect", given.connect ?? true);
     const readOnly = toBoolean("readOnly", given.readOnly ?? false);
-    const keepVersions = toBoolean("keepVersions", given.keepVersions ?? !doc.gc);
+    const keepVersions = toBoolean("keepVersions", given.keepVersions ?? impliesVersions(doc));
     const subdocuments = toBoolean("subdocuments", given.subdocuments ?? true);
     const { awareness = new Awareness(doc) } = given;
     if (!(/** @type {Awareness} */ (awareness).states instanceof Map)) throw invalid("awareness", `must be an Awareness, got ${describe(awareness)}`);
@@ -61,10 +67,11 @@ export class YjsProvider extends Y.AbstractConnector {
     this.#room = room;
     this.#session = Reflect.get(room, Symbol.for("rollcall.session")) ?? {};
     this.#isReadOnly = readOnly;
-    this.#keepVersions = keepVersions;
+    if (keepVersions) this.#versions = given.keepVersions ? "stated" : "implied";
+    this.#declinesVersions = given.keepVersions === false;
     this.#writer = new Writer({
       client: this.#session.client,
-      keepVersions,
+      versions: this.#versions,
       isReadOnly: () => !this.#mayWrite,
       onSaved: (isSaved) => this.#notify("saved", isSaved),
       onWritten: () => this.#connection?.compactor.allow(),
@@ -163,7 +170,7 @@ export class YjsProvider extends Y.AbstractConnector {
       onError: this.#report,
     });
     this.#connection = { log, compactor, channel, unsubscribe: this.#room.on("state", (event) => this.#onState(event)) };
-    if (log.keepsVersions) this.#documents.keepVersions();
+    if (log.versions) this.#documents.keepVersions();
     this.#writer.start(log);
     this.#documents.connect(log, compactor);
     follow?.();
@@ -244,6 +251,9 @@ export class YjsProvider extends Y.AbstractConnector {
   #onState({ key, value, more }) {
     const connection = this.#connection;
     if (!connection) return;
+    // A room that loses other keys too needs them back with their deleted content.
+    if (key === VERSIONS && value === undefined && !more && !this.#isInCommit) this.#documents.resumeCollecting();
+    this.#isInCommit = Boolean(more);
     if (key === VERSIONS) this.#checkVersions();
     this.#documents.receive(key, value);
     if (more) return;
@@ -254,16 +264,16 @@ export class YjsProvider extends Y.AbstractConnector {
 
   /** Reconciles this provider's choice about versions with the one that the room records. */
   #checkVersions() {
-    const isRecorded = this.#connection?.log.keepsVersions;
-    if (isRecorded === undefined || isRecorded === this.#keepVersions) return;
-    if (isRecorded) this.#documents.keepVersions();
-    if (!isRecorded && this.#mayWrite) return this.#documents.restoreMain();
-    // A viewer that collects garbage harms nobody.
-    if (isRecorded && !this.#mayWrite) return;
-    const problem = isRecorded
-      ? `is false, but the document keeps versions (state key "${VERSIONS}"), so garbage collection was turned off; pass keepVersions: true`
-      : "is true, but the document keeps no versions, and a read-only provider cannot change that; pass it to an editor's provider";
-    this.#reportMismatch(problem);
+    const log = this.#connection?.log;
+    if (!log) return;
+    if (this.#versions) {
+      if (this.#mayWrite && !log.records(this.#versions)) this.#documents.restoreMain();
+      else if (!log.versions) this.#reportMismatch(NO_VERSIONS);
+    } else if (log.versions) {
+      this.#documents.keepVersions();
+      // A viewer that collects garbage harms nobody, and an editor without a choice contradicts only a stated one.
+      if (this.#mayWrite && (this.#declinesVersions || log.versions === "stated")) this.#reportMismatch(UNWANTED_VERSIONS);
+    }
   }
 
   /** @param {string} problem */
@@ -323,4 +333,6 @@ function toBoolean(field, value) {
   return value;
 }
 
+const UNWANTED_VERSIONS = `is false, but the document keeps versions (state key "${VERSIONS}"), so garbage collection was turned off; pass keepVersions: true, or call discardVersions() on a back end`;
+const NO_VERSIONS = "is true, but the document keeps no versions, and a read-only provider cannot change that; pass it to an editor's provider";
 const LOST_VERSIONS = "is true, but another editor stored the document without its deleted content, so newcomers cannot restore earlier versions; give editors of version 0.3 a Y.Doc with gc: false";

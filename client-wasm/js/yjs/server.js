@@ -1,34 +1,38 @@
 // Reads, changes and seeds a Yjs document over HTTP, for back ends. It follows the same rules as an editor, in log.js.
 
 import * as Y from "yjs";
-import { describe, failure, invalid, toName } from "../arguments.js";
+import { describe, failure, invalid, readOptions, toName } from "../arguments.js";
 import { Documents } from "./documents.js";
-import { LOCK_TTL_S, SEED, UpdateLog } from "./log.js";
-import { planCompaction, planDifference } from "./plan.js";
+import { LOCK_TTL_S, SEED, UpdateLog, VERSIONS, concatenate, markInvalid } from "./log.js";
+import { planCollection, planCompaction, planDifference } from "./plan.js";
+import { deriveClientIds, recordAuthors } from "./seed.js";
 import { RemoteState } from "./server_state.js";
 
 /** @import { Failure } from "../arguments.js" */
-/** @import { Write } from "./log.js" */
+/** @import { Stored, Write } from "./log.js" */
 /** @import { Document } from "./plan.js" */
 /** @import { Api } from "./server_state.js" */
+/** @typedef {(error: Failure & { key: string }) => void} OnInvalid */
 
 /**
  * @param {Api} api
  * @param {string} room
+ * @param {unknown} [options]
  */
-export async function readDocument(api, room) {
-  return (await StoredDocument.read(api, checkTarget(api, room))).doc;
+export async function readDocument(api, room, options) {
+  return (await StoredDocument.read(api, checkTarget(api, room), readOnInvalid("readDocument", options))).doc;
 }
 
 /**
  * @param {Api} api
  * @param {string} room
  * @param {(doc: Y.Doc) => unknown} change
+ * @param {unknown} [options]
  */
-export async function changeDocument(api, room, change) {
+export async function changeDocument(api, room, change, options) {
   const name = checkTarget(api, room);
   checkCallback("change", change);
-  const stored = await StoredDocument.read(api, name);
+  const stored = await StoredDocument.read(api, name, readOnInvalid("changeDocument", options));
   await change(stored.doc);
   const writes = stored.plan();
   if (writes.length === 0) return stored.doc;
@@ -44,18 +48,21 @@ export async function changeDocument(api, room, change) {
  * @param {Api} api
  * @param {string} room
  * @param {(doc: Y.Doc) => unknown} fill
+ * @param {unknown} [options]
  */
-export async function seedDocument(api, room, fill) {
+export async function seedDocument(api, room, fill, options) {
   const name = checkTarget(api, room);
   checkCallback("fill", fill);
-  const empty = await StoredDocument.read(api, name);
+  const onInvalid = readOnInvalid("seedDocument", options);
+  const empty = await StoredDocument.read(api, name, onInvalid);
   if (empty.exists) return false;
-  await fill(empty.doc);
+  const authors = await recordAuthors(empty.doc, fill);
+  for (const { doc } of empty.changed) deriveClientIds(doc, authors);
   const writes = empty.plan();
   if (writes.length === 0) throw invalid("fill", "must add content to the document that it is given, but left it empty");
   return retryConflicts(async () => {
     const revision = await claimSeed(api, name);
-    const stored = await StoredDocument.read(api, name);
+    const stored = await StoredDocument.read(api, name, onInvalid);
     if (stored.exists) return false;
     stored.state.conditions = [{ key: SEED, revision }];
     await stored.write(writes);
@@ -63,36 +70,61 @@ export async function seedDocument(api, room, fill) {
   });
 }
 
+/**
+ * @param {Api} api
+ * @param {string} room
+ */
+export async function discardVersions(api, room) {
+  const name = checkTarget(api, room);
+  await api.commit({ changes: [{ room: name, key: VERSIONS, delete: true }] });
+  const isDone = await retryConflicts(async () => {
+    const log = logOf(await RemoteState.read(api, name), () => {});
+    if (log.versions) return false;
+    // The write in progress may be a rewrite that still has the deleted content.
+    if (log.isLocked) throw failure("conflict", "another writer holds the document's lock");
+    for (const prefix of log.prefixes) {
+      const write = planCollection(log, prefix);
+      if (write) await log.write([write], () => false);
+    }
+    return !(await findEntry(api, name, VERSIONS));
+  });
+  if (!isDone) throw failure("conflict", `an open editor of ${JSON.stringify(name)} keeps versions again; close the pages with keepVersions: true or gc: false, and try again`);
+}
+
 /** A document as the room had it, and the edits that were made to it since. */
 class StoredDocument {
   doc = new Y.Doc();
   state;
-  #log;
   /** @type {Set<Document>} */
-  #changed = new Set();
+  changed = new Set();
+  #log;
 
   /**
    * @param {Api} api
    * @param {string} room
+   * @param {OnInvalid | undefined} onInvalid
    */
-  static async read(api, room) {
-    return new StoredDocument(await RemoteState.read(api, room));
+  static async read(api, room, onInvalid) {
+    return new StoredDocument(await RemoteState.read(api, room), onInvalid);
   }
 
-  /** @param {RemoteState} state */
-  constructor(state) {
+  /**
+   * @param {RemoteState} state
+   * @param {OnInvalid | undefined} onInvalid
+   */
+  constructor(state, onInvalid) {
     this.state = state;
-    const log = (this.#log = new UpdateLog(/** @type {any} */ (state)));
-    state.onChange = (key, value) => log.record(key, value);
+    const log = (this.#log = logOf(state, onInvalid));
     /** @type {unknown} */
     let first;
     /** @type {any} Collects what a provider's writer would send. */
-    const writer = { unsaved: [], add: (/** @type {Document} */ document) => this.#changed.add(document), restore() {} };
+    const writer = { unsaved: [], add: (/** @type {Document} */ document) => this.changed.add(document), restore() {} };
     // An error that is thrown here comes back as that of an observer.
-    const documents = new Documents(this, writer, (error) => {
-      throw (first ??= error);
+    const documents = new Documents(this, writer, (/** @type {any} */ error) => {
+      if (onInvalid && error.code === "malformed") onInvalid(error);
+      else throw (first ??= error);
     });
-    if (log.keepsVersions) documents.keepVersions();
+    if (log.versions) documents.keepVersions();
     documents.connect(log, /** @type {any} */ ({ check() {} }));
     documents.setSynced(true);
     documents.follow(this.doc);
@@ -104,7 +136,7 @@ class StoredDocument {
 
   /** The main document comes last, because its last part ends a seed. */
   plan() {
-    const writes = [...this.#changed].flatMap((document) => planDifference(this.#log, document, false) ?? []);
+    const writes = [...this.changed].flatMap((document) => planDifference(this.#log, document, false) ?? []);
     return writes.sort((a, b) => b.prefix.length - a.prefix.length);
   }
 
@@ -115,11 +147,43 @@ class StoredDocument {
 
   /** Takes one step for each changed document, because a document may have no editor that does. */
   async compact() {
-    for (const document of this.#log.isLocked ? [] : this.#changed) {
+    for (const document of this.#log.isLocked ? [] : this.changed) {
       const write = planCompaction(this.#log, document, true);
       if (write) await this.write([write]);
     }
   }
+}
+
+/**
+ * @param {RemoteState} state
+ * @param {OnInvalid | undefined} onInvalid With it, the log excludes invalid updates.
+ */
+function logOf(state, onInvalid) {
+  const log = new UpdateLog(/** @type {any} */ (state));
+  state.onChange = (key, value) => log.record(key, value);
+  if (onInvalid) for (const prefix of log.prefixes) excludeInvalid(log.updates(prefix), onInvalid);
+  return log;
+}
+
+/**
+ * Uses a document of its own, because Yjs may apply a part of an invalid update, which a change would store as valid.
+ * @param {Stored[]} updates
+ * @param {OnInvalid} onInvalid
+ */
+function excludeInvalid(updates, onInvalid) {
+  const trial = new Y.Doc();
+  /** @param {Stored} stored */
+  const isHeldBack = (stored) => {
+    // An update that Yjs holds back would fail inside the one that it waits for, so it is tried again instead.
+    trial.store.pendingStructs = trial.store.pendingDs = null;
+    try {
+      Y.applyUpdate(trial, concatenate(stored));
+    } catch (cause) {
+      onInvalid(markInvalid(stored, cause));
+    }
+    return stored.status === "complete" && trial.store.pendingStructs !== null;
+  };
+  for (let waiting = updates, before = Infinity; waiting.length < before; waiting = waiting.filter(isHeldBack)) before = waiting.length;
 }
 
 /**
@@ -128,10 +192,19 @@ class StoredDocument {
  * @param {string} room
  */
 async function claimSeed(api, room) {
-  const [entry] = (await api.getState({ room, prefix: SEED, limit: 1 })).entries;
-  if (entry?.key === SEED) return entry.revision;
+  const entry = await findEntry(api, room, SEED);
+  if (entry) return entry.revision;
   const commit = { conditions: [{ room, key: SEED, revision: 0 }], changes: [{ room, key: SEED, set: true, ttl_s: PATIENCE_S }] };
   return (await api.commit(commit)).revisions[0];
+}
+
+/**
+ * @param {Api} api
+ * @param {string} room
+ * @param {string} key
+ */
+async function findEntry(api, room, key) {
+  return (await api.getState({ room, prefix: key, limit: 1 })).entries.find((entry) => entry.key === key);
 }
 
 /**
@@ -158,6 +231,23 @@ async function retryConflicts(attempt) {
 function checkTarget(api, room) {
   if (typeof api?.getState !== "function" || typeof api.commit !== "function") throw invalid("api", `must be a RollcallServer, got ${describe(api)}`);
   return toName("room", room);
+}
+
+/**
+ * A seed reads several times, so the result reports each key once.
+ * @param {string} method
+ * @param {unknown} options
+ * @returns {OnInvalid | undefined}
+ */
+function readOnInvalid(method, options) {
+  const { onInvalid } = readOptions(method, options, ["onInvalid"]);
+  if (onInvalid === undefined) return undefined;
+  if (typeof onInvalid !== "function") throw invalid("onInvalid", `must be a function such as (error) => …, got ${describe(onInvalid)}`);
+  const reported = new Set();
+  return (error) => {
+    if (!reported.has(error.key)) onInvalid(error);
+    reported.add(error.key);
+  };
 }
 
 /**

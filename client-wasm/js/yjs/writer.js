@@ -7,7 +7,7 @@ import { mergeUpdates } from "./updates.js";
 
 /** @import { Rollcall, RollcallEvents } from "rollcall-client" */
 /** @import { Failure } from "../arguments.js" */
-/** @import { UpdateLog, Write } from "./log.js" */
+/** @import { UpdateLog, Versions, Write } from "./log.js" */
 /** @import { Document } from "./plan.js" */
 /**
  * Changes that are written together.
@@ -19,7 +19,7 @@ import { mergeUpdates } from "./updates.js";
 /**
  * @typedef {object} Host
  * @property {Rollcall | undefined} client
- * @property {boolean} keepVersions
+ * @property {Versions | undefined} versions
  * @property {() => boolean} isReadOnly
  * @property {(isSaved: boolean) => void} onSaved
  * @property {() => void} onWritten
@@ -222,8 +222,9 @@ export class Writer {
    * @param {Batch} batch
    */
   #plan(log, { updates }) {
+    const { versions } = this.#host;
     /** @type {Write[]} */
-    const writes = this.#host.keepVersions && !log.keepsVersions ? [{ prefix: PREFIX, keepsVersions: true }] : [];
+    const writes = versions && !log.records(versions) ? [{ prefix: PREFIX, versions }] : [];
     for (const [document, queue] of updates) {
       const isFull = this.#refusal?.code === "too_large";
       const write = queue ? { prefix: document.prefix, update: mergeUpdates(queue) } : planDifference(log, document, isFull);

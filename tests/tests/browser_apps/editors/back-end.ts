@@ -4,7 +4,7 @@ import { getSchema } from "@tiptap/core";
 import StarterKit from "@tiptap/starter-kit";
 import { prosemirrorJSONToYXmlFragment, yXmlFragmentToProseMirrorRootNode } from "@tiptap/y-tiptap";
 import { verifyWebhook, type RollcallServer } from "rollcall-client/server";
-import { changeDocument, readDocument, seedDocument } from "rollcall-client/yjs";
+import { changeDocument, discardVersions, readDocument, seedDocument } from "rollcall-client/yjs";
 import * as Y from "yjs";
 
 export function samples(api: RollcallServer, secret: string, index: Map<string, string>, reindexAll: () => Promise<void>) {
@@ -32,6 +32,12 @@ export function samples(api: RollcallServer, secret: string, index: Map<string, 
     return isNew;
   }
 
+  async function salvage(room: string) {
+    await discardVersions(api, room);
+    const doc = await readDocument(api, room, { onInvalid: (error) => console.warn(`skipped ${error.key} in ${room}`) });
+    return doc;
+  }
+
   async function indexRoom(room: string) {
     try {
       index.set(room, await readText(room));
@@ -53,5 +59,5 @@ export function samples(api: RollcallServer, secret: string, index: Map<string, 
     return new Response(null, { status: 204 });
   }
 
-  return { readText, approve, seed, POST };
+  return { readText, approve, seed, salvage, POST };
 }

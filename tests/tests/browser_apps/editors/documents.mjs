@@ -7,7 +7,7 @@ import { after, test } from "node:test";
 import * as esbuild from "esbuild";
 import { Rollcall } from "rollcall-client";
 import { RollcallServer } from "rollcall-client/server";
-import { YjsProvider, changeDocument, readDocument, seedDocument } from "rollcall-client/yjs";
+import { YjsProvider, changeDocument, discardVersions, readDocument, seedDocument } from "rollcall-client/yjs";
 import * as Y from "yjs";
 import { TIMEOUT_MS, api, eventually, server, tokenFor } from "./common.mjs";
 
@@ -17,9 +17,10 @@ after(() => clients.forEach((client) => client.close()));
 async function edit(t, room, doc = new Y.Doc()) {
   const client = await Rollcall.connect({ servers: [server], getToken: () => tokenFor("ann", [room]), timeout: TIMEOUT_MS });
   clients.push(client);
-  const provider = new YjsProvider(await client.join(room, { state: true }), doc);
+  const handle = await client.join(room, { state: true });
+  const provider = new YjsProvider(handle, doc);
   t.after(() => doc.destroy());
-  return { doc, provider, text: doc.getText() };
+  return { doc, handle, provider, text: doc.getText() };
 }
 
 /** A client that awaits `before` with each call's method, number and argument. */
@@ -186,6 +187,51 @@ test("subdocuments are read and changed, and a document that keeps versions does
   assert.equal(Y.createDocFromSnapshot(await readDocument(api, "docs/versions"), version).getText().length, 150_000);
 });
 
+const storedBytes = async (room) => (await api.getState({ room, limit: 1000 })).entries.reduce((sum, { key, value }) => sum + (key.startsWith("yjs/awareness-") ? 0 : value.length), 0);
+
+test("discardVersions frees the deleted content, and open editors collect garbage again", async (t) => {
+  const room = "docs/discard";
+  const [ann, bob] = [await edit(t, room, new Y.Doc({ gc: false })), await edit(t, room)];
+  for (const text of [ann.text, ann.doc.getMap("notes").set("note", new Y.Doc()).getText()]) {
+    text.insert(0, `kept${"x".repeat(20_000)}`);
+    text.delete(4, 20_000);
+  }
+  await ann.provider.flush();
+  await eventually(() => bob.text.length, 4);
+  // The call continues only once the open editor has recorded its choice again.
+  const late = intercept((method) => method === "getState" && eventually(async () => (await keys(room)).includes("yjs/keep-versions/0/1"), true));
+  await assert.rejects(discardVersions(late, room), { code: "conflict", message: /gc: false/ });
+  assert.ok((await storedBytes(room)) > 40_000);
+  ann.provider.destroy();
+  await eventually(() => bob.doc.gc, false);
+  // Bob never chose versions, so neither does his next provider.
+  bob.provider.destroy();
+  const provider = new YjsProvider(bob.handle, bob.doc);
+
+  await discardVersions(api, room);
+  await eventually(() => bob.doc.gc, true);
+  assert.ok((await storedBytes(room)) < 200);
+  bob.text.insert(4, "!");
+  await provider.flush();
+  const doc = await readDocument(api, room);
+  doc.getMap("notes").get("note").load();
+  assert.deepEqual([doc.gc, doc.getText().toString(), doc.getMap("notes").get("note").getText().toString()], [true, "kept!", "kept"]);
+  await discardVersions(api, "docs/never-opened");
+  assert.deepEqual(await keys("docs/never-opened"), []);
+});
+
+test("an editor restores a cleared room with its versions", async (t) => {
+  const room = "docs/cleared-versions";
+  const [ann, bob] = [await edit(t, room, new Y.Doc({ gc: false })), await edit(t, room)];
+  ann.text.insert(0, "x".repeat(20_000));
+  ann.text.delete(4, 19_996);
+  ann.provider.destroy();
+  await eventually(() => bob.text.length, 4);
+  await api.clearState({ room });
+  await eventually(() => stored(room), "xxxx");
+  assert.ok((await storedBytes(room)) > 20_000);
+});
+
 test("compaction spares the parts of a write that was in progress during the read", async () => {
   const [room, update] = ["docs/progress", updateOf("other", "x".repeat(20_000))];
   await api.commit({ changes: [{ room, key: "yjs/lock", set: "other" }, { room, key: "yjs/a/0/2", set: update.subarray(0, 12_000) }] });
@@ -227,6 +273,61 @@ for (const template of ["template", "x".repeat(250_000)]) {
   });
 }
 
+/** Seeds a room, and returns what an editor that has opened it holds. */
+async function seeded(room, fill) {
+  await api.clearState({ room });
+  assert.equal(await seedDocument(api, room, fill), true);
+  const doc = await readDocument(api, room);
+  doc.subdocs.forEach((subdoc) => subdoc.load());
+  return doc;
+}
+
+test("an editor that returns after the room was lost and seeded again has an equal seed once", async (t) => {
+  const withNote = (doc) => {
+    const note = new Y.Doc({ guid: "note" });
+    insert("te")(note);
+    doc.getMap("notes").set("note", note);
+    insert("no")(note);
+    doc.getText().insert(0, "Heo!");
+    doc.getText().insert(2, "ll", { bold: true });
+    doc.getText().delete(5, 1);
+  };
+  const template = updateOf("", "llo");
+  const cases = {
+    text: [insert("Hello"), insert("Hello"), /^Hello!$/],
+    subdocument: [withNote, withNote, /^Hello!$/],
+    template: [...Array(2).fill((doc) => (Y.applyUpdate(doc, template), insert("He")(doc))), /^Hello!$/],
+    different: [insert("Hello"), insert("Hellp"), /^(Hello!Hellp|HellpHello!)$/],
+  };
+  for (const [name, [first, second, expected]] of Object.entries(cases)) {
+    const room = `docs/reseed-${name}`;
+    const doc = await seeded(room, first);
+    doc.getText().insert(5, "!");
+    await seeded(room, second);
+    await (await edit(t, room, doc)).provider.flush();
+    assert.match(await stored(room), expected);
+    assert.equal(doc.getText().toString(), await stored(room));
+    if (name === "subdocument") assert.equal(doc.getMap("notes").get("note").getText().toString(), "note");
+  }
+});
+
+test("a seed keeps the ids that its content depends on", async () => {
+  for (const [encode, decode] of [[Y.encodeRelativePosition, Y.decodeRelativePosition], [(it) => JSON.parse(JSON.stringify(it)), Y.createRelativePositionFromJSON], [JSON.stringify, JSON.parse]]) {
+    const doc = await seeded("docs/anchors", (doc) => (insert("Hello")(doc), doc.getMap("comments").set("at", encode(Y.createRelativePositionFromTypeIndex(doc.getText(), 2)))));
+    assert.equal(Y.createAbsolutePositionFromRelativePosition(decode(doc.getMap("comments").get("at")), doc)?.index, 2);
+  }
+  // A random id and a derived one are on different sides of the template's in every second case.
+  const template = Object.assign(new Y.Doc(), { clientID: 2 ** 31 });
+  template.getMap("fields").set("title", "template");
+  for (let count = 0; count < 12; count++) {
+    const doc = await seeded("docs/concurrent", (doc) => {
+      doc.getMap("fields").set("title", `own ${count}`);
+      Y.applyUpdate(doc, Y.encodeStateAsUpdate(template));
+    });
+    assert.ok(doc.getMap("fields").has("title"));
+  }
+});
+
 test("a document whose text was deleted is not seeded again", async () => {
   await seedDocument(api, "docs/emptied", insert("template"));
   await changeDocument(api, "docs/emptied", (doc) => doc.getText().delete(0, 8));
@@ -245,12 +346,42 @@ test("wrong arguments, missing permissions and invalid updates are errors", asyn
   await assert.rejects(readDocument(api, "docs/invalid"), { code: "malformed", message: /yjs\/a\/0\/1/ });
 });
 
+test("with onInvalid, each call skips invalid updates whole and reports them once", async () => {
+  const room = "docs/garbage";
+  await store(room, "a", new Uint8Array([255, 255, 255]));
+  // Yjs applies the text of this update before it finds that the end is missing.
+  await store(room, "b", updateOf("", "cut").slice(0, -1));
+  await store(room, "sub/note/c", new Uint8Array([255]));
+  const reported = [];
+  const options = { onInvalid: ({ code, key }) => reported.push(`${code} ${key}`) };
+  const expected = ["malformed yjs/a/0/1", "malformed yjs/b/0/1", "malformed yjs/sub/note/c/0/1"];
+  assert.equal(await seedDocument(api, room, insert("seed"), options), true);
+  assert.deepEqual(reported.splice(0), expected);
+  await changeDocument(api, room, (doc) => (insert("a ")(doc), doc.getMap("notes").set("note", new Y.Doc({ guid: "note" }))), options);
+  assert.deepEqual(reported.splice(0), expected);
+  await discardVersions(api, room);
+  assert.equal((await readDocument(api, room, options)).getText().toString(), "a seed");
+  assert.deepEqual(reported, expected);
+  await assert.rejects(readDocument(api, room, { onInvalid: () => assert.fail("mine") }), /mine/);
+  await assert.rejects(readDocument(api, room, { onInvalid: true }), { code: "invalid_argument", field: "onInvalid" });
+});
+
+test("an invalid update is not blamed on the later one that it depends on", async () => {
+  const [room, doc, reported] = ["docs/blame", Object.assign(new Y.Doc(), { clientID: 1 }), []];
+  insert("valid")(doc);
+  // Client 2 inserts "x" between client 1's first character and one of its own that does not exist.
+  await store(room, "a", new Uint8Array([1, 1, 2, 0, 0xc4, 1, 0, 2, 9, 1, 120, 0]));
+  await store(room, "b", Y.encodeStateAsUpdate(doc));
+  const read = await readDocument(api, room, { onInvalid: ({ key }) => reported.push(key) });
+  assert.deepEqual([read.getText().toString(), reported], ["valid", ["yjs/a/0/1"]]);
+});
+
 test("the manual's search index follows 200 keystrokes with one request every two seconds", async (t) => {
   await esbuild.build({ entryPoints: ["back-end.ts"], outfile: "back-end.js" });
   const { samples } = await import("./back-end.js");
   const [port, secret] = process.argv.slice(4);
   const [room, index] = ["docs/search/1", new Map()];
-  const { seed, approve, readText, POST } = samples(api, secret, index, () => assert.fail("no event is dropped"));
+  const { seed, approve, readText, salvage, POST } = samples(api, secret, index, () => assert.fail("no event is dropped"));
   let requests = 0;
   const receiver = createServer(async (request, response) => {
     requests++;
@@ -261,6 +392,7 @@ test("the manual's search index follows 200 keystrokes with one request every tw
   t.after(() => receiver.close().closeAllConnections());
 
   await store("docs/search/invalid", "a", new Uint8Array([255, 255, 255]));
+  assert.equal((await salvage("docs/search/invalid")).store.clients.size, 0);
   assert.deepEqual([await seed(room), await seed(room)], [true, false]);
   await approve(room);
   assert.equal(await readText(room), "Agenda\nApproved");

@@ -225,7 +225,7 @@ describe("saving", { concurrency: 4 }, () => {
     assert.deepEqual((await open(t, "many")).doc.getArray("pages").map((page) => page.getText().toString()), pages.map((_, at) => `${at}`));
   });
 
-  test("keeps versions beside a default editor, and reports the mismatch", async (t) => {
+  test("keeps versions beside a default editor, and reports only a mismatch with a stated choice", async (t) => {
     const bob = await open(t, "versions", "bob");
     const ann = await open(t, "versions", "ann", new Y.Doc({ gc: false }));
     ann.text.insert(0, "v".repeat(150_000));
@@ -240,7 +240,13 @@ describe("saving", { concurrency: 4 }, () => {
     const parts = Array.from({ length: 13 }, (_, at) => ({ key: `yjs/copy/${at}/13`, set: copy.subarray(at * 12_000, (at + 1) * 12_000) }));
     await ann.room.state.commit({ changes: parts });
     await until(() => !ann.room.state.has(parts[0].key));
+    const [dan, eve] = [await open(t, "versions", "dan"), await open(t, "versions", "eve", undefined, { keepVersions: false })];
+    assert.deepEqual([codes(bob), codes(dan), dan.doc.gc, codes(eve)], [[], [], false, ["conflict"]]);
     const carl = await open(t, "versions", "carl", undefined, { keepVersions: true });
+    await until(() => codes(bob).length > 0);
+    // An implied choice does not replace a stated one.
+    await (await open(t, "versions", "fay", new Y.Doc({ gc: false }))).provider.flush();
+    assert.deepEqual(codes(await open(t, "versions", "gus")), ["conflict"]);
     assert.deepEqual([carl.text.length, Y.createDocFromSnapshot(carl.doc, version).getText().length], [10, 150_000]);
     assert.deepEqual([codes(bob), bob.errors[0].field, codes(ann), codes(carl)], [["conflict"], "keepVersions", [], []]);
     assert.deepEqual(codes(await open(t, "versions")), []);
