@@ -4,40 +4,60 @@
 import { useEffect, useMemo, useSyncExternalStore } from "react";
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
-import { readOptions } from "../arguments.js";
+import { describe, invalid, readOptions } from "../arguments.js";
 import { toKey, useConnection } from "./context.js";
+import { Claim } from "./yjs_claim.js";
 
-/** @import { CommitError, Room } from "rollcall-client" */
-/** @import { YjsHookOptions, YjsState } from "rollcall-client/react-yjs" */
+/** @import { CommitError, Rollcall, Room } from "rollcall-client" */
+/** @import { OfflineYjsOptions, OfflineYjsState, YjsHookOptions } from "rollcall-client/react-yjs" */
+/** @import { Failure } from "../arguments.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Feed, Source } from "./feed.js" */
 
 /**
  * @param {string | null | undefined} room
- * @param {YjsHookOptions} [options]
- * @returns {YjsState}
+ * @param {OfflineYjsOptions} [options]
+ * @returns {OfflineYjsState}
  */
 export function useYjs(room, options) {
   const connection = useConnection();
-  /** @type {YjsHookOptions} */
-  const { as, device, readOnly = false, ...providerOptions } = readOptions("useYjs", options, ["as", "device", "readOnly", "connect", "keepVersions", "subdocuments"]);
+  /** @type {OfflineYjsOptions} */
+  const { as, device, readOnly = false, doc, immediate = false, ...providerOptions } = readOptions("useYjs", options, OPTIONS);
+  if (doc !== undefined && !(doc instanceof Y.Doc)) throw invalid("doc", `must be a Y.Doc from the application's only copy of yjs, got ${describe(doc)}`);
+  if (typeof immediate !== "boolean") throw invalid("immediate", `must be true or false, got ${describe(immediate)}`);
   // This equals the source of `useRoom(room, { as, device, state: true })`, so both hooks share a handle.
-  const source = room === null || room === undefined ? null : { room, as, history: 0, device, keepOnReload: false, state: true };
-  const store = useMemo(() => new DocumentStore(connection, source, { ...providerOptions, readOnly }), [connection, toKey([source, providerOptions])]);
+  const source = room === null || room === undefined || options?.doc === null ? null : { room, as, history: 0, device, keepOnReload: false, state: true };
+  const create = () => new DocumentStore(connection, source, { ...providerOptions, readOnly }, doc ?? immediate);
+  const store = useMemo(create, [connection, doc, toKey([source, providerOptions, immediate])]);
   useEffect(() => void store.setReadOnly(readOnly), [store, readOnly]);
   return useSyncExternalStore(store.subscribe, () => store.snapshot, () => store.initial);
 }
 
+const OPTIONS = ["as", "device", "doc", "immediate", "readOnly", "connect", "keepVersions", "subdocuments"];
+
 /** One hook's document. It opens with the first subscription, and closes after the last once its edits are stored. */
 class DocumentStore {
-  /** @type {YjsState} */
+  /** @type {OfflineYjsState} */
   initial;
-  /** @type {YjsState} */
+  /** @type {OfflineYjsState} */
   snapshot;
 
   #connection;
   #source;
   #options;
+  /** Returns the document for the time before the room is joined. */
+  #earlyDoc;
+  /** @type {Claim | undefined} Only the application's own document has one. */
+  #claim;
+  /** @type {Failure | undefined} Why that document is not used. */
+  #refusal;
+  /** @type {Y.Doc | null} */
+  #doc;
+  #hasEarlyEdits = false;
+  /** @type {Rollcall | undefined} */
+  #client;
+  /** @type {((value?: unknown) => void) | undefined} Ends the wait of `#closeWhenSaved` for a change. */
+  #wake;
   /** @type {(() => void) | undefined} */
   #onChange;
   /** @type {Feed | undefined} */
@@ -55,19 +75,30 @@ class DocumentStore {
    * @param {Connection} connection
    * @param {Source | null} source
    * @param {Omit<YjsHookOptions, "as" | "device">} options
+   * @param {Y.Doc | boolean} early The application's document, or whether to create one at once.
    */
-  constructor(connection, source, options) {
+  constructor(connection, source, options, early) {
     this.#connection = connection;
     this.#source = source;
     this.#options = options;
-    const retry = () => this.#feed?.retry();
+    const own = source && early instanceof Y.Doc ? early : null;
+    this.#claim = own ? Claim.of(own) : undefined;
+    this.#refusal = this.#claim?.check(source?.room);
+    this.#earlyDoc = () => own ?? (source && early ? new Y.Doc({ gc: !options.keepVersions }) : null);
+    this.#doc = this.#earlyDoc();
+    const retry = () => (this.#feed ? this.#feed.retry() : void (this.isMounted && this.#open()));
     this.snapshot = this.initial = { doc: null, provider: null, status: source ? "connecting" : "idle", saved: true, error: null, retry };
+    this.#update();
+  }
+
+  get isMounted() {
+    return this.#onChange !== undefined;
   }
 
   /** @param {() => void} onChange */
   subscribe = (onChange) => {
     this.#onChange = onChange;
-    if (this.#source && !this.#feed) this.#open(this.#source);
+    this.#open();
     return () => {
       this.#onChange = undefined;
       // StrictMode subscribes again at once, and an editor may still edit in its own cleanup.
@@ -84,46 +115,83 @@ class DocumentStore {
     if (provider && readOnly === this.#options.readOnly) provider.readOnly = readOnly;
   }
 
-  /** @param {Source} source */
-  #open(source) {
+  /** Leaves the room. The provider sends its remaining edits once. */
+  close() {
+    this.#discard();
+    for (const release of this.#releases.splice(0)) release();
+    this.#client?.off("userchanged", this.#onUserChanged);
+    this.#feed = this.#client = undefined;
+    if (this.#claim?.holder === this) this.#claim.holder = undefined;
+    this.#update();
+  }
+
+  #open() {
+    const source = this.#source;
+    if (!source || this.#feed) return;
+    this.#refusal = this.#claim?.take(this, source.room);
+    if (this.#refusal) return this.#update();
     this.#feed = this.#connection.feed(toKey(source), source);
     this.#releases = [
       // Keeps the client open for the last edits, also if RollcallProvider unmounts with the hook.
-      this.#connection.subscribe(() => {}),
+      this.#connection.subscribe(this.#update),
       this.#feed.subscribe({ onChange: this.#update, onMessage() {} }),
     ];
+    this.#doc?.on("update", this.#onEarlyUpdate);
     this.#update();
   }
 
   async #closeWhenSaved() {
-    while (!this.#onChange && this.#provider?.saved === false && !this.#provider.readOnly) {
+    while (!this.isMounted && this.#awaitsJoin) await new Promise((resolve) => (this.#wake = resolve));
+    while (!this.isMounted && this.#provider?.saved === false && !this.#provider.readOnly) {
       try {
         // An editor may have disconnected the provider in its cleanup.
         this.#provider.connect();
         await this.#provider.flush();
       } catch (error) {
-        if (!this.#onChange) console.error("rollcall: useYjs() was unmounted with edits that cannot be saved", error);
+        // Without a feed, another hook has taken the document over.
+        if (!this.isMounted && this.#feed) console.error("rollcall: useYjs() was unmounted with edits that cannot be saved", error);
         break;
       }
     }
-    if (this.#onChange) return;
-    for (const release of this.#releases.splice(0)) release();
-    this.#feed = undefined;
-    this.#discard();
+    if (this.isMounted) return;
+    if (this.#hasEarlyEdits && !this.#provider && !this.#claim && !this.#options.readOnly) {
+      console.warn("rollcall: useYjs() was unmounted before it had joined the room; its edits are lost unless a local provider such as y-indexeddb has them");
+    }
+    this.close();
+  }
+
+  /** A client that never connected cannot notice a change of user, so it might save the edits as the next one. */
+  get #awaitsJoin() {
+    return !this.#provider && !this.snapshot.saved && this.snapshot.status !== "error" && !this.#options.readOnly && Boolean(this.#client?.welcome);
   }
 
   #update = () => {
     const feed = this.#feed?.snapshot;
-    if (feed?.handle && feed.handle !== this.#handle) this.#attach(feed.handle);
-    const provider = this.#provider;
+    const { client } = this.#connection;
+    if (feed && client && !this.#client) {
+      this.#claim?.follow(client, false);
+      (this.#client = client).on("userchanged", this.#onUserChanged);
+    }
+    if (feed?.handle && feed.handle !== this.#handle && !this.#refusal) this.#attach(feed.handle);
+    const [doc, provider, error] = [this.#doc, this.#provider, this.#refusal];
     const next = {
       ...this.initial,
-      ...(provider && { doc: provider.doc, provider, saved: provider.saved }),
+      // Until the room is joined, any content may be an edit that the cluster lacks.
+      ...(doc && !error && { doc, provider, saved: provider?.saved ?? doc.store.clients.size === 0 }),
       ...(feed && { status: feed.status, error: feed.error ?? this.#error }),
+      ...(error && { status: "error", error }),
     };
+    this.#wake?.();
     if (Object.entries(next).every(([field, value]) => Reflect.get(this.snapshot, field) === value)) return;
-    this.snapshot = /** @type {YjsState} */ (next);
+    this.snapshot = /** @type {OfflineYjsState} */ (next);
     this.#onChange?.();
+  };
+
+  /** @type {(update: Uint8Array, origin: unknown, doc: Y.Doc, transaction: Y.Transaction) => void} */
+  #onEarlyUpdate = (_update, _origin, _doc, { local }) => {
+    this.#hasEarlyEdits ||= local;
+    // An editor may change the document while React renders it.
+    queueMicrotask(this.#update);
   };
 
   /**
@@ -131,10 +199,13 @@ class DocumentStore {
    * @param {Room} handle
    */
   #attach(handle) {
-    const doc = this.#provider?.doc ?? new Y.Doc();
+    if (this.#client) this.#claim?.follow(this.#client, true);
+    this.#refusal = this.#claim?.check(this.#source?.room);
+    if (this.#refusal) return;
+    const doc = (this.#doc ??= new Y.Doc());
+    doc.off("update", this.#onEarlyUpdate);
     this.#provider?.destroy();
     const provider = (this.#provider = new YjsProvider(handle, doc, this.#options));
-    if (!this.#handle) this.#connection.client?.on("userchanged", this.#discard);
     this.#handle = handle;
     this.#error = null;
     /** @param {CommitError | null} error */
@@ -146,12 +217,21 @@ class DocumentStore {
     provider.on("saved", (isSaved) => report(isSaved ? null : this.#error));
   }
 
-  /** Also runs for a new user, who must neither see nor save the previous user's document. */
-  #discard = () => {
-    this.#connection.client?.off("userchanged", this.#discard);
-    this.#provider?.doc.destroy();
-    this.#handle = undefined;
-    this.#provider = this.#error = null;
+  /** A new user must neither see nor save the previous user's document. */
+  #onUserChanged = () => {
+    this.#discard();
+    this.#refusal = this.#claim?.check(this.#source?.room);
+    this.#doc?.on("update", this.#onEarlyUpdate);
     this.#update();
   };
+
+  #discard() {
+    this.#doc?.off("update", this.#onEarlyUpdate);
+    if (this.#claim) this.#provider?.destroy();
+    else this.#doc?.destroy();
+    this.#doc = this.#earlyDoc();
+    this.#handle = undefined;
+    this.#provider = this.#error = null;
+    this.#hasEarlyEdits = false;
+  }
 }

@@ -44,7 +44,7 @@ static PRODUCTS: [Product; 5] = [
     Product {
         name: "react-yjs",
         entries: &["react_yjs"],
-        modules: "react/yjs.js",
+        modules: "react/yjs",
         imports: &["react", "yjs", "npm:react", "npm:yjs"],
         types: &[],
     },

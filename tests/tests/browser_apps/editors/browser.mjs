@@ -30,6 +30,7 @@ before(async () => {
     entryPoints: [
       ...Object.keys(EDITORS),
       "hook.tsx",
+      "offline.tsx",
       { in: "monaco-editor/editor/editor.worker.js", out: "monaco-worker" },
       { in: "node_modules/rollcall-client/rollcall_bg.wasm", out: "rollcall_bg" },
     ],
@@ -76,7 +77,7 @@ async function open(t, file, id, user, prepare = async () => {}) {
   await prepare(page);
   const token = await tokenFor(user, [`docs/${id}`, "docs/second"]);
   await page.goto(`http://127.0.0.1:${site.address().port}/${file.split(".")[0]}?${new URLSearchParams({ id, user, server, token })}`);
-  await page.waitForFunction("window.provider || window.show");
+  await page.waitForFunction("window.provider || window.show || window.state");
   return page;
 }
 
@@ -209,6 +210,18 @@ async function showRoom(page, id, farewell) {
   await page.waitForFunction("state.provider");
 }
 
+/** A page's connection to the server. */
+class Line {
+  isUp = true;
+  #sockets = [];
+  route = (page) => page.routeWebSocket(server, (socket) => (this.isUp ? this.#sockets.push(socket, socket.connectToServer()) : socket.close()));
+
+  cut() {
+    this.isUp = false;
+    return Promise.all(this.#sockets.splice(0).map((socket) => socket.close()));
+  }
+}
+
 const members = async (id) => (await api.getMembers({ room: `docs/${id}` })).members.length;
 
 test("useYjs makes one document in StrictMode, and a new one for another room", async (t) => {
@@ -244,12 +257,10 @@ for (const [what, props] of [["the component", undefined], ["RollcallProvider", 
 }
 
 test("useYjs reports an outage, and saves after it although the component has unmounted", async (t) => {
-  const line = { isUp: true, sockets: [] };
-  const route = (socket) => (line.isUp ? line.sockets.push(socket, socket.connectToServer()) : socket.close());
-  const ann = await open(t, "hook.tsx", "outage", "ann", (page) => page.routeWebSocket(server, route));
+  const line = new Line();
+  const ann = await open(t, "hook.tsx", "outage", "ann", line.route);
   await showRoom(ann, "outage");
-  line.isUp = false;
-  await Promise.all(line.sockets.map((socket) => socket.close()));
+  await line.cut();
   await ann.evaluate("state.doc.getText().insert(0, 'offline')");
   await ann.waitForFunction("state.status === 'reconnecting' && !state.saved");
   await ann.evaluate("show(null); new Promise((resolve) => setTimeout(resolve))");
@@ -319,4 +330,107 @@ test("useYjs reports a room that it may not join", async (t) => {
   await ann.evaluate("show({ room: 'private' })");
   await ann.waitForFunction("state.status === 'error'");
   assert.deepEqual(await ann.evaluate("[state.error.code, state.doc]"), ["forbidden", null]);
+});
+
+test("offline.tsx: a reload during an outage opens the document from IndexedDB, and saves it afterwards", async (t) => {
+  const line = new Line();
+  const page = await open(t, "offline.tsx", "offline", "ann", line.route);
+  const storedXml = async () => (await readDocument(api, "docs/offline")).getXmlFragment("default").toString();
+  await page.waitForFunction("state.provider");
+  await typeAtEnd(page, PROSEMIRROR, "one");
+  await eventually(storedXml, "<paragraph>one</paragraph>");
+  await line.cut();
+  await typeAtEnd(page, PROSEMIRROR, " two");
+  await shows(page, PROSEMIRROR, "one two");
+  // A read waits for the earlier writes to the same store.
+  await page.evaluate(`new Promise((resolve) => {
+    indexedDB.open("ann/docs/offline").onsuccess = ({ target }) => (target.result.transaction("updates").objectStore("updates").count().onsuccess = () => resolve());
+  })`);
+  await page.reload();
+  await shows(page, PROSEMIRROR, "one two");
+  await page.waitForFunction("!state.saved && !state.provider");
+  await typeAtEnd(page, PROSEMIRROR, " three");
+  await shows(page, PROSEMIRROR, "one two three");
+  line.isUp = true;
+  await page.waitForFunction("state.saved");
+  assert.equal(await storedXml(), "<paragraph>one two three</paragraph>");
+  await shows(page, PROSEMIRROR, "one two three");
+  assertNoErrors(page);
+});
+
+const showOwn = (id) => `show({ room: "docs/${id}", early: { doc: own } })`;
+const signIn = async (page, user, id) => page.evaluate(`login.token = "${await tokenFor(user, [`docs/${id}`])}"`);
+
+test("useYjs saves the application's own document, which outlives the hook and stays in one room", async (t) => {
+  const line = new Line();
+  const ann = await open(t, "hook.tsx", "own", "ann", line.route);
+  await ann.evaluate(`window.own = null; ${showOwn("own")}`);
+  assert.deepEqual(await ann.evaluate("[state.status, state.doc]"), ["idle", null]);
+  const first = await ann.evaluate(`own = new Y.Doc(); own.getText().insert(0, "a"); ${showOwn("own")}; [state.doc === own, state.provider, state.saved]`);
+  assert.deepEqual(first, [true, null, false]);
+  await ann.waitForFunction("state.saved");
+  assert.equal(await stored("own"), "a");
+
+  // The unmounted hook is still saving when the next one takes the document over.
+  await line.cut();
+  await ann.evaluate(`window.old = state.provider; own.getText().insert(1, "b"); show(); ${showOwn("own")}`);
+  await ann.waitForFunction("old.status === 'disconnected' && !state.saved");
+  line.isUp = true;
+  await ann.waitForFunction("state.saved");
+  assert.equal(await stored("own"), "ab");
+
+  await ann.evaluate(showOwn("second"));
+  assert.deepEqual(await ann.evaluate("[state.status, state.error.field, state.doc]"), ["error", "doc", null]);
+  await eventually(() => members("own"), 0);
+  assert.equal(await ann.evaluate("own.isDestroyed"), false);
+  assertNoErrors(ann);
+});
+
+test("useYjs saves edits from before the join after it unmounts, but only as a known user", async (t) => {
+  const line = new Line();
+  line.isUp = false;
+  const ann = await open(t, "hook.tsx", "early", "ann", line.route);
+  const typeAndUnmount = (text) => ann.evaluate(`show({ room: "docs/early", early: { immediate: true } }); state.doc.getText().insert(0, "${text}"); show()`);
+  await Promise.all([ann.waitForEvent("console", (message) => message.text().includes("unmounted before it had joined")), typeAndUnmount("unknown")]);
+  line.isUp = true;
+  await ann.evaluate("show({ room: 'docs/second' })");
+  await ann.waitForFunction("state.provider");
+  await line.cut();
+  await ann.waitForFunction("state.status === 'reconnecting'");
+  await typeAndUnmount("known");
+  await ann.evaluate("new Promise((resolve) => setTimeout(resolve))");
+  line.isUp = true;
+  await eventually(() => stored("early"), "known");
+  await eventually(() => members("early"), 0);
+  assertNoErrors(ann);
+});
+
+// Vera may not write, so her edit stays unsaved.
+for (const [when, hide, refresh] of [["mounted", "", true], ["unmounted", "show()", true], ["under a new client", "show(null)", false]]) {
+  test(`useYjs never attaches the previous user's own document, ${when}`, async (t) => {
+    const id = `previous-${when.split(" ")[0]}`;
+    const page = await open(t, "hook.tsx", id, "vera");
+    await page.evaluate(`window.own = new Y.Doc(); own.getText().insert(0, "by vera"); ${showOwn(id)}`);
+    await page.waitForFunction("state.error?.code === 'forbidden' && state.provider");
+    await page.evaluate(hide || "0");
+    if (hide) await eventually(() => members(id), 0);
+    await signIn(page, "ann", id);
+    if (refresh) await page.evaluate("new Promise((resolve) => (client.on('userchanged', resolve), client.refreshToken().catch(() => {})))");
+    await page.evaluate(showOwn(id));
+    await page.waitForFunction("state.error?.field === 'sub'");
+    assert.deepEqual(await page.evaluate("[state.status, state.doc, state.provider, own.isDestroyed]"), ["error", null, null, false]);
+    await page.evaluate(`own = new Y.Doc(); own.getText().insert(0, "by ann"); ${showOwn(id)}`);
+    await page.waitForFunction("state.provider && state.saved");
+    assert.equal(await stored(id), "by ann");
+  });
+}
+
+test("useYjs replaces a document that never had a provider when the user changes", async (t) => {
+  const page = await open(t, "hook.tsx", "elsewhere", "vera");
+  await page.evaluate("show({ room: 'docs/replaced', early: { immediate: true, keepVersions: true } }); window.old = state.doc; old.getText().insert(0, 'by vera')");
+  await page.waitForFunction("state.status === 'error' && state.doc === old && !old.gc && !state.saved");
+  await signIn(page, "ann", "replaced");
+  await page.evaluate("void client.refreshToken()");
+  await page.waitForFunction("state.provider && state.saved && old.isDestroyed");
+  assert.deepEqual([await page.evaluate("state.doc.getText().length"), await stored("replaced")], [0, ""]);
 });

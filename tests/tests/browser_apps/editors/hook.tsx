@@ -5,13 +5,22 @@ import { flushSync } from "react-dom";
 import { createRoot } from "react-dom/client";
 import { RollcallProvider, useRollcall } from "rollcall-client/react";
 import { useYjs } from "rollcall-client/react-yjs";
+import * as Y from "yjs";
 import { element, getToken, login, servers } from "./page.js";
 
 const root = createRoot(element);
 const seen = { docs: new Set(), renders: 0 };
 
-function Document({ room, farewell, readOnly }: { room: string | null; farewell?: string; readOnly?: boolean }) {
-  const state = useYjs(room, { as: "member", readOnly });
+interface Props {
+  room: string | null;
+  farewell?: string;
+  readOnly?: boolean;
+  early?: { doc: Y.Doc | null } | { immediate: true; keepVersions?: boolean };
+}
+
+function Document({ room, farewell, readOnly, early }: Props) {
+  const options = { as: "member", readOnly };
+  const state = early ? useYjs(room, { ...options, ...early }) : useYjs(room, options);
   const { doc, status } = state;
   Object.assign(window, { state, client: useRollcall() });
   seen.renders++;
@@ -21,7 +30,7 @@ function Document({ room, farewell, readOnly }: { room: string | null; farewell?
 }
 
 /** Without `props`, only the provider is mounted; with `null`, nothing is. */
-function show(props?: Parameters<typeof Document>[0] | null) {
+function show(props?: Props | null) {
   const tree = props !== null && (
     <RollcallProvider servers={servers} getToken={getToken} timeout={60_000}>
       {props && <Document {...props} />}
@@ -30,4 +39,4 @@ function show(props?: Parameters<typeof Document>[0] | null) {
   flushSync(() => root.render(<StrictMode>{tree}</StrictMode>));
 }
 
-Object.assign(window, { show, seen, login });
+Object.assign(window, { show, seen, login, Y });

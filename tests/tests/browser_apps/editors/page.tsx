@@ -8,6 +8,7 @@ import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
 
 export interface User {
+  id: string;
   name: string;
   color: string;
   canEdit: boolean;
@@ -25,7 +26,7 @@ export const servers = query.getAll("server");
 export const login = { token: query.get("token") };
 export const getToken = () => login.token;
 
-export const user: User = { name, color: "#1971c2", canEdit: name !== "vera" };
+export const user: User = { id: name, name, color: "#1971c2", canEdit: name !== "vera" };
 export const element = document.body.appendChild(document.createElement("main"));
 
 export async function open() {
