@@ -213,7 +213,14 @@ pub(crate) fn command() -> Command {
             (_, []) if !help.to_string().contains("[default: ") => " [default: none]",
             _ => "",
         };
-        let _ = write!(help, "{default} [env: {variable}{key}]");
+        let units = match arg.get_value_names().and_then(<[_]>::first).map(|it| it.as_str()) {
+            Some("BYTES") => " [units: KiB, MiB, GiB, kB, MB, GB]",
+            Some("MS" | "SECONDS" | "TIME") => " [units: ms, s, min, h, d]",
+            _ => "",
+        };
+        let _ = write!(help, "{units}{default} [env: {variable}{key}]");
+        // Let the flag's parser explain a negative value, which clap would take for another flag.
+        let arg = if units.is_empty() { arg } else { arg.allow_hyphen_values(true) };
         arg.help(help)
     };
     command = command.mut_args(|arg| describe("", arg));

@@ -169,6 +169,10 @@ fn units_and_plain_numbers_give_the_same_configuration_from_every_source() {
     assert_eq!(config("serve", &[], Some(file)), plain);
     assert_eq!(config(flags, &[], None), plain);
     assert_eq!(config("serve", &variables, None), plain);
+    let Err(Failure::Clap(negative)) = resolve("serve --heartbeat-ms -5s", &[], None) else {
+        panic!("a negative duration is accepted")
+    };
+    assert!(negative.to_string().contains("from 10ms to 10min"), "{negative}");
     check("status", &[], Some("client.timeout_ms = '2s'"), &["--timeout=2s"]);
     check("status", &[], Some("client.timeout_ms = '2'"), &["--timeout=2ms"]);
 }
