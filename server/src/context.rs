@@ -57,11 +57,13 @@ impl Context {
         let access = Access::load(&config).map_err(first)?;
         let endpoints = webhooks::load(&config, &access.pusher).map_err(first)?;
         log_warnings(&access);
+        let store = archive::open(&config).map_err(StartError::Config)?;
+        archive::log(&config, &access.rooms, store.as_ref());
         Ok(Self {
             access: watch::Sender::new(Arc::new(access)),
             origin: format!("server/{}", config.id),
             webhooks: Arc::new(Webhooks::new(endpoints)),
-            archive: archive::open(&config).map_err(StartError::Config)?,
+            archive: store,
             config,
             cluster_secret,
             urls,

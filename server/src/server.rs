@@ -66,7 +66,9 @@ impl Reloader {
             archive::check(&self.0.config, peers.map(String::as_str))
                 .map_err(StartError::Config)?;
         }
-        self.0.webhooks.reload(webhooks::load(config, &access.pusher).map_err(first)?);
+        let endpoints = webhooks::load(config, &access.pusher).map_err(first)?;
+        archive::reload(self.0.archive.as_ref()).map_err(StartError::Config)?;
+        self.0.webhooks.reload(endpoints);
         self.0.set_access(access);
         Ok(())
     }
@@ -133,7 +135,16 @@ impl Server {
         let Ok(access) = Access::load(config) else { return Vec::new() };
         let mut warnings = access.warnings();
         warnings.extend(gateway::broker::warning(config, &access.rooms).map(str::to_owned));
+        let store = archive::open(config).ok().flatten();
+        warnings.extend(store.and_then(|it| archive::warning(config, &it)));
         warnings
+    }
+
+    /// Describes where archived rooms are stored, if the configuration has an archive. A server logs the same at
+    /// start-up.
+    #[must_use]
+    pub fn archive_summary(config: &Config) -> Option<String> {
+        archive::summary(config, &Access::load(config).ok()?.rooms, &archive::open(config).ok()??)
     }
 
     /// Checks the configuration and opens the port.

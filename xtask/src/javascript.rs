@@ -59,6 +59,12 @@ pub(crate) fn install_editors(workspace: &Workspace) -> Result {
     install_into(&workspace.root.join("target/tools/editors"), manifest, &["--legacy-peer-deps"])
 }
 
+/// Installs the Azure Storage emulator for the archive's tests.
+pub(crate) fn install_azurite(workspace: &Workspace) -> Result {
+    let manifest = include_str!("../../tests/tests/archive/azurite/package.json");
+    install_into(&workspace.root.join("target/tools/azurite"), manifest, &[])
+}
+
 fn install_into(dir: &Path, manifest: &str, flags: &[&str]) -> Result {
     fs::create_dir_all(dir)?;
     fs::write(dir.join("package.json"), manifest)?;

@@ -82,7 +82,7 @@ allow_origins = ["http://localhost:*", "http://127.0.0.1:*"]
 cluster_secret = "cluster.secret"
 
 # To keep more documents and chat history than fit in memory, archive them. A single server uses its data directory.
-# A cluster needs a bucket, with credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY:
+# A cluster needs a bucket, with credentials from AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY:
 # archive = "s3://bucket/path"
 #
 # [[rooms]]

@@ -28,7 +28,7 @@ use crate::settings::values;
 /// monitoring endpoints (/metrics, /healthz, /readyz) share one port. Once listening, the server prints its id,
 /// process id and URL to standard output; logs go to standard error. On Ctrl-C or SIGTERM it transfers leadership,
 /// tells its clients to fail over and exits; a second signal stops it immediately. SIGHUP reloads tokens, keys,
-/// certificates, allowed origins, webhooks, Pusher apps, room rules and the log level.
+/// certificates, allowed origins, webhooks, Pusher apps, room rules, the key of an AWS profile and the log level.
 ///
 /// State is stored in --data-dir, which is created if missing and belongs to one server. Writes are acknowledged
 /// only once they are on disk, so they survive a power failure of all servers. With --in-memory, a server loses its
@@ -178,7 +178,7 @@ impl ServerArgs {
                         Ok(()) => {
                             logging::set_filter(&filter);
                             tracing::info!(target: TARGET, "configuration reloaded (tokens, keys, certificates, origins, webhooks, \
-                                Pusher apps, room rules, log level); other settings require a restart");
+                                Pusher apps, room rules, AWS profile, log level); other settings require a restart");
                         }
                         Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
                     },

@@ -17,11 +17,16 @@ use tokio::sync::oneshot;
 
 use crate::error::{OpenError, describe};
 use crate::location::{BucketUrl, Provider};
+use crate::rotation::RotatingKey;
 use crate::variables::Variables;
 
 pub(crate) struct Bucket {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    pub(crate) secrets: Vec<String>,
+    /// The endpoint and the source of the credentials.
+    pub(crate) summary: String,
+    pub(crate) warning: Option<String>,
+    secrets: Vec<String>,
+    profile_key: Option<Arc<RotatingKey>>,
     runtime: Handle,
     /// Dropping this ends the thread.
     _stop: oneshot::Sender<()>,
@@ -48,7 +53,47 @@ impl Bucket {
         let (stop, stopped) = oneshot::channel();
         let runtime = start_thread(stopped).map_err(|error| failed(&error))?;
         let objects = Arc::new(PrefixStore::new(client, url.path.as_str()));
-        Ok(Self { objects, secrets, runtime, _stop: stop })
+        let (summary, warning) = (variables.summary(url.provider), variables.warning.clone());
+        let profile_key = variables.profile_key.clone();
+        Ok(Self { objects, summary, warning, secrets, profile_key, runtime, _stop: stop })
+    }
+
+    /// Sends a request, and repeats it once if it fails and the profile has another key by then.
+    pub(crate) async fn request<T, F>(
+        &self,
+        send: impl FnOnce(Arc<dyn ObjectStore>) -> F + Clone,
+    ) -> object_store::Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = object_store::Result<T>> + Send + 'static,
+    {
+        let key = || self.profile_key.as_ref().map(|it| it.current());
+        let used = key();
+        let result = self.run(send.clone()(Arc::clone(&self.objects))).await;
+        // Any other failure may be a refusal: S3 answers an expired token with 400, and an unknown key with 403.
+        if matches!(result, Ok(_) | Err(object_store::Error::NotFound { .. })) {
+            return result;
+        }
+        self.renew_key().await;
+        if key() == used { result } else { self.run(send(Arc::clone(&self.objects))).await }
+    }
+
+    /// Reads the profile's key again after a failed request.
+    pub(crate) async fn renew_key(&self) {
+        if let Some(key) = &self.profile_key {
+            key.renew().await;
+        }
+    }
+
+    pub(crate) fn reload_key(&self) -> Result<(), OpenError> {
+        self.profile_key.as_ref().map_or(Ok(()), |it| it.reload().map_err(OpenError))
+    }
+
+    /// Describes a failed request without secrets.
+    pub(crate) fn describe(&self, error: &dyn std::error::Error) -> String {
+        let Some(key) = &self.profile_key else { return describe(error, &self.secrets) };
+        let text = describe(error, &[self.secrets.clone(), key.secrets()].concat());
+        text + &key.error().map(|it| format!("; {it}")).unwrap_or_default()
     }
 
     /// Runs a request on the bucket's thread. Dropping the future cancels it.
@@ -73,6 +118,10 @@ fn client(url: &BucketUrl, variables: &Variables) -> object_store::Result<Box<dy
             let builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
             let builder = builder.with_client_options(options).with_retry(retry);
             let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
+            let builder = match variables.profile_key.clone() {
+                Some(key) => builder.with_credentials(key),
+                None => builder,
+            };
             Box::new(builder.with_bucket_name(&url.bucket).build()?)
         }
         Provider::Google => {

@@ -3,10 +3,14 @@
 //! This crate knows nothing of rooms. It does not limit concurrency, cache objects or verify their content.
 
 mod bucket;
+mod connection_string;
 mod directory;
 mod error;
 mod location;
+mod profile;
+mod rotation;
 mod store;
+mod summary;
 mod variables;
 
 pub use error::{Error, OpenError};

@@ -91,6 +91,18 @@ impl Store {
         self.0.location.as_ref()
     }
 
+    /// Reads the access key of an AWS profile again, if the store uses one.
+    ///
+    /// # Errors
+    /// The profile has become unusable. The previous key stays in use.
+    pub fn reload_credentials(&self) -> Result<(), OpenError> {
+        self.bucket().map_or(Ok(()), Bucket::reload_key)
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&Bucket> {
+        if let Kind::Bucket(bucket) = &self.0.kind { Some(bucket) } else { None }
+    }
+
     /// Stores an object atomically and durably.
     ///
     /// # Errors
@@ -146,6 +158,9 @@ impl Store {
                         store.run(async { (listing.next().await, listing) }).await?;
                     let Some(page) = page else { return Ok(None) };
                     let page: Result<Vec<_>, _> = page.into_iter().collect();
+                    if let Some(bucket) = store.bucket().filter(|_| page.is_err()) {
+                        bucket.renew_key().await;
+                    }
                     let page = page.map_err(|error| store.unreachable(&error))?;
                     Ok::<_, Error>(Some((stream::iter(page).map(Listed::from).map(Ok), listing)))
                 }
@@ -181,13 +196,19 @@ impl Store {
         Ok(names)
     }
 
-    async fn request<T, F>(&self, send: impl FnOnce(Arc<dyn ObjectStore>) -> F) -> Result<T, Error>
+    async fn request<T, F>(
+        &self,
+        send: impl FnOnce(Arc<dyn ObjectStore>) -> F + Clone,
+    ) -> Result<T, Error>
     where
         T: Send + 'static,
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
-        let request = send(self.objects().await?);
-        self.run(request).await?.map_err(|error| match error {
+        let result = match self.bucket() {
+            Some(bucket) => bucket.request(send).await,
+            None => self.run(send(self.objects().await?)).await?,
+        };
+        result.map_err(|error| match error {
             object_store::Error::NotFound { .. } => Error::Missing,
             error => self.unreachable(&error),
         })
@@ -218,9 +239,9 @@ impl Store {
     }
 
     fn unreachable(&self, error: &dyn std::error::Error) -> Error {
-        let secrets =
-            if let Kind::Bucket(bucket) = &self.0.kind { &bucket.secrets[..] } else { &[] };
-        Error::Unreachable(describe(error, secrets))
+        Error::Unreachable(
+            self.bucket().map_or_else(|| describe(error, &[]), |it| it.describe(error)),
+        )
     }
 }
 

@@ -17,6 +17,31 @@ pub(crate) fn open(config: &Config) -> Result<Option<Store>, InvalidConfig> {
     }
 }
 
+/// The resolved location, if it is configured or one of these rules archives rooms.
+pub(crate) fn summary(config: &Config, rules: &Rules, store: &Store) -> Option<String> {
+    (config.archive().is_some() || rules.has_archive()).then(|| store.summary())
+}
+
+/// Logs the resolved location and any doubt about it.
+pub(crate) fn log(config: &Config, rules: &Rules, store: Option<&Store>) {
+    if let Some(location) = store.and_then(|it| summary(config, rules, it)) {
+        tracing::info!(%location, "using the archive");
+    }
+    if let Some(warning) = store.and_then(|it| warning(config, it)) {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Why the configured location is probably not the intended one.
+pub(crate) fn warning(config: &Config, store: &Store) -> Option<String> {
+    config.archive().and_then(|_| store.warning())
+}
+
+/// Reads the store's credentials file again.
+pub(crate) fn reload(store: Option<&Store>) -> Result<(), InvalidConfig> {
+    store.map_or(Ok(()), Store::reload_credentials).map_err(invalid)
+}
+
 /// Checks the location for the configured members, if one of these rules archives rooms.
 pub(crate) fn check_rules(config: &Config, rules: &Rules) -> Result<(), InvalidConfig> {
     if rules.has_archive() { check(config, []) } else { Ok(()) }

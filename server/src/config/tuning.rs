@@ -38,7 +38,7 @@ pub struct Tuning {
     pub(crate) rooms: Option<PathBuf>,
     /// Store the rooms of `[[rooms]]` rules with `archive_bytes` in this directory or bucket (`s3://bucket/path`,
     /// `gs://…` or `az://…`); use the same on every server. Credentials come from the provider's environment
-    /// variables [default: for a single server and dev, `archive` in the data directory]
+    /// variables or an AWS profile [default: for a single server and dev, `archive` in the data directory]
     #[arg(long, value_name = "LOCATION")]
     pub(crate) archive: Option<Location>,
     /// Keep a session's registrations for this many milliseconds after its last connection closes. Allow enough

@@ -1,5 +1,6 @@
 //! The archive with real processes: its storage, its settings, requests, faults and the operator's commands.
 
+mod azure;
 mod backups;
 mod damage;
 mod faults;

@@ -11,7 +11,7 @@ use crate::rooms::{Site, files, fill, wait_ready};
 async fn check_config(config: &str, variables: &[(&str, &str)]) -> Finished {
     let directory = new_directory();
     std::fs::write(directory.path().join("c.toml"), config).unwrap();
-    // Google's library also looks for credentials in the home directory.
+    // The home directory may hold credentials for AWS and Google.
     let home = [("HOME", directory.path().to_str().unwrap())];
     run_with(&["check-config", "c.toml"], &[variables, &home].concat(), directory.path()).await
 }
@@ -50,6 +50,58 @@ async fn a_misplaced_secret_is_not_printed() {
     }
     let key = [("GOOGLE_APPLICATION_CREDENTIALS", r#"{"private_key": "hunter2"}"#)];
     assert_refused(&check_config("archive = 'gs://bucket'", &key).await, "JSON key");
+}
+
+#[tokio::test]
+async fn check_config_prints_the_resolved_location_and_warns_about_a_likely_mistake() {
+    let site = Site::new();
+    let here = site.path("").canonicalize().unwrap();
+    for (value, warning) in [
+        ("~/archive", "~ is not expanded"),
+        ("s3//b/p", "a bucket is written as s3://bucket/path"),
+        ("arn:aws:s3:::b", "an ARN"),
+        ("objects", ""),
+    ] {
+        let Finished { stdout, stderr, .. } =
+            site.run(&format!("check-config --archive {value}"), 0).await;
+        let path = std::path::absolute(here.join(value)).unwrap();
+        assert!(
+            stderr.contains(&format!("archive: local directory \"{}\"", path.display())),
+            "{stderr}"
+        );
+        assert_eq!(stderr.contains("warning: archive is the local directory"), !warning.is_empty());
+        assert!(stdout == "ok\n" && stderr.contains(warning), "{stdout}{stderr}");
+    }
+    assert_eq!(site.run("check-config", 0).await.stderr, "");
+    let default = site.run("check-config --rooms rules.toml", 0).await.stderr;
+    assert!(default.contains("/rollcall-data/1/archive"), "{default}");
+    let key =
+        [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "hunter2"), ("AWS_PROFILE", "p")];
+    let printed = check_config("archive = 'S3://b/p/'", &key).await.stderr;
+    assert!(
+        printed.starts_with("archive: s3://b/p (region us-east-1, credentials from env"),
+        "{printed}"
+    );
+    assert!(printed.contains("warning: archive ignores AWS_PROFILE"), "{printed}");
+    let printed = check_config("archive = 'AccountName=a;AccountKey=hunter2'", &[]).await.stderr;
+    assert!(
+        printed.contains("looks like credentials") && !printed.contains("hunter2"),
+        "{printed}"
+    );
+}
+
+#[tokio::test]
+async fn a_server_warns_about_a_tilde_and_archives_in_the_directory_that_it_logs() {
+    let site = Site::new();
+    let server = site.serve("data", &["--archive=~/archive".to_owned()]).await;
+    fill(&server, 60).await;
+    let log = server.wait_for_log("~ is not expanded").await;
+    let directory =
+        std::fs::read_link(format!("/proc/{}/cwd", server.pid())).unwrap().join("~/archive");
+    let is_location =
+        |it: &str| it.contains("using the archive") && it.contains(directory.to_str().unwrap());
+    assert!(server.log().lines().any(is_location), "{log}");
+    assert!(files(&directory).len() > 1);
 }
 
 #[tokio::test]

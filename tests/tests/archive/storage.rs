@@ -1,11 +1,13 @@
 //! The object store behaves the same in a directory and on an S3 server.
 
+use std::fs;
+
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_archive::{Error, Location, Store, with_retries};
 use rollcall_tests::server::new_directory;
 
 /// Stores `count` objects, and checks every operation on them.
-async fn check(store: &Store, count: usize) {
+pub(crate) async fn check(store: &Store, count: usize) {
     assert_eq!(store.get("f/00/0").await, Err(Error::Missing));
     let mut names: Vec<_> = (0..count).map(|it| format!("f/{:02x}/{it}", it % 16)).collect();
     let put = |name: &String| {
@@ -37,8 +39,22 @@ async fn a_directory_stores_lists_and_deletes_objects() {
     check(&Store::open(&Location::directory(root.path().join("archive"))).unwrap(), 40).await;
 }
 
+/// The TCP and UDP sockets of a process that are not bound to loopback.
+pub(crate) fn external_sockets(pid: u32) -> Vec<String> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
+    let own: Vec<_> = files.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+    let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
+    let tables = ["tcp", "tcp6", "udp", "udp6"].map(read);
+    let rows = tables.iter().flat_map(|it| it.lines().skip(1));
+    let rows = rows.map(|it| it.split_whitespace().collect::<Vec<_>>());
+    let rows: Vec<_> =
+        rows.filter(|it| own.contains(&format!("socket:[{}]", it[9]).into())).collect();
+    assert!(!rows.is_empty(), "the server listens");
+    rows.iter().filter(|it| !it[1].contains("0100007F:")).map(|it| it[1].to_owned()).collect()
+}
+
 mod s3 {
-    use std::{fs, time::Duration};
+    use std::time::Duration;
 
     use rollcall_tests::{seaweed::Seaweed, server::VARIABLE_FLAG, slow_line::SlowLine, tls::Tls};
 
@@ -96,17 +112,49 @@ mod s3 {
         }
     }
 
-    /// The TCP and UDP sockets of a process that are not bound to loopback.
-    fn external_sockets(pid: u32) -> Vec<String> {
-        let files = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
-        let own: Vec<_> = files.filter_map(|it| fs::read_link(it.path()).ok()).collect();
-        let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
-        let tables = ["tcp", "tcp6", "udp", "udp6"].map(read);
-        let rows = tables.iter().flat_map(|it| it.lines().skip(1));
-        let rows = rows.map(|it| it.split_whitespace().collect::<Vec<_>>());
-        let rows: Vec<_> =
-            rows.filter(|it| own.contains(&format!("socket:[{}]", it[9]).into())).collect();
-        assert!(!rows.is_empty(), "the server listens");
-        rows.iter().filter(|it| !it[1].contains("0100007F:")).map(|it| it[1].to_owned()).collect()
+    #[tokio::test]
+    async fn the_key_of_a_profile_is_read_again_after_a_refusal_and_on_reload() {
+        let (bucket, site) = (Seaweed::start().await, Site::new());
+        let (file, address) = (site.path("credentials"), bucket.process.address());
+        let write = |secret: &str| {
+            let key = format!("aws_access_key_id = rollcall\naws_secret_access_key = {secret}");
+            fs::write(site.path("new"), format!("[p]\n{key}\nendpoint_url = http://{address}"))
+                .unwrap();
+            fs::rename(site.path("new"), &file).unwrap();
+        };
+        let variables =
+            [("AWS_PROFILE", "p"), ("AWS_SHARED_CREDENTIALS_FILE", file.to_str().unwrap())]
+                .map(|it| (it.0.to_owned(), it.1.to_owned()));
+        let open =
+            || Store::open_with(&Seaweed::LOCATION.parse().unwrap(), variables.clone()).unwrap();
+        write("hunter2");
+        let (writer, lister) = (open(), open());
+        assert!(writer.summary().contains(&format!("endpoint http://{address}")), "{writer:?}");
+        write("");
+        let error = writer.put("f/a", "x".into()).await.unwrap_err().to_string();
+        assert!(error.contains("403") && error.contains("has no aws_secret_access_key"), "{error}");
+        write(Seaweed::SECRET);
+        writer.put("f/a", "x".into()).await.expect("the refused request is repeated");
+        let list = async || lister.list("f").map_ok(|it| it.name).try_collect::<Vec<_>>().await;
+        assert!(list().await.is_err());
+        assert_eq!(list().await.unwrap(), ["f/a"]);
+
+        let flags = variables.iter().map(|(name, value)| format!("{VARIABLE_FLAG}{name}={value}"));
+        let flags: Vec<_> = flags.chain([format!("--archive={}", Seaweed::LOCATION)]).collect();
+        let server = site.serve("data", &flags).await;
+        fill(&server, 60).await;
+        write("");
+        let logged = server.reload().await;
+        assert!(logged.contains("reload failed") && logged.contains("AWS profile"), "{logged}");
+        site.ask(&server, "archive verify", 0).await;
+        // The old key is still valid, so only the reload can make the server use this one.
+        write("hunter2");
+        server.reload().await;
+        site.wait_for_status(&server, "403").await;
+        write(Seaweed::SECRET);
+        site.wait_for_status(&server, "can read").await;
+        assert_filled(&server, 60).await;
+        let log = server.log();
+        assert!(!log.contains("hunter2") && !log.contains(Seaweed::SECRET), "{log}");
     }
 }

@@ -34,7 +34,7 @@ const EDGES: [(&str, &[&str]); 17] = [
             "rollcall-archive",
         ],
     ),
-    ("crates/archive", &[]),
+    ("crates/archive", &["rollcall-config-files"]),
     ("crates/config-files", &[]),
     ("crates/loadgen", &[]),
     ("crates/log-store", &["rollcall-shared", "rollcall-config-files"]),
@@ -93,6 +93,18 @@ fn source_files_stay_short() {
         let source = ["rs", "js", "py", "css", "html"].iter().any(|extension| file.is(extension));
         let lines = file.text.lines().count();
         if source && lines > LINES_LIMIT { vec![lines] } else { vec![] }
+    });
+}
+
+/// Only this query lets `object_store` choose its default source of credentials, the machine's metadata service.
+#[test]
+fn no_test_allows_instance_credentials() {
+    let query = ["credentials", "instance"].join("=");
+    // The unit tests of these files build no client.
+    let parsers = ["crates/archive/src/location.rs", "crates/archive/src/variables.rs"];
+    check("could make a test contact a metadata address; use explicit credentials", |file| {
+        let is_exempt = file.is("md") || file.within(&parsers);
+        file.lines_where(|line| !is_exempt && line.contains(&query))
     });
 }
 

@@ -85,6 +85,7 @@ fn installations() -> Vec<Step> {
             javascript::install,
         ),
         install("editors", "editors (in target/tools)", &["node"], javascript::install_editors),
+        install("azurite", "Azurite (in target/tools)", &["node"], javascript::install_azurite),
         install(
             "virtualenv",
             "python3-venv (apt-get, as root); websockets and linters from PyPI (in target/tools)",
@@ -205,7 +206,7 @@ const WAITING: &[(&str, Group, &[&str])] = &[
     ("identity", Clients, &["virtualenv", "javascript"]),
     ("python", Clients, &["python"]),
     ("clients", Clients, &[]),
-    ("archive", Storage, &["etcd", "seaweedfs", "strace", "javascript", "npm"]),
+    ("archive", Storage, &["etcd", "seaweedfs", "azurite", "strace", "javascript", "npm"]),
     ("pods", Storage, &["namespaces", "postgresql", "nats"]),
     ("prometheus", Storage, &["etcd", "prometheus", "strace"]),
     ("durability", Storage, &["strace"]),

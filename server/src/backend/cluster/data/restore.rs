@@ -129,6 +129,9 @@ impl Uploads {
         let failed =
             |cause: String| DataError::Io(location.to_string().into(), io::Error::other(cause));
         let store = Store::open(location).map_err(|it| failed(format!("the archive {it}")))?;
+        if let Some(warning) = store.warning() {
+            tracing::warn!("{warning}");
+        }
         let folder = Folder(getrandom::u64().map_err(|it| failed(it.to_string()))?);
         let (requests, mut requested) = async_mpsc::channel(MAX_UPLOADS + 1);
         let (done, results) = mpsc::channel();
