@@ -9,6 +9,7 @@ mod jwt;
 mod keys;
 mod legacy;
 mod rights;
+mod signature;
 mod table;
 
 use std::collections::HashMap;
@@ -26,6 +27,7 @@ use crate::runtime::clock;
 use claims::{Claims, Rules};
 use jwks::RemoteKeys;
 use jwt::Verifier;
+pub(crate) use jwt::is_costly;
 use rights::Defaults;
 pub(crate) use rights::{Permissions, matches_any, may_watch};
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::jwks::RemoteKeys;
 use super::keys::Key;
-use super::{Cause, Digest, Rejection, quoted};
+use super::{Cause, Digest, Rejection, quoted, signature};
 
 /// The verification keys from the settings `keys` and `secret_file`.
 #[derive(Default)]
@@ -32,11 +32,17 @@ impl Verifier {
         let header = decode_header(token).map_err(|_| not_a_jwt(token))?;
         let fetched = self.remote.as_ref().and_then(|remote| remote.keys());
         let keys = || self.local.iter().chain(fetched.iter().flat_map(|set| &set.keys));
+        let candidates = || keys().filter(|key| key.suits(&header)).take(MAX_ATTEMPTS);
+        if let Some(key) = candidates().find(|it| signature::is_valid(token, &it.key, header.alg))
+            && let Some(claims) = signature::claims(token)
+        {
+            return Ok((claims, key.fingerprint));
+        }
         let mut validation = Validation::new(header.alg);
         // Claims are validated separately, because the library's errors omit the offending values.
         (validation.validate_exp, validation.validate_aud) = (false, false);
         validation.required_spec_claims.clear();
-        for key in keys().filter(|key| key.suits(&header)).take(MAX_ATTEMPTS) {
+        for key in candidates() {
             match decode(token, &key.key, &validation) {
                 Ok(token) => return Ok((token.claims, key.fingerprint)),
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
@@ -57,6 +63,12 @@ impl Verifier {
             }
         })
     }
+}
+
+/// Whether verifying this token takes a public-key operation.
+pub(crate) fn is_costly(token: &str) -> bool {
+    token.len() <= super::TOKEN_BYTES
+        && decode_header(token).is_ok_and(|it| it.alg.family() != Algorithm::HS256.family())
 }
 
 fn not_a_jwt(token: &str) -> String {

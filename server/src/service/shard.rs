@@ -13,7 +13,7 @@ use std::sync::Arc;
 use rollcall_replica::{ClientInput, ClientOutput};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::wire::{Error, Request, SessionReplaced};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::hub::Hub;
 use super::link::{Closing, Link, Ticket};
@@ -43,6 +43,8 @@ pub(crate) struct Shard {
     access: RefCell<watch::Receiver<Arc<Access>>>,
     /// Whether the Pusher name prefix was reserved in the last state that this shard received.
     is_isolated: Cell<bool>,
+    /// Set on the shard that shares the node's thread: limits the helper threads that verify its clients' tokens.
+    verifiers: Option<Semaphore>,
     /// A reference to this shard for the tasks that it spawns.
     this: Weak<Self>,
     /// Whether the backend has stopped responding.
@@ -53,6 +55,7 @@ impl Shard {
     pub(crate) fn new(service: Arc<Service>, number: usize, interest: ChangeInterest) -> Rc<Self> {
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
+            verifiers: (number == 0).then(|| Semaphore::new(admission::VERIFIERS)),
             links: Links::new(Arc::clone(&service), number as u64),
             hub: Hub::new(Arc::clone(&service), interest),
             outbox: Outbox::default(),

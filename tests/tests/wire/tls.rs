@@ -1,6 +1,6 @@
 //! TLS for clients on the server's single port.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rollcall_client::{Client, Roots};
@@ -9,6 +9,11 @@ use rollcall_tests::{
     server::{Server, new_directory},
 };
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
 
 /// The files of a self-signed certificate for 127.0.0.1.
 pub(crate) struct Certificate(TempDir);
@@ -109,4 +114,30 @@ async fn plaintext_request_is_redirected_to_https() {
     assert!(refused.status == 400 && refused.text().contains("wss://"), "{refused:?}");
     let nameless = exchange(server.address(), b"GET / HTTP/1.0\r\n\r\n").await;
     assert_eq!(Response::parse(&nameless).status, 400);
+}
+
+#[tokio::test]
+async fn a_session_resumes_after_many_other_handshakes() {
+    let certificate = Certificate::new();
+    let server = certificate.server();
+    let client = || {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(certificate.file("cert.pem")).unwrap()).unwrap();
+        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        TlsConnector::from(Arc::new(config))
+    };
+    let visit = async |client: &TlsConnector| {
+        let socket = TcpStream::connect(server.address()).await.unwrap();
+        let mut stream = client.connect(server.address().ip().into(), socket).await.unwrap();
+        // Tickets arrive before the response.
+        stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        stream.read_u8().await.unwrap();
+        stream.get_ref().1.handshake_kind()
+    };
+    let returning = client();
+    assert_eq!(visit(&returning).await, Some(HandshakeKind::Full));
+    for _ in 0..260 {
+        visit(&client()).await;
+    }
+    assert_eq!(visit(&returning).await, Some(HandshakeKind::Resumed));
 }

@@ -1,42 +1,63 @@
 //! Admits connections with `Hello`, and closes them when their token is revoked.
 //!
-//! A `Hello` that must wait for JWT signing keys or a read point (read index) continues in a task. Its connection
-//! is not read meanwhile, so requests keep their order and a connection has at most one such task.
+//! A `Hello` that must wait for a helper thread, JWT signing keys or a read point (read index) continues in a task.
+//! Its connection is not read meanwhile, so requests keep their order and a connection has at most one such task.
 
 use std::collections::HashSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use rollcall_replica::{ClientOutput, Database, Refused};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::Username;
 use rollcall_shared::wire::{Error, ErrorCode, Hello};
-use tokio::task::spawn_local;
+use tokio::task::{spawn_blocking, spawn_local};
 
 use super::Shard;
-use crate::auth::Grant;
+use crate::auth::{Grant, is_costly};
 use crate::service::authorize::may_register;
 use crate::service::error_texts;
 use crate::service::link::{Closing, Link, Ticket};
 use crate::service::login::check_revocation;
 use crate::service::reserved::is_reserved_in;
-use crate::telemetry::requests::Transport;
+use crate::telemetry::requests::{Arrival, Transport};
+
+/// The number of tokens that helper threads verify at a time for the shard on the node's thread.
+pub(super) const VERIFIERS: usize = 2;
+
+type Login = Result<Option<Grant>, Error>;
+
+fn needs_keys(login: &Login) -> bool {
+    login.as_ref().is_err_and(|error| error.code == ErrorCode::Overloaded)
+}
 
 impl Shard {
     pub(super) fn hello(&self, link: &Rc<Link>, ticket: Ticket, hello: Hello) {
         let is_known = link.state().grant.as_ref().is_some_and(|grant| !grant.is_anonymous());
         let from = Transport::WebSocket.at(link.peer.ip());
-        let mut login = self.service.try_log_in(from, hello.token.as_deref(), is_known);
-        let needs_keys = login.as_ref().is_err_and(|error| error.code == ErrorCode::Overloaded);
-        let is_unconfirmed = matches!(&login, Ok(Some(grant)) if self.needs_confirmation(grant));
-        if !needs_keys && !is_unconfirmed {
-            let result = self.sessions().accept(link, login);
-            link.state().is_unconfirmed &= result.is_err();
-            return self.sessions().open(link, ticket, &hello, result);
-        }
+        let token = hello.token.as_deref();
+        let needs_helper = self.verifiers.is_some()
+            && self.context().access().auth.is_some()
+            && token.is_some_and(is_costly);
+        let login = (!needs_helper).then(|| self.service.try_log_in(from, token, is_known));
+        let is_unconfirmed =
+            |login: &Login| matches!(login, Ok(Some(grant)) if self.needs_confirmation(grant));
+        let login = match login {
+            Some(login) if !needs_keys(&login) && !is_unconfirmed(&login) => {
+                let result = self.sessions().accept(link, login);
+                link.state().is_unconfirmed &= result.is_err();
+                return self.sessions().open(link, ticket, &hello, result);
+            }
+            unfinished => unfinished,
+        };
         link.state().is_logging_in = true;
         let (shard, link) = (self.shared(), Rc::clone(link));
         spawn_local(async move {
-            if needs_keys {
+            let mut login = match login {
+                Some(login) => login,
+                None => shard.log_in_on_helper(from, hello.token.clone(), is_known).await,
+            };
+            if needs_keys(&login) {
                 let token = hello.token.as_deref();
                 login = shard.service.log_in_when_keys_arrive(from, token, is_known).await;
             }
@@ -61,6 +82,27 @@ impl Shard {
                 shard.sessions().open(&link, ticket, &hello, current.and(result));
             }
         });
+    }
+
+    /// Verifies a token away from the node's thread, so that a reconnect storm does not delay replication.
+    async fn log_in_on_helper(
+        &self,
+        from: Arrival,
+        token: Option<String>,
+        is_known: bool,
+    ) -> Login {
+        let _permit = self.verifiers.as_ref().expect("the caller has checked").acquire().await;
+        loop {
+            let (service, token) = (Arc::clone(&self.service), token.clone());
+            let access = self.context().access();
+            let login =
+                spawn_blocking(move || service.try_log_in(from, token.as_deref(), is_known));
+            let login = login.await.unwrap_or_else(|_| Err(error_texts::unexpected()));
+            // A reload checks only the grants that connections already have, so it would have missed this one.
+            if Arc::ptr_eq(&access, &self.context().access()) {
+                return login;
+            }
+        }
     }
 
     /// Whether a `Hello` must wait for a read point (read index) to check its token for revocation. An anonymous

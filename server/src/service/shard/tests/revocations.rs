@@ -143,3 +143,32 @@ async fn a_failed_hello_does_not_unlock_the_full_status() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn only_the_shard_on_the_nodes_thread_leaves_public_key_checks_to_a_helper() {
+    run(async {
+        let (directory, pair) = (tempfile::tempdir().unwrap(), rcgen::KeyPair::generate().unwrap());
+        let [keys, auth] = ["key.pem", "auth.toml"].map(|name| directory.path().join(name));
+        std::fs::write(&keys, pair.public_key_pem()).unwrap();
+        std::fs::write(&auth, format!("[auth]\nkeys = '{}'", keys.display())).unwrap();
+        let config = Config { auth: Some(auth), ..Config::default() };
+        let (_, other, link) = configured_shard(config, true);
+        let claims = json!({ "sub": "eve", "exp": clock::unix_millis() / 1000 + 600 });
+        let key = EncodingKey::from_ec_der(&pair.serialize_der());
+        let token = encode(&Header::new(jsonwebtoken::Algorithm::ES256), &claims, &key).unwrap();
+        let hello = json!({ "type": "Hello", "id": 1, "payload": { "token": token } }).to_string();
+        other.handle_text(&link, &hello, 1);
+        assert!(link.state().grant.is_some());
+
+        let first = Shard::new(Arc::clone(&other.service), 0, ChangeInterest::default());
+        let protocol = Rc::new(Native::new(first.context()));
+        let link = first.links.open(link.peer, link.url_choice, protocol);
+        first.handle_text(&link, &hello, 1);
+        assert!(link.state().grant.is_none() && !link.state().may_read());
+        while !link.state().may_read() {
+            yield_now().await;
+        }
+        assert!(link.state().grant.is_some());
+    })
+    .await;
+}

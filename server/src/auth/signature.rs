@@ -1,0 +1,102 @@
+//! Verifies the most common public-key signatures with ring, which is several times faster than the JWT library.
+//!
+//! ring takes fewer encodings of keys and signatures than the library does. So only a success here is final, and the
+//! library decides about every other token.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
+
+/// Whether ring finds that `key` has signed the JWT.
+pub(super) fn is_valid(token: &str, key: &DecodingKey, algorithm: Algorithm) -> bool {
+    let Some((message, signed)) = token.rsplit_once('.') else { return false };
+    let (message, Ok(signed)) = (message.as_bytes(), URL_SAFE_NO_PAD.decode(signed)) else {
+        return false;
+    };
+    let rsa = |parameters| {
+        let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() else { return false };
+        let (n, e) = (without_leading_zeros(n), without_leading_zeros(e));
+        RsaPublicKeyComponents { n, e }.verify(parameters, message, &signed).is_ok()
+    };
+    match algorithm {
+        Algorithm::ES256 => key.try_get_as_bytes().is_ok_and(|point| {
+            let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point);
+            key.verify(message, &signed).is_ok()
+        }),
+        Algorithm::RS256 => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
+        Algorithm::RS384 => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
+        Algorithm::RS512 => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
+        _ => false,
+    }
+}
+
+/// The claims of a token whose signature [`is_valid`], unless the library would refuse them as malformed.
+pub(super) fn claims(token: &str) -> Option<Map<String, Value>> {
+    insecure_decode_claims::<Registered>(token).ok()?;
+    insecure_decode_claims(token).ok()
+}
+
+/// The claims that must not appear twice.
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "only decoding matters")]
+struct Registered {
+    exp: Option<IgnoredAny>,
+    nbf: Option<IgnoredAny>,
+    sub: Option<IgnoredAny>,
+    iss: Option<IgnoredAny>,
+    aud: Option<IgnoredAny>,
+}
+
+fn without_leading_zeros(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
+}
+
+#[cfg(test)]
+mod tests {
+    use jsonwebtoken::{EncodingKey, crypto};
+
+    use super::super::jwt::Verifier;
+    use super::super::keys::Key;
+    use super::*;
+
+    fn sign(pair: &rcgen::KeyPair, claims: &str) -> String {
+        let [header, claims] = [r#"{"alg":"ES256"}"#, claims].map(|it| URL_SAFE_NO_PAD.encode(it));
+        let (message, key) =
+            (format!("{header}.{claims}"), EncodingKey::from_ec_der(&pair.serialize_der()));
+        format!("{message}.{}", crypto::sign(message.as_bytes(), &key, Algorithm::ES256).unwrap())
+    }
+
+    fn accepts(point: &[u8], token: &str) -> bool {
+        let key = Key::new(DecodingKey::from_ec_der(point), &[Algorithm::ES256], [0; 32]).unwrap();
+        Verifier { local: vec![key], remote: None }.verify(token).is_ok()
+    }
+
+    #[test]
+    fn only_the_signing_key_verifies_an_unchanged_token() {
+        let [pair, other] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+        let token = sign(&pair, r#"{"sub":"ann"}"#);
+        let forged = token.replace(&URL_SAFE_NO_PAD.encode(r#"{"sub":"ann"}"#), "e30");
+        for (pair, token, expected) in
+            [(&pair, &token, true), (&other, &token, false), (&pair, &forged, false)]
+        {
+            let key = DecodingKey::from_ec_der(pair.public_key_raw());
+            assert_eq!(is_valid(token, &key, Algorithm::ES256), expected);
+            assert_eq!(accepts(pair.public_key_raw(), token), expected);
+        }
+    }
+
+    #[test]
+    fn the_library_still_decides_about_compressed_keys_and_repeated_claims() {
+        let pair = rcgen::KeyPair::generate().unwrap();
+        let (point, token) = (pair.public_key_raw(), sign(&pair, r#"{"sub":"ann"}"#));
+        let compressed = [&[2 + point[64] % 2], &point[1..33]].concat();
+        assert!(!is_valid(&token, &DecodingKey::from_ec_der(&compressed), Algorithm::ES256));
+        assert!(accepts(&compressed, &token));
+        assert!(!accepts(point, &sign(&pair, r#"{"sub":"ann","sub":"bob"}"#)));
+    }
+}
