@@ -21,6 +21,7 @@ pub(crate) use storage::Storage;
 use crate::backend::Backend;
 use crate::context::Context;
 use crate::limits::quotas::Quotas;
+use crate::limits::writes::Exceeded;
 
 /// The archive's parts that all threads share.
 pub(crate) struct Archive {
@@ -39,6 +40,8 @@ pub(crate) enum Failure {
     Damaged(RoomKey),
     /// A limit or another change is in the way for now.
     Busy,
+    /// The reader must wait for its allowance before another object is fetched for it.
+    Overdrawn(Exceeded),
 }
 
 impl Archive {

@@ -4,6 +4,7 @@
 //!
 //! `plan` chooses the jobs, `job` takes one room through its stages, and `sweep` deletes unreferenced objects.
 
+mod contention;
 mod job;
 mod plan;
 mod sweep;

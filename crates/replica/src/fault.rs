@@ -177,11 +177,15 @@ pub enum Fault {
     OrphanKept,
     /// Injected bug: sweeps continue during a backup.
     SweepDuringBackup,
+    /// Injected bug: writes to a room apply although the archiver holds it.
+    HoldIgnored,
+    /// Injected bug: a subject may enlarge the rooms that it pins beyond its limit.
+    PinnedGrowthUnchecked,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 79] = [
+    pub const ALL: [Self; 81] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -261,6 +265,8 @@ impl Fault {
         Self::LoadAbandoned,
         Self::OrphanKept,
         Self::SweepDuringBackup,
+        Self::HoldIgnored,
+        Self::PinnedGrowthUnchecked,
     ];
 }
 

@@ -13,10 +13,12 @@ use super::Failure;
 use super::ledger::{Item, Ledger, Lookup, Party, Settled};
 use super::storage::Storage;
 use crate::limits::quotas::{Quotas, Share};
+use crate::limits::writes::Payer;
 use crate::runtime::clock;
 
 pub(crate) struct Fetcher {
     storage: Arc<Storage>,
+    quotas: Arc<Quotas>,
     inner: Mutex<Inner>,
 }
 
@@ -46,7 +48,11 @@ impl Fetcher {
         let ledger = Ledger::new(quotas.buffered().1);
         // Loopback counts only toward the total. The ledger limits each party itself.
         let share = quotas.share(Ipv4Addr::LOCALHOST.into());
-        Self { storage, inner: Mutex::new(Inner { ledger, share, workers: 0 }) }
+        Self {
+            storage,
+            quotas: Arc::clone(quotas),
+            inner: Mutex::new(Inner { ledger, share, workers: 0 }),
+        }
     }
 
     /// The memory of the cached and held objects.
@@ -59,14 +65,19 @@ impl Fetcher {
         self.lock().ledger.request_limit()
     }
 
-    /// Returns these distinct objects if all are here, and otherwise starts or joins their fetches.
+    /// Returns these distinct objects if all are here, and otherwise starts or joins their fetches. `payer` pays for
+    /// those that start.
     pub(crate) fn get(
         self: &Arc<Self>,
         party: &Party,
+        payer: &Payer,
         needed: &[Archived],
     ) -> Result<Progress, Failure> {
         let mut inner = self.lock();
-        let lookup = inner.ledger.get(party, needed, clock::now());
+        let lookup = inner.ledger.get(party, needed, clock::now(), |missing| {
+            let bytes = missing.iter().copied().map(cost).sum();
+            self.quotas.charge_load(payer, bytes).map_err(Failure::Overdrawn)
+        });
         while inner.workers < WORKERS
             && let Some(first) = inner.ledger.next_fetch()
         {
@@ -81,7 +92,13 @@ impl Fetcher {
                 objects,
             })),
             Lookup::Pending(settled) => Ok(Progress::Pending(settled)),
-            Lookup::Failed(failure) => Err(failure),
+            Lookup::Failed(failure) => {
+                // The retries during an outage transfer nothing, and must not use up the allowance.
+                if failure == Failure::Unreachable {
+                    self.quotas.refund_load(payer, needed.iter().map(cost).sum());
+                }
+                Err(failure)
+            }
         }
     }
 
@@ -89,10 +106,11 @@ impl Fetcher {
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         party: &Party,
+        payer: &Payer,
         needed: &[Archived],
     ) -> Result<Held, Failure> {
         loop {
-            match self.get(party, needed)? {
+            match self.get(party, payer, needed)? {
                 Progress::Ready(held) => return Ok(held),
                 Progress::Pending(settled) => settled.wait().await,
             }
@@ -128,6 +146,12 @@ impl Fetcher {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// What a fetch takes from the allowance for loads. It costs far less than a load, which also goes through the log and
+/// causes an upload.
+fn cost(archived: &Archived) -> usize {
+    (archived.size() as usize / FETCHED_PER_BYTE).max(MIN_FETCH_COST)
 }
 
 fn evict(mut inner: MutexGuard<'_, Inner>) {
@@ -186,5 +210,9 @@ impl Item for Archived {
     }
 }
 
+/// The stored bytes that one byte of the allowance pays for.
+const FETCHED_PER_BYTE: usize = 16;
+/// The storage also bills each request.
+const MIN_FETCH_COST: usize = 1024;
 /// The most fetches at a time.
 const WORKERS: usize = 32;

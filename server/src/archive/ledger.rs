@@ -94,10 +94,23 @@ impl<I: Item> Ledger<I> {
         self.limit / 2
     }
 
-    /// Returns these distinct objects, or queues the fetches that are missing.
-    pub(super) fn get(&mut self, party: &Party, items: &[I], now: Instant) -> Lookup<I::Value> {
+    /// Returns these distinct objects, or queues the fetches that are missing. `pay` gets the objects of any new
+    /// fetches, and may refuse them.
+    pub(super) fn get(
+        &mut self,
+        party: &Party,
+        items: &[I],
+        now: Instant,
+        pay: impl FnOnce(&[&I]) -> Result<(), Failure>,
+    ) -> Lookup<I::Value> {
         if !self.admits(party, items) {
             return Lookup::Failed(Failure::Busy);
+        }
+        let missing: Vec<_> = items.iter().filter(|it| self.needs_fetch(party, it.id())).collect();
+        if !missing.is_empty()
+            && let Err(failure) = pay(&missing)
+        {
+            return Lookup::Failed(failure);
         }
         let (mut values, mut pending, mut failed) = (Vec::new(), None, Vec::new());
         for item in items {
@@ -198,9 +211,17 @@ impl<I: Item> Ledger<I> {
             && (held.count() == items.len() || fits || others < self.limit / 8)
     }
 
+    fn needs_fetch(&self, party: &Party, id: I::Id) -> bool {
+        // The storage may have recovered since another party's attempt.
+        self.entries
+            .get(&id)
+            .is_none_or(|it| matches!(it.stage, Stage::Failed(Failure::Unreachable)))
+            && !self.parties.get(party).is_some_and(|it| it.holds.contains_key(&id))
+    }
+
     /// Holds an object for a request and its retry, and queues its fetch if necessary.
     fn await_object(&mut self, party: &Party, item: &I, now: Instant) -> &Stage<I::Value> {
-        let id = item.id();
+        let (id, needs_fetch) = (item.id(), self.needs_fetch(party, item.id()));
         let entry = self.entries.entry(id).or_insert_with(|| {
             let stage = Stage::Failed(Failure::Unreachable);
             Entry { item: item.clone(), stage, holders: 0, released: now }
@@ -219,8 +240,7 @@ impl<I: Item> Ledger<I> {
                 self.unused_bytes -= weight(item);
             }
         }
-        // The storage may have recovered since another party's attempt.
-        if is_new && matches!(entry.stage, Stage::Failed(Failure::Unreachable)) {
+        if needs_fetch {
             entry.stage = Stage::Pending(watch::Sender::new(()));
             match self.turns.iter_mut().rfind(|it| it.0 == *party) {
                 Some((_, queue)) => queue.push_back(id),
@@ -307,7 +327,7 @@ mod tests {
         name: &str,
         items: &[(u8, usize)],
     ) -> Result<Option<Vec<u8>>, Failure> {
-        match ledger.get(&party(name), items, Instant::default()) {
+        match ledger.get(&party(name), items, Instant::default(), |_| Ok(())) {
             Lookup::Ready(values) => Ok(Some(values)),
             Lookup::Pending(_) => Ok(None),
             Lookup::Failed(failure) => Err(failure),
@@ -328,6 +348,26 @@ mod tests {
         assert_eq!(get(&mut ledger, "ann", &[(1, 1)]), Ok(None));
         assert_eq!(fetch_all(&mut ledger), [1, 4, 2, 3]);
         assert_eq!(get(&mut ledger, "eve", &[(4, 1), (2, 1)]), Ok(Some(vec![4, 2])));
+    }
+
+    #[test]
+    fn only_new_fetches_are_paid_for_and_refused() {
+        let mut ledger = Objects::new(1 << 20);
+        assert_eq!(get(&mut ledger, "ann", &[(1, 1)]), Ok(None));
+        fetch_all(&mut ledger);
+        assert_eq!(get(&mut ledger, "ann", &[(2, 1)]), Ok(None));
+        let mut unpaid = |items: &[(u8, usize)]| {
+            let mut ids = Vec::new();
+            let lookup = ledger.get(&party("eve"), items, Instant::default(), |missing| {
+                ids.extend(missing.iter().map(|it| it.0));
+                Err(Failure::Busy)
+            });
+            assert_eq!(matches!(lookup, Lookup::Failed(_)), !ids.is_empty());
+            ids
+        };
+        assert_eq!(unpaid(&[(1, 1), (2, 1), (3, 1), (4, 1)]), [3, 4]);
+        assert!(unpaid(&[(1, 1), (2, 1)]).is_empty());
+        assert_eq!(fetch_all(&mut ledger), [2]);
     }
 
     #[test]

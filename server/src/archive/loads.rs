@@ -16,6 +16,7 @@ use super::Failure;
 use super::fetcher::Fetcher;
 use super::ledger::{Party, RETRY_WITHIN};
 use crate::backend::Backend;
+use crate::limits::writes::Payer;
 
 pub(crate) struct Loads {
     fetcher: Arc<Fetcher>,
@@ -84,7 +85,9 @@ impl Loads {
         let mut held = None;
         for pause_ms in PAUSES_MS {
             if held.is_none() && has_space() {
-                held = Some(self.fetcher.fetch(party, std::slice::from_ref(&archived)).await?);
+                // The price of a load includes its fetch.
+                let (exempt, needed) = (Payer::default(), std::slice::from_ref(&archived));
+                held = Some(self.fetcher.fetch(party, &exempt, needed).await?);
             }
             if let Some(fetched) = held.as_ref().filter(|_| has_space())
                 && self.submit(&archived, &fetched.objects()[0]).await

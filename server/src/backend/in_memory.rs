@@ -1,16 +1,19 @@
 //! A backend for tests. It keeps the replicated state in memory, where the test changes it directly.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use rollcall_replica::command::{Call, CallId, Command, Generation, Principal, Submitted, Write};
+use rollcall_replica::command::{
+    Call, CallId, Called, Command, Generation, Principal, Submitted, Write,
+};
 use rollcall_replica::directory::{Bounds, Effect, Outcome};
 use rollcall_replica::{Directory, Format, Rules};
 use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
 use rollcall_shared::wire::{MemberState, Presence};
 
+use super::calls::CallPort;
 use super::*;
 use crate::net::remote::Remote;
 use crate::net::reply::Reply;
@@ -23,6 +26,9 @@ const PEER_URL: &str = "ws://told.example:7101/peer";
 /// A stand-in for a cluster, with only what the service needs.
 pub(crate) struct InMemory {
     calls: Calls,
+    /// The channel that replaces `calls` once the test has called [`InMemory::lead`].
+    served: OnceLock<(Calls, Mutex<CallPort>)>,
+    date_ms: AtomicU64,
     pub(crate) relay: OnceLock<Arc<Relay>>,
     directory: Mutex<(Directory, Arc<State>)>,
     pub(crate) is_readable: AtomicBool,
@@ -37,6 +43,8 @@ impl InMemory {
         let directory = Mutex::new((directory, Arc::new(state)));
         Arc::new(Self {
             calls: Calls::channel().0,
+            served: OnceLock::new(),
+            date_ms: AtomicU64::new(0),
             relay: OnceLock::new(),
             directory,
             is_readable: is_readable.into(),
@@ -83,7 +91,10 @@ impl InMemory {
                     let next_id = self.directory.lock().unwrap().0.next_id(client).unwrap();
                     outputs.push(ClientOutput::Opened { link, request, session, next_id });
                 }
-                ClientInput::Write { link, request, write, issued_at_s } => {
+                ClientInput::Write { link, request, mut write, issued_at_s } => {
+                    if let Write::Commit { at_ms, .. } = &mut write {
+                        *at_ms = self.date_ms.load(Ordering::Relaxed);
+                    }
                     let (client, principal) = clients[&link].clone();
                     let generation = self.open(&client, &principal);
                     let command =
@@ -101,9 +112,25 @@ impl InMemory {
         self.publish(effects, outputs)
     }
 
-    /// Removes the state entries that expire by this time. Writes are made at time 0.
+    /// Removes the state entries that expire by this time. Writes are made at time 0, or that of the
+    /// last [`InMemory::lead`].
     pub(crate) fn expire(&self, now_ms: u64) -> Delivery {
         self.publish(self.apply(Command::ExpireRecords(now_ms)).1, Vec::new())
+    }
+
+    /// Does a leader's work at this time: applies the expiries and the waiting sessionless writes.
+    pub(crate) fn lead(&self, now_ms: u64) -> Delivery {
+        self.date_ms.store(now_ms, Ordering::Relaxed);
+        let (_, port) = self.served.get_or_init(|| {
+            let (calls, port) = Calls::channel();
+            (calls, Mutex::new(port))
+        });
+        let (mut port, mut results) = (port.lock().unwrap(), Vec::new());
+        port.feed(|id, call, _| results.push((id, Ok(self.apply_call(call)))));
+        let delivery = self.expire(now_ms);
+        port.publish(&self.directory.lock().unwrap().0, true);
+        port.complete(|| results.pop());
+        delivery
     }
 
     /// The encoded size of all commands so far.
@@ -146,18 +173,21 @@ impl InMemory {
     /// `format`.
     pub(crate) fn call(&self, format: Format, call: Call) {
         self.apply(Command::Format(format));
+        self.apply_call(call);
+    }
+
+    pub(crate) fn apply_call(&self, call: Call) -> Called {
         let since = self.directory.lock().unwrap().0.applied();
-        let id = CallId { origin: 1, number: since.0 };
-        self.apply(Command::Call(Box::new(Submitted {
-            id,
-            floor: 0,
-            since,
-            at_ms: 0,
-            call,
-            token: None,
-        })));
-        let (directory, state) = &mut *self.directory.lock().unwrap();
-        *state = Arc::new(state.after(&[], directory.database()));
+        let (id, at_ms) =
+            (CallId { origin: 1, number: since.0 }, self.date_ms.load(Ordering::Relaxed));
+        let submitted = Submitted { id, floor: id.number, since, at_ms, call, token: None };
+        let (Outcome::Called(_, Some(called)), effects) =
+            self.apply(Command::Call(Box::new(submitted)))
+        else {
+            unreachable!("a new call has a result");
+        };
+        self.publish(effects, Vec::new());
+        called
     }
 
     /// An update for a shard (client thread) that has the current state and no changes.
@@ -176,7 +206,7 @@ impl InMemory {
 
 impl Backend for InMemory {
     fn calls(&self) -> &Calls {
-        &self.calls
+        self.served.get().map_or(&self.calls, |it| &it.0)
     }
 
     fn state(&self) -> Arc<State> {

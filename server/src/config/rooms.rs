@@ -69,6 +69,20 @@ pub(crate) fn warnings(rules: &Rules) -> impl Iterator<Item = String> {
     })
 }
 
+/// Returns a warning for each rule with an archive whose rooms can outgrow a member's share of their budget.
+pub(crate) fn size_warnings(rules: &Rules) -> impl Iterator<Item = String> {
+    rules.iter().filter(|rule| rule.is_archived()).filter_map(|rule| {
+        let (room_bytes, budget) = (rule.room_state_bytes, rules.state_budget(rule).1);
+        (room_bytes > budget / 2).then(|| {
+            format!(
+                "{} ({room_bytes} bytes) is more than half of its state_bytes ({budget} bytes), so one room can keep \
+                 others in the archive; lower it, or raise state_bytes",
+                rule.setting("room_state_bytes")
+            )
+        })
+    })
+}
+
 /// Whether a character is invisible, an accent apart from its letter, or a lookalike of an ASCII character.
 const fn is_deceptive(c: char) -> bool {
     matches!(c as u32, 0xAD | 0x300..=0x36F | 0x200B | 0x200E..=0x2015 | 0x2060 | 0xFEFF..=0xFF5E)
@@ -210,6 +224,18 @@ const RULE: Shape = Shape {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_archived_rooms_above_half_of_their_budget_get_a_warning() {
+        for (archive_bytes, room_state_bytes, count) in
+            [(Some(1 << 20), 500, 0), (Some(1 << 20), 501, 1), (None, 501, 0)]
+        {
+            let (prefix, state_bytes) = (Some("d/".to_owned()), Some(1000));
+            let rule =
+                Rule { prefix, archive_bytes, state_bytes, room_state_bytes, ..Rule::default() };
+            assert_eq!(size_warnings(&Rules::new(Rule::default(), vec![rule])).count(), count);
+        }
+    }
 
     #[test]
     fn prefixes_that_match_no_usual_name_get_a_correction() {

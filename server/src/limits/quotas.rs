@@ -148,7 +148,7 @@ impl Quotas {
         self.writes().charge(payer, charge, counts, now)
     }
 
-    /// Charges bytes that a write brings into the memory of a rule with an archive.
+    /// Charges bytes that a write brings into the memory of a rule with an archive, or the cost of a read's fetches.
     pub(crate) fn charge_load(&self, payer: &Payer, bytes: usize) -> Result<(), Exceeded> {
         self.writes().charge_load(payer, bytes, clock::from_timer(clock::timer_now()))
     }

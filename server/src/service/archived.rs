@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, Blocked, Kind, Obstacle, RoomKey};
+use rollcall_replica::{Database, Format};
 use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 use tokio::time::{sleep, timeout_at};
 
@@ -15,7 +15,7 @@ use super::error_texts::because;
 use super::link::Link;
 use super::{Service, limits};
 use crate::archive::{Failure, Held, Party, Progress};
-use crate::limits::writes::{Group, Payer};
+use crate::limits::writes::{Exceeded, Group, Payer};
 use crate::runtime::clock;
 
 /// A request that may have to wait.
@@ -46,7 +46,7 @@ impl Waiter {
         service: &Service,
         needed: &[Archived],
     ) -> Result<Progress, Error> {
-        match service.archive.fetcher.get(&self.party, needed) {
+        match service.archive.fetcher.get(&self.party, &self.payer, needed) {
             Ok(Progress::Pending(_)) if clock::timer_now() >= self.deadline => Err(not_yet()),
             result => result.map_err(|failure| failed(service, failure, needed)),
         }
@@ -57,7 +57,8 @@ impl Waiter {
         service: &Service,
         needed: &[Archived],
     ) -> Result<Held, Error> {
-        let fetched = self.within(service.archive.fetcher.fetch(&self.party, needed)).await;
+        let fetched =
+            self.within(service.archive.fetcher.fetch(&self.party, &self.payer, needed)).await;
         fetched.ok_or_else(not_yet)?.map_err(|failure| failed(service, failure, needed))
     }
 
@@ -118,22 +119,25 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
     let archive =
         || format!("{} ({} bytes)", rule.setting("archive_bytes"), rule.archive_bytes.unwrap_or(0));
     let full = |key| format!("{} is full until more rooms are archived", rule.setting(key));
+    let pins =
+        if state.database.format() < Format(7) { "ephemeral or expiring" } else { "ephemeral" };
     let (label, cause) = match by {
         Obstacle::Stub => return not_yet(),
+        Obstacle::Held => return pending(&format!("{room} is being moved to the archive")),
         Obstacle::StateBudget => ("state_bytes", full("state_bytes")),
         Obstacle::StateShare => (
             "state_share",
             format!(
-                "this user keeps more of {} in memory than is still free, counting each room with its ephemeral or \
-                 expiring entries as a whole, until more rooms are archived",
+                "this user keeps more of {} in memory than is still free, counting each room with its {pins} \
+                 entries as a whole, until more rooms are archived",
                 rule.setting("state_bytes")
             ),
         ),
         Obstacle::Pins => (
             "state_share",
             format!(
-                "this user has ephemeral or expiring entries in too many rooms for {}; delete some, let them \
-                 expire, or raise it",
+                "the rooms in which this user has {pins} entries would take too much of {}; delete those entries \
+                 in some rooms, or raise it",
                 rule.setting("state_bytes")
             ),
         ),
@@ -218,23 +222,32 @@ fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
             );
             because(ErrorCode::Internal, error_reason::ARCHIVE_DAMAGED, message)
         }
-        Failure::Unreachable => {
-            overloaded(error_reason::ARCHIVE_UNREACHABLE, "the archive's storage is unreachable")
-        }
+        Failure::Unreachable => overloaded(
+            error_reason::ARCHIVE_UNREACHABLE,
+            "the archive's storage is unreachable",
+            RETRY_AFTER_MS,
+        ),
         Failure::Damaged(_) => not_yet(),
         Failure::Busy => pending("no memory is free for more archived data"),
+        Failure::Overdrawn(Exceeded { label, setting, wait }) => {
+            service.context.metrics.limited(label);
+            // Released clients retry a read after `overloaded`.
+            let cause = format!("too much data was read from the archive (`{setting}`)");
+            let wait_ms = (wait.as_millis() as u64 + 1).max(RETRY_AFTER_MS);
+            overloaded(error_reason::ARCHIVE_PENDING, &cause, wait_ms)
+        }
     }
 }
 
 fn pending(cause: &str) -> Error {
-    overloaded(error_reason::ARCHIVE_PENDING, cause)
+    overloaded(error_reason::ARCHIVE_PENDING, cause, RETRY_AFTER_MS)
 }
 
 /// Every cause contains "archive", and that of an unreachable storage also "unreachable". The HTTP clients of 0.4.0
 /// search for these words, and for "rollcall archive verify".
-fn overloaded(reason: &str, cause: &str) -> Error {
-    let message = format!("{cause}; request not applied, retry in {RETRY_AFTER_MS} ms");
-    because(ErrorCode::Overloaded, reason, message).retry_after_ms(RETRY_AFTER_MS)
+fn overloaded(reason: &str, cause: &str, wait_ms: u64) -> Error {
+    let message = format!("{cause}; request not applied, retry in {wait_ms} ms");
+    because(ErrorCode::Overloaded, reason, message).retry_after_ms(wait_ms)
 }
 
 const WEBSOCKET_WAIT: Duration = Duration::from_millis(150);

@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 72] = [
+const FAULTS: [(Fault, Kind, u64); 74] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -91,6 +91,8 @@ const FAULTS: [(Fault, Kind, u64); 72] = [
     (LoadAbandoned, Archive, 200),
     (OrphanKept, Archive, 200),
     (SweepDuringBackup, Archive, 200),
+    (HoldIgnored, Archive, 200),
+    (PinnedGrowthUnchecked, Archive, 200),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

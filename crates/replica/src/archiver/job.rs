@@ -8,8 +8,8 @@ use rollcall_shared::id::{Revision, RoomName};
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
 use crate::StoredMessage;
 use crate::archive::{
-    Archived, Folder, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub, Timelines,
-    View, encode_messages,
+    Archived, Folder, Holds, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub,
+    Timelines, View, encode_messages,
 };
 use crate::command::{Call, Called};
 use crate::fault::{Fault, planted};
@@ -40,6 +40,10 @@ pub(super) enum JobKind {
 
 #[derive(Debug)]
 enum Stage {
+    /// A hold was submitted. The messages up to this revision are to be archived; for state it is 0.
+    Holding(Revision),
+    /// The hold applies, and until this time the published state may not show that yet.
+    Held(Revision, u64),
     Fetching(Archived, Purpose),
     /// The call follows once the object is durable (A1).
     Uploading(Folder, Call),
@@ -77,19 +81,60 @@ impl JobKind {
 
 impl Archiver {
     pub(super) fn archive_state(&mut self, view: View<'_>, name: &RoomName, room: &Movable) {
-        let (id, key) = (self.next_id(), RoomKey::from(name));
+        let (key, kind) =
+            ((RoomKey::from(name), Kind::State), JobKind::Archive { freed: room.bytes });
+        if self.needs_hold(view, &key) {
+            return self.hold(key, room.bytes, Revision(0));
+        }
+        let id = self.next_id();
         let (bytes, stub) = view.encode_state(id, name, room);
-        let (call, key) = (Op::State(key.clone(), stub).into(), (key, Kind::State));
-        let stage = self.upload(&key, id, bytes, call);
-        let kind = JobKind::Archive { freed: room.bytes };
+        let stage = self.upload(&key, id, bytes, Op::State(key.0.clone(), stub).into());
         self.jobs.insert(key, Job { kind, stage, began_with: None, bytes: room.bytes });
     }
 
     /// Moves a room's oldest messages, up to the revision `through`, into its object.
     pub(super) fn archive_messages(&mut self, view: View<'_>, room: RoomKey, through: Revision) {
         let moved = view.oldest_messages(&room, through);
-        let kind = JobKind::Archive { freed: moved.iter().map(|it| it.bytes()).sum() };
-        self.rewrite_messages(view, kind, room, &moved);
+        let (freed, key) = (moved.iter().map(|it| it.bytes()).sum(), (room, Kind::Messages));
+        if self.needs_hold(view, &key) {
+            return self.hold(key, freed, through);
+        }
+        self.rewrite_messages(view, JobKind::Archive { freed }, key.0, &moved);
+    }
+
+    fn needs_hold(&self, view: View<'_>, key: &Key) -> bool {
+        self.planner.contention.contains(key)
+            && view.format() >= Holds::SINCE
+            && !view.head().holds.contains(&key.0, key.1)
+    }
+
+    fn hold(&mut self, key: Key, freed: usize, through: Revision) {
+        self.start(Owner::Job(key.clone()), Task::Call(Op::Hold(key.0.clone(), key.1).into()));
+        let (kind, stage) = (JobKind::Archive { freed }, Stage::Holding(through));
+        self.jobs.insert(key, Job { kind, stage, began_with: None, bytes: freed });
+    }
+
+    /// Starts the uploads of the rooms whose hold `view` shows. Their data in `view` is final.
+    pub(super) fn upload_held(&mut self, view: View<'_>) {
+        let held = self.jobs.iter().filter_map(|(key, job)| match job.stage {
+            Stage::Held(through, _) if view.head().holds.contains(&key.0, key.1) => {
+                Some((key.clone(), through))
+            }
+            _ => None,
+        });
+        for (key, through) in held.collect::<Vec<_>>() {
+            self.jobs.remove(&key);
+            if !self.may_archive(view, &key) {
+                continue;
+            }
+            if key.1 == Kind::Messages {
+                self.archive_messages(view, key.0, through);
+            } else if let Some(name) = key.0.name()
+                && let Some(room) = view.movable(&name)
+            {
+                self.archive_state(view, &name, &room);
+            }
+        }
     }
 
     pub(super) fn prune(&mut self, view: View<'_>, room: RoomKey) {
@@ -169,11 +214,23 @@ impl Archiver {
                 Ok(Stage::Confirming(call))
             }
             (Stage::Confirming(call), Reply::Bytes(_)) => Ok(self.submit(&key, [call].into())),
-            (Stage::Submitting(calls), Reply::Called(Called::Done)) => Ok(self.submit(&key, calls)),
+            (Stage::Holding(through), Reply::Called(Called::Done)) => {
+                Ok(Stage::Held(through, self.after(SETTLE_MS)))
+            }
+            (Stage::Submitting(calls), Reply::Called(Called::Done)) => {
+                self.planner.contention.remove(&key);
+                Ok(self.submit(&key, calls))
+            }
+            (_, Reply::Called(Called::Conflict)) if !job.kind.is_chore() => {
+                let is_repeated = self.planner.contention.insert(key.clone(), self.now_ms);
+                Err(if is_repeated { CONTENDED_MS } else { RETRY_MS })
+            }
             (stage, _) => {
-                if !matches!(stage, Stage::Submitting(_)) {
+                if !matches!(stage, Stage::Submitting(_) | Stage::Holding(_)) {
                     self.handle_storage_failure();
                 }
+                // Failing storage must not block the room's writes with one hold after another.
+                self.planner.contention.remove(&key);
                 self.planner.has_failed |= job.kind.is_chore();
                 Err(RETRY_MS)
             }
@@ -189,6 +246,9 @@ impl Archiver {
         self.jobs.retain(|key, job| match job.stage {
             Stage::Settling(until_ms) => {
                 self.now_ms < until_ms && view.stub(key).map(|it| it.id()) == job.began_with
+            }
+            Stage::Held(_, until_ms) => {
+                self.now_ms < until_ms || view.head().holds.contains(&key.0, key.1)
             }
             _ => true,
         });
@@ -274,5 +334,7 @@ impl Archiver {
 
 /// How long a published state may lag behind the result of a call.
 const SETTLE_MS: u64 = 500;
+/// The pause after a room's second outdated upload in a row, or its refused hold.
+const CONTENDED_MS: u64 = 10_000;
 /// The pause before a missing or corrupt object is fetched again.
 const DAMAGED_MS: u64 = 30_000;

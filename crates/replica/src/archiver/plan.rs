@@ -1,13 +1,14 @@
 //! Chooses the archiver's next jobs. The orders that it needs are computed here from published states, so that writes
 //! maintain no index for them.
 
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use rollcall_shared::id::RoomName;
 
 use super::Archiver;
+use super::contention::Contention;
 use super::job::JobKind;
-use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, RoomKey, STAYS_MS, View};
+use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, RoomKey, View};
 use crate::fault::{Fault, planted};
 use crate::{Rule, Rules};
 
@@ -26,8 +27,9 @@ pub(super) struct Planner {
     folder: Option<Folder>,
     /// The last expiring room that was visited, so that rooms that cannot be loaded do not hide later ones.
     expiring: Option<(u64, RoomName)>,
-    /// The prefixes of the rules under which an archived room is past an expiry, and has no space to be loaded.
-    overdue: BTreeSet<Option<String>>,
+    /// When the next overdue room may be loaded into a budget that is over three quarters full, by its rule's prefix.
+    next_overdue_ms: BTreeMap<Option<String>, u64>,
+    pub(super) contention: Contention,
     /// Whether a job that a scan may have started has failed since.
     pub(super) has_failed: bool,
 }
@@ -48,8 +50,11 @@ impl Archiver {
         if self.now_ms >= self.planner.next_check_ms {
             self.planner.next_check_ms = self.after(CHECK_MS);
             self.resting.retain(|_, until_ms| self.now_ms < *until_ms);
+            self.planner.next_overdue_ms.retain(|_, at_ms| self.now_ms < *at_ms);
+            self.planner.contention.expire(self.now_ms);
             self.finish_abandoned_loads(view);
         }
+        self.upload_held(view);
         // Take one room of each budget in turn, so that a busy budget does not delay the others.
         let rules: Vec<_> = view.rules().iter().filter(|rule| rule.is_archived()).collect();
         let mut budgets: Vec<_> =
@@ -74,11 +79,9 @@ impl Archiver {
             let (name, room) = self.next_state(view, rule)?;
             self.archive_state(view, &name, &room);
         } else {
-            let (room, through) = view.outside_window(rule).find(|(room, _)| {
-                let key = (room.clone(), kind);
-                self.may_archive(view, &key)
-                    && view.stub(&key).is_none_or(|it| it.stub.loaded.is_none())
-            })?;
+            let (room, through) = view
+                .outside_window(rule)
+                .find(|(room, _)| self.may_archive(view, &(room.clone(), kind)))?;
             self.archive_messages(view, room, through);
         }
         Some(())
@@ -95,14 +98,9 @@ impl Archiver {
         if self.now_ms.abs_diff(candidates.ranked_at_ms) >= pause_ms {
             candidates = Candidates { rooms: self.rank(view, rule), ranked_at_ms: self.now_ms };
         }
-        // Rooms that always have something about to expire would otherwise stop the expiry of all archived ones.
-        let Fill { used, limit } = view.fill(rule, Kind::State);
-        let takes_turns = self.planner.overdue.contains(&rule.prefix)
-            && used > expiry_ceiling(limit) + self.pending(view, rule, Kind::State).0;
         let next = std::iter::from_fn(|| candidates.rooms.pop()).find_map(|(rank, name)| {
             let (current, room) = self.candidate(view, rule, &name)?;
-            let (expires_soon, ..) = current;
-            (current <= rank && (takes_turns || !expires_soon)).then_some((name, room))
+            (current <= rank).then_some((name, room))
         });
         self.planner.candidates.insert(rule.prefix.clone(), candidates);
         next
@@ -125,7 +123,7 @@ impl Archiver {
         let (room, key) = (view.movable(name)?, (RoomKey::from(name), Kind::State));
         let idle_ms = rule.state_age_ms.map(|age_ms| room.changed_at_ms.saturating_add(age_ms));
         let expires_soon =
-            idle_ms.into_iter().chain(room.first_ttl_ms).any(|it| it < self.after(STAYS_MS));
+            idle_ms.into_iter().chain(room.first_ttl_ms).any(|it| it < self.after(SOON_MS));
         let is_eligible =
             view.rule_of(&key.0).prefix == rule.prefix && self.may_archive(view, &key);
         is_eligible.then(|| ((expires_soon, view.has_members(name), room.changed_at_ms), room))
@@ -148,7 +146,6 @@ impl Archiver {
     /// Loads the state in which something is about to expire, so that it does so with the usual events.
     fn load_expiring(&mut self, view: View<'_>) {
         let mut last = self.planner.expiring.take();
-        self.planner.overdue.clear();
         let mut rooms = view.expiring(last.clone(), self.after(LEAD_MS));
         for _ in 0..SCANNED_AT_ONCE {
             if !self.may_start_chore(CHORES) {
@@ -159,10 +156,8 @@ impl Archiver {
             let key = (RoomKey::from(&next.1), Kind::State);
             let archived = view.stub(&key).filter(|it| it.stub.loaded.is_none());
             let Some(archived) = archived.filter(|_| self.is_free(&key)) else { continue };
-            if self.fits(view, &archived) {
+            if self.admit_expiring(view, &archived, next.0 < self.now_ms) {
                 self.load(archived);
-            } else if next.0 < self.now_ms {
-                self.planner.overdue.insert(view.rule_of(&key.0).prefix.clone());
             }
         }
         self.planner.expiring = last;
@@ -211,14 +206,26 @@ impl Archiver {
         }
     }
 
-    /// Whether expiring state may be loaded. Where the archiver can make space, it leaves some for the loads of clients.
-    fn fits(&self, view: View<'_>, archived: &Archived) -> bool {
-        let Fill { used, limit } = self.fill_after(view, archived);
-        if view.rule_of(&archived.room).is_archived() {
-            used - archived.bytes() <= expiry_ceiling(limit)
-        } else {
-            used <= limit
+    /// Whether expiring state may be loaded now. Where the archiver can make space, it leaves some for the loads of
+    /// clients: above three quarters, it loads only overdue rooms, one by one and with a pause after each.
+    fn admit_expiring(&mut self, view: View<'_>, archived: &Archived, is_overdue: bool) -> bool {
+        let (rule, Fill { used, limit }) =
+            (view.rule_of(&archived.room), self.fill_after(view, archived));
+        if !rule.is_archived() {
+            return used <= limit;
         }
+        let before = Fill { used: used - archived.bytes(), limit };
+        if before.excess() == 0 {
+            return true;
+        }
+        let is_due =
+            self.planner.next_overdue_ms.get(&rule.prefix).is_none_or(|it| *it <= self.now_ms);
+        if !(is_overdue && is_due && before.is_below_last_eighth()) {
+            return false;
+        }
+        let pause_ms = OVERDUE_FILL_MS * archived.bytes().min(limit) as u64 / limit as u64;
+        self.planner.next_overdue_ms.insert(rule.prefix.clone(), self.after(pause_ms + 1));
+        true
     }
 
     /// How full an object's budget is after its load and the running ones.
@@ -243,8 +250,10 @@ impl Archiver {
         })
     }
 
-    fn may_archive(&self, view: View<'_>, key: &Key) -> bool {
-        self.is_free(key) && !view.was_just_loaded(key, self.now_ms)
+    pub(super) fn may_archive(&self, view: View<'_>, key: &Key) -> bool {
+        self.is_free(key)
+            && !view.was_just_loaded(key, self.now_ms)
+            && view.stub(key).is_none_or(|it| !it.is_loading())
     }
 
     fn is_free(&self, key: &Key) -> bool {
@@ -267,11 +276,6 @@ impl Archiver {
     }
 }
 
-/// The fill of a budget above which the archiver loads no expiring state.
-const fn expiry_ceiling(limit: usize) -> usize {
-    limit - limit / 16 * 3
-}
-
 /// The most rooms that are being archived at once.
 const ARCHIVING_JOBS: usize = 32;
 /// The most rooms that are being loaded, copied or pruned at once.
@@ -288,5 +292,10 @@ const RANKED_PER_MS: usize = 200;
 const SCANNED_AT_ONCE: usize = 4096;
 /// How long a load may stall before the archiver takes it over.
 const CHECK_MS: u64 = 1000;
+/// State in which something expires within this time is archived last, because it must soon be loaded again.
+const SOON_MS: u64 = 60_000;
+/// Overdue rooms enter a budget that is over three quarters full at the rate that would fill all of it in this time.
+/// Each stays for 10 s, so together they take a sixteenth.
+const OVERDUE_FILL_MS: u64 = 160_000;
 /// How long before an expiry archived state is loaded.
 const LEAD_MS: u64 = 5000;

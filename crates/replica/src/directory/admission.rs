@@ -5,13 +5,14 @@
 //! This file has the limits of every log format. The rules that share a budget with `archive_bytes` among its users
 //! belong to a format, and are in a module named after it (R38).
 
-mod format6;
+pub(super) mod format6;
+pub(super) mod format7;
 
 use rollcall_shared::limits;
 
+use crate::Format;
 use crate::archive::Obstacle;
 use crate::command::Cause;
-pub(super) use format6::{admit_loads, admit_messages};
 
 /// What a commit adds to and removes from every total that has a limit.
 #[derive(Debug)]
@@ -25,7 +26,6 @@ pub(super) struct Demand<'a> {
     pub(super) budgets: &'a [Budget],
     /// The number of the session's ephemeral entries, and how it changes.
     pub(super) ephemeral: (usize, Growth),
-    pub(super) lifetimes: Lifetimes,
 }
 
 /// A limited total before a commit, and how the commit changes it.
@@ -80,25 +80,6 @@ pub(super) struct Share {
     pub(super) archived: usize,
 }
 
-/// Whether a commit writes entries with a lifetime, in any budget. Such an entry can *pin* its room: keep all of it in
-/// memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lifetimes {
-    None,
-    /// Only in rooms in which the subject has an ephemeral entry already.
-    InPinnedRooms,
-    InOtherRooms,
-}
-
-/// The rooms of one budget that a subject pins.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pinned {
-    pub(super) rooms: usize,
-    pub(super) bytes: usize,
-    /// The part of `bytes` that the subject does not hold itself.
-    pub(super) of_others: usize,
-}
-
 /// An archived room that must be loaded for a commit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
@@ -137,9 +118,11 @@ pub(super) enum Denial {
 
 /// Checks a commit whose rooms are in memory against each limit in turn, and reports the first that it exceeds.
 ///
-/// `pinned` measures what the subject would pin in the budget at a position. That visits many rooms, so it is called
-/// only when the verdict depends on it.
-pub(super) fn admit(demand: &Demand<'_>, pinned: impl Fn(usize) -> Pinned) -> Result<(), Denial> {
+/// `archived` applies the rules of the log's format to the budget at a position, given its use of `archive_bytes`.
+pub(super) fn admit(
+    demand: &Demand<'_>,
+    archived: impl Fn(usize, Fill) -> Result<(), Denial>,
+) -> Result<(), Denial> {
     for Total { fill, growth } in demand.rooms {
         growth.check(*fill, Cause::RoomBytes)?;
     }
@@ -148,9 +131,7 @@ pub(super) fn admit(demand: &Demand<'_>, pinned: impl Fn(usize) -> Pinned) -> Re
     }
     for (at, budget) in demand.budgets.iter().enumerate() {
         match budget.archive {
-            Some(archive) => {
-                format6::admit_growth(budget, archive, demand.lifetimes, || pinned(at))?
-            }
+            Some(archive) => archived(at, archive)?,
             None => admit_without_archive(budget)?,
         }
     }
@@ -163,6 +144,22 @@ fn admit_without_archive(budget: &Budget) -> Result<(), Denial> {
     let share = budget.share.filter(|_| budget.has_larger_room);
     if share.is_some_and(|share| budget.exceeds_share(share, budget.fill.limit)) {
         return Err(Denial::Refused(Cause::ShareBytes, budget.growth.index));
+    }
+    Ok(())
+}
+
+/// Refuses loads for which no space will ever be free, with the position of the room that is reported.
+fn check_load_sizes(loads: &[Load], budgets: &[LoadBudget]) -> Result<(), (Obstacle, usize)> {
+    let mut totals = vec![(0, 0); budgets.len()];
+    for (at, load) in loads.iter().enumerate() {
+        let (budget, (rooms, bytes)) = (budgets[load.budget], &mut totals[load.budget]);
+        (*rooms, *bytes) = (*rooms + 1, *bytes + load.bytes);
+        if *rooms > 1 && *bytes > budget.fill.limit / 2 {
+            return Err((Obstacle::LoadBytes, at));
+        }
+        if !budget.is_archived && !load.has_started && !budget.has_space_for(load.bytes) {
+            return Err((Obstacle::NoSpace, at));
+        }
     }
     Ok(())
 }
@@ -184,7 +181,7 @@ impl Fill {
         self.excess() > 0 && self.used + added > self.limit
     }
 
-    const fn is_below_last_eighth(self) -> bool {
+    pub(crate) const fn is_below_last_eighth(self) -> bool {
         self.used < self.limit - self.limit / 8
     }
 
@@ -237,6 +234,8 @@ impl LoadBudget {
     }
 }
 
+/// The first log format with the rules of [`format7`].
+pub(super) const FORMAT_7: Format = Format(7);
 /// Under the setting `members_write = "own"`, one member's state entries may use the room's limit `room_state_bytes`
 /// divided by this number.
 const MEMBER_SHARES: usize = 8;

@@ -4,6 +4,7 @@
 //! request needs. The stubs are kept beside the data that they replace, in `state` and `messages`. The
 //! [archiver](crate::archiver) chooses the steps that change them.
 
+mod holds;
 mod object;
 mod rules;
 mod step;
@@ -23,9 +24,10 @@ pub(crate) use super::admission::Fill;
 use super::messages::StatePlace;
 pub(crate) use super::state::Movable;
 use super::{Database, Directory, Scope};
-use crate::Format;
 use crate::command::Call;
 use crate::fault::{Fault, planted};
+use crate::{Format, Since};
+pub(crate) use holds::Holds;
 use object::Items;
 pub use object::{Corrupt, Object};
 pub(crate) use object::{Timelines, encode_messages};
@@ -69,6 +71,8 @@ pub(crate) struct Head {
     claims: Vec<ObjectId>,
     /// When a sweep was last able to delete, or else the folder was created, in Unix milliseconds.
     pub(crate) deleted_at_ms: u64,
+    #[serde(with = "Since::<7>")]
+    pub(crate) holds: Holds,
 }
 
 /// A summary of the archive for operators.
@@ -276,6 +280,7 @@ impl Archive {
     pub(super) fn restart(&mut self) {
         let head = Arc::make_mut(&mut self.head);
         head.backups.clear();
+        head.holds = Holds::default();
         if !std::mem::take(&mut head.is_fresh) && !planted(Fault::ForeignFolderSwept) {
             head.leave_folder();
         }
@@ -346,6 +351,3 @@ const OLD_FOLDERS: usize = 64;
 const CLAIMS: usize = 16;
 /// The most items of a room that one log command removes from memory. Changing it requires a new log format.
 pub(super) const REMOVED_AT_ONCE: usize = 4096;
-/// State stays in memory if anything in it expires within this time, unless an archived expiry is overdue.
-/// Changing it requires a new log format.
-pub(crate) const STAYS_MS: u64 = 60_000;

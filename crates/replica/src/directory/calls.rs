@@ -75,12 +75,17 @@ impl Directory {
         messages.or(step).into_iter().chain(due.map(Command::ExpireRecords))
     }
 
-    /// When the next idempotency key, token revocation, webhook endpoint or state entry expires, in Unix milliseconds.
+    /// When the next idempotency key, token revocation, webhook endpoint, state entry or hold expires, in Unix milliseconds.
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let (revocations, webhooks) = (&self.database.revocations, &self.database.webhooks);
         let times =
             [self.keys.next_expiry_ms(), revocations.next_expiry_ms(), webhooks.next_expiry_ms()];
-        times.into_iter().flatten().chain(self.database.state().next_expiry_ms()).min()
+        let (state, holds) = (self.database.state(), self.database.holds());
+        times
+            .into_iter()
+            .chain([state.next_expiry_ms(holds), holds.next_expiry_ms()])
+            .flatten()
+            .min()
     }
 
     pub(super) fn expire_records(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
@@ -90,6 +95,7 @@ impl Directory {
             }
         }
         self.database.webhooks.expire(now_ms);
+        self.database.expire_holds(now_ms);
         self.expire_state(now_ms, effects);
     }
 

@@ -53,7 +53,10 @@ pub struct RoomStates {
     /// The bytes of each room member's own state entries (keys that start with `<member>/`), by room and member.
     members: OrdMap<EntryId, usize>,
     shares: Shares,
+    /// The ephemeral entries.
     pins: Pins,
+    /// The entries with any lifetime, which only a log in format 6 reads.
+    format6_pins: Pins,
     /// The state entries that have a time to live (`ttl_s`), by room and by their expiry in Unix milliseconds.
     ttls: OrdSet<(RoomName, u64, StateKey)>,
     /// The first of `ttls` for each room that is not archived.
@@ -303,7 +306,8 @@ impl RoomStates {
             None => self.entries.remove(id),
         };
         let entries = [previous.as_deref(), new.map(Arc::as_ref)];
-        self.pins.replace(&id.room, entries);
+        self.pins.replace(&id.room, entries.map(|it| it.filter(|it| it.owner.is_some())));
+        self.format6_pins.replace(&id.room, entries);
         let [old, new] = entries.map(|entry| entry?.expires_at_ms);
         if old != new {
             let ttl = |at_ms| (id.room.clone(), at_ms, id.key.clone());

@@ -6,6 +6,7 @@
 
 mod backups;
 mod clients;
+mod fairness;
 mod log;
 mod reads;
 mod storage;
@@ -31,6 +32,8 @@ struct World {
     now_ms: u64,
     steps: u64,
     is_faulty: bool,
+    /// Whether a member outdates every upload of some rooms.
+    is_attacked: bool,
     log: Log,
     /// The content of the storage, by name.
     objects: BTreeMap<String, Vec<u8>>,
@@ -58,6 +61,7 @@ pub(super) fn run(seed: u64, logged: bool) -> Run {
         now_ms: START_MS,
         steps: 0,
         is_faulty: true,
+        is_attacked: false,
         objects: BTreeMap::new(),
         outage_until_ms: 0,
         archivers: BTreeMap::new(),
@@ -132,12 +136,17 @@ impl World {
         self.note(|| "the faults end".to_owned());
         self.end_backup()?;
         self.run_for(storage::LATE_MS)?;
+        self.release_pins()?;
         self.require("waiting writes apply", |it| it.waiting.is_empty())?;
+        self.release_pins()?;
         self.require("loads finish", |it| !it.database().archived().any(|it| it.is_loading()))?;
         self.require("state expires", |it| !it.log.has_overdue(it.now_ms))?;
         self.require("objects leave old folders", |it| {
             it.database().archive_status().old_folders.iter().all(|(_, needed)| *needed == 0)
         })?;
+        if self.random.one_in(4) {
+            self.attack()?;
+        }
         if self.random.one_in(4) {
             self.set_layout(Layout::Off)?;
             self.require("the archive empties", |it| !it.database().uses_archive())?;

@@ -158,6 +158,10 @@ counted! {
     StubInstalled: "stubs installed",
     /// A backup with objects was restored, and the old folders were deleted.
     ArchiveRestored: "archives restored",
+    /// A write met a room that was being uploaded under a hold.
+    WriteHeld: "writes to held rooms",
+    /// A member's commit exceeded the limit on pinned rooms.
+    PinsRefused: "commits beyond the limit on pins",
 }
 
 /// How often each kind of event occurred.

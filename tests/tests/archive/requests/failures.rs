@@ -236,12 +236,12 @@ async fn a_load_does_not_start_while_its_budget_is_full() {
     let server = &archiving.server;
     write_state(server, "a/doc", 1, 0).await;
     archive_state(server, "a/doc").await;
-    // State that is about to expire is never archived, so it keeps the budget over seven eighths full.
-    let pinned = |n| json!({ "room": format!("a/pinned{n}"), "key": "k", "set": "p".repeat(16_000), "ttl_s": 59 });
-    for n in 0..55 {
-        super::commit(server, changes([pinned(n)])).await;
-    }
+    // Ephemeral entries are never archived, so they keep the budget over seven eighths full.
+    let pinned = |n| json!({ "room": format!("a/pinned{n}"), "key": "k", "set": "p".repeat(16_000), "ephemeral": true });
     let mut client = Client::new(server).await;
+    for n in 0..55 {
+        client.call("Commit", changes([pinned(n)])).await;
+    }
     let error = client.refused("Commit", changes([set("a/doc", "k", 1)]), "overloaded").await;
     assert!(error["message"].as_str().unwrap().contains("state_bytes"), "{error}");
     assert!(metric(server, "rollcall_archive_cache_bytes").await < 1.0, "the object was fetched");

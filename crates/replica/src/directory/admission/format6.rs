@@ -1,9 +1,28 @@
 //! How a log in format 6 shares a budget with `archive_bytes` among its users. Released logs replay with these rules,
 //! so they are frozen.
 
-use super::{Budget, Denial, Fill, Lifetimes, Load, LoadBudget, MessageDemand, Pinned, Share};
+use super::{Budget, Denial, Fill, Load, LoadBudget, MessageDemand, Share, check_load_sizes};
 use crate::archive::Obstacle;
 use crate::command::Cause;
+
+/// Whether a commit writes entries with a lifetime, in any budget. Such an entry can *pin* its room: keep all of it in
+/// memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::directory) enum Lifetimes {
+    None,
+    /// Only in rooms in which the subject has an ephemeral entry already.
+    InPinnedRooms,
+    InOtherRooms,
+}
+
+/// The rooms of one budget that a subject pins.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::directory) struct Pinned {
+    pub(in crate::directory) rooms: usize,
+    pub(in crate::directory) bytes: usize,
+    /// The part of `bytes` that the subject does not hold itself.
+    pub(in crate::directory) of_others: usize,
+}
 
 /// What keeps a commit that needs these archived rooms from applying, with the position of the room that is reported.
 /// [`Obstacle::Stub`] lets the loads start.
@@ -15,17 +34,7 @@ pub(in crate::directory) fn admit_loads(
     budgets: &[LoadBudget],
     held: impl Fn(usize) -> Option<usize>,
 ) -> Result<(), (Obstacle, usize)> {
-    let mut totals = vec![(0, 0); budgets.len()];
-    for (at, load) in loads.iter().enumerate() {
-        let (budget, (rooms, bytes)) = (budgets[load.budget], &mut totals[load.budget]);
-        (*rooms, *bytes) = (*rooms + 1, *bytes + load.bytes);
-        if *rooms > 1 && *bytes > budget.fill.limit / 2 {
-            return Err((Obstacle::LoadBytes, at));
-        }
-        if !budget.is_archived && !load.has_started && !budget.has_space_for(load.bytes) {
-            return Err((Obstacle::NoSpace, at));
-        }
-    }
+    check_load_sizes(loads, budgets)?;
     // A subject could otherwise fill the budget with rooms that it keeps in memory.
     let mut is_checked = vec![false; budgets.len()];
     for (at, load) in loads.iter().enumerate().filter(|(_, load)| !load.has_started) {
@@ -42,7 +51,7 @@ pub(in crate::directory) fn admit_loads(
 }
 
 /// Checks a commit against one budget, whose rule has used this much of its `archive_bytes`.
-pub(super) fn admit_growth(
+pub(in crate::directory) fn admit_growth(
     budget: &Budget,
     archive: Fill,
     lifetimes: Lifetimes,
@@ -89,7 +98,7 @@ fn share_obstacle(
     }
 }
 
-/// Checks the bytes that new or edited messages add to one budget.
+/// Checks the bytes that new or edited messages add to one budget. Format 7 has the same rule.
 pub(in crate::directory) const fn admit_messages(demand: MessageDemand) -> Result<(), Obstacle> {
     let MessageDemand { fill: Fill { used, limit }, archive, added, needed } = demand;
     // The archiver cannot move the window, so more than a quarter of the budget might never fit beside it, and then

@@ -1,9 +1,13 @@
 //! Tables of the last admitted and the first denied value at each boundary, and of the order of the checks. The limits
-//! are 1,000 bytes, so half is 500, three quarters are 750 and seven eighths are 875.
+//! are 1,000 bytes, so half is 500, three quarters are 750 and seven eighths are 875. Budgets with an archive follow
+//! format 6 here.
+
+mod format7;
 
 use std::cell::Cell;
 
 use super::Denial::{Blocked, Refused};
+use super::format6::{Lifetimes, Pinned, admit_loads, admit_messages};
 use super::*;
 
 const OK: Result<(), Denial> = Ok(());
@@ -51,16 +55,13 @@ impl Budget {
     }
 }
 
-const NOTHING: Demand<'_> = Demand {
-    rooms: &[],
-    members: &[],
-    budgets: &[],
-    ephemeral: (0, growth(0, 0)),
-    lifetimes: Lifetimes::None,
-};
+const NOTHING: Demand<'_> =
+    Demand { rooms: &[], members: &[], budgets: &[], ephemeral: (0, growth(0, 0)) };
 
 fn check(demand: &Demand<'_>) -> Result<(), Denial> {
-    admit(demand, |_| Pinned::default())
+    admit(demand, |at, archive| {
+        format6::admit_growth(&demand.budgets[at], archive, Lifetimes::None, Pinned::default)
+    })
 }
 
 #[track_caller]
@@ -189,10 +190,13 @@ fn pins_are_limited_and_measured_only_above_half_of_an_archived_budget() {
         (budget(900, 0).holding(900, 0), InOtherRooms, None, OK),
     ] {
         let is_measured = Cell::new(false);
-        let found = admit(&Demand { budgets: &[budget], lifetimes, ..NOTHING }, |_| {
+        let pinned = || {
             is_measured.set(true);
             let (rooms, bytes) = pins.unwrap_or_default();
             Pinned { rooms, bytes, of_others: bytes }
+        };
+        let found = admit(&Demand { budgets: &[budget], ..NOTHING }, |_, archive| {
+            format6::admit_growth(&budget, archive, lifetimes, pinned)
         });
         let expected = (verdict, pins.is_some());
         assert_eq!((found, is_measured.get()), expected, "{budget:?} {lifetimes:?} {pins:?}");

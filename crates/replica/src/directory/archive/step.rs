@@ -9,13 +9,15 @@ use rollcall_shared::id::{Device, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Archived, Blocked, CLAIMS, Folder, Head, Items, Key, Kind, Object, ObjectId, Obstacle,
+    Archived, Blocked, CLAIMS, Folder, Head, Holds, Items, Key, Kind, Object, ObjectId, Obstacle,
     PART_ITEMS, RoomKey, Stub,
 };
+use crate::Format;
 use crate::command::{Call, Called};
 use crate::directory::messages::StatePlace;
 use crate::directory::{Change, Database, Directory, Edges, Effect, Event};
 use crate::fault::{Fault, planted};
+use crate::format::OnlySince;
 
 /// A change to the archive, as [`Call::Archive`] carries it. Its result is [`Called::Done`], [`Called::Conflict`] if it
 /// is outdated, or [`Called::Blocked`] if it should be repeated later.
@@ -60,6 +62,8 @@ pub(crate) enum Op {
     Foreign(ObjectId),
     /// Leaves the folder of this foreign object.
     Leave(ObjectId),
+    /// Blocks the writes to a room's state or messages until their stub applies (A10).
+    Hold(#[serde(with = "OnlySince::<7>")] RoomKey, Kind),
 }
 
 /// Replaces a room's message stub and its oldest messages in memory by a new stub.
@@ -106,6 +110,13 @@ impl From<Op> for Call {
 }
 
 impl Step {
+    pub(crate) fn min_format(&self) -> Format {
+        match *self.0 {
+            Op::Hold(..) => Holds::SINCE,
+            _ => super::SINCE,
+        }
+    }
+
     /// Whether the step carries a part of an object, and so is as large as a client's write.
     pub(crate) fn is_load(&self) -> bool {
         matches!(*self.0, Op::Load { .. })
@@ -190,11 +201,14 @@ impl Database {
             Op::State(room, stub) => {
                 require(head.accepts(stub.id))?;
                 self.archive_state(room, stub)?;
+                self.end_hold(room, Kind::State);
             }
             Op::Messages(rewrite) => {
                 require(rewrite.stub.as_ref().is_none_or(|it| head.accepts(it.id)))?;
                 require(self.change_messages(|it| it.rewrite(rewrite)))?;
+                self.end_hold(&rewrite.room, Kind::Messages);
             }
+            Op::Hold(room, kind) => self.hold(room, *kind, at_ms)?,
             Op::Load { key, id, from, items, is_last } => {
                 // Another server has finished the load.
                 let Some(archived) = self.stub(key) else { return Some(Called::Done) };

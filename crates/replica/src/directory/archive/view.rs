@@ -9,6 +9,7 @@ use super::{
     Archived, Fill, Head, Items, Key, Kind, Movable, ObjectId, REMOVED_AT_ONCE, RoomKey, Span,
     Stub, object,
 };
+use crate::Format;
 use crate::directory::{Database, Rule, Rules, StoredMessage};
 
 /// The archiver's read access to a [`Database`].
@@ -26,6 +27,10 @@ impl<'a> View<'a> {
 
     pub(crate) fn head(self) -> &'a Head {
         &self.0.archive.head
+    }
+
+    pub(crate) const fn format(self) -> Format {
+        self.0.format()
     }
 
     pub(crate) fn uses_archive(self) -> bool {

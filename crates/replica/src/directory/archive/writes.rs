@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Archived, Kind, RoomKey};
 use crate::command::{Call, Commit, Publication, Write};
-use crate::directory::admission::{self, Fill, Load, LoadBudget, MessageDemand};
+use crate::directory::admission::{
+    self, Fill, Growth, Load, LoadBudget, MessageDemand, format6, format7,
+};
 use crate::directory::{Database, Rule, StoredMessage, room_of};
 use crate::fault::{Fault, planted};
 
@@ -45,8 +47,10 @@ pub enum Obstacle {
     NewRoom,
     /// The commit's subject holds or pins more of `state_bytes` than is still free.
     StateShare,
-    /// The commit's subject would pin more of `state_bytes` than is free, and the archiver is making no space.
+    /// The commit's subject would pin too much of `state_bytes`, and the archiver is making no space.
     Pins,
+    /// The room is being uploaded under a hold. Only since format 7.
+    Held,
 }
 
 /// The stored data that a write reads or adds.
@@ -64,7 +68,10 @@ impl Obstacle {
     /// Whether the write should wait and be submitted again.
     #[must_use]
     pub const fn is_temporary(self) -> bool {
-        matches!(self, Self::Stub | Self::StateBudget | Self::StateShare | Self::MessageBudget)
+        matches!(
+            self,
+            Self::Stub | Self::StateBudget | Self::StateShare | Self::MessageBudget | Self::Held
+        )
     }
 
     pub(super) const fn budget(kind: Kind) -> Self {
@@ -109,12 +116,13 @@ impl Database {
         rooms.iter().filter(|room| self.rule_of(room).is_archived()).count()
     }
 
-    /// Refuses a commit that reads or changes archived state.
+    /// Refuses a commit that reads or changes archived state, or changes held state.
     pub(in crate::directory) fn check_stubs(
         &self,
         commit: &Commit,
         at_ms: u64,
     ) -> Result<(), Blocked> {
+        self.check_holds(commit.changes.iter().map(|(id, _)| (&id.room).into()), Kind::State)?;
         if !self.has_stubs() {
             return Ok(());
         }
@@ -134,15 +142,26 @@ impl Database {
                 has_started: archived.is_loading(),
             });
         }
-        let held = |at: usize| {
-            let subject = commit.subject.as_ref()?;
-            Some(self.state().held_or_pinned(subject, owners[at], self.rules(), at_ms))
+        let (state, rules, subject) = (self.state(), self.rules(), commit.subject.as_ref());
+        let verdict = if self.format() < admission::FORMAT_7 {
+            format6::admit_loads(&loads, &budgets, |at| {
+                Some(state.held_or_pinned(subject?, owners[at], rules, at_ms))
+            })
+        } else {
+            format7::admit_loads(&loads, &budgets, |at| {
+                let ids = commit
+                    .conditions
+                    .iter()
+                    .map(|it| &it.0)
+                    .chain(commit.changes.iter().map(|it| &it.0));
+                let rooms = ids.map(|id| (&id.room, Growth::default()));
+                state.kept(subject?, rooms, false, owners[at], rules)
+            })
         };
-        admission::admit_loads(&loads, &budgets, held)
-            .map_err(|(by, at)| Blocked { room: needed[at].room.clone(), by })
+        verdict.map_err(|(by, at)| Blocked { room: needed[at].room.clone(), by })
     }
 
-    /// Refuses a write that changes an archived message, or whose messages do not fit.
+    /// Refuses a write that changes an archived message or held messages, or whose messages do not fit.
     pub(in crate::directory) fn check_messages<'a>(
         &self,
         write: impl Into<Footprint<'a>>,
@@ -151,6 +170,8 @@ impl Database {
             return Ok(());
         }
         let write = write.into();
+        let rooms = write.messages().map(|(key, _)| RoomKey::new(key));
+        self.check_holds(rooms.chain(write.changed.iter().map(|it| it.0.into())), Kind::Messages)?;
         if let Some((room, revision, data)) = write.changed {
             if self.archived_message(room, revision).is_some() {
                 return Err(Blocked { room: room.into(), by: Obstacle::Stub });
@@ -191,7 +212,7 @@ impl Database {
         let rule = self.rules().of_history(key);
         let Some(archive) = self.archive_fill(rule) else { return Ok(()) };
         let fill = self.messages().fill(rule);
-        match admission::admit_messages(MessageDemand { fill, archive, added, needed }) {
+        match format6::admit_messages(MessageDemand { fill, archive, added, needed }) {
             Err(Obstacle::MessageBudget) if planted(Fault::ArchiveBudgetEvicts) => Ok(()),
             verdict => verdict.map_err(|by| Blocked { room: RoomKey::new(key), by }),
         }

@@ -8,7 +8,7 @@ use rollcall_shared::id::{ClientId, Prefix, Revision, RoomName, Subject, Usernam
 use serde::{Deserialize, Serialize};
 
 use super::{Commit, Edit, Generation, Publication, Uncommitted};
-use crate::archive::{self, Blocked, Step};
+use crate::archive::{Blocked, Step};
 use crate::consensus::ids::Index;
 use crate::format::{OnlySince, encoded_bytes};
 use crate::webhooks::Endpoint;
@@ -223,7 +223,7 @@ impl Call {
             }
             Self::Commit { commit, .. } => commit.min_format(),
             Self::SkipWebhook { .. } => Format(5),
-            Self::Archive(_) => archive::SINCE,
+            Self::Archive(step) => step.min_format(),
             _ => Format(4),
         }
     }

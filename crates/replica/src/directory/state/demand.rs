@@ -9,8 +9,9 @@ use smallvec::SmallVec;
 use super::commit::{Plan, Planned};
 use super::{Entry, entry_bytes, member_of};
 use crate::command::{Commit, EntryId};
+use crate::directory::admission::format6::{self, Lifetimes, Pinned};
 use crate::directory::admission::{
-    self, Budget, Demand, Denial, Fill, Growth, Lifetimes, Pinned, Share, Total,
+    self, Budget, Demand, Denial, Fill, Growth, Share, Total, format7,
 };
 use crate::directory::{Database, MembersWrite, Rule};
 use crate::fault::{Fault, planted};
@@ -34,7 +35,7 @@ impl Database {
             by_room.entry(&id.room).or_default().add(growth(id, planned, commit));
         }
         let (mut rooms, mut budgets) = (Few::new(), BTreeMap::new());
-        for (room, growth) in by_room {
+        for (&room, &growth) in &by_room {
             let (used, limit) = (state.room_bytes(room), rules.of_room(room).room_state_bytes);
             rooms.push(Total { fill: Fill { used, limit }, growth });
             let rules = state.rules_of(room, rules);
@@ -47,21 +48,42 @@ impl Database {
             budget.has_larger_room |= growth.is_positive();
         }
         let (owners, budgets): (Few<_>, Few<_>) = budgets.into_values().unzip();
-        let pins = plan
-            .iter()
-            .filter_map(|(id, it)| it.after.as_ref()?.pins_from_ms().and(Some(&id.room)));
-        let pins: Vec<_> = pins.collect();
         let demand = Demand {
             rooms: &rooms,
             members: &self.members_demand(plan, commit),
             budgets: &budgets,
             ephemeral: client.map(|it| self.ephemeral_demand(plan, it)).unwrap_or_default(),
-            lifetimes: self.lifetimes(&pins, subject),
         };
-        admission::admit(&demand, |at| {
-            subject.map_or_else(Pinned::default, |it| {
-                state.pinned(it, &pins, owners[at], rules, at_ms)
+        admission::admit(&demand, |at, archive| {
+            let (budget, owner) = (&budgets[at], owners[at]);
+            if self.format() < admission::FORMAT_7 {
+                let pins = rooms_with(plan, |entry| entry.pins_from_ms().is_some());
+                let pins: Vec<_> = pins.collect();
+                return format6::admit_growth(
+                    budget,
+                    archive,
+                    self.lifetimes(&pins, subject),
+                    || {
+                        subject.map_or_else(Pinned::default, |it| {
+                            state.pinned(it, &pins, owner, rules, at_ms)
+                        })
+                    },
+                );
+            }
+            let adds_pin = subject.is_some_and(|it| self.adds_pin(plan, it, owner));
+            format7::admit_growth(budget, archive, adds_pin, || {
+                let read = commit.conditions.iter().map(|(id, _)| (&id.room, Growth::default()));
+                let changed = by_room.iter().map(|(room, growth)| (*room, *growth));
+                state.kept(subject?, read.chain(changed), adds_pin, owner, rules)
             })
+        })
+    }
+
+    /// Whether the plan pins a room under `rule` that `subject` does not pin yet.
+    fn adds_pin(&self, plan: &Plan<'_>, subject: &Subject, rule: &Rule) -> bool {
+        rooms_with(plan, |entry| entry.owner.is_some()).any(|room| {
+            !self.state().pins.is_lasting(subject, room)
+                && self.rules().of_room(room).prefix == rule.prefix
         })
     }
 
@@ -118,6 +140,16 @@ impl Database {
             _ => Lifetimes::InOtherRooms,
         }
     }
+}
+
+/// The room of each planned entry that `matches`.
+fn rooms_with<'a>(
+    plan: &Plan<'a>,
+    matches: fn(&Entry) -> bool,
+) -> impl Iterator<Item = &'a RoomName> {
+    plan.iter()
+        .filter(move |(_, it)| it.after.as_deref().is_some_and(matches))
+        .map(|(id, _)| &id.room)
 }
 
 /// How the bytes of one entry change.

@@ -1,19 +1,27 @@
 //! Removes the state entries whose lifetime has ended: their time to live (`ttl_s`) has passed, their room was idle for
 //! `state_age_s`, or their session has ended or lost its member name.
 
+use std::ops::Bound::{Excluded, Unbounded};
+
 use rollcall_shared::id::{ClientId, Device, RoomName, Username};
 
 use super::RoomStates;
+use crate::archive::Holds;
 use crate::command::{EntryId, Operation};
 use crate::directory::{Directory, Effect};
 use crate::fault::{Fault, planted};
 
 impl RoomStates {
     /// When the next state entry or the state of an idle room expires, in Unix milliseconds.
-    pub(in crate::directory) fn next_expiry_ms(&self) -> Option<u64> {
+    pub(in crate::directory) fn next_expiry_ms(&self, holds: &Holds) -> Option<u64> {
+        let ttl = match self.by_expiry.get_min() {
+            Some((_, room)) if holds.has_state(room) => {
+                self.by_expiry.iter().find(|(_, room)| !holds.has_state(room))
+            }
+            first => first,
+        };
         let age = self.by_age.get_min().filter(|_| self.transition.is_none());
-        let times = [self.by_expiry.get_min().map(|it| it.0), age.map(|it| it.0)];
-        times.into_iter().flatten().min()
+        ttl.into_iter().chain(age).map(|it| it.0).min()
     }
 }
 
@@ -21,11 +29,19 @@ impl Directory {
     /// Removes up to about [`EXPIRED_AT_ONCE`] state entries whose time to live has passed, and as many entries of idle
     /// rooms. An idle room's entries are always removed together.
     pub(in crate::directory) fn expire_state(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        let (holds, mut start) = (self.database.holds().clone(), Unbounded);
         let ((state, rules), mut due) = (self.database.state_mut(), Vec::new());
         while due.len() < EXPIRED_AT_ONCE
-            && let Some((_, room)) = state.by_expiry.get_min().filter(|it| it.0 <= now_ms)
-            && let Some((room, _, key)) = state.first_ttl(room).cloned()
+            && let Some((at_ms, room)) =
+                state.by_expiry.range((start.clone(), Unbounded)).next().cloned()
+            && at_ms <= now_ms
+            && let Some((room, _, key)) = state.first_ttl(&room).cloned()
         {
+            // Staggered lifetimes would outdate an upload just as commits do.
+            if holds.has_state(&room) {
+                start = Excluded((at_ms, room));
+                continue;
+            }
             let id = EntryId { room, key };
             state.put(&id, None, 0, rules);
             due.push((id, Operation::Delete));

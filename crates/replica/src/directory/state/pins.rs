@@ -1,20 +1,21 @@
-//! The rooms that each token subject can keep from being archived, because it has an entry with a lifetime there.
+//! The rooms that each token subject *pins*: keeps from being archived, because it has an ephemeral entry there. In
+//! format 6, an entry that is about to expire pins its room too.
 //!
-//! Such a room counts toward the subject's share as a whole. Otherwise a few tiny entries in the large rooms of others
-//! could keep a budget full. The index is derived from the entries, and is not stored.
+//! Such a room counts toward the subject's limit as a whole. Otherwise a few tiny entries in the large rooms of others
+//! could keep a budget full. The indexes are derived from the entries, and are not stored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use rollcall_shared::id::{RoomName, Subject};
 use smol_str::SmolStr;
 
 use super::{Entry, RoomStates, resize};
-use crate::directory::admission::Pinned;
-use crate::directory::archive::STAYS_MS;
+use crate::directory::admission::Growth;
+use crate::directory::admission::format6::Pinned;
 use crate::directory::{Rule, Rules, count_visit};
 
-/// The number of entries with a lifetime, by subject, room and [`Entry::pins_from_ms`].
+/// The number of entries, by subject, room and the Unix time from which they pin it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pins(OrdMap<(Subject, SmolStr, u64), usize>);
 
@@ -57,7 +58,7 @@ impl Pins {
 }
 
 impl Entry {
-    /// The Unix time from which the entry keeps its room in memory; 0 only if it is ephemeral.
+    /// The Unix time from which the entry pins its room in format 6; 0 only if it is ephemeral.
     pub(super) fn pins_from_ms(&self) -> Option<u64> {
         if self.owner.is_some() {
             return Some(0);
@@ -67,7 +68,35 @@ impl Entry {
 }
 
 impl RoomStates {
-    /// What `subject` pins under `rule` at `at_ms`, together with the rooms `added`.
+    /// The bytes under `rule` that `subject` keeps in memory with a commit: those of the rooms that it pins and of the
+    /// commit's `rooms`, each after its growth, without the largest. `None` if it pins none, even with the commit.
+    pub(in crate::directory) fn kept<'a>(
+        &'a self,
+        subject: &Subject,
+        rooms: impl Iterator<Item = (&'a RoomName, Growth)>,
+        adds_pin: bool,
+        rule: &Rule,
+        rules: &Rules,
+    ) -> Option<usize> {
+        let prefix = rule.prefix.as_deref().unwrap_or_default();
+        let pinned: Vec<_> = self.pins.rooms(subject, prefix).take(MEASURED_ROOMS + 1).collect();
+        if pinned.len() > MEASURED_ROOMS {
+            return Some(self.budget_bytes(rule));
+        }
+        let is_in_budget = |room: &RoomName| rules.of_room(room).prefix == rule.prefix;
+        let pinned = pinned.into_iter().filter_map(|(name, _)| self.rooms.get_key_value(name));
+        let pinned = pinned.filter(|it| is_in_budget(it.0));
+        let mut sizes: BTreeMap<_, _> = pinned.map(|(name, room)| (name, room.bytes)).collect();
+        if sizes.is_empty() && !adds_pin {
+            return None;
+        }
+        for (room, Growth { removed, added, .. }) in rooms.filter(|it| is_in_budget(it.0)) {
+            sizes.insert(room, self.room_bytes(room) + added - removed);
+        }
+        Some(sizes.values().sum::<usize>() - sizes.values().max()?)
+    }
+
+    /// What `subject` pins under `rule` at `at_ms` in format 6, together with the rooms `added`.
     pub(super) fn pinned(
         &self,
         subject: &Subject,
@@ -77,7 +106,8 @@ impl RoomStates {
         at_ms: u64,
     ) -> Pinned {
         let prefix = rule.prefix.as_deref().unwrap_or_default();
-        let indexed: Vec<_> = self.pins.rooms(subject, prefix).take(MEASURED_ROOMS + 1).collect();
+        let indexed: Vec<_> =
+            self.format6_pins.rooms(subject, prefix).take(MEASURED_ROOMS + 1).collect();
         if indexed.len() > MEASURED_ROOMS {
             let bytes = self.budget_bytes(rule);
             return Pinned { rooms: indexed.len(), bytes, of_others: bytes };
@@ -96,6 +126,8 @@ impl RoomStates {
     }
 }
 
-/// A subject with lifetimes in more rooms counts as pinning the whole budget, which bounds the work of a commit.
+/// In format 6, an entry pins its room for this long before it expires.
+const STAYS_MS: u64 = 60_000;
+/// A subject with indexed entries in more rooms counts as pinning the whole budget, which bounds the work of a commit.
 /// Changing it requires a new log format.
 const MEASURED_ROOMS: usize = 1024;

@@ -96,7 +96,7 @@ impl RoomStates {
         self.stubs.by_expiry.range((start, Bound::Unbounded)).take_while(move |it| it.0 <= time_ms)
     }
 
-    /// The bytes in memory that `subject` holds or pins under `rule`.
+    /// The bytes in memory that `subject` holds or pins under `rule`, in format 6.
     pub(in crate::directory) fn held_or_pinned(
         &self,
         subject: &Subject,

@@ -1,9 +1,12 @@
 //! Tests that one user's requests, sent as fast as the limits permit, have a bounded cost and leave other rooms alone.
 //!
-//! Time is simulated. `cases` holds the costliest forms of every request.
+//! Time is simulated. `cases` holds the costliest forms of every request, and `archived` repeats the test on archived
+//! rooms.
 
+mod archived;
 mod cases;
 mod recommended;
+mod storage;
 mod world;
 
 use std::time::Duration;

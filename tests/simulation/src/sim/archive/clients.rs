@@ -79,7 +79,8 @@ impl World {
                 Operation::Delete
             } else {
                 let ttl_s = self.random.one_in(25).then(|| self.random.between(70, 120));
-                Operation::Set { value: self.value(), is_bytes: false, ttl_s, is_ephemeral: false }
+                let is_ephemeral = commit.subject.is_some() && self.random.one_in(5);
+                Operation::Set { value: self.value(), is_bytes: false, ttl_s, is_ephemeral }
             };
             commit.changes.push((self.some_entry(room.clone()), operation));
         }
@@ -133,7 +134,7 @@ impl World {
     }
 
     /// Submits a write, and starts its loads if it is blocked. Returns whether it has a result.
-    fn attempt(&mut self, waiting: &Waiting) -> Result<bool, Failure> {
+    pub(super) fn attempt(&mut self, waiting: &Waiting) -> Result<bool, Failure> {
         let (command, needed) = match waiting {
             Waiting::Call(call) => {
                 (self.log.command(call.clone(), self.now_ms), self.database().archived_for(call))
@@ -142,16 +143,19 @@ impl World {
         };
         let result = self.apply(command)?;
         let Some(blocked) = blocked(&result) else { return Ok(true) };
-        if let Waiting::Write(Write::Commit { commit, .. }) = waiting
-            && blocked.by == Obstacle::Pins
-            && self.log.may_pin_too_much(commit, self.now_ms)
-        {
+        // `apply` has checked this refusal.
+        if blocked.by == Obstacle::Pins {
+            self.count(Count::PinsRefused);
             return Ok(true);
         }
         if !blocked.by.is_temporary() {
             return Err(self.failure(RESULTS, format!("refused within the limits: {blocked:?}")));
         }
-        self.count(Count::WriteBlocked);
+        self.count(if blocked.by == Obstacle::Held {
+            Count::WriteHeld
+        } else {
+            Count::WriteBlocked
+        });
         if self.now_ms >= self.outage_until_ms && self.random.one_in(2) {
             needed.iter().try_for_each(|archived| self.load(archived))?;
         }

@@ -1,17 +1,17 @@
 //! Applies each command to the archiving directory and to the model, and compares the results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 use std::sync::Arc;
 
 use rollcall_replica::archive::Blocked;
 use rollcall_replica::command::{
-    Call, CallId, Called, Command, Commit, EntryId, Operation, Submitted, Written,
+    Call, CallId, Called, Command, Commit, EntryId, Operation, Submitted, Write, Written,
 };
 use rollcall_replica::directory::snapshot::Builder;
 use rollcall_replica::directory::{Bounds, Effect, Outcome as Applied};
 use rollcall_replica::{Directory, Event, Format, Rule, Rules};
-use rollcall_shared::id::{Revision, RoomName};
+use rollcall_shared::id::{Revision, RoomName, Subject};
 use rollcall_shared::wire::Message;
 
 use super::World;
@@ -27,8 +27,10 @@ pub(super) struct Log {
     pub(super) model: Directory,
     /// The retention limits of `actual`.
     retention: Rule,
-    /// When each entry with a `ttl_s` is due, in Unix milliseconds, and whether the member wrote it.
-    expiries: BTreeMap<EntryId, (u64, bool)>,
+    /// When each entry with a `ttl_s` is due, in Unix milliseconds.
+    expiries: BTreeMap<EntryId, u64>,
+    /// The subject of each ephemeral entry.
+    pub(super) pins: BTreeMap<EntryId, Subject>,
     /// The room of each message.
     sent: BTreeMap<Revision, RoomName>,
 }
@@ -51,30 +53,12 @@ impl Log {
             1 => retention.room_message_bytes = BUDGET_BYTES / 2,
             _ => {}
         }
-        let (expiries, sent) = Default::default();
-        Self { actual: empty.clone(), model: empty, retention, expiries, sent }
+        let (expiries, pins, sent) = Default::default();
+        Self { actual: empty.clone(), model: empty, retention, expiries, pins, sent }
     }
 
     pub(super) fn has_overdue(&self, now_ms: u64) -> bool {
-        self.expiries.values().any(|(at_ms, _)| *at_ms < now_ms)
-    }
-
-    /// Whether the member's commit can exceed the limit on pinned rooms, which applies while at least a quarter of the
-    /// budget is free.
-    pub(super) fn may_pin_too_much(&self, commit: &Commit, now_ms: u64) -> bool {
-        let added = commit.changes.iter().filter_map(|(id, operation)| {
-            matches!(operation, Operation::Set { ttl_s: Some(_), .. }).then_some(&id.room)
-        });
-        let mut rooms: BTreeSet<_> = added.collect();
-        if rooms.is_empty() {
-            return false;
-        }
-        rooms.extend(self.expiries.iter().filter_map(|(id, &(at_ms, is_member))| {
-            (is_member && at_ms <= now_ms + PINS_MS).then_some(&id.room)
-        }));
-        let bytes: usize =
-            rooms.iter().map(|it| self.model.database().state().room_bytes(it)).sum();
-        rooms.len() > 1 && bytes > BUDGET_BYTES / 4
+        self.expiries.values().any(|at_ms| *at_ms < now_ms)
     }
 
     /// Whether the run has a retention limit.
@@ -110,16 +94,20 @@ impl Log {
             && self.actual.database().messages().is_truncated(room, lost_from)
     }
 
-    fn record(&mut self, effects: &[Effect], now_ms: u64, is_member: bool) {
+    fn record(&mut self, effects: &[Effect], now_ms: u64, subject: Option<&Subject>) {
         for effect in effects {
             let Effect::Changed(change) = effect else { continue };
             match (&change.event, RoomName::of(&change.username)) {
-                (Event::State(event), _) => match event.operation {
-                    Operation::Set { ttl_s: Some(ttl_s), .. } => {
-                        self.expiries.insert(event.id.clone(), (now_ms + ttl_s * 1000, is_member));
+                (Event::State(event), _) => {
+                    self.expiries.remove(&event.id);
+                    self.pins.remove(&event.id);
+                    if let Operation::Set { ttl_s, is_ephemeral, .. } = event.operation {
+                        self.expiries
+                            .extend(ttl_s.map(|it| (event.id.clone(), now_ms + it * 1000)));
+                        let subject = subject.filter(|_| is_ephemeral);
+                        self.pins.extend(subject.map(|it| (event.id.clone(), it.clone())));
                     }
-                    _ => _ = self.expiries.remove(&event.id),
-                },
+                }
                 (Event::Message(_), Some(room)) => _ = self.sent.insert(change.revision, room),
                 _ => {}
             }
@@ -158,7 +146,7 @@ impl World {
         let decoded = Format::NEWEST.read(&bytes).expect("the command decodes").0;
         let is_step = matches!(&command, Command::Call(it) if matches!(it.call, Call::Archive(_)));
         let (before, mut effects) = (is_step.then(|| self.stubs()), Vec::new());
-        let index = self.log.actual.applied().next();
+        let (index, limit) = (self.log.actual.applied().next(), self.log.expect_limit(&command));
         let result = self.log.actual.apply(index, decoded, &mut effects);
         self.steps += 1;
         self.trace.write(&bytes);
@@ -169,7 +157,10 @@ impl World {
         let is_ignored =
             is_step || blocked(&result).is_some() || self.log.is_about_evicted(&command, &result);
         let is_expiry = matches!(command, Command::ExpireRecords(_));
-        let is_member = matches!(command, Command::Write { .. });
+        let subject = match &command {
+            Command::Write { write: Write::Commit { commit, .. }, .. } => commit.subject.clone(),
+            _ => None,
+        };
         let for_model = match command {
             _ if is_ignored => Command::Begin,
             Command::Rules(_) => Command::Rules(Rules::new(unlimited(), Vec::new())),
@@ -183,7 +174,8 @@ impl World {
                 format!("{result:?} {effects:?}, expected {expected:?} {expected_effects:?}");
             return Err(self.failure(RESULTS, what));
         }
-        self.log.record(&effects, self.now_ms, is_member);
+        self.log.record(&effects, self.now_ms, subject.as_ref());
+        self.check_limit(&limit, &result)?;
         if let Some(before) = before {
             self.check_changed_stubs(&before)?;
         }
@@ -196,7 +188,7 @@ impl World {
         for effect in effects {
             let Effect::Changed(change) = effect else { continue };
             let Event::State(event) = &change.event else { continue };
-            if self.log.expiries.get(&event.id).is_none_or(|(at_ms, _)| self.now_ms < *at_ms) {
+            if self.log.expiries.get(&event.id).is_none_or(|at_ms| self.now_ms < *at_ms) {
                 return Err(self.failure(RESULTS, format!("{:?} expired early", event.id)));
             }
             commit.changes.push((event.id.clone(), Operation::Delete));
@@ -253,8 +245,6 @@ fn unlimited() -> Rule {
 
 const SNAPSHOTS: &str = "a snapshot equals its state";
 /// Each budget holds about a third of the rooms' state, and 20 messages.
-const BUDGET_BYTES: usize = 9000;
-/// An entry pins its room for this long before it expires.
-const PINS_MS: u64 = 60_000;
+pub(super) const BUDGET_BYTES: usize = 9000;
 /// No simulated message is larger.
 const MESSAGE_BYTES: usize = 500;

@@ -146,6 +146,7 @@ impl World {
             }
             Task::Put(name, bytes) => {
                 self.note(|| format!("put {name}"));
+                self.outdate_uploads()?;
                 if self.objects.insert(name.clone(), bytes.clone()).is_some_and(|it| it != bytes) {
                     return Err(self.failure(OBJECTS, format!("{name} was overwritten")));
                 }

@@ -1,6 +1,7 @@
 //! Tests of the archive's limits, costs and formats, on storage that answers at once. The simulator's `archive` plan
 //! covers its races.
 
+mod fairness;
 mod safeguards;
 
 use std::collections::BTreeMap;
@@ -22,8 +23,12 @@ struct Rig {
 
 impl Rig {
     fn new(rule: Rule) -> Self {
+        Self::in_format(Format::NEWEST, rule)
+    }
+
+    fn in_format(format: Format, rule: Rule) -> Self {
         let mut app = App::new();
-        app.apply(&Command::Format(Format(6)));
+        app.apply(&Command::Format(format));
         app.apply(&Command::Rules(Rules::new(Rule::default(), vec![rule])));
         let archiver = Archiver::new(1, Duration::from_secs(40));
         let mut rig = Self { app, archiver, objects: BTreeMap::new(), most_visits: 0 };
@@ -34,11 +39,17 @@ impl Rig {
 
     /// Runs the archiver and the leader's housekeeping for this many seconds.
     fn run(&mut self, seconds: u64) {
+        self.run_beside(seconds, |_, _| {});
+    }
+
+    /// Like `run`, with an action before each task of the archiver.
+    fn run_beside(&mut self, seconds: u64, mut action: impl FnMut(&mut Self, &Task)) {
         for _ in 0..seconds {
             self.measure(|app| app.wait(1000));
             while let Some((id, task)) =
                 self.archiver.poll(self.app.now_ms, &self.app.database().for_readers())
             {
+                action(self, &task);
                 let reply = self.execute(task);
                 self.archiver.handle(id, reply);
             }
@@ -135,7 +146,7 @@ fn a_blocked_write_uses_no_key_and_an_applied_one_is_answered_without_a_load() {
 }
 
 #[test]
-fn rooms_without_members_go_first_and_short_lived_state_stays() {
+fn rooms_without_members_go_first_and_short_lived_state_last() {
     let mut rig = Rig::new(archived(5000));
     rig.app.join("ann", "d/a/ann");
     rig.app.commit("ann", changing([ephemeral("d/e:x")]));
@@ -202,8 +213,8 @@ fn a_commit_may_load_one_large_room_but_not_several() {
 
 #[test]
 fn a_room_that_cannot_fit_its_budget_is_refused_instead_of_waiting() {
-    let mut rig = Rig::with_stub();
-    rig.load("d/a");
+    let mut rig = Rig::in_format(Format(6), archived(1000));
+    rig.commit(changing([sized("d/a:x", 900)]));
     assert_eq!(rig.app.change([sized("d/a:x", 1001)]), Some((Cause::BudgetBytes, 0)));
     let member = Commit { subject: "ann".parse().ok(), ..changing([sized("d/a:x", 901)]) };
     assert_eq!(rig.app.commit("ann", member), Some((Cause::ShareBytes, 0)));

@@ -69,6 +69,38 @@ pub(super) fn cases(kind: RequestKind) -> Vec<Case> {
     }
 }
 
+/// The forms of a request that make the most use of the archive. There are none if it makes no use of it.
+pub(super) fn archived_cases(kind: RequestKind) -> Vec<Case> {
+    let case = |name, payload| Case::new(kind, name, payload);
+    match kind {
+        GetState => vec![case("of one entry", |it| json!({ "room": it.room, "prefix": "none" }))],
+        GetMessages => vec![case("of one message", |it| json!({ "room": it.room, "limit": 1 }))],
+        Subscribe => vec![
+            case(
+                "to state",
+                |it| json!({ "room": it.room, "state": true, "state_prefixes": ["none"], "presence": false }),
+            ),
+            case("to messages", |it| json!({ "room": it.room, "messages": 1, "presence": false })),
+        ],
+        SendMessage | Publish => message_cases(kind),
+        EditMessage => {
+            vec![case("of least data", |it| with(it.target(it.message), "data", json!(0)))]
+        }
+        DeleteMessage => vec![case("repeated", |it| it.target(it.message)).or("not_found")],
+        Commit => vec![
+            case("of a missing key", |it| it.changes([json!({ "key": "none", "delete": true })])),
+            case("of most data", |it| it.commit([("k".to_owned(), largest_data())])),
+            case("that pins", |it| {
+                it.changes([json!({ "key": "k", "set": 0, "ephemeral": true })])
+            })
+            .or("too_large"),
+            case("that expires", |it| it.changes([json!({ "key": "k", "set": 0, "ttl_s": 11 })])),
+            case("by a back end", |it| with(it.small_commit(1), "by", Value::Null)).by_app(),
+        ],
+        _ => Vec::new(),
+    }
+}
+
 fn message_cases(kind: RequestKind) -> Vec<Case> {
     let case = |name, payload| Case::new(kind, name, payload);
     match kind {

@@ -1,5 +1,6 @@
 //! A shard with tokens, a webhook endpoint and a backend that applies its writes, on a paused clock.
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio::task::LocalSet;
 use tokio::time::advance;
 
 use super::super::configured_shard;
+use super::storage::Storage;
 use crate::backend::Backend as _;
 use crate::backend::in_memory::InMemory;
 use crate::config::{Config, Tuning};
@@ -33,6 +35,8 @@ pub(super) const ENDPOINT: &str = "app";
 pub(super) struct World {
     pub(super) backend: Arc<InMemory>,
     pub(super) shard: Rc<Shard>,
+    /// `None` without an archive.
+    pub(super) storage: RefCell<Option<Storage>>,
 }
 
 /// A remote connection that reads all of its output.
@@ -79,7 +83,7 @@ impl World {
         let endpoint = Endpoint { name, events, prefix: None, backlog_bytes };
         backend.call(Format::NEWEST, Call::SetWebhooks(vec![endpoint]));
         backend.set_rules(Rules::new(rule, Vec::new()));
-        Self { backend, shard }
+        Self { backend, shard, storage: RefCell::default() }
     }
 
     /// Opens a session with a new client id of the greatest length.
@@ -135,21 +139,28 @@ impl Client<'_> {
         id: Option<u64>,
         payload: &Value,
     ) -> Value {
-        let World { backend, shard } = self.world;
+        let World { backend, shard, storage } = self.world;
         self.last_id += 1;
         let (tag, id) = (kind.as_str(), id.unwrap_or(self.last_id));
         let text = format!(r#"{{"type":"{tag}","id":{id},"payload":{payload}}}"#);
         assert!(text.len() <= MESSAGE_BYTES, "{tag} has {} bytes", text.len());
         shard.handle_text(&self.link, &text, 1 + text.len() as u64 / 1024);
-        shard.handle_delivery(backend.serve(shard.outbox.take()));
         let mut reply = None;
-        for text in self.read().await {
-            let message: Value = serde_json::from_str(&text).unwrap();
-            if message["id"] == id {
-                reply.get_or_insert(message);
-            } else {
-                self.events.push(message["type"].as_str().unwrap().to_owned());
+        // A request waits up to 150 ms for the archive.
+        for _ in 0..20 {
+            shard.handle_delivery(backend.serve(shard.outbox.take()));
+            for text in self.read().await {
+                let message: Value = serde_json::from_str(&text).unwrap();
+                if message["id"] == id {
+                    reply.get_or_insert(message);
+                } else {
+                    self.events.push(message["type"].as_str().unwrap().to_owned());
+                }
             }
+            if reply.is_some() || storage.borrow().is_none() {
+                break;
+            }
+            self.world.step(Duration::from_millis(10)).await;
         }
         reply.unwrap_or_else(|| panic!("{tag} has no reply: {:?}", self.link.state().closing))
     }

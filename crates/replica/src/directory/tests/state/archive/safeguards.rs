@@ -171,9 +171,9 @@ fn rooms_that_cannot_be_loaded_do_not_stop_the_expiry_of_others() {
 }
 
 #[test]
-fn a_member_cannot_block_loads_by_keeping_its_rooms_in_memory() {
+fn in_format_6_a_member_cannot_block_loads_by_keeping_its_rooms_in_memory() {
     for loads_first in [false, true] {
-        let mut rig = Rig::new(archived(1300));
+        let mut rig = Rig::in_format(Format(6), archived(1300));
         let eve = |change| Commit { subject: "eve".parse().ok(), ..changing([change]) };
         for room in 0..20 {
             assert_eq!(rig.commit(eve(sized(&format!("d/{room}:x"), 600))), None);
@@ -199,9 +199,10 @@ fn a_member_cannot_block_loads_by_keeping_its_rooms_in_memory() {
     }
 }
 
-/// Fills 70% of a budget with this many rooms, and returns in how many of them one member can set this `ttl_s`.
+/// Fills 70% of a budget with this many rooms, and returns in how many of them one member can set this `ttl_s`
+/// in format 6.
 fn pinned_rooms(rooms: usize, ttl_s: u64) -> (Rig, usize) {
-    let mut rig = Rig::new(archived(rooms * 10_000));
+    let mut rig = Rig::in_format(Format(6), archived(rooms * 10_000));
     for room in 0..rooms {
         assert_eq!(rig.commit(changing([sized(&format!("d/{room}:x"), 7000)])), None);
     }
@@ -276,7 +277,8 @@ fn rooms_that_keep_expiring_do_not_stop_the_expiry_of_others() {
         rig.run(160);
         assert!(rig.archived().contains(&"d/quiet".to_owned()));
         rig.app.events();
-        rig.run(45);
+        // The entry is due in 16 s. Five of the 24 rooms fit for 10 s each, so its turn comes within another 50 s.
+        rig.run(66);
         assert!(rig.app.events().contains(&"delete d/quiet:x".to_owned()), "{step_s}");
     }
 }

@@ -1,0 +1,72 @@
+//! How a log in format 7 shares a `state_bytes` budget with `archive_bytes` among its users.
+//!
+//! The archiver can move every room without an ephemeral entry, so one limit is enough: on the bytes that a subject
+//! *keeps* in memory. Those are the rooms that it pins and the rooms of its commit, after the commit and without the
+//! largest one. A measure of them returns `None` if the subject pins no room.
+
+use super::{Budget, Denial, Fill, Load, LoadBudget, check_load_sizes};
+use crate::archive::Obstacle;
+use crate::command::Cause;
+use crate::fault::{Fault, planted};
+
+/// What keeps a commit that needs these archived rooms from applying, with the position of the room that is reported.
+/// [`Obstacle::Stub`] lets the loads start.
+///
+/// `kept` measures the budget at a position. It is called at most once per budget.
+pub(in crate::directory) fn admit_loads(
+    loads: &[Load],
+    budgets: &[LoadBudget],
+    kept: impl Fn(usize) -> Option<usize>,
+) -> Result<(), (Obstacle, usize)> {
+    check_load_sizes(loads, budgets)?;
+    for (at, budget) in budgets.iter().enumerate().filter(|(_, it)| it.is_archived) {
+        let is_new = |load: &Load| load.budget == at && !load.has_started;
+        let Some(first) = loads.iter().position(is_new) else { continue };
+        let added: usize = loads.iter().filter(|it| is_new(it)).map(|it| it.bytes).sum();
+        if let Some(obstacle) = pin_obstacle(budget.fill, budget.fill.used + added, || kept(at)) {
+            return Err((obstacle, first));
+        }
+    }
+    if loads.is_empty() { Ok(()) } else { Err((Obstacle::Stub, 0)) }
+}
+
+/// Checks a commit against one budget, whose rule has used this much of its `archive_bytes`. `adds_pin` is whether the
+/// commit pins a room of the budget that its subject did not pin before.
+pub(in crate::directory) fn admit_growth(
+    budget: &Budget,
+    archive: Fill,
+    adds_pin: bool,
+    kept: impl FnOnce() -> Option<usize>,
+) -> Result<(), Denial> {
+    let Budget { fill, growth, has_larger_room, .. } = *budget;
+    // The commit's own rooms must be in memory, so waiting for the archiver cannot make their space free.
+    growth.check(Fill { used: budget.own_rooms, limit: fill.limit }, Cause::BudgetBytes)?;
+    let share = budget.share.filter(|_| has_larger_room);
+    let obstacle = if growth.is_positive() && archive.is_full() {
+        Some(Obstacle::ArchiveBytes)
+    } else if share.is_some_and(|share| archive.used + share.archived > archive.limit) {
+        Some(Obstacle::ArchiveShare)
+    } else if growth.is_positive() && fill.lacks(growth.added - growth.removed) {
+        Some(Obstacle::StateBudget)
+    } else if fill.excess() > 0 && share.is_some_and(|it| budget.exceeds_share(it, fill.limit)) {
+        // During an outage of the storage, nothing else leaves space to the others.
+        Some(Obstacle::StateShare)
+    } else if adds_pin || has_larger_room && !planted(Fault::PinnedGrowthUnchecked) {
+        pin_obstacle(fill, fill.used + growth.added - growth.removed, kept)
+    } else {
+        None
+    };
+    obstacle.map_or(Ok(()), |it| Err(Denial::Blocked(it, growth.index)))
+}
+
+/// The limit on what a subject keeps of a budget, whose use the commit changes from `fill` to `used_after`.
+fn pin_obstacle(
+    fill: Fill,
+    used_after: usize,
+    kept: impl FnOnce() -> Option<usize>,
+) -> Option<Obstacle> {
+    let allowed = fill.limit.saturating_sub(used_after).max(fill.limit / 4);
+    // Waiting helps only while the archiver is making space.
+    let obstacle = if fill.excess() > 0 { Obstacle::StateShare } else { Obstacle::Pins };
+    (fill.used > fill.limit / 2 && kept()? > allowed).then_some(obstacle)
+}

@@ -1,0 +1,88 @@
+//! Holds, which keep a room's state or messages unchanged while the archiver uploads them (A10). A writer could
+//! otherwise outdate every upload, and so keep any number of rooms in memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rollcall_shared::id::RoomName;
+use serde::{Deserialize, Serialize};
+
+use super::{Blocked, Kind, Obstacle, RoomKey};
+use crate::Format;
+use crate::directory::Database;
+use crate::fault::{Fault, planted};
+
+/// When each hold ends at the latest, in Unix milliseconds. Edits carry no time, so `ExpireRecords` ends it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Holds(BTreeMap<(RoomKey, Kind), u64>);
+
+impl Holds {
+    /// The first log format that has holds.
+    pub(crate) const SINCE: Format = Format(7);
+
+    pub(crate) fn contains(&self, room: &RoomKey, kind: Kind) -> bool {
+        self.0.contains_key(&(room.clone(), kind))
+    }
+
+    pub(in crate::directory) fn has_state(&self, room: &RoomName) -> bool {
+        !self.0.is_empty() && self.contains(&room.into(), Kind::State)
+    }
+
+    pub(in crate::directory) fn next_expiry_ms(&self) -> Option<u64> {
+        self.0.values().copied().min()
+    }
+}
+
+impl Database {
+    pub(in crate::directory) fn holds(&self) -> &Holds {
+        &self.archive.head.holds
+    }
+
+    /// Starts a hold, unless the data cannot be archived anyway. A hold is never extended.
+    pub(super) fn hold(&mut self, room: &RoomKey, kind: Kind, at_ms: u64) -> Option<()> {
+        let is_movable = match kind {
+            Kind::State => self.state().movable(&room.name()?).is_some(),
+            Kind::Messages => self.messages().has_in_memory(room.history()),
+        };
+        if !is_movable || !self.rule_of(room).is_archived() || self.holds().0.len() >= HOLDS {
+            return None;
+        }
+        self.holds_mut().entry((room.clone(), kind)).or_insert(at_ms.saturating_add(HOLD_MS));
+        Some(())
+    }
+
+    pub(super) fn end_hold(&mut self, room: &RoomKey, kind: Kind) {
+        if self.holds().contains(room, kind) {
+            self.holds_mut().remove(&(room.clone(), kind));
+        }
+    }
+
+    pub(in crate::directory) fn expire_holds(&mut self, now_ms: u64) {
+        if self.holds().next_expiry_ms().is_some_and(|it| it <= now_ms) {
+            self.holds_mut().retain(|_, until_ms| now_ms < *until_ms);
+        }
+    }
+
+    /// Refuses a write that changes this kind of data in a held room.
+    pub(super) fn check_holds(
+        &self,
+        mut rooms: impl Iterator<Item = RoomKey>,
+        kind: Kind,
+    ) -> Result<(), Blocked> {
+        if self.holds().0.is_empty() || planted(Fault::HoldIgnored) {
+            return Ok(());
+        }
+        let held = rooms.find(|room| self.holds().contains(room, kind));
+        held.map_or(Ok(()), |room| Err(Blocked { room, by: Obstacle::Held }))
+    }
+
+    fn holds_mut(&mut self) -> &mut BTreeMap<(RoomKey, Kind), u64> {
+        &mut Arc::make_mut(&mut self.archive.head).holds.0
+    }
+}
+
+/// The longest time of a hold. Changing it requires a new log format.
+const HOLD_MS: u64 = 5000;
+/// The most holds at once: those of an archiver's jobs, and as many that failed jobs have left behind. Changing it
+/// requires a new log format.
+const HOLDS: usize = 64;
