@@ -37,6 +37,21 @@ class Archive(unittest.TestCase):
                 self.assertEqual(code(play.done[call]), "overloaded")
 
 
+class Limits(unittest.TestCase):
+    def test_a_subscription_beyond_the_limit_ends_as_overloaded(self):
+        refusal = {"code": "overloaded", "message": "limit", "retry": True, "reason": "subscription_limit"}
+        for round_trip_s in (0.01, 0.15, 0.25, 0.35, 0.45):
+            play, link = alone()
+            call, _ = play.session.subscribe(play.now, {"all": True})
+            play.settle()
+            while call not in play.done:
+                is_asked = play.asked(link, "Subscribe")
+                play.wait(round_trip_s if is_asked else 0.01)
+                if is_asked:
+                    play.answer(link, "Subscribe", "Error", refusal)
+            self.assertEqual((code(play.done[call]), play.done[call].reason), ("overloaded", "subscription_limit"))
+
+
 class Sleep(unittest.TestCase):
     def test_a_message_waits_for_a_pong_from_after_the_sleep(self):
         play, home, _ = connected()

@@ -164,7 +164,8 @@ class Calls:
 
     def take_overload(self, now: float, request: Request, error: RollcallError, after_s: float) -> float:
         """Returns the delay before a retry. None is made that would be unanswered at the call's deadline."""
-        self._last_overload = (now, error.message.partition(";")[0])
+        if error.reason != "subscription_limit":  # That limit delays no other call.
+            self._last_overload = (now, error.message.partition(";")[0])
         call = request.call if request.feed is None else request.feed.number
         if call is None or call not in self._all:
             return after_s

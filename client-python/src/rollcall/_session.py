@@ -431,7 +431,7 @@ class Session(Connections):
         request.may_be_applied |= error.code == "outcome_unknown"
         self._requests.refuse(request)
         after_s = max(after_s, delay_s(request.retries, self._random))
-        if error.code == "overloaded" and payload.get("retry_after_ms"):
+        if error.code == "overloaded" and (payload.get("retry_after_ms") or request.feed is not None):
             after_s = self._calls.take_overload(self._now, request, error, after_s)
         if request.feed is not None:
             # It is asked for anew, elsewhere at once if anybody serves better.

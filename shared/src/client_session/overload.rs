@@ -28,10 +28,11 @@ impl Session {
     pub(super) fn retry_time(&self, id: RequestId, retry_at: Instant) -> Instant {
         let deadline = || {
             let pending = self.in_flight.get(id)?;
-            pending.refusal.as_ref().filter(|it| self.is_overload(it))?;
+            let refusal = pending.refusal.as_ref()?;
             let call = match pending.owner {
-                Owner::Call(call) => call,
-                Owner::Watch(watch) => self.watches.call(watch)?,
+                Owner::Call(call) if self.is_overload(refusal) => call,
+                // The refusal at the limit of subscriptions names no delay.
+                Owner::Watch(watch) if refusal.code == OVERLOADED => self.watches.call(watch)?,
                 _ => return None,
             };
             let answered_at = retry_at + self.now.since(pending.sent_at) + MARGIN;

@@ -262,3 +262,23 @@ fn calling_hello_directly_panics() {
     let mut rig = Rig::connected();
     rig.session.call(rig.now(), Request::Hello(crate::wire::Hello::default()));
 }
+
+#[test]
+fn a_subscription_beyond_the_limit_ends_as_overloaded_at_any_latency() {
+    for round_trip_ms in [10, 70, 130, 190, 240] {
+        let mut rig = Rig::connected();
+        rig.watch("a");
+        let result = loop {
+            let lines = rig.drain();
+            if let Some(done) = lines.iter().find(|it| it.starts_with("done")) {
+                break done.clone();
+            }
+            let is_asked = lines.iter().any(|it| it.contains("Subscribe#2"));
+            rig.advance(if is_asked { round_trip_ms } else { 1 });
+            if is_asked {
+                rig.refuse(1, 2, "overloaded", true);
+            }
+        };
+        assert_eq!(result, "done 1 overloaded", "at {round_trip_ms} ms");
+    }
+}
