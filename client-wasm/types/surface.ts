@@ -414,6 +414,7 @@ export type WelcomeIs = Holds<Equal<Welcome, {
     subscriptions: number; devices: number;
   };
   session_grace_ms: number; heartbeat_ms: number; standby_heartbeat_ms?: number; session_messages_s?: number;
+  results_since?: number;
   rights?: {
     register: string[]; look_up: string[]; watch: string[]; numbers: boolean; admin: boolean;
     publish?: string[]; publish_users?: string[]; rooms?: string[]; revoke?: boolean;

@@ -21,6 +21,7 @@ mod link;
 mod links;
 mod liveness;
 mod login;
+mod outage;
 mod overload;
 mod partial;
 mod primary;
@@ -57,6 +58,7 @@ use calls::{Calls, Stage};
 use in_flight::InFlight;
 use link::Link;
 use login::Login;
+use outage::ClusterSession;
 use probes::Probes;
 use registrations::Registrations;
 use renewal::Refresh;
@@ -81,7 +83,7 @@ pub use view::View;
 pub use watch_event::WatchEvent;
 pub use watch_queue::WatchQueue;
 
-use crate::id::{ClientId, Device, NodeId, RequestId, Revision, SessionNumber};
+use crate::id::{ClientId, Device, NodeId, RequestId, Revision};
 use crate::limits;
 use crate::time::Instant;
 use crate::wire::{ErrorCode, Filter, Request, Subscribe};
@@ -173,14 +175,6 @@ enum Lifecycle {
     /// The session is removing its registrations, until this deadline at the latest.
     Closing(Instant),
     Closed(Error),
-}
-
-/// The server-side session of this client, from the latest `Welcome`.
-#[derive(Debug)]
-struct ClusterSession {
-    /// The id of the cluster incarnation, which changes if the cluster loses its state.
-    cluster: String,
-    number: SessionNumber,
 }
 
 impl Session {

@@ -142,9 +142,22 @@ class Calls:
         if not request.must_split(result):
             return list(request.results(result))
         for part in reversed(request.split([call for call in request.writes if call in self._all])):
-            self._batch_of.update(dict.fromkeys(part.writes, part))
-            self._queue.add(part.slot, part)
+            self._queue_batch(part)
         return []
+
+    def restart(self, request: Request) -> None:
+        """Queues the pending calls of a write that was not applied, ahead of the later ones."""
+        if isinstance(request, Batch):
+            if writes := {call: it for call, it in request.writes.items() if call in self._all}:
+                self._queue_batch(Batch.of(writes))
+        elif request.call is not None and request.call in self._all:
+            fresh = Request(request.type, request.payload, request.call, request.key, feature=request.feature)
+            self._all[request.call] = (self._all[request.call][0], fresh)
+            self._queue.add(request.call, fresh)
+
+    def _queue_batch(self, batch: Batch) -> None:
+        self._batch_of.update(dict.fromkeys(batch.writes, batch))
+        self._queue.add(batch.slot, batch)
 
     def reinstate(self, rejected: Request) -> None:
         """Queues the newest update that an invalid one superseded, so that only the invalid call fails."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from ._feed import Feed
 from ._feeds import Feeds, Place
+from ._holds import Holds
 from ._links import MISSED_HEARTBEATS, Link, Links
 from ._outputs import Close, Done, Output, Send
 from ._requests import Request, Requests
@@ -20,6 +21,8 @@ from ._wire import encode, hello, read_error, read_members, without_none
 
 REFRESH_S = 1.0
 """How long a refresh waits for the remaining servers if one has accepted the token."""
+LARGEST_ID = 2**53 - 1
+SESSION_EXPIRED = RollcallError("outcome_unknown", "the session expired; the request may have been applied")
 USER_CHANGED = RollcallError("unauthenticated", "the signed-in user changed; join or subscribe again", "sub")
 
 
@@ -56,11 +59,13 @@ class Connections(ABC):
         self._requests = Requests()
         self._feeds = Feeds()
         self._session: int | None = None
+        self._newest_session = 0
+        """It exceeds `_session` after a `Welcome` that was delayed beyond its session's end."""
         self._refresh_call: int | None = None
         self._refresh_until = inf
 
     @abstractmethod
-    def _take_session(self, welcome: dict[str, Any]) -> None: ...
+    def _take_session(self, link: Link, welcome: dict[str, Any]) -> None: ...
     @abstractmethod
     def _switch_user(self) -> None: ...
     @abstractmethod
@@ -106,7 +111,7 @@ class Connections(ABC):
                 return self._drop(link)
             self._ping(link)  # Measures the round trip.
         elif self._session == 0:  # A reader of public rooms has no session until it sends a token.
-            self._take_session(welcome)
+            self._take_session(link, welcome)
         self.welcome, link.features, link.rights = welcome, welcome.get("features"), welcome.get("rights")
         self._subject, self.outlasts_refusals, self.needs_token = subject or self._subject, True, False
         link.accepted_token = link.sent_token
@@ -127,12 +132,45 @@ class Connections(ABC):
             return False
         link.welcomed(self._now, node, welcome["heartbeat_ms"], welcome.get("standby_heartbeat_ms"))
         self.refusal = None
-        self._take_session(welcome)
+        self._take_session(link, welcome)
+        others = [it for it in self._links.ready() if it is not link]
         if self._may_replace and all(it.is_late for it in others):
             for silent in (it for it in others if it.node == node):
                 self._may_replace = False
                 self._drop(silent)
         return self._links.welcomed(link, node, read_members(welcome))
+
+    def _has_kept_results(self, welcome: dict[str, Any]) -> bool:
+        """Whether a new session has the results of the known one, so that `next_id` tells which writes were applied.
+
+        It does not for writes that were already sent in the session of this `Welcome`.
+        """
+        is_newer = welcome["cluster"] == self._cluster and welcome["session"] > self._newest_session
+        return bool(is_newer and welcome.get("results_since", inf) <= (self._session or 0))
+
+    def _replace_session(self, welcome: dict[str, Any]) -> bool:
+        """Records the session of a `Welcome`. Returns whether it replaces another one."""
+        self._last_id = max(self._last_id, min(welcome["next_id"], LARGEST_ID // 2))
+        before, cluster, session = (self._cluster, self._session), welcome["cluster"], welcome["session"]
+        self._newest_session = max(session, self._newest_session if cluster == self._cluster else 0)
+        self._cluster, self._session = cluster, session
+        return before[1] is not None and before != (cluster, session)
+
+    def _drop_expired(self, current: Link) -> None:
+        """Closes the connections that were established before this one, which belongs to a new session."""
+        for link in self._links.ready():
+            if link is not current:
+                link.failure = "the session expired"
+                self._drop(link)
+
+    def _awaits_registration(self, request: Request, holds: Holds) -> bool:
+        """Whether the retry of a member's write waits for its registration, without which it might be refused.
+
+        It cannot wait if the write window is too full to restore the registration.
+        """
+        if not (request.is_outdated and request.is_stored_message) or request.key is None or holds.speaks(request.key):
+            return False
+        return any(it.type == "ConnectUser" for it in self._requests.all())
 
     def _take_rejection(self, link: Link, payload: dict[str, Any]) -> None:
         """Takes the refusal of a connection's first `Hello`."""

@@ -103,9 +103,11 @@ class Request:
         """Returns the outcome after an error that a retry would not change, unless another attempt may still succeed.
 
         A server checks a commit's permissions and sizes before it looks up the result of an earlier attempt, which
-        another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result.
+        another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result. The
+        same holds for a message from an expired session, where `not_found` is stored too.
         """
-        if self.type != "Commit" or error.code in ("conflict", "not_owner"):
+        is_old_message = self.is_outdated and self.is_stored_message and error.code != "not_found"
+        if not (self.type == "Commit" or is_old_message) or error.code in ("conflict", "not_owner"):
             return error
         self.forget(link)
         if self.may_be_applied:
@@ -203,6 +205,14 @@ class Requests:
             self._window[request.id] = True
             while self._window and self._window[oldest := next(iter(self._window))]:
                 del self._window[oldest]
+
+    def take_unapplied(self, next_id: int) -> list[Request]:
+        """Removes the messages from `next_id` on, which get no result and so free their places in the window."""
+        unapplied = [it for it in self._messages.values() if it.id >= next_id]
+        for request in unapplied:
+            self.remove(request)
+        self._window = {it: is_known for it, is_known in self._window.items() if it < next_id or not is_known}
+        return unapplied
 
     def send(self, request: Request) -> None:
         """It is to be sent, or to be sent on one more link."""

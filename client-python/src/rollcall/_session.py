@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from ._calls import Calls
-from ._connections import USER_CHANGED, Connections
+from ._connections import LARGEST_ID, SESSION_EXPIRED, USER_CHANGED, Connections
 from ._feed import CHANGES, MOST_WAITING, Cursor, Feed
 from ._holds import Holds
 from ._links import LATE_S, REFUSING_S, Link, Links, delay_s
@@ -31,7 +31,6 @@ GOODBYE_S = 2.0
 """So long closing may take, to take back what is held."""
 LONGEST_WAIT_S = 60.0
 """The longest wait before a retry that a server may ask for."""
-LARGEST_ID = 2**53 - 1
 DROPPED = {"revision": None}
 """The result of a message with `store: false` that was not sent, or not acknowledged."""
 CLOSED = RollcallError("closed", "the client is closed")
@@ -311,7 +310,7 @@ class Session(Connections):
         refused = () if request.refusal is not None else request.refused_on
         if request.is_transient and self._is_stranded(request):
             return self._complete(request, DROPPED)
-        if request.is_transient and request.awaited_on:
+        if (request.is_transient and request.awaited_on) or self._awaits_registration(request, self._holds):
             link = None
         elif request.feed is not None:
             link = self._links.get(request.feed.asked_on or 0)
@@ -361,21 +360,21 @@ class Session(Connections):
             if (request := self._requests.get(number)) is not None:
                 self._take_reply(link, request, kind, payload)
 
-    def _take_session(self, welcome: dict[str, Any]) -> None:
+    def _take_session(self, link: Link, welcome: dict[str, Any]) -> None:
         """Where the session is another one than before, all that it held has ended."""
-        self._last_id = max(self._last_id, min(welcome["next_id"], LARGEST_ID // 2))
         self._calls.pace.messages_s = welcome.get("session_messages_s")
-        cluster, session = welcome["cluster"], welcome["session"]
-        is_unchanged = self._session is None or (self._cluster, self._session) == (cluster, session)
-        self._cluster, self._session = cluster, session
-        if is_unchanged:
+        has_results = self._has_kept_results(welcome)
+        if not self._replace_session(welcome):
             return
         self._holds.expire_all()
+        if has_results:
+            self._drop_expired(link)
+            for request in reversed(self._requests.take_unapplied(welcome["next_id"])):
+                self._calls.restart(request)
         for request in self._requests.all():
             request.is_outdated = True
-            if request.is_stored_message and (request.awaited_on or request.may_be_applied):
-                why = "the session expired; the request may have been applied"
-                self._complete(request, RollcallError("outcome_unknown", why))
+            if request.is_stored_message and not has_results and (request.awaited_on or request.may_be_applied):
+                self._complete(request, SESSION_EXPIRED)
 
     def _take_push(self, link: Link, kind: str, payload: dict[str, Any]) -> None:
         if kind in CHANGES:

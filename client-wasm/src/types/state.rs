@@ -208,6 +208,8 @@ export interface SharedState<Value = AppValue> {
 export interface Welcome {
   /** The limit on messages by which the client paces state writes. It is absent for the default of 50 a second. */
   session_messages_s?: number;
+  /** The oldest earlier session of this client whose write results the cluster has kept. */
+  results_since?: number;
 }
 
 export interface Rollcall {

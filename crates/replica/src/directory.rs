@@ -351,6 +351,12 @@ impl Directory {
         self.sessions.get(client).map(|session| session.results.next_id())
     }
 
+    /// The oldest earlier session of `client` whose results its current one has kept (R35).
+    #[must_use]
+    pub fn results_since(&self, client: &ClientId) -> Option<SessionNumber> {
+        Some(self.session_number(self.sessions.get(client)?.results_since?))
+    }
+
     /// Applies the command of the entry at `index` and appends its side effects to `effects`, in order. Not every
     /// entry is a command, so indexes may have gaps.
     ///
@@ -422,7 +428,11 @@ impl Directory {
         self.ended.remove(&(ended_at, client.clone()));
         self.ended_results -= session.results.len();
         self.live += 1;
+        let records_origin = self.format() >= Format(7);
         if let Some(session) = self.session_mut(&client) {
+            if records_origin {
+                session.results_since.get_or_insert(session.generation);
+            }
             session.ended_at = None;
             session.generation = generation;
         }

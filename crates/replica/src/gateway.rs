@@ -546,8 +546,7 @@ impl Gateway {
     fn attached(&mut self, identity: &Identity, opened: Opened, waiter: Waiter) {
         let session = match opened {
             Opened::Live { generation, next_id } => {
-                let number = self.state.directory.session_number(generation);
-                Ok(Session { generation, number, next_id })
+                Ok(Session::new(&self.state.directory, &identity.0, generation, next_id))
             }
             Opened::Forbidden => Err(NoSession::Forbidden),
             Opened::Full => Err(NoSession::Full),

@@ -70,6 +70,8 @@ pub enum ClientOutput {
         session: SessionNumber,
         /// A request id higher than that of every write applied in this session.
         next_id: RequestId,
+        /// The oldest earlier session of the client whose results this one has kept.
+        results_since: Option<SessionNumber>,
     },
     /// The response to [`ClientInput::Write`].
     Written {

@@ -89,7 +89,14 @@ impl InMemory {
                     let (client, principal) = &clients[&link];
                     let session = SessionNumber(self.open(client, principal).0);
                     let next_id = self.directory.lock().unwrap().0.next_id(client).unwrap();
-                    outputs.push(ClientOutput::Opened { link, request, session, next_id });
+                    let results_since = self.directory.lock().unwrap().0.results_since(client);
+                    outputs.push(ClientOutput::Opened {
+                        link,
+                        request,
+                        session,
+                        next_id,
+                        results_since,
+                    });
                 }
                 ClientInput::Write { link, request, mut write, issued_at_s } => {
                     if let Write::Commit { at_ms, .. } = &mut write {

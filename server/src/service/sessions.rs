@@ -103,7 +103,7 @@ impl Sessions<'_> {
             kept: None,
         });
         if is_anonymous {
-            return self.welcome(link, ticket.id, SessionNumber(0), RequestId(1));
+            return self.welcome(link, ticket.id, SessionNumber(0), RequestId(1), None);
         }
         self.announce_link(link);
         self.outbox.submit(ClientInput::Open { link: link.id(), request: ticket.id });
@@ -215,6 +215,7 @@ impl Sessions<'_> {
         id: RequestId,
         session: SessionNumber,
         next_id: RequestId,
+        results_since: Option<SessionNumber>,
     ) {
         let is_hello = |it: Ticket| it.id == id && it.kind == RequestKind::Hello;
         let Some(pending) = link.state().take_pending(is_hello) else { return };
@@ -244,6 +245,7 @@ impl Sessions<'_> {
             u64::try_from(tuning.heartbeat.as_millis()).unwrap_or(0),
         )
         .leader(cluster.leader)
+        .results_since(results_since)
         .features(features)
         .subject(subject)
         .rights(rights)

@@ -230,8 +230,10 @@ impl Shard {
     fn handle_output(&self, output: ClientOutput, state: &Arc<State>) {
         let Self { service, links, hub, reads, .. } = self;
         match output {
-            ClientOutput::Opened { link, request, session, next_id } => {
-                links.with(link, |link| self.sessions().welcome(link, request, session, next_id));
+            ClientOutput::Opened { link, request, session, next_id, results_since } => {
+                links.with(link, |link| {
+                    self.sessions().welcome(link, request, session, next_id, results_since)
+                });
             }
             ClientOutput::Written { link, request, written } => {
                 links.with(link, |link| {

@@ -145,10 +145,11 @@ impl Calls {
         self.writes.iter().any(|(id, ())| self.share(*id).is_some())
     }
 
-    /// Queues a write of a refused commit again, in another batch, unless its call has ended.
+    /// Queues a write that was not applied again, unless its call has ended. If it was in a batch, it joins `batch`.
     pub(super) fn requeue(&mut self, id: CallId, request: Request, batch: CallId) {
-        if let Some(Call { stage, share: Some(share), .. }) = self.calls.get_mut(&id) {
-            (*stage, share.batch) = (Stage::Queued(request), batch);
+        if let Some(Call { stage, share, .. }) = self.calls.get_mut(&id) {
+            *stage = Stage::Queued(request);
+            *share = share.map(|it| Share { batch, ..it });
             self.make_ready(id);
         }
     }

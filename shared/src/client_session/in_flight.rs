@@ -24,7 +24,7 @@ pub(super) struct InFlight {
     /// The in-flight requests that send messages to be stored in the history. The server applies them in this
     /// order.
     messages: Table<RequestId, ()>,
-    window: Window,
+    pub(super) window: Window,
     /// The time and message of the last `overloaded` refusal that named a delay.
     pub(super) overload: Option<(Instant, String)>,
 }
@@ -243,8 +243,7 @@ impl InFlight {
         }
     }
 
-    /// Handles a restart of the server-side session, which loses the results of earlier writes. Returns the
-    /// messages that may already have been delivered, since a retry could duplicate them.
+    /// Handles a restart of the server-side session. Returns the messages that may already have been delivered.
     pub(super) fn handle_new_session(&mut self) -> Vec<RequestId> {
         self.requests.iter_mut().for_each(|(_, pending)| pending.outdated = true);
         self.select(|pending| {

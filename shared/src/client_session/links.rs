@@ -11,15 +11,11 @@ use super::link::{Link, Phase, Ready, Renewal, Role, Step, StepDeadline, feature
 use super::liveness::{GRACE, Verdict};
 use super::requests::MAX_RETRY_AFTER;
 use super::tokens::UNAUTHENTICATED;
-use super::{
-    ClusterSession, Code, Error, Lifecycle, LinkId, NORMAL_CLOSURE, Output, Session, Token,
-    responses,
-};
+use super::{Code, Error, Lifecycle, LinkId, NORMAL_CLOSURE, Output, Session, Token, responses};
 use crate::close::{self, CloseCode};
 use crate::envelope::{Incoming, add_field};
 use crate::id::{NodeId, RequestId};
 use crate::json::Json as _;
-use crate::limits;
 use crate::time::Instant;
 use crate::wire::compact::Decoder;
 use crate::wire::{ErrorCode, Greeting, Hello, Member, Request, RequestKind, VERSION, tag};
@@ -185,7 +181,7 @@ impl Session {
             // An anonymous client, which can only read public rooms, gets its server-side session only once it
             // sends a token.
             if self.cluster_session.as_ref().is_some_and(|known| known.number.0 == 0) {
-                self.handle_session(greeting);
+                self.handle_session(id, greeting);
             }
             return;
         }
@@ -206,7 +202,7 @@ impl Session {
         ready.token_expires_at = expires_at;
         link.phase = Phase::Ready(Box::new(ready));
         self.refusal = None;
-        self.handle_session(greeting);
+        self.handle_session(id, greeting);
         self.update_members(id, greeting.node, &greeting.members);
         if self.links.get(&id).is_some() {
             self.ping(id); // measure the latency
@@ -237,29 +233,6 @@ impl Session {
         }
         if let Some(link) = self.links.get(&id) {
             self.servers.note_route(id, &link.url, members);
-        }
-    }
-
-    /// Records the server-side session from a `Welcome`. If it differs from the previous one, all registrations
-    /// have ended and must be restored.
-    fn handle_session(&mut self, greeting: &Greeting) {
-        // Cap the next request id that the server suggests, so that request ids cannot run out.
-        self.next_request = self.next_request.max(greeting.next_id.0.min(limits::REQUEST_ID / 2));
-        let (cluster, number) = (greeting.cluster.as_str(), greeting.session);
-        let known = self.cluster_session.as_ref();
-        let same_cluster = known.is_some_and(|known| known.cluster == cluster);
-        if same_cluster && known.is_some_and(|known| known.number == number) {
-            return;
-        }
-        if !same_cluster {
-            self.watches.handle_new_cluster(cluster);
-        }
-        self.cluster_session = Some(ClusterSession { cluster: cluster.to_owned(), number });
-        self.registrations.handle_new_session();
-        for id in self.in_flight.handle_new_session() {
-            let code = Code::Refused(ErrorCode::OutcomeUnknown);
-            let cause = "the session expired; the message may have been delivered";
-            self.complete(id, Err(Error::new(code, cause)));
         }
     }
 

@@ -257,6 +257,13 @@ impl Registrations {
         }
     }
 
+    /// Makes a member's writes wait for the pending write of an expired registration, as for its restoration.
+    pub(super) fn await_write(&mut self, key: &Key) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.restoring = true;
+        }
+    }
+
     /// Marks all registrations for removal, and drops the waiting calls.
     pub(super) fn release_all(&mut self) {
         for (key, entry) in self.entries.iter_mut() {

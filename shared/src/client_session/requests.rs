@@ -153,6 +153,9 @@ impl Session {
         if self.is_stranded(pending) {
             return self.drop_transient(id);
         }
+        if self.awaits_registration(pending) {
+            return self.in_flight.send(id);
+        }
         let timeout = |link| {
             let ready = self.links.get(&link).and_then(Link::ready);
             ready.map_or(round_trips::MAX_TIMEOUT, |ready| ready.round_trips.response_timeout())
@@ -298,11 +301,14 @@ impl Session {
     /// Handles an error response that a retry would not change.
     ///
     /// A server checks a commit's permissions and sizes before it looks up the result of an earlier attempt, which
-    /// another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result.
+    /// another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result. The same
+    /// holds for a message from an expired session, where `not_found` is stored too.
     pub(super) fn handle_final_refusal(&mut self, link: LinkId, id: RequestId, mut error: Error) {
         let is_stored = matches!(error.code, Code::Refused(ErrorCode::Conflict) | NOT_OWNER);
+        let is_missing = error.code == Code::Refused(ErrorCode::NotFound);
         if let Some(pending) = self.in_flight.get_mut(id)
-            && pending.request.kind() == RequestKind::Commit
+            && (pending.request.kind() == RequestKind::Commit
+                || (pending.outdated && is_stored_message(&pending.request) && !is_missing))
             && !is_stored
         {
             pending.forget_attempt(link);

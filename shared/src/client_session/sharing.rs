@@ -129,23 +129,30 @@ impl Session {
         let (Request::Commit(commit), calls) = (&pending.request, &pending.shared_by) else {
             return;
         };
-        let must_split = result.as_ref().is_err_and(may_concern_one);
+        if result.as_ref().is_err_and(may_concern_one) {
+            let size = if calls.len() > SPLIT_CHANGES { SPLIT_CHANGES } else { 1 };
+            return self.requeue_shared(pending, size);
+        }
         let committed = result.as_ref().ok().and_then(|text| Committed::read(text).ok());
         let mut values =
             committed.as_ref().and_then(|it| it.values.as_deref()).unwrap_or_default().iter();
-        let size = if calls.len() > SPLIT_CHANGES { SPLIT_CHANGES } else { 1 };
         for (at, (call, change)) in calls.iter().zip(commit.changes.iter().flatten()).enumerate() {
-            if must_split {
-                let write = Commit::new().changes(vec![change.clone()]).by(commit.by.clone());
-                self.calls.requeue(*call, Request::Commit(write), calls[at - at % size]);
-            } else {
-                let value = if is_increment(change) { values.next() } else { None };
-                let revision = committed.as_ref().and_then(|all| all.revisions.get(at));
-                let own = revision.map(|it| {
-                    json::text(&Committed::new(vec![*it]).values(value.map(|it| vec![*it])))
-                });
-                self.finish_call(*call, own.map_or_else(|| result.clone(), Ok));
-            }
+            let value = if is_increment(change) { values.next() } else { None };
+            let revision = committed.as_ref().and_then(|all| all.revisions.get(at));
+            let own = revision
+                .map(|it| json::text(&Committed::new(vec![*it]).values(value.map(|it| vec![*it]))));
+            self.finish_call(*call, own.map_or_else(|| result.clone(), Ok));
+        }
+    }
+
+    /// Queues the writes of a commit that was not applied again, in batches of at most `size`.
+    pub(super) fn requeue_shared(&mut self, pending: &Pending, size: usize) {
+        let (Request::Commit(commit), calls) = (&pending.request, &pending.shared_by) else {
+            return;
+        };
+        for (at, (call, change)) in calls.iter().zip(commit.changes.iter().flatten()).enumerate() {
+            let write = Commit::new().changes(vec![change.clone()]).by(commit.by.clone());
+            self.calls.requeue(*call, Request::Commit(write), calls[at - at % size]);
         }
     }
 

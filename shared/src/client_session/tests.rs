@@ -14,6 +14,7 @@ mod links;
 mod login;
 mod messages;
 mod model;
+mod outages;
 mod registrations;
 mod resume;
 mod servers;

@@ -35,6 +35,11 @@ impl Window {
             self.0.pop_front();
         }
     }
+
+    /// Frees the places of the abandoned writes from `first` on, for which the cluster will never store a result.
+    pub(super) fn release_from(&mut self, first: RequestId) {
+        self.0.retain(|(id, completed)| *id < first || !completed);
+    }
 }
 
 #[cfg(test)]

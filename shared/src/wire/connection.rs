@@ -63,6 +63,9 @@ objects! {
         /// This server's limit on a session's messages per second. It is absent for the default of 50, and from older
         /// servers.
         pub session_messages_s: Option<u64>,
+        /// The oldest earlier session of this client whose write results the cluster has kept, along with those of all
+        /// later ones. It is absent if there is none, and from older servers.
+        pub results_since: Option<SessionNumber>,
     }
 
     /// A client's permissions, as username patterns: `*` matches any characters and `{sub}` matches the token's
@@ -141,6 +144,8 @@ objects! {
         pub heartbeat_ms: u64,
         /// Time until the token expires, in milliseconds; absent if it never expires.
         pub token_expires_in_ms: Option<u64>,
+        /// The oldest earlier session of this client whose write results the cluster has kept.
+        pub results_since: Option<SessionNumber>,
     }
 
     /// Payload of `MembersChanged`.

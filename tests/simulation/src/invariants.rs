@@ -11,6 +11,7 @@ mod damage;
 mod equal_prefix;
 mod gaps;
 mod history;
+mod kept_results;
 mod numbers;
 mod one_leader;
 mod one_way;
@@ -91,6 +92,13 @@ pub enum Event<'a> {
     Changes { node: u32, change: &'a Change },
     /// A client sent or resent a write.
     Sent { client: &'a ClientId, request: RequestId, link: LinkId },
+    /// A client received the response to its `Hello`.
+    Welcomed {
+        client: &'a ClientId,
+        session: SessionNumber,
+        results_since: Option<SessionNumber>,
+        next_id: RequestId,
+    },
     /// A client started an operation or repeated a completed one. Retries after a timeout are not reported.
     Requested { operation: &'a Operation },
     /// A client received the response to an operation.
@@ -186,6 +194,7 @@ pub fn of_clients() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<numbers::Numbers>::default(),
         Box::<applied_once::AppliedOnce>::default(),
+        Box::<kept_results::KeptResults>::default(),
         Box::<history::History>::default(),
         Box::<order::Order>::default(),
         Box::<pushes::Pushes>::default(),

@@ -1,5 +1,5 @@
 //! Tests of clients on a network with high latency and low bandwidth, using large responses, frequent updates and
-//! bursts of messages.
+//! bursts of messages, and of writes across an outage of that network.
 
 use std::{
     collections::BTreeMap,
@@ -10,6 +10,7 @@ use rollcall_tests::{
     cluster::Cluster,
     proxy::{Network, Proxy},
     slow_line::SlowLine,
+    wire::Client,
 };
 use serde_json::json;
 
@@ -22,6 +23,7 @@ scenarios!(
     history_is_downloaded_once = downloads_history(50_000),
     download_outlasts_the_timeout = downloads_history(20_000),
 );
+scenarios!(on [served, python, rust]: writes_in_flight_survive_an_expired_session);
 scenarios!(frequent_updates_end_with_the_last_value, rate_limited_sends_keep_their_order);
 
 async fn downloads_history(language: Language, bytes_per_s: u32) {
@@ -100,26 +102,56 @@ async fn rate_limited_sends_keep_their_order(language: Language) {
     }
 }
 
+async fn writes_in_flight_survive_an_expired_session(language: Language) {
+    let flags = ["--heartbeat-ms=400", "--session-grace-ms=300"];
+    let setup = Setup::with(SlowLine::new(Duration::from_millis(20), 1_000_000), &flags).await;
+    let options = json!({ "servers": [setup.url], "timeout_ms": 120_000 });
+    let mut client = Driver::connect_with(language, options).await;
+    client.join("room", json!({ "state": true, "read": "none" })).await;
+    let mut observer = Client::new(setup.cluster.server(1)).await;
+    observer.call("Subscribe", json!({ "room": "hall", "state": true })).await;
+    let increment = json!({ "handle": "room", "key": "count" });
+    // The first write is applied and loses its response. The others are lost on their way to the servers.
+    setup.proxies.iter().for_each(Proxy::block_from_target);
+    let mut calls = vec![client.start("state_increment", increment.clone()).await];
+    while observer.push().await["type"] != "StateChanged" {}
+    setup.proxies.iter().for_each(Proxy::cut);
+    for _ in 1..100 {
+        calls.push(client.start("state_increment", increment.clone()).await);
+    }
+    assert_eq!(observer.expect_push("UserDisconnected").await["reason"], "expired");
+    setup.proxies.iter().for_each(Proxy::stall);
+    setup.proxies.iter().for_each(Proxy::heal);
+    for (call, value) in calls.into_iter().zip(1..) {
+        assert_eq!(client.finish(call).await["value"], value);
+    }
+    assert_eq!(client.call("state_increment", increment).await["value"], 101);
+}
+
 /// Three servers whose advertised URLs all go through one slow network link.
 struct Setup {
     cluster: Cluster,
     line: SlowLine,
     url: String,
-    _proxies: (Network, [Proxy; 3]),
+    proxies: [Proxy; 3],
+    _network: Network,
 }
 
 impl Setup {
     async fn start(round_trip_ms: u64, bytes_per_s: u32) -> Self {
-        let line = SlowLine::new(Duration::from_millis(round_trip_ms), bytes_per_s);
+        Self::with(SlowLine::new(Duration::from_millis(round_trip_ms), bytes_per_s), &[]).await
+    }
+
+    async fn with(line: SlowLine, flags: &[&str]) -> Self {
         // The proxies provide addresses to advertise before the servers have started.
         let network = Network::new();
         let proxies = [(); 3].map(|()| network.open());
         let urls = proxies.iter().map(|proxy| format!("ws://{}/ws", line.open(proxy.address())));
         let urls: BTreeMap<_, _> = (1..).zip(urls).collect();
-        let cluster = Cluster::advertised(3, &urls, &[]).await;
+        let cluster = Cluster::advertised(3, &urls, flags).await;
         for (proxy, place) in proxies.iter().zip(cluster.endpoints()) {
             proxy.set_target(place.address);
         }
-        Self { cluster, line, url: urls[&1].clone(), _proxies: (network, proxies) }
+        Self { cluster, line, url: urls[&1].clone(), proxies, _network: network }
     }
 }

@@ -21,6 +21,9 @@ pub(super) struct Session {
     pub(super) ended_at: Option<Index>,
     pub(super) registrations: Held,
     pub(super) results: Results,
+    /// The earlier generation from which on `results` covers all of the client's writes. `None` unless the session was
+    /// reopened in log format 7 or later.
+    pub(super) results_since: Option<Generation>,
     /// The gateways that have connections of this client, each identified by the log position at which it joined.
     /// Some may have left the cluster since. Empty with built-in consensus, where the leader tracks the
     /// connections.
@@ -41,6 +44,7 @@ impl Session {
             ended_at: None,
             registrations,
             results,
+            results_since: None,
             attached,
             attached_at,
             verified: None,

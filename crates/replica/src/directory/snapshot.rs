@@ -131,6 +131,8 @@ struct SessionItem {
     /// For each stored write result, the hash of its write. Empty if no result has one.
     #[serde(with = "Since::<5>")]
     digests: Vec<Option<Digest>>,
+    #[serde(with = "Since::<7>")]
+    results_since: Option<Generation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -282,6 +284,7 @@ impl SessionItem {
             attached: session.attached.clone(),
             attached_at: session.attached_at,
             verified: session.verified,
+            results_since: session.results_since,
         }
     }
 }

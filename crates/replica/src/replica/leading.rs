@@ -275,9 +275,8 @@ impl Replica {
 
     fn session_of(&self, identity: &Identity) -> Result<Session, NoSession> {
         let generation = self.live_generation(identity).ok_or(NoSession::Forbidden)?;
-        let number = self.directory.session_number(generation);
         let next_id = self.directory.next_id(&identity.0).unwrap_or_default();
-        Ok(Session { generation, number, next_id })
+        Ok(Session::new(&self.directory, &identity.0, generation, next_id))
     }
 
     fn answer_attach(&mut self, pending: &PendingAttach, session: Result<Session, NoSession>) {
@@ -300,8 +299,7 @@ impl Replica {
         let Some(pending) = leading.opened(index) else { return };
         let session = match opened {
             Opened::Live { generation, next_id } => {
-                let number = self.directory.session_number(generation);
-                Ok(Session { generation, number, next_id })
+                Ok(Session::new(&self.directory, &identity.0, generation, next_id))
             }
             Opened::Forbidden => Err(NoSession::Forbidden),
             Opened::Full => Err(NoSession::Full),

@@ -141,7 +141,10 @@ impl Links {
             }
             Ok(session) => session,
             Err(why) => {
-                known.session = LinkSession::Without;
+                // A connection that had a session never gets another, even for a write that precedes its close (R35).
+                if had.is_none() {
+                    known.session = LinkSession::Without;
+                }
                 let refused = known.waiting.drain(..).map(|request| {
                     let why = Refused::NoSession(why);
                     ClientOutput::Refused { link, request: request.id(), why }
@@ -151,7 +154,7 @@ impl Links {
                 return (outputs, writes);
             }
         };
-        let Session { generation, number, next_id } = session;
+        let Session { generation, number: session, next_id, results_since } = session;
         known.session = LinkSession::Live(generation);
         if planted(Fault::LastWriteFirst) {
             known.waiting.make_contiguous().reverse();
@@ -159,7 +162,13 @@ impl Links {
         for request in known.waiting.drain(..) {
             match request {
                 Request::Open(request) => {
-                    outputs.push(ClientOutput::Opened { link, request, session: number, next_id });
+                    outputs.push(ClientOutput::Opened {
+                        link,
+                        request,
+                        session,
+                        next_id,
+                        results_since,
+                    });
                 }
                 Request::Write(request, write, issued_at_s) => {
                     writes.push(PendingWrite::new(link, generation, request, write, issued_at_s));

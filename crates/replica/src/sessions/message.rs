@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{CallId, Generation, Principal, Submitted, Write};
 use crate::consensus::ids::Epoch;
 use crate::format::OnlySince;
-use crate::{LinkId, NoSession, Since};
+use crate::{Directory, LinkId, NoSession, Since};
 
 /// A peer message about client sessions, sent to or from the leader. It carries that leader's epoch, and is ignored
 /// in any other epoch.
@@ -85,6 +85,22 @@ pub struct Session {
     pub number: SessionNumber,
     /// A request id higher than that of every write applied in this session.
     pub next_id: RequestId,
+    /// The oldest earlier session of the client whose results this one has kept (R35).
+    #[serde(with = "Since::<7>")]
+    pub results_since: Option<SessionNumber>,
+}
+
+impl Session {
+    /// Describes the session of `client` that is live in `directory`.
+    pub(crate) fn new(
+        directory: &Directory,
+        client: &ClientId,
+        generation: Generation,
+        next_id: RequestId,
+    ) -> Self {
+        let number = directory.session_number(generation);
+        Self { generation, number, next_id, results_since: directory.results_since(client) }
+    }
 }
 
 /// A client connection that needs a session.

@@ -83,6 +83,8 @@ counted! {
     HandOver: "hand-overs",
     /// A session was opened or reopened.
     Opening: "sessions opened",
+    /// A client with an unanswered write was told that the results of its expired session were kept.
+    ResultsKept: "writes in doubt with kept results",
     /// A session expired.
     Expiry: "expiries",
     /// The cluster's replicated settings changed.

@@ -247,13 +247,20 @@ impl<W: World> Sim<W> {
     /// Handles a server's output for its clients.
     pub(super) fn handle_client_output(&mut self, node: u32, output: &ClientOutput) -> Outcome {
         match output {
-            ClientOutput::Opened { link, session, .. } => {
-                self.answered_link(node, *link);
-                for known in self.clients.iter_mut().filter_map(|client| client.link.as_mut()) {
-                    if (known.node, known.link) == (node, *link) {
-                        known.session = Some(*session);
-                    }
+            &ClientOutput::Opened { link, session, results_since, next_id, .. } => {
+                self.answered_link(node, link);
+                let of =
+                    |it: &&mut Client| it.link.is_some_and(|l| (l.node, l.link) == (node, link));
+                let Some(known) = self.clients.iter_mut().find(of) else { return Ok(()) };
+                known.link = known.link.map(|it| ClientLink { session: Some(session), ..it });
+                let is_write = |it: &Operation| matches!(it.body, Request::Write(_));
+                if results_since.is_some() && known.open.as_ref().is_some_and(is_write) {
+                    self.counts.add(Count::ResultsKept);
                 }
+                let client = &known.id.clone();
+                let event = Event::Welcomed { client, session, results_since, next_id };
+                return observe(&mut self.invariants, &self.truth, &event)
+                    .map_err(|(property, what)| self.failure(property, what));
             }
             ClientOutput::Written { link, request, written } => {
                 self.answered_link(node, *link);

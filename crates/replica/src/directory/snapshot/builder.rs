@@ -221,8 +221,8 @@ impl Builder {
             }
         }
         let holder = Holder::new(client.clone(), principal);
-        let SessionItem { attached, attached_at, verified, .. } = item;
-        let session = Session::new(generation, holder);
+        let SessionItem { attached, attached_at, verified, results_since, .. } = item;
+        let session = Session { results_since, ..Session::new(generation, holder) };
         let session = Session { ended_at, results, attached, attached_at, verified, ..session };
         directory.sessions.insert(client, Arc::new(session));
         Ok(())

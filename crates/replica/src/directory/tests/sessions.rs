@@ -3,6 +3,7 @@
 use rollcall_shared::id::{ClientId, RequestId, Revision};
 
 use super::{apply, check};
+use crate::Format;
 use crate::command::{Command, Generation, Opened, Principal, Write, Written};
 use crate::directory::{Bounds, Directory, Outcome};
 
@@ -397,4 +398,24 @@ fn ended_sessions_are_evicted_at_the_total_result_limit() {
     assert_eq!(take(&mut directory, "b", second, 1), Written::NotCurrent);
     assert!(matches!(take(&mut directory, "a", first, 1), Written::Applied(_)));
     assert_eq!(directory.ended_results, 7);
+}
+
+#[test]
+fn reopened_session_names_the_oldest_one_whose_results_it_kept() {
+    let mut directory = Directory::new(Revision(100), Bounds::default()).in_format(Format(6));
+    directory.max_ended_results = 10;
+    let client = ClientId::new("a").unwrap();
+    run_session(&mut directory, "a", 1);
+    let second = run_session(&mut directory, "a", 1);
+    assert_eq!(directory.results_since(&client), None, "format 6 cannot store it");
+    apply(&mut directory, Command::Format(Format(7)), &mut Vec::new());
+    for _ in 0..2 {
+        run_session(&mut directory, "a", 1);
+        assert_eq!(directory.results_since(&client), Some(directory.session_number(second)));
+    }
+    run_session(&mut directory, "b", 10);
+    let recreated = run_session(&mut directory, "a", 1);
+    assert_eq!(directory.results_since(&client), None, "the earlier results were evicted");
+    run_session(&mut directory, "a", 1);
+    assert_eq!(directory.results_since(&client), Some(directory.session_number(recreated)));
 }

@@ -431,7 +431,7 @@ fn input(words: &[&str]) -> Input {
 
 fn output_text(output: &Output) -> String {
     match output {
-        Output::Client(ClientOutput::Opened { link, request, session, next_id }) => {
+        Output::Client(ClientOutput::Opened { link, request, session, next_id, .. }) => {
             format!("to {}: opened {request}, session {session}, next id {next_id}", link.0)
         }
         Output::Client(ClientOutput::Written { link, request, written }) => {

@@ -101,7 +101,10 @@ fn snapshot_install_closes_connections_of_ended_sessions() {
     let replica = world.server(1).replica.as_mut().unwrap();
     // A session that the leader opened after the snapshot.
     let (generation, number) = (Generation(1_000), SessionNumber(1_000));
-    replica.handle_attached(ahead, Ok(Session { generation, number, next_id: RequestId(1) }));
+    replica.handle_attached(
+        ahead,
+        Ok(Session { generation, number, next_id: RequestId(1), results_since: None }),
+    );
     replica.install(&snapshot);
     poll(&mut world, 1);
     assert_eq!(received(&mut world, 1, link), ["ended"]);
@@ -137,7 +140,11 @@ fn next_id_is_above_all_locally_applied_requests() {
     let generation = world.replica(1).directory().live_session(&"c".parse().unwrap()).unwrap().0;
     handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(8) }));
     let number = SessionNumber(0);
-    answer(&mut world, link, Ok(Session { generation, number, next_id: RequestId(1) }));
+    answer(
+        &mut world,
+        link,
+        Ok(Session { generation, number, next_id: RequestId(1), results_since: None }),
+    );
     let next = |output: &Output| match output {
         Output::Client(ClientOutput::Opened { next_id, .. }) => Some(*next_id),
         _ => None,
@@ -151,7 +158,11 @@ fn next_id_from_the_leader_is_kept_if_higher() {
     let link = world.link(1, "c");
     handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
     let (generation, number) = (Generation(1_000), SessionNumber(1_000));
-    answer(&mut world, link, Ok(Session { generation, number, next_id: RequestId(5) }));
+    answer(
+        &mut world,
+        link,
+        Ok(Session { generation, number, next_id: RequestId(5), results_since: None }),
+    );
     let next = |output: &Output| match output {
         Output::Client(ClientOutput::Opened { next_id, .. }) => Some(*next_id),
         _ => None,
