@@ -18,6 +18,9 @@ pub(crate) trait Protocol: Sink {
     /// Handles a text message from the client. It counts as `cost` requests against the rate limit.
     fn receive(&self, shard: &Shard, link: &Rc<Link>, text: &str, cost: u64);
 
+    /// Notes that more of a large message has arrived, which is still incomplete.
+    fn receive_part(&self, _: &Link) {}
+
     /// The reason to close the connection if its handshake is still incomplete at the deadline.
     fn handshake_pending(&self, shard: &Shard, link: &Link) -> Option<CloseCode>;
 

@@ -40,6 +40,7 @@ mod state_parts;
 mod table;
 mod tokens;
 mod transient;
+mod upload;
 mod view;
 mod watch_event;
 mod watch_queue;
@@ -260,7 +261,7 @@ impl Session {
                     .drop_last_waiting(key, |older| self.calls.supersede(older, call));
             }
             if key.is_none_or(|key| self.registrations.begin_write(key, call)) {
-                self.calls.make_ready(call);
+                self.make_ready(call);
             }
         }
         self.reconcile();

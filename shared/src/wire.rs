@@ -190,4 +190,6 @@ sent! {
     GOING_AWAY = "GoingAway": Push(GoingAway),
     /// The cluster's membership or server URLs changed.
     MEMBERS_CHANGED = "MembersChanged": Push(MembersChanged),
+    /// A request is still arriving; sent only after a `Hello` with `upload_progress`.
+    RECEIVING = "Receiving": Push(Empty),
 }

@@ -67,6 +67,11 @@ impl SlowLine {
         self.down.bytes.load(Ordering::Relaxed)
     }
 
+    /// The bytes sent towards servers so far, over all connections.
+    pub fn uploaded(&self) -> u64 {
+        self.up.bytes.load(Ordering::Relaxed)
+    }
+
     async fn connect(
         self,
         mut client: TcpStream,

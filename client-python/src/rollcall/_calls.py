@@ -167,13 +167,13 @@ class Calls:
             del self._superseded[call]
             self._queue.add(call, request)
 
-    def extend(self, now: float, link: int) -> None:
-        """Restarts the timeout of the calls that wait for, or behind, a download on this connection."""
-        for call, (_, work) in list(self._all.items()):
+    def extend(self, link: int, deadline: float) -> None:
+        """Extends the calls that wait for, or behind, a transfer on this connection."""
+        for call, (before, work) in list(self._all.items()):
             is_waiting = work.asked_on == link if isinstance(work, Feed) else link in work.awaited_on
             if is_waiting or call in self._queue or call in self._superseded or call in self._batch_of:
                 del self._all[call]
-                self._all[call] = (now + self._timeout_s, work)
+                self._all[call] = (max(before, deadline), work)
 
     def take_overload(self, now: float, request: Request, error: RollcallError, after_s: float) -> float:
         """Returns the delay before a retry. None is made that would be unanswered at the call's deadline."""
@@ -191,8 +191,10 @@ class Calls:
     def explain(self, now: float, call: int, error: RollcallError) -> RollcallError:
         """The error of an expired call. It may have waited behind a request that was refused as `overloaded`."""
         (at, cause), work = self._last_overload, self.get(call)
-        if error.code == "timeout" and call in self._overloads and isinstance(work, Feed) and work.asked_on is None:
-            return self._overloads[call]
+        refusal = self._overloads.get(call) if error.code == "timeout" else None
+        is_retrying = isinstance(work, Feed) and work.asked_on is not None
+        if refusal is not None and (not is_retrying or refusal.reason == "subscription_limit"):
+            return refusal
         if error.code == "timeout" and now - at < RECENT_S:
             return RollcallError("timeout", f"{error.message}; the server last reported: {cause}")
         return error

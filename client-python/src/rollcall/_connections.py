@@ -9,6 +9,7 @@ from math import inf
 from random import Random
 from typing import Any
 
+from ._calls import Calls
 from ._feed import Feed
 from ._feeds import Feeds, Place
 from ._holds import Holds
@@ -17,6 +18,7 @@ from ._outputs import Close, Done, Output, Send
 from ._requests import Request, Requests
 from ._tokens import Tokens, callback_error
 from ._types import ErrorOccurred, RollcallError, State, StateChanged, UserChanged
+from ._upload import EXTENDED_ATTEMPTS
 from ._wire import encode, hello, read_error, read_members, without_none
 
 REFRESH_S = 1.0
@@ -299,6 +301,40 @@ class Connections(ABC):
             if link.is_standby:
                 link.activate(self._now, self._last_id + 1)
                 self._ping(link)
+
+    def _transmit(self, link: Link, request: Request) -> None:
+        if request.refusal is not None:
+            request.refusal, request.refused_on = None, ()
+        request.awaited_on += (link.id,)
+        request.attempts += 1
+        request.sent_at = link.sent_at = self._now
+        text = request.text()
+        link.upload.add(self._now, request.id, len(text) if text.isascii() else len(text.encode()))
+        self.outputs.append(Send(link.id, text))
+
+    def _confirm_upload(self, link: Link, number: int) -> None:
+        """Takes a response, and restarts the timers of the earlier requests whose responses it has overtaken."""
+        for request in map(self._requests.get, link.upload.confirm(self._now, number)):
+            if request is not None and request.awaited_on[-1:] == (link.id,):
+                self._requests.look_after(request, self._now + link.late_s)
+
+    def _awaits_upload(self, request: Request, calls: Calls, timeout_s: float) -> bool:
+        """Whether an overdue request is still being uploaded. If so, extends the calls that wait for it or behind it.
+
+        They keep half of their timeout for another server, in case the upload stalls.
+        """
+        link = self._links.get(request.awaited_on[-1]) if request.awaited_on else None
+        if link is None or request.id not in link.upload:
+            return False
+        upload, until = link.upload, link.upload.stalls_at(link.late_s, timeout_s)
+        if until <= self._now:
+            return False
+        is_slow, deadline = upload.progress_at > request.sent_at + link.late_s / 2, until + timeout_s / 2
+        if request.attempts <= (EXTENDED_ATTEMPTS if is_slow else 1) and deadline != upload.extended_to:
+            upload.extended_to = deadline
+            calls.extend(link.id, deadline)
+        self._requests.look_after(request, min(until, self._now + link.late_s))
+        return True
 
     def _retry(self, request: Request, timeout_s: float) -> None:
         """Sends a request again, unless its response may be queued behind data that is still arriving."""

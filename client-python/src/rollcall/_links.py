@@ -13,6 +13,7 @@ from random import Random
 from ._compact import Decoder
 from ._probes import MOST_OPENING, Probes
 from ._servers import Server, Servers
+from ._upload import Upload
 
 LATE_S = 0.5
 LONGEST_LATE_S = 1.5
@@ -102,6 +103,7 @@ class Link:
     renewal_is_due: bool = False
     features: list[str] | None = None
     decoder: Decoder = field(default_factory=Decoder)
+    upload: Upload = field(default_factory=Upload)
 
     @property
     def is_renewing(self) -> bool:
@@ -212,6 +214,7 @@ class Links:
             key=lambda it: (
                 it.is_late,
                 it.refusing_until > now,
+                it.upload.stalls_at(it.late_s) <= now,  # Elsewhere, a write would overtake the upload and be refused.
                 it.distance_s > far,
                 it.server.rank,
             ),

@@ -49,6 +49,7 @@ class Request:
     refusal: RollcallError | None = None
     """It was refused by all that were to be asked, and waits to be sent again."""
     retries: int = 0
+    attempts: int = 0
     may_be_applied: bool = False
     """A copy was sent whose answer can no longer come."""
     is_outdated: bool = False

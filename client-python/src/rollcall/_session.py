@@ -17,7 +17,7 @@ from ._connections import LARGEST_ID, SESSION_EXPIRED, USER_CHANGED, Connections
 from ._feed import CHANGES, MOST_WAITING, Cursor, Feed
 from ._holds import Holds
 from ._links import LATE_S, REFUSING_S, Link, Links, delay_s
-from ._outputs import AskToken, Close, Done, News, Open, Send
+from ._outputs import AskToken, Close, Done, News, Open
 from ._requests import Key, Request, Requests
 from ._types import Failover, RegistrationLost, Resync, RollcallError, SessionReplaced, UserChanged
 from ._values import Default
@@ -235,7 +235,8 @@ class Session(Connections):
         while self._excused_until <= now and (call := self._calls.expired(now)) is not None:
             self._done(call, self._calls.explain(now, call, self._give_up(call)))
         while (request := self._requests.take_due(now)) is not None:
-            self._retry(request, self.timeout_s)
+            if not self._awaits_upload(request, self._calls, self.timeout_s):
+                self._retry(request, self.timeout_s)
         self._settle()
 
     # What follows from it.
@@ -322,11 +323,7 @@ class Session(Connections):
                 return self._complete(request, unsupported(request.feature))
             link = None
         if link is not None:
-            if request.refusal is not None:
-                request.refusal, request.refused_on = None, ()
-            request.awaited_on += (link.id,)
-            request.sent_at = link.sent_at = self._now
-            self.outputs.append(Send(link.id, request.text()))
+            self._transmit(link, request)
         elif not request.awaited_on:
             return self._requests.send(request)  # It waits for a link.
         self._requests.look_after(request, self._now + (link.late_s if link else LATE_S))
@@ -353,10 +350,11 @@ class Session(Connections):
         elif kind == "Pong":
             link.take_pong(self._now, number)
         else:
+            self._confirm_upload(link, number)
             if kind in ("Subscribed", "UserAddress", "Users", "StateEntries"):
                 link.take_part(self._now, kind, bool(payload.get("more")), self.timeout_s)
                 if payload.get("more") or kind in ("Users", "StateEntries"):
-                    self._calls.extend(self._now, link.id)
+                    self._calls.extend(link.id, self._now + self.timeout_s)
             if (request := self._requests.get(number)) is not None:
                 self._take_reply(link, request, kind, payload)
 
@@ -385,6 +383,8 @@ class Session(Connections):
                 if len(feed.waiting) >= MOST_WAITING:
                     feed.is_paused = True  # The servers keep what comes until it is asked for.
                     self._move(feed, None)
+        elif kind == "Receiving":
+            link.upload.progress_at = self._now
         elif kind == "MembersChanged":
             self._links.welcomed(link, payload["node"], read_members(payload))
         elif kind == "GoingAway":

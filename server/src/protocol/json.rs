@@ -9,6 +9,7 @@ pub(crate) mod parts;
 use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rollcall_shared::close::CloseCode;
@@ -39,6 +40,8 @@ pub(crate) struct Native {
     compact: RefCell<Option<Encoder>>,
     /// Set while the client accepts compact state events.
     compact_state: RefCell<Option<StateEncoder>>,
+    /// The earliest time of the next `Receiving` event, if the client wants them.
+    next_receiving: Cell<Option<Instant>>,
 }
 
 impl Native {
@@ -48,6 +51,7 @@ impl Native {
             part_bytes: Cell::new(None),
             compact: RefCell::new(None),
             compact_state: RefCell::new(None),
+            next_receiving: Cell::new(None),
         }
     }
 
@@ -103,6 +107,7 @@ impl Protocol for Native {
             self.part_bytes.set(part_bytes);
             self.compact.replace(incoming.compact.then(Encoder::default));
             self.compact_state.replace(incoming.compact_state.then(StateEncoder::default));
+            self.next_receiving.set(incoming.upload_progress.then_some(started));
         } else if kind == RequestKind::Ping {
             // A ping tells the server whether this is the client's active connection or a spare one for failover.
             // Record that even if the ping is rate limited, or a newly active connection would still be treated as
@@ -114,6 +119,14 @@ impl Protocol for Native {
             .is_ok_and(|request| shard.handle(link, ticket, request));
         if is_publish && !is_admitted {
             let _ = charge();
+        }
+    }
+
+    fn receive_part(&self, link: &Link) {
+        let now = clock::timer_now();
+        if self.next_receiving.get().is_some_and(|at| at <= now) {
+            self.next_receiving.set(Some(now + RECEIVING_INTERVAL));
+            self.send(link, None, tag::RECEIVING, &Empty {});
         }
     }
 
@@ -225,3 +238,6 @@ impl Envelope for ResponseTo {
         text.push('}');
     }
 }
+
+/// The minimum time between two `Receiving` events of a connection.
+const RECEIVING_INTERVAL: Duration = Duration::from_millis(200);

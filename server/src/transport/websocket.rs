@@ -150,7 +150,11 @@ impl Outlet for RefCell<Driver> {
 impl Driver {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.link.state().waker = Some(cx.waker().clone());
+        let unfinished = self.unfinished();
         let read = self.read(cx);
+        if self.unfinished() != unfinished && self.unfinished() >= REPORTED_BYTES {
+            self.protocol.receive_part(&self.link);
+        }
         if let Read::Ended(end @ (End::Gone | End::Left)) = read {
             return Poll::Ready(end);
         }
@@ -485,6 +489,8 @@ const READ_BUDGET_BYTES: usize = 16 * 1024;
 const KIB: u64 = 1024;
 /// Maximum input for one incomplete message: enough for the largest message in fairly small fragments.
 const UNFINISHED_BYTES: usize = 4 * limits::MESSAGE_BYTES;
+/// The input of an incomplete message from which on its progress is reported.
+const REPORTED_BYTES: usize = 1024;
 /// The header size of a client's short frame, including its mask.
 const CONTROL_HEADER: u64 = 6;
 /// Maximum bytes of control frames that the WebSocket library buffers for a blocked socket. Beyond that, it keeps

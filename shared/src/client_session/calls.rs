@@ -162,18 +162,24 @@ impl Calls {
         self.before(id).filter(|(_, call)| call.group == Some(group)).map(|(id, _)| *id).collect()
     }
 
+    /// The oldest call that gets the result of the request of `id` and `others`, including those that they replaced.
+    pub(super) fn oldest_with(&self, id: CallId, others: &[CallId]) -> CallId {
+        let oldest = |id: CallId| self.calls.get(&id).and_then(|call| call.group).unwrap_or(id);
+        others.iter().fold(oldest(id), |found, other| found.min(oldest(*other)))
+    }
+
     /// The unfinished calls that are older than this one.
     pub(super) fn before(&self, id: CallId) -> impl Iterator<Item = &(CallId, Call)> {
         self.calls.iter().take_while(move |(older, _)| *older < id)
     }
 
-    /// Extends the deadlines of the calls that a large response may be delaying. These are `own`, the call that
+    /// Extends the deadlines of the calls that a large transfer may be delaying. These are `own`, the call that
     /// requested it at the time `requested`, and every call that may be queued behind it. Older calls keep their
-    /// deadlines, so that a series of large responses cannot delay a timeout indefinitely.
+    /// deadlines, so that a series of large transfers cannot delay a timeout indefinitely.
     pub(super) fn extend(&mut self, own: Option<CallId>, requested: Instant, deadline: Instant) {
         for (id, call) in self.calls.iter_mut() {
             if own.is_some_and(|own| own <= *id) || requested.since(call.started) < OVERTAKING {
-                call.deadline = deadline;
+                call.deadline = deadline.max(call.deadline);
             }
         }
     }

@@ -45,6 +45,8 @@ pub(super) struct Pending {
     pub(super) awaited_on: Vec<LinkId>,
     /// The connections that returned `no_quorum` since the last retry delay.
     pub(super) refused_by: Vec<LinkId>,
+    /// How often the request was sent.
+    pub(super) attempts: u32,
     /// The number of retries with backoff so far.
     pub(super) retries: u32,
     /// An earlier attempt will never get its response, so the request may have been applied.
@@ -109,6 +111,7 @@ impl InFlight {
             outdated: false,
             awaited_on: Vec::new(),
             refused_by: Vec::new(),
+            attempts: 0,
             retries: 0,
             uncertain: false,
             rechecked: false,
@@ -190,7 +193,7 @@ impl InFlight {
             if pending.refusal.take().is_some() {
                 pending.refused_by.clear(); // the retry delay is over
             }
-            pending.sent_at = now;
+            (pending.sent_at, pending.attempts) = (now, pending.attempts.saturating_add(1));
             pending.awaited_on.push(link);
             self.set_due(id, late);
         }

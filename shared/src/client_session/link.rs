@@ -7,6 +7,7 @@ use super::flow::Flow;
 use super::health::Health;
 use super::liveness::{GRACE, Liveness, Verdict};
 use super::round_trips::RoundTrips;
+use super::upload::Upload;
 use crate::id::{NodeId, RequestId};
 use crate::json::{Field as _, Json, Object};
 use crate::time::Instant;
@@ -37,6 +38,7 @@ pub(super) struct Ready {
     pub(super) since: Instant,
     pub(super) node: NodeId,
     pub(super) flow: Flow,
+    pub(super) upload: Upload,
     pub(super) liveness: Liveness,
     pub(super) role: Role,
     /// The slower heartbeat interval that the server allows on a standby (unused backup) connection, if it supports
@@ -75,6 +77,7 @@ impl Ready {
             since: now,
             node,
             flow: Flow::new(now, heartbeat),
+            upload: Upload::default(),
             liveness: Liveness::new(heartbeat, now),
             role: Role::Activating(RequestId(0)),
             standby_heartbeat: field_in(welcome, "standby_heartbeat_ms").map(Duration::from_millis),

@@ -117,6 +117,7 @@ impl Session {
         let id = self.next_request_id();
         let mut text = hello.encode(Some(&origin), id);
         add_field(&mut text, "part_bytes", &PART_BYTES);
+        add_field(&mut text, "upload_progress", &true);
         if self.is_compact {
             add_field(&mut text, "compact", &true);
         }

@@ -5,7 +5,7 @@
 //! new request, after the registrations are restored. Without the results, a retry could apply a write twice.
 
 use super::in_flight::{Owner, Pending, is_stored_message};
-use super::{Code, Error, LinkId, Session, registrations};
+use super::{Code, Error, LinkId, Session};
 use crate::id::{RequestId, SessionNumber};
 use crate::limits;
 use crate::wire::{ErrorCode, Greeting, RequestKind};
@@ -59,15 +59,9 @@ impl Session {
                 self.drop_link(other, "session expired");
             }
         }
-        for id in self.in_flight.select(|_| true) {
-            let Some(Pending { request, .. }) = self.in_flight.get(id) else { continue };
-            if is_stored_message(request) && id >= next_id {
+        for id in self.in_flight.select(|it| is_stored_message(&it.request)) {
+            if id >= next_id {
                 self.restart_write(id);
-            } else if request.kind() == RequestKind::ConnectUser
-                && let Some(key) = registrations::key(request)
-            {
-                // Its retry may only return a result of the expired session, and then registers nothing.
-                self.registrations.await_write(&key);
             }
         }
         self.in_flight.window.release_from(next_id);

@@ -24,6 +24,8 @@ impl Session {
             Some((_, health)) if health.rank(self.now) > best => {
                 (self.pick_random(&candidates), health.failure_reason().to_owned())
             }
+            // Later writes would overtake the upload on another connection, and be refused and sent again.
+            Some((id, _)) if self.uploading_until(id).is_some() => (id, String::new()),
             Some((id, _)) if candidates.contains(&id) => {
                 (self.draw(id, &candidates), String::new())
             }

@@ -30,8 +30,7 @@ struct Entry {
     actual: Actual,
     /// A write for this registration is queued or in flight.
     busy: bool,
-    /// Whether the pending write restores the registration, and so came from the session instead of the
-    /// application.
+    /// Whether the pending write would restore the registration, instead of removing it.
     restoring: bool,
     /// The calls that are queued behind the pending write.
     waiting: Table<CallId, ()>,
@@ -257,8 +256,8 @@ impl Registrations {
         }
     }
 
-    /// Makes a member's writes wait for the pending write of an expired registration, as for its restoration.
-    pub(super) fn await_write(&mut self, key: &Key) {
+    /// Notes that the pending write is an update, which also restores the registration if that has expired.
+    pub(super) fn begin_update(&mut self, key: &Key) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.restoring = true;
         }

@@ -39,6 +39,16 @@ impl Session {
         false
     }
 
+    /// Lets a queued call be sent.
+    pub(super) fn make_ready(&mut self, call: CallId) {
+        if let Some(Stage::Queued(request @ Request::ConnectUser(_))) = self.calls.stage(call)
+            && let Some(key) = registrations::key(request)
+        {
+            self.registrations.begin_update(&key);
+        }
+        self.calls.make_ready(call);
+    }
+
     /// Sends all requests that are ready, oldest first.
     pub(super) fn send_requests(&mut self) {
         let mut may_have_more = true;
@@ -179,6 +189,7 @@ impl Session {
         self.in_flight.handle_sent(id, link, now, late);
         if let Some(ready) = self.ready_mut(link) {
             ready.round_trips.sent(id, now);
+            ready.upload.handle_sent(id, text.len(), now);
         }
         self.output(Output::Send { link, text });
     }
@@ -216,10 +227,11 @@ impl Session {
     /// Handles the requests whose response is late or whose retry delay has ended.
     pub(super) fn handle_due_requests(&mut self) {
         while let Some(id) = self.in_flight.take_due(self.now) {
+            let uploading = self.await_upload(id);
             let Some(pending) = self.in_flight.get(id) else {
                 continue;
             };
-            if let Some(at) = self.postponed(pending) {
+            if let Some(at) = uploading.or_else(|| self.postponed(pending)) {
                 self.in_flight.set_due(id, at);
                 continue;
             }
@@ -408,7 +420,7 @@ impl Session {
         };
         let was_held = self.registrations.holds(&key.0) == Some(true);
         if let Some(next) = self.registrations.finish_write(key, outcome) {
-            self.calls.make_ready(next);
+            self.make_ready(next);
         }
         if !was_held {
             self.watches.handle_registered(&key.0);
@@ -468,7 +480,7 @@ impl Session {
                 let next = registrations::key(request)
                     .and_then(|key| self.registrations.cancel_write(&key, call, outcome));
                 if let Some(next) = next {
-                    self.calls.make_ready(next);
+                    self.make_ready(next);
                 }
             }
             Some(Stage::Subscribing(watch)) => {

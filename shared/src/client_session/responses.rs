@@ -67,6 +67,12 @@ impl Session {
                 self.servers.defer_reconnect(link, until);
                 self.drop_link(link, "going away");
             }
+            tag::RECEIVING => {
+                let now = self.now;
+                if let Some(ready) = self.ready_mut(link) {
+                    ready.upload.progress_at = now;
+                }
+            }
             tag::MEMBERS_CHANGED => {
                 if let Some(MembersChanged { node, members }) = message.read() {
                     self.update_members(link, node, &members);
@@ -125,6 +131,7 @@ impl Session {
         let refusal = (response == tag::ERROR).then(|| refusal(message));
         let now = self.now;
         self.probes.handle_response();
+        self.confirm_upload(link, id);
         if let Some(ready) = self.ready_mut(link) {
             ready.round_trips.answered(id, now);
             if !matches!(refusal, Some((_, Some(_)))) {

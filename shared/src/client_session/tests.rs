@@ -23,6 +23,7 @@ mod sleep;
 mod standby;
 mod state;
 mod tokens;
+mod uploads;
 mod watches;
 mod worst_cases;
 

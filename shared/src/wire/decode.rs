@@ -32,6 +32,8 @@ pub struct Incoming<'a> {
     pub compact: bool,
     /// For `Hello`: whether the client accepts [compact state events](super::compact::state).
     pub compact_state: bool,
+    /// For `Hello`: whether the client wants `Receiving` events while a large request arrives.
+    pub upload_progress: bool,
     /// For `Ping`: `true` marks the connection as an unused spare (standby) with a slower heartbeat, and `false`
     /// marks it as active.
     pub standby: Option<bool>,
@@ -110,9 +112,21 @@ impl<'a> Incoming<'a> {
         };
         let compact = flag(kind == RequestKind::Hello, "compact")? == Some(true);
         let compact_state = flag(kind == RequestKind::Hello, "compact_state")? == Some(true);
+        let upload_progress = flag(kind == RequestKind::Hello, "upload_progress")? == Some(true);
         let standby = flag(kind == RequestKind::Ping, "standby")?;
         let payload = message.text("payload").unwrap_or("{}");
-        Ok(Self { kind, id, origin, after, part_bytes, compact, compact_state, standby, payload })
+        Ok(Self {
+            kind,
+            id,
+            origin,
+            after,
+            part_bytes,
+            compact,
+            compact_state,
+            upload_progress,
+            standby,
+            payload,
+        })
     }
 }
 

@@ -24,6 +24,12 @@ scenarios!(
     download_outlasts_the_timeout = downloads_history(20_000),
 );
 scenarios!(on [served, python, rust]: writes_in_flight_survive_an_expired_session);
+scenarios!(
+    on [served, python, rust]:
+    a_large_write_is_uploaded_once = uploads(1, 60_000),
+    a_burst_is_uploaded_once = uploads(20, 3000),
+);
+scenarios!(on [python]: a_subscription_beyond_the_limit_is_overloaded);
 scenarios!(frequent_updates_end_with_the_last_value, rate_limited_sends_keep_their_order);
 
 async fn downloads_history(language: Language, bytes_per_s: u32) {
@@ -100,6 +106,35 @@ async fn rate_limited_sends_keep_their_order(language: Language) {
     for call in calls {
         client.finish(call).await;
     }
+}
+
+/// The upload takes longer than the timeout, and than three heartbeats.
+async fn uploads(language: Language, count: usize, bytes: usize) {
+    let line = SlowLine::new(Duration::from_millis(100), 16_000);
+    let setup = Setup::with(line, &["--heartbeat-ms=1000"]).await;
+    let options = json!({ "servers": [setup.url], "timeout_ms": 3000 });
+    let mut client = Driver::connect_with(language, options).await;
+    // A commit of several entries can exceed the limit on one value.
+    let set = |key| json!({ "room": "hall", "key": format!("{key}"), "set": "x".repeat(3000) });
+    let commit = json!({ "changes": (0..bytes / 3000).map(set).collect::<Vec<_>>() });
+    let mut calls = Vec::new();
+    for _ in 0..count {
+        calls.push(client.start("commit", commit.clone()).await);
+    }
+    for call in calls {
+        client.finish(call).await;
+    }
+    let bytes = setup.line.uploaded();
+    assert!((60_000..90_000).contains(&bytes), "uploaded {bytes} bytes for 60,000 of text");
+}
+
+async fn a_subscription_beyond_the_limit_is_overloaded(language: Language) {
+    let line = SlowLine::new(Duration::from_millis(100), 1_000_000);
+    let setup = Setup::with(line, &["--link-subscriptions=1"]).await;
+    let options = json!({ "servers": [setup.url], "timeout_ms": 3000 });
+    let mut client = Driver::connect_with(language, options).await;
+    client.call("listen", json!({ "handle": "first", "room": "a" })).await;
+    client.fails("listen", json!({ "handle": "second", "room": "b" }), "overloaded").await;
 }
 
 async fn writes_in_flight_survive_an_expired_session(language: Language) {
