@@ -44,6 +44,8 @@ export type ClientMessage = {
     /** The protocol versions that the client supports. */
     versions?: number[];
   };
+  /** Send `Receiving` events while a large request arrives on this connection. */
+  upload_progress?: boolean;
 } | {
   type: "ConnectUser";
   id: number;
@@ -535,6 +537,8 @@ export type ServerMessage = {
     node: NodeId;
     /** The client's address as seen by the server. */
     observed: Endpoint;
+    /** The oldest earlier session of this client whose write results the cluster has kept, along with those of all later ones. It is absent if there is none, and from older servers. */
+    results_since?: SessionNumber;
     /** Whether the session given in `Hello` was resumed with its registrations. */
     resumed: boolean;
     /** The client's permissions; older servers omit them. */
@@ -1036,6 +1040,12 @@ export type ServerMessage = {
     members: Member[];
     /** The id of the server that sends this notification. */
     node: NodeId;
+  };
+} | {
+  type: "Receiving";
+  origin: string;
+  /** An empty payload. */
+  payload: {
   };
 };
 
