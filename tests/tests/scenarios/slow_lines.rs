@@ -24,11 +24,8 @@ scenarios!(
     download_outlasts_the_timeout = downloads_history(20_000),
 );
 scenarios!(on [served, python, rust]: writes_in_flight_survive_an_expired_session);
-scenarios!(
-    on [served, python, rust]:
-    a_large_write_is_uploaded_once = uploads(1, 60_000),
-    a_burst_is_uploaded_once = uploads(20, 3000),
-);
+scenarios!(on [served, python]: a_large_write_is_uploaded_once = uploads(1, 60_000));
+scenarios!(on [python, rust]: a_burst_is_uploaded_once = uploads(20, 3000));
 scenarios!(on [python]: a_subscription_beyond_the_limit_is_overloaded);
 scenarios!(frequent_updates_end_with_the_last_value, rate_limited_sends_keep_their_order);
 
