@@ -138,6 +138,7 @@ fn size_estimates_cover_the_largest_items() {
     let numbers = Applied::Numbers { first: u64::MAX, count: u32::MAX };
     let session = |result: &Applied| SessionItem {
         verified: None,
+        results_since: None,
         client: client.clone(),
         principal: Principal::Subject("s".repeat(255).parse().unwrap()),
         generation: Generation(u64::MAX),
@@ -372,6 +373,7 @@ fn builder_rejects_too_many_ended_sessions() {
             let (dropped, results, attached) = (RequestId(0), Vec::new(), Vec::new());
             Item::Session(SessionItem {
                 verified: None,
+                results_since: None,
                 client,
                 principal,
                 generation,
