@@ -8,6 +8,12 @@ export type RunApi = Pick<RollcallServer, "commit" | "getState">;
 export interface RunOptions<Message extends UIMessage = UIMessage> {
   /** The whole conversation up to the prompt. The run stores the last message for other devices, and passes all to `onEnd`. */
   messages?: readonly Message[] | undefined;
+  /** The request's `messageId`, which names the message that the answer continues. Without it and `trigger`, that is inferred from `messages`. */
+  messageId?: string | undefined;
+  /** The request's `trigger`. */
+  trigger?: "submit-message" | "regenerate-message" | undefined;
+  /** A larger prompt, counted as stored, fails with `too_large` before any request. By default, only the room's limit applies. */
+  prompt_bytes?: number | undefined;
   /** The run is deleted this many seconds after its start, and fails if it takes longer. Default 3600. */
   ttl_s?: number | undefined;
   /** A producer that is silent for this many seconds counts as dead. At least 3; default 15. */
@@ -21,7 +27,7 @@ export interface RunEnd<Message extends UIMessage = UIMessage> {
   status: Exclude<RunStatus, "interrupted">;
   /** The answer exactly as every device shows it. It is absent if the run ended before its first chunk. */
   message: Message | undefined;
-  /** The `messages` of `startRun`, with the answer. */
+  /** The `messages` of `startRun`, with the answer at the end, or in the place of the message that it continues. */
   messages: Message[];
 }
 
@@ -52,7 +58,7 @@ export interface RollcallChatTransportOptions<Message extends UIMessage = UIMess
   client: Rollcall | PromiseLike<Rollcall> | (() => Rollcall | PromiseLike<Rollcall>);
   /** The room of a chat, as the route passes it to `startRun`. The client's token must allow reading it. */
   room: string | ((chatId: string) => string);
-  /** Reads a conversation from the application's database, when a followed chat has missed a run. */
+  /** Reads a conversation from the application's database, when a followed chat has missed a run, and before a run that `onEnd` has saved is shown. */
   loadMessages?: ((chatId: string) => PromiseLike<Message[]>) | undefined;
 }
 

@@ -1,19 +1,23 @@
 // Keeps an open chat in step with its room. `useChat` resumes only when it mounts, and a transport cannot change its messages.
 
 import { TEMPORARY_CODES, failure } from "../arguments.js";
-import { toMessage } from "./message.js";
-import { Waiters, delay } from "./wait.js";
+import { toMessage, withAnswer } from "./message.js";
+import { baseOf, isSame } from "./prompt.js";
+import { Waiters, delay, throwIfAborted } from "./wait.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { Rollcall } from "rollcall-client" */
 /** @import { FollowedChat } from "rollcall-client/ai" */
-/** @import { RunCursor, RunFeed, SeenRun } from "./feed.js" */
+/** @import { RunFeed, SeenRun } from "./feed.js" */
+/** @typedef {{ abortSignal?: AbortSignal, isOutdated?: boolean }} Request */
 
 export class Follower {
   /** @type {SeenRun | undefined} The last run that the chat has begun to read. Without one, it is due the room's current run. */
   shown;
   /** Counts the chat's calls of the transport. */
   requests = 0;
+  /** Counts those of them that resume. */
+  resumes = 0;
   /** Whether the application still follows the chat. */
   isHeld = true;
   #load;
@@ -74,16 +78,22 @@ export class Follower {
 
   /**
    * Makes the chat's messages end with the run's prompt. Returns whether the chat still has to stream the answer.
-   * @param {RunCursor | undefined} cursor With the prompt and the start of the answer, as far as they exist.
+   * @param {RunFeed} feed
+   * @param {SeenRun | undefined} run
    * @param {boolean} isOld Whether the run may be in the chat's messages already.
-   * @param {{ abortSignal?: AbortSignal, isOutdated?: boolean }} request
+   * @param {Request} request
    */
-  async prepare(cursor, isOld, request) {
-    const [first, ...chunks] = cursor?.chunks ?? [];
-    const { message: prompt, after } = Object(first);
-    const isFinished = cursor?.run.status === "done" || cursor?.run.status === "stopped";
+  async prepare(feed, run, isOld, request) {
+    if (isOld && run?.isSaved && this.#load) return this.#showSaved(run, this.#load, request);
+    const isFinished = isOld && (run?.status === "done" || run?.status === "stopped");
+    const whole = run && (await feed.loadPrompt(run, this.#messages(), request.abortSignal));
+    if (run?.stub && !whole) {
+      this.#handleGap();
+      return false;
+    }
+    const { message: prompt, after, earlier } = whole ?? {};
     // A finished answer is not streamed again, which would repeat callbacks such as `onToolCall` at each reload.
-    const answer = isOld && isFinished ? await toMessage(chunks, prompt) : undefined;
+    const answer = isFinished ? await toMessage(run.chunks, baseOf(whole)) : undefined;
     let messages = this.#messages();
     const isMissing = prompt && indexOfPrompt(messages, prompt, after) < 0;
     if (this.#load && (this.#hasGap || isMissing)) {
@@ -92,14 +102,42 @@ export class Follower {
     } else if (isMissing) {
       throw failure("messages_lost", "this chat has missed messages; reload it, or give the transport loadMessages");
     }
-    request.abortSignal?.throwIfAborted();
+    throwIfAborted(request.abortSignal);
     if (request.isOutdated) return false;
-    const hasAnswer = answer && messages.some(({ id }) => id === answer.id);
+    const hasAnswer = answer && !earlier && messages.some(({ id }) => id === answer.id);
     const at = prompt && !hasAnswer ? indexOfPrompt(messages, prompt, after) : undefined;
-    if (at !== undefined) messages = [...(at < 0 ? messages : messages.slice(0, at)), prompt];
-    if (answer) messages = hasAnswer ? messages.map((it) => (it.id === answer.id ? answer : it)) : [...messages.filter(({ id }) => id !== answer.id), answer];
-    this.#setMessages(() => messages);
-    return !(isOld && isFinished);
+    if (prompt && at !== undefined) messages = [...(at < 0 ? messages : messages.slice(0, at)), prompt];
+    this.setMessages(() => withAnswer(messages, answer ?? earlier));
+    return !isFinished;
+  }
+
+  /** @param {(messages: UIMessage[]) => UIMessage[]} change */
+  setMessages(change) {
+    if ("setMessages" in this.chat) this.chat.setMessages(change);
+    else this.chat.messages = change(this.chat.messages);
+  }
+
+  /**
+   * The database may have changed since it saved the run, so it decides whenever the chat and the run differ.
+   * @param {SeenRun} run
+   * @param {() => PromiseLike<UIMessage[]>} load
+   * @param {Request} request
+   */
+  async #showSaved(run, load, request) {
+    const prompt = run.promptFrom(this.#messages());
+    const base = baseOf(prompt);
+    const answer = prompt || !baseOf(run.outline) ? await toMessage(run.chunks, base) : undefined;
+    const expected = [answer, answer && base === prompt?.message ? undefined : prompt?.message];
+    const has = (/** @type {UIMessage} */ message) => this.#messages().some((it) => it.id === message.id && isSame(it, message));
+    if (this.#hasGap || !prompt || !expected.every((message) => !message || has(message))) {
+      this.#hasGap = false;
+      const messages = await load();
+      throwIfAborted(request.abortSignal);
+      if (!request.isOutdated) this.setMessages(() => messages);
+    }
+    const isShown = this.#messages().some(({ id }) => id === (answer ?? run.outline?.message)?.id);
+    if (run.status === "failed" && isShown && !request.isOutdated) throw run.toError();
+    return false;
   }
 
   /** @param {RunFeed} feed */
@@ -129,14 +167,8 @@ export class Follower {
   #messages() {
     /** @type {UIMessage[]} */
     let current = [];
-    this.#setMessages((messages) => (current = messages));
+    this.setMessages((messages) => (current = messages));
     return current;
-  }
-
-  /** @param {(messages: UIMessage[]) => UIMessage[]} change */
-  #setMessages(change) {
-    if ("setMessages" in this.chat) this.chat.setMessages(change);
-    else this.chat.messages = change(this.chat.messages);
   }
 }
 

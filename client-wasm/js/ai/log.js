@@ -1,43 +1,39 @@
-// How a run is stored in room state: its keys, and its log of chunks as one append-only text. This module performs no I/O.
+// The format of a run's log of chunks, which pages of 0.4.0 read too. This module performs no I/O.
 //
 // A record is MARK, a head, MARK, and then the text of any number of deltas. So a delta usually adds only its own text.
 // A head is a chunk as JSON, or the number of an earlier, short head. The first record holds the prompt.
 
-import { describe, invalid } from "../arguments.js";
+import { boundary } from "./parts.js";
 
+/** @import { Parts, Position } from "./parts.js" */
 /** @typedef {{ type: string } & Record<string, any>} Chunk */
-/** @typedef {{ id: string, parts: number, status: "active" | "done" | "stopped" | "failed", error?: string }} Summary */
-
-/** The run's `Summary`. The key is also the prefix of the next two, so that one request reads all three. */
-export const SUMMARY = "ai/run";
-/** Exists while the producer lives. An active run without it was interrupted. */
-export const LEASE = "ai/run/lease";
-/** Asks the producer to stop. */
-export const STOP = "ai/run/stop";
-/** @param {number} index */
-export const partKey = (index) => `ai/log/${index}`;
 
 export class LogWriter {
-  /** The log so far. It is always well-formed Unicode. */
-  text = "";
+  #parts;
   /** @type {Map<string, number>} */
   #heads = new Map();
+  /** After a rewind, readers have counted different heads, so none is referred to by its number. */
+  #isNumbered = true;
   /** @type {string | undefined} The head of the last record, if deltas can extend it. */
   #open;
   /** @type {Map<string, { head: Chunk, half: string }>} For each part of the message, a trailing half of a character. */
   #halves = new Map();
 
+  /** @param {Parts} parts */
+  constructor(parts) {
+    this.#parts = parts;
+  }
+
   /** @param {Chunk} chunk */
   add(chunk) {
     const field = DELTA_FIELDS.get(chunk.type);
-    const part = `${chunk.type.split("-")[0]} ${chunk.id ?? chunk.toolCallId}`;
+    const part = partOf(chunk);
     if (!field) {
       if (chunk.type === "reset-step") this.#halves.clear();
       this.#release(part);
       return this.#record(chunk);
     }
     const { [field]: delta, ...others } = chunk;
-    if (typeof delta !== "string") throw invalid("stream", `has a ${chunk.type} whose ${field} is ${describe(delta)}; pass the result of toUIMessageStream()`);
     const head = /** @type {Chunk} */ (others);
     const text = (this.#halves.get(part)?.half ?? "") + delta;
     const end = boundary(text, text.length);
@@ -49,6 +45,17 @@ export class LogWriter {
   /** Writes the halves whose rest will never arrive. */
   end() {
     for (const part of this.#halves.keys()) this.#release(part);
+  }
+
+  /**
+   * Removes the records from a position on. Readers may have read any number of them.
+   * @param {Position} from
+   */
+  rewind(from) {
+    this.#parts.seal();
+    this.#parts.cut(from, this.#parts.end.part, "");
+    this.#isNumbered = false;
+    this.#open = undefined;
   }
 
   /** @param {string} part */
@@ -63,23 +70,47 @@ export class LogWriter {
    * @param {string} text
    */
   #delta(head, text) {
-    // An empty delta can carry metadata, such as the signature of a reasoning part.
-    if (text.includes(MARK) || (text === "" && head.providerMetadata)) return this.#record({ ...head, [String(DELTA_FIELDS.get(head.type))]: text });
-    if (text === "") return;
     const json = JSON.stringify(head);
-    if (json !== this.#open) this.#record(head);
-    this.#open = json;
-    this.text += text;
+    // An empty delta can carry metadata, such as the signature of a reasoning part, or begin a tool's input.
+    const isEmptyChange = text === "" && (head.providerMetadata || head.toolCallId !== undefined);
+    if (text === "" && (!isEmptyChange || json === this.#open)) return;
+    if (text.includes(MARK) || text === "") this.#record({ ...head, [String(DELTA_FIELDS.get(head.type))]: text });
+    else {
+      if (json !== this.#open) this.#record(head);
+      this.#open = json;
+      this.#parts.append(text);
+    }
   }
 
   /** @param {Chunk} chunk */
   #record(chunk) {
-    const json = JSON.stringify(chunk).replaceAll(MARK, "\\u007f");
-    this.text += MARK + (this.#heads.get(json) ?? json) + MARK;
-    if (json.length <= SHORT_HEAD && !this.#heads.has(json)) this.#heads.set(json, this.#heads.size);
+    const json = toHead(chunk);
+    this.#parts.append(MARK + ((this.#isNumbered ? this.#heads.get(json) : undefined) ?? json) + MARK);
+    if (this.#isNumbered && json.length <= SHORT_HEAD && !this.#heads.has(json)) this.#heads.set(json, this.#heads.size);
     this.#open = undefined;
   }
 }
+
+/**
+ * A record that needs no earlier one.
+ * @param {Chunk} chunk
+ */
+export const toRecord = (chunk) => MARK + toHead(chunk) + MARK;
+
+/**
+ * A record whose head gets no number, so that it does not matter which readers have read it.
+ * @param {Chunk} chunk
+ */
+export const toUnnumberedRecord = (chunk) => MARK + toHead(chunk).padEnd(SHORT_HEAD + 1) + MARK;
+
+/** @param {Chunk} chunk */
+const toHead = (chunk) => JSON.stringify(chunk).replaceAll(MARK, "\\u007f");
+
+/**
+ * Names the part of the message that a chunk concerns.
+ * @param {Chunk} chunk
+ */
+export const partOf = ({ type, id, toolCallId }) => JSON.stringify([type.startsWith("data-") ? type : type.split("-")[0], toolCallId ?? id]);
 
 export class LogReader {
   /** @type {string[]} */
@@ -117,13 +148,6 @@ export class LogReader {
   }
 }
 
-/**
- * The last position up to `end` that does not follow the first half of a surrogate pair.
- * @param {string} text
- * @param {number} end
- */
-export const boundary = (text, end) => ((text.charCodeAt(end - 1) & 0xfc00) === 0xd800 ? end - 1 : end);
-
 /** @param {string} text */
 export const wellFormed = (text) => text.replace(LONE_SURROGATES, "\ufffd");
 
@@ -131,4 +155,4 @@ export const wellFormed = (text) => text.replace(LONE_SURROGATES, "\ufffd");
 const MARK = "\x7f";
 const SHORT_HEAD = 200;
 const LONE_SURROGATES = new RegExp("\\p{Cs}", "gu");
-const DELTA_FIELDS = new Map([["text-delta", "delta"], ["reasoning-delta", "delta"], ["tool-input-delta", "inputTextDelta"]]);
+export const DELTA_FIELDS = new Map([["text-delta", "delta"], ["reasoning-delta", "delta"], ["tool-input-delta", "inputTextDelta"]]);

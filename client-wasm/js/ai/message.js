@@ -1,27 +1,53 @@
 // Converts between the AI SDK's messages and its chunks.
 
 import { readUIMessageStream } from "ai";
+import { DELTA_FIELDS, partOf } from "./log.js";
 
 /** @import { UIMessage, UIMessageChunk } from "ai" */
 /** @import { Chunk } from "./log.js" */
 
 /**
  * Builds an answer as `useChat` does.
- * @param {Chunk[]} chunks
- * @param {UIMessage} [prompt] An assistant's message is continued.
+ * @param {(Chunk | undefined)[]} chunks
+ * @param {UIMessage} [base] The message to continue, unless the answer starts with another id.
  */
-export async function toMessage(chunks, prompt) {
+export async function toMessage(chunks, base) {
   /** @type {ReadableStream<UIMessageChunk>} */
   const stream = new ReadableStream({
     start(controller) {
-      for (const chunk of chunks) controller.enqueue(/** @type {UIMessageChunk} */ (chunk));
+      for (const chunk of joinDeltas(chunks)) controller.enqueue(/** @type {UIMessageChunk} */ (chunk));
       controller.close();
     },
   });
-  const message = prompt?.role === "assistant" && prompt.id === chunks[0]?.messageId ? structuredClone(prompt) : undefined;
   let answer;
-  for await (const snapshot of readUIMessageStream({ message, stream, terminateOnError: true })) answer = snapshot;
+  for await (const snapshot of readUIMessageStream({ message: base && structuredClone(base), stream, terminateOnError: true })) answer = snapshot;
   return answer;
+}
+
+/**
+ * Returns copies, which the AI SDK may change. It clones the message for each chunk, so fewer are much faster.
+ * @param {(Chunk | undefined)[]} chunks
+ */
+function joinDeltas(chunks) {
+  /** @type {Chunk[]} */
+  const joined = [];
+  for (const chunk of chunks) {
+    if (!chunk) continue;
+    const [last, field] = [joined[joined.length - 1], DELTA_FIELDS.get(chunk.type)];
+    if (field && last?.type === chunk.type && partOf(last) === partOf(chunk)) Object.assign(last, chunk, { [field]: last[field] + chunk[field] });
+    else joined.push({ ...chunk });
+  }
+  return joined;
+}
+
+/**
+ * Puts an answer in the place of the message that it continues, or else at the end.
+ * @param {UIMessage[]} messages
+ * @param {UIMessage | undefined} answer
+ */
+export function withAnswer(messages, answer) {
+  if (!answer) return messages;
+  return messages.some(({ id }) => id === answer.id) ? messages.map((it) => (it.id === answer.id ? answer : it)) : [...messages, answer];
 }
 
 /**
@@ -59,14 +85,25 @@ function toolChunks(part) {
   const call = { toolCallId, toolName, dynamic, title, toolMetadata, providerExecuted, providerMetadata: part.callProviderMetadata };
   if (state === "input-available") return [{ type: "tool-input-available", ...call, input }];
   // As a delta, the input does not make `onToolCall` run the tool again.
+  const inputTextDelta = state === "input-streaming" ? part.rawInput : JSON.stringify(input);
   /** @type {Chunk[]} */
-  const chunks = [{ type: "tool-input-start", ...call }, { type: "tool-input-delta", toolCallId, inputTextDelta: JSON.stringify(input) ?? "" }];
+  const chunks = [{ type: "tool-input-start", ...call, inputEncoding: part.inputEncoding }];
+  if (inputTextDelta !== undefined) chunks.push({ type: "tool-input-delta", toolCallId, inputTextDelta });
+  if (state === "input-streaming") return chunks;
+  // Only a result removes the delta's `rawInput` from the part.
+  if (state !== "output-available") chunks.push({ type: "tool-output-available", toolCallId });
   if (approval) {
     const { id: approvalId, approved, reason, requestReason, descriptor, ...others } = approval;
     chunks.push({ ...others, type: "tool-approval-request", toolCallId, approvalId, reason: requestReason, approvalDescriptor: descriptor });
     if (approved !== undefined) chunks.push({ type: "tool-approval-response", approvalId, approved, reason });
   }
-  const { output, errorText, preliminary, resultProviderMetadata: providerMetadata } = part;
-  if (state.startsWith("output-")) chunks.push({ type: `tool-${state}`, toolCallId, output, errorText, preliminary, providerMetadata });
-  return chunks;
+  return state.startsWith("output-") ? [...chunks, resultChunk(part)] : chunks;
+}
+
+/**
+ * @param {Chunk} part A tool call with a result.
+ * @returns {Chunk}
+ */
+export function resultChunk({ state, toolCallId, output, errorText, preliminary, resultProviderMetadata: providerMetadata }) {
+  return { type: `tool-${state}`, toolCallId, output, errorText, preliminary, providerMetadata };
 }

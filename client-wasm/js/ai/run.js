@@ -1,14 +1,19 @@
 // The producer of a run: it reads the model's stream, paces the writes and decides how the run ends.
 
 import { describe, invalid, readStrictOptions, toName } from "../arguments.js";
-import { LogReader, LogWriter, wellFormed } from "./log.js";
-import { toMessage } from "./message.js";
-import { RunStore, WRITE_LENGTH, codeOf, requestStop } from "./store.js";
+import { Decoder } from "./decoder.js";
+import { DELTA_FIELDS, wellFormed } from "./log.js";
+import { toMessage, withAnswer } from "./message.js";
+import { Opening } from "./opening.js";
+import { findContinued, layOut } from "./prompt.js";
+import { Recorder, settle } from "./recorder.js";
+import { RunStore, codeOf, requestStop } from "./store.js";
 import { Waiters } from "./wait.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { PipeOptions, RunApi, RunEnd, RunOptions, RunStatus } from "rollcall-client/ai" */
 /** @import { Chunk } from "./log.js" */
+/** @typedef {{ messages: UIMessage[], continued?: UIMessage, firstPart: number }} Conversation `firstPart` follows a large prompt. */
 /** @typedef {{ status: RunEnd["status"], error?: unknown, shown?: string }} Ending Devices receive only `shown` of an error. */
 
 /**
@@ -18,24 +23,25 @@ import { Waiters } from "./wait.js";
  */
 export async function startRun(api, room, options) {
   /** @type {RunOptions} */
-  const { messages = [], ttl_s = 3600, lease_s = 15 } = readStrictOptions("startRun", options, ["messages", "ttl_s", "lease_s"]);
+  const { messages = [], ttl_s = 3600, lease_s = 15, prompt_bytes, messageId, trigger } = readStrictOptions("startRun", options, START_OPTIONS);
   for (const [field, seconds] of Object.entries({ ttl_s, lease_s })) {
     if (!Number.isSafeInteger(seconds) || seconds < SHORTEST_S) throw invalid(field, `must be an integer from ${SHORTEST_S}, got ${describe(seconds)}`);
   }
   if (!Array.isArray(messages) || !messages.every((it) => typeof it?.id === "string" && Array.isArray(it.parts))) {
     throw invalid("messages", "must be the chat's messages, each with id and parts; pass them before convertToModelMessages()");
   }
-  const log = new LogWriter();
-  log.add({ type: "prompt", message: messages.at(-1), after: messages.at(-2)?.id });
-  const store = new RunStore(checkApi(api), toName("room", room), { ttl_s, lease_s });
-  await store.start();
-  try {
-    while (store.stored < log.text.length) await store.write(log.text, false);
-  } catch (error) {
-    await store.finish("failed", shownText(error)).catch(() => {}); // Otherwise the lease expires.
-    throw error;
+  if (prompt_bytes !== undefined && !(Number.isSafeInteger(prompt_bytes) && prompt_bytes > 0)) throw invalid("prompt_bytes", `must be a positive integer, got ${describe(prompt_bytes)}`);
+  for (const [field, value] of Object.entries({ messageId, trigger })) {
+    if (value !== undefined && typeof value !== "string") throw invalid(field, `must be the request's ${field}, got ${describe(value)}`);
   }
-  return new Run(store, log, [...messages]);
+  const store = new RunStore(checkApi(api), toName("room", room), { ttl_s, lease_s });
+  const { continued, isCertain } = findContinued(messages, { messageId, trigger });
+  const earlier = continued === messages.at(-1) ? undefined : continued;
+  const prompt = layOut({ message: messages.at(-1), after: messages.at(-2)?.id, earlier }, prompt_bytes ?? Infinity);
+  const recorder = new Recorder(prompt, continued);
+  await store.start(recorder.view(), prompt.stub);
+  const opening = new Opening(continued?.id ?? store.id, { isFixed: isCertain, isImplied: earlier !== undefined });
+  return new Run(store, recorder, opening, { messages: [...messages], continued, firstPart: prompt.list.length });
 }
 
 /**
@@ -49,23 +55,29 @@ export async function stopRun(api, room, runId) {
 
 class Run {
   #store;
-  #log;
-  #messages;
+  #recorder;
+  #opening;
+  #conversation;
   #controller = new AbortController();
   #waiters = new Waiters();
   #isPiped = false;
+  /** @type {Chunk[]} The chunks that wait for a write. */
+  #queue = [];
+  #queuedLength = 0;
   /** @type {Ending | undefined} How the model's stream ended. */
   #ending;
 
   /**
    * @param {RunStore} store
-   * @param {LogWriter} log
-   * @param {UIMessage[]} messages
+   * @param {Recorder} recorder
+   * @param {Opening} opening
+   * @param {Conversation} conversation
    */
-  constructor(store, log, messages) {
+  constructor(store, recorder, opening, conversation) {
     this.#store = store;
-    this.#log = log;
-    this.#messages = messages;
+    this.#recorder = recorder;
+    this.#opening = opening;
+    this.#conversation = conversation;
     this.id = store.id;
     this.signal = this.#controller.signal;
   }
@@ -88,7 +100,6 @@ class Run {
     this.#isPiped = true;
     this.signal.addEventListener("abort", () => reader.cancel().catch(() => {}));
     this.#read(reader).catch(failed).then((ending) => {
-      this.#log.end();
       this.#ending = ending;
       this.#waiters.notify();
     });
@@ -102,10 +113,13 @@ class Run {
    */
   async #produce(onEnd) {
     try {
-      let ending = await this.#write().catch((error) => (codeOf(error) === "interrupted" ? Promise.reject(error) : failed(error, shownText(error))));
+      let ending = await this.#write().catch(refused);
       if (ending.status !== "done") this.#controller.abort();
-      if (onEnd) await this.#save(onEnd, ending.status).catch((error) => (ending = failed(error)));
-      await this.#store.finish(ending.status, ending.shown);
+      await this.#settle().catch((error) => (ending = refused(error)));
+      /** @type {true | undefined} */
+      let saved;
+      if (onEnd) await this.#save(onEnd, ending.status).then(() => (saved = true), (error) => (ending = failed(error)));
+      await this.#store.finish({ status: ending.status, error: ending.shown, saved });
       return ending.status === "failed" ? this.#report("failed", ending.error) : { status: ending.status };
     } catch (error) {
       return this.#report("interrupted", error);
@@ -129,42 +143,50 @@ class Run {
   async #read(reader) {
     /** @type {Set<string>} */
     const openParts = new Set();
-    for (let isFirst = true; ; isFirst = false) {
-      if (this.#unwritten > BUFFER_LENGTH) await this.#waiters.until(() => this.#unwritten <= BUFFER_LENGTH, { signal: this.signal });
+    for (;;) {
+      if (this.#queuedLength > BUFFER_LENGTH) await this.#waiters.until(() => this.#queuedLength <= BUFFER_LENGTH, { signal: this.signal });
       const { done, value: chunk } = await reader.read();
       if (done) return openParts.size > 0 ? failed(new Error("the model's stream ended inside a part of the answer")) : { status: "done" };
       if (typeof chunk?.type !== "string") throw invalid("stream", `yields ${describe(chunk)} without a type; pass the result of toUIMessageStream()`);
       if (chunk.type === "error") return failed(new Error(chunk.errorText), String(chunk.errorText));
       // This was no stop, which ends the writes first, but for example a timeout.
       if (chunk.type === "abort") return failed(new Error(`the model's stream was aborted: ${chunk.reason}`));
-      if (chunk.type === "finish" && chunk.finishReason === "error") return failed(new Error('the model finished with the reason "error"'));
+      const field = DELTA_FIELDS.get(chunk.type);
+      if (field && typeof chunk[field] !== "string") throw invalid("stream", `has a ${chunk.type} whose ${field} is ${describe(chunk[field])}; pass the result of toUIMessageStream()`);
       trackParts(openParts, chunk);
-      if (isFirst) this.#log.add(this.#opening(chunk));
-      if (!isFirst || chunk.type !== "start") this.#log.add(chunk);
+      // The application may change an object after writing it.
+      const json = JSON.stringify(chunk);
+      this.#queue.push(JSON.parse(json));
+      this.#queuedLength += json.length;
       this.#waiters.notify();
+      if (chunk.type === "finish" && chunk.finishReason === "error") return failed(new Error('the model finished with the reason "error"'));
     }
-  }
-
-  /**
-   * Gives the answer one id on all devices.
-   * @param {Chunk} first
-   */
-  #opening(first) {
-    /** @type {Chunk} */
-    const start = first.type === "start" ? first : { type: "start" };
-    const prompt = this.#messages.at(-1);
-    return { ...start, messageId: start.messageId ?? (prompt?.role === "assistant" ? prompt.id : this.id) };
   }
 
   /** @returns {Promise<Ending>} */
   async #write() {
+    /** @type {Chunk[]} */
+    let batch = [];
     for (;;) {
-      await this.#waiters.until(() => this.#ending || this.#unwritten > 0, { ms: RENEW_MS });
-      if (!(await this.#store.write(this.#log.text))) return { status: "stopped" };
-      if (this.#ending && this.#unwritten === 0) return this.#ending;
-      this.#waiters.notify();
-      await this.#waiters.until(() => this.#ending || this.#unwritten >= WRITE_LENGTH, { ms: BATCH_MS });
+      if (batch.length === 0) {
+        await this.#waiters.until(() => this.#ending || this.#queue.length > 0 || this.#recorder.isUntidy, { ms: RENEW_MS });
+        if (this.#opening.awaitsId(this.#queue)) await this.#waiters.until(() => this.#isDue || !this.#opening.awaitsId(this.#queue), { ms: BATCH_MS });
+        batch = this.#opening.apply(this.#queue.splice(0));
+        this.#queuedLength = 0;
+        this.#waiters.notify();
+      }
+      this.#recorder.take(batch);
+      const ending = batch.length === 0 && this.#queue.length === 0 ? this.#ending : undefined;
+      if (ending) this.#recorder.end();
+      if (!(await this.#store.write(this.#recorder.view()))) return { status: "stopped" };
+      if (ending) return ending;
+      if (batch.length === 0) await this.#waiters.until(() => this.#isDue, { ms: BATCH_MS });
     }
+  }
+
+  async #settle() {
+    const last = settle(this.#store.published);
+    if (!this.#store.holds(last)) await this.#store.write(last, false);
   }
 
   /**
@@ -173,14 +195,16 @@ class Run {
    * @param {RunEnd["status"]} status
    */
   async #save(onEnd, status) {
-    const [, ...chunks] = new LogReader().read(this.#log.text.slice(0, this.#store.stored));
-    const message = await toMessage(chunks, this.#messages.at(-1));
-    const messages = message ? [...this.#messages.filter(({ id }) => id !== message.id), message] : this.#messages;
-    await onEnd({ status, message, messages });
+    const { messages, continued, firstPart } = this.#conversation;
+    const decoder = new Decoder(firstPart);
+    decoder.read(settle(this.#store.published).log, []);
+    const message = await toMessage(decoder.chunks, continued);
+    await onEnd({ status, message, messages: withAnswer(messages, message) });
   }
 
-  get #unwritten() {
-    return this.#log.text.length - this.#store.stored;
+  /** Whether a write should not wait for further chunks. */
+  get #isDue() {
+    return this.#ending !== undefined || this.#queuedLength >= BUFFER_LENGTH;
   }
 }
 
@@ -211,14 +235,21 @@ function failed(error, shown = HIDDEN_ERROR) {
   return { status: "failed", error, shown: wellFormed(shown.slice(0, ERROR_LENGTH)) };
 }
 
-/** @param {unknown} error A refused write. */
-const shownText = (error) => (codeOf(error) === "too_large" ? "The answer or its prompt is too large to store." : HIDDEN_ERROR);
+/**
+ * Returns how a refused write ends the run, unless the lease is lost.
+ * @param {unknown} error
+ */
+function refused(error) {
+  if (codeOf(error) === "interrupted") throw error;
+  return failed(error, codeOf(error) === "too_large" ? "The answer or its prompt is too large to store." : HIDDEN_ERROR);
+}
 
+const START_OPTIONS = ["messages", "messageId", "trigger", "ttl_s", "lease_s", "prompt_bytes"];
 const BATCH_MS = 50;
 /** While the model is silent, each renewal also looks for a stop. */
 const RENEW_MS = 1000;
 const SHORTEST_S = 3;
 /** The model's stream is not read while this much waits for Rollcall. */
-const BUFFER_LENGTH = 4 * WRITE_LENGTH;
+const BUFFER_LENGTH = 200_000;
 const ERROR_LENGTH = 2000;
 const HIDDEN_ERROR = "An error occurred.";

@@ -1,18 +1,20 @@
 // The producer's commits, over HTTP. Each requires the revision of the lease, so a producer that has lost it changes nothing.
 
 import { TEMPORARY_CODES, failure } from "../arguments.js";
-import { LEASE, STOP, SUMMARY, boundary, partKey } from "./log.js";
+import { LEASE, LOG, SIDE, STOP, SUMMARY, partKey, sideKey, utf8Bytes } from "./parts.js";
 import { delay } from "./wait.js";
 
 /** @import { RunApi } from "rollcall-client/ai" */
-/** @import { Summary } from "./log.js" */
+/** @import { Summary } from "./parts.js" */
+/** @import { PromptStub } from "./prompt.js" */
+/** @import { View } from "./recorder.js" */
 /** @typedef {{ key: string } & Record<string, unknown>} Item A condition or a change, without its room. */
-/** @typedef {{ parts: number, length: number, bytes: number }} Tail The number of parts, and the size of the last one. */
+/** @typedef {{ changes: Item[], values: [string, string | undefined][], view?: View }} Group Changes for one commit, with their keys' new values and the view that they publish. */
 
 export class RunStore {
   id = crypto.randomUUID();
-  /** How much of the log is stored, in UTF-16 units. */
-  stored = 0;
+  /** @type {View} The last view whose log has reached the readers. */
+  published = { log: [], free: 0, side: [], held: [] };
   #api;
   #ttlS;
   #leaseS;
@@ -20,8 +22,10 @@ export class RunStore {
   #renewedAt = Date.now();
   /** The lease's revision, and the number of writes that its value counts. */
   #lease = { revision: 0, writes: 0 };
-  /** @type {Tail} */
-  #tail = { parts: 0, length: 0, bytes: 0 };
+  /** @type {Map<string, string>} The stored parts of both logs. */
+  #values = new Map();
+  /** @type {PromptStub | undefined} */
+  #stub;
 
   /**
    * @param {RunApi} api
@@ -35,50 +39,151 @@ export class RunStore {
     this.#leaseS = lease_s;
   }
 
-  /** Takes the lease, and deletes the previous run, so that a reload transfers only this one. */
-  async start() {
-    const { summary } = await readControl(this.#api, this.room);
-    const previous = Array.from({ length: summary?.value.parts ?? 0 }, (_, index) => ({ key: partKey(index), delete: true }));
-    const changes = [this.#renewal(0), this.#summary({ parts: 0, status: "active" }), { key: STOP, delete: true }, ...previous];
+  /**
+   * Takes the lease, and replaces the previous run, so that a reload transfers only this one. Readers see the run when its
+   * prompt is complete, and nothing stays of a prompt that is refused.
+   * @param {View} view
+   * @param {PromptStub} [stub]
+   */
+  async start(view, stub) {
+    this.#stub = stub;
+    const { summary, lease } = await readControl(this.#api, this.room);
+    if (lease) throw this.#conflict();
+    const groups = this.#plan(view);
+    // A short, finished run stays until the new one is published, which overwrites it.
+    const isInTheWay = summary !== undefined && (summary.value.parts > 1 || summary.value.status !== "done");
+    const stale = [STOP, ...(isInTheWay ? [SUMMARY, ...(await this.#keysOf(summary.value))] : [])];
+    const [first, ...rest] = pack([{ changes: stale.map((key) => ({ key, delete: true })), values: [] }, ...groups], this.room);
+    const conditions = [{ key: LEASE, revision: 0 }];
+    [this.#lease.revision] = await commit(this.#api, this.room, conditions, [this.#renewal(0), ...first.changes]).catch((error) => {
+      throw codeOf(error) === "conflict" ? this.#conflict() : error;
+    });
+    this.#apply(first);
     try {
-      [this.#lease.revision] = await commit(this.#api, this.room, [{ key: LEASE, revision: 0 }], changes);
+      for (const group of rest) await this.#send(group, false);
     } catch (error) {
-      if (codeOf(error) !== "conflict") throw error;
-      throw Object.assign(failure("conflict", `another run is active in room ${this.room}; wait for its end, or stop it`), { field: "room" });
+      const changes = [LEASE, ...this.#values.keys()].map((key) => ({ key, delete: true }));
+      await commit(this.#api, this.room, [{ key: LEASE, revision: this.#lease.revision }], changes).catch(() => {}); // Otherwise they expire.
+      throw error;
     }
   }
 
   /**
-   * Renews the lease, and stores as much of the log as fits into one request. Returns false, without either, after a stop.
-   * @param {string} log
+   * Renews the lease, and makes the room hold a view. Returns false, without publishing it, after a stop.
+   * @param {View} view
    * @param {boolean} [isStoppable]
    */
-  async write(log, isStoppable = true) {
-    if (this.#secondsLeft() <= 1) throw failure("timeout", `the run has reached its ttl_s of ${this.#ttlS}; raise it`);
-    const text = log.slice(this.stored, boundary(log, this.stored + WRITE_LENGTH));
-    const { tail, appends } = this.#split(text);
-    const writes = this.#lease.writes + 1;
-    const conditions = [{ key: LEASE, revision: this.#lease.revision }, ...(isStoppable ? [{ key: STOP, revision: 0 }] : [])];
-    const summary = tail.parts > this.#tail.parts ? [this.#summary({ parts: tail.parts, status: "active" })] : [];
-    const revision = await this.#commitOnce(conditions, [this.#renewal(writes), ...summary, ...appends], writes);
-    if (revision === undefined) return false;
-    this.#lease = { revision, writes };
-    this.#renewedAt = Date.now();
-    this.#tail = tail;
-    this.stored += text.length;
+  async write(view, isStoppable = true) {
+    for (const group of pack(this.#plan(view), this.room)) {
+      if (isStoppable && this.#secondsLeft() <= 1) throw failure("timeout", `the run has reached its ttl_s of ${this.#ttlS}; raise it`);
+      if (!(await this.#send(group, isStoppable && this.published !== view))) return false;
+    }
     return true;
   }
 
   /**
-   * Records how the run ended, and releases the lease.
-   * @param {Summary["status"]} status
-   * @param {string} [error]
+   * Whether the room holds this view and nothing else.
+   * @param {View} view
    */
-  async finish(status, error) {
-    const changes = [{ key: LEASE, delete: true }, { key: STOP, delete: true }, this.#summary({ parts: this.#tail.parts, status, error })];
+  holds(view) {
+    return this.#plan(view).every(({ changes }) => changes.length === 0);
+  }
+
+  /**
+   * Records how the run ended, and releases the lease.
+   * @param {Pick<Summary, "status" | "error" | "saved">} ending
+   */
+  async finish(ending) {
+    const changes = [{ key: LEASE, delete: true }, { key: STOP, delete: true }, this.#summary({ parts: this.published.log.length, ...ending })];
     await commit(this.#api, this.room, [{ key: LEASE, revision: this.#lease.revision }], changes).catch((cause) => {
       throw this.#interruption(cause);
     });
+  }
+
+  /**
+   * Orders the changes so that readers never see half of a record: the log's new parts come first, and count only from the
+   * commit that changes its other parts and the summary.
+   * @param {View} view
+   * @returns {Group[]}
+   */
+  #plan(view) {
+    const log = view.log.map((text, index) => this.#change(partKey(index), text));
+    const side = view.side.map((text, index) => /** @type {const} */ ([sideKey(this.id, index), text]));
+    const wanted = new Map([...side, ...view.log.map((text, index) => /** @type {const} */ ([partKey(index), text]))]);
+    // A side log that starts over is removed first, so that no reader joins its old and new parts.
+    const isRestarted = side.some(([key, text]) => !text.startsWith(this.#values.get(key) ?? ""));
+    const removed = [...this.#values.keys()].filter((key) => !wanted.has(key) || (isRestarted && key.startsWith(SIDE)));
+    const count = Math.max(this.published.log.length, 1);
+    const summary = view.log.length === this.published.log.length ? [] : [this.#summary({ parts: view.log.length, status: "active" })];
+    return [
+      { changes: removed.map((key) => ({ key, delete: true })), values: removed.map((key) => [key, undefined]) },
+      ...log.slice(count),
+      { ...join([{ changes: summary, values: [] }, ...log.slice(0, count)]), view },
+      ...side.map(([key, text]) => this.#change(key, text, isRestarted)),
+    ];
+  }
+
+  /**
+   * @param {string} key
+   * @param {string} text
+   * @param {boolean} [isRemoved]
+   * @returns {Group}
+   */
+  #change(key, text, isRemoved = false) {
+    const old = isRemoved ? undefined : this.#values.get(key);
+    if (old === text) return { changes: [], values: [] };
+    const kept = old !== undefined && text.startsWith(old) ? old : undefined;
+    // Only `set` gives a lifetime, and only `append` may exceed the room's `data_bytes`.
+    const creation = kept === undefined ? [{ key, set: "", ttl_s: this.#secondsLeft() + 1 }] : [];
+    // The offset keeps an expired part from returning without a lifetime.
+    const addition = text === "" ? [] : [{ key, append: text.slice(kept?.length), offset: utf8Bytes(kept ?? "") }];
+    return { changes: [...creation, ...addition], values: [[key, text]] };
+  }
+
+  /**
+   * @param {Group} group
+   * @param {boolean} isStoppable
+   */
+  async #send(group, isStoppable) {
+    const writes = this.#lease.writes + 1;
+    const conditions = [{ key: LEASE, revision: this.#lease.revision }, ...(isStoppable ? [{ key: STOP, revision: 0 }] : [])];
+    const revision = await this.#commitOnce(conditions, [this.#renewal(writes), ...group.changes], writes);
+    if (revision === undefined) return false;
+    this.#lease = { revision, writes };
+    this.#renewedAt = Date.now();
+    this.#apply(group);
+    return true;
+  }
+
+  /** @param {Group} group */
+  #apply({ values, view }) {
+    for (const [key, text] of values) {
+      if (text === undefined) this.#values.delete(key);
+      else this.#values.set(key, text);
+    }
+    this.published = view ?? this.published;
+  }
+
+  /**
+   * The keys of the previous run. One that did not end in order may have more than its summary counts.
+   * @param {Summary} summary
+   */
+  async #keysOf({ parts, status }) {
+    const keys = Array.from({ length: parts }, (_, index) => partKey(index));
+    if (status === "done" || status === "stopped") return keys;
+    for (const prefix of [SIDE, LOG]) {
+      /** @type {{ entries: { key: string }[], more?: boolean }} */
+      let page = { entries: [], more: true };
+      while (page.more) {
+        page = await this.#api.getState({ room: this.room, prefix, after: page.entries[page.entries.length - 1]?.key, limit: 1000 });
+        keys.push(...page.entries.map(({ key }) => key));
+      }
+    }
+    return [...new Set(keys)].slice(0, COMMIT_CHANGES);
+  }
+
+  #conflict() {
+    return Object.assign(failure("conflict", `another run is active in room ${this.room}; wait for its end, or stop it`), { field: "room" });
   }
 
   /**
@@ -105,27 +210,6 @@ export class RunStore {
     }
   }
 
-  /** @param {string} text */
-  #split(text) {
-    let tail = this.#tail;
-    /** @type {Item[]} */
-    const appends = [];
-    while (text !== "") {
-      if (tail.parts === 0 || tail.length >= PART_LENGTH - 1) {
-        if (tail.parts === MAX_PARTS) throw failure("too_large", `the run exceeds ${MAX_PARTS * PART_LENGTH} characters; store large results elsewhere`);
-        // Only `set` gives a lifetime, and only `append` may exceed the room's `data_bytes`.
-        appends.push({ key: partKey(tail.parts), set: "", ttl_s: this.#secondsLeft() + 1 });
-        tail = { parts: tail.parts + 1, length: 0, bytes: 0 };
-      }
-      const append = text.slice(0, boundary(text, PART_LENGTH - tail.length));
-      // The offset keeps an expired part from returning without a lifetime.
-      appends.push({ key: partKey(tail.parts - 1), append, offset: tail.bytes });
-      tail = { parts: tail.parts, length: tail.length + append.length, bytes: tail.bytes + new TextEncoder().encode(append).length };
-      text = text.slice(append.length);
-    }
-    return { tail, appends };
-  }
-
   /** @param {number} writes */
   #renewal(writes) {
     return { key: LEASE, set: { id: this.id, writes }, ttl_s: this.#leaseS };
@@ -133,7 +217,7 @@ export class RunStore {
 
   /** @param {Omit<Summary, "id">} fields */
   #summary(fields) {
-    return { key: SUMMARY, set: { id: this.id, ...fields }, ttl_s: this.#secondsLeft() };
+    return { key: SUMMARY, set: { id: this.id, format: 2, prompt: this.#stub, ...fields }, ttl_s: this.#secondsLeft() };
   }
 
   #secondsLeft() {
@@ -145,6 +229,35 @@ export class RunStore {
     const why = codeOf(cause) === "conflict" ? `its lease expired or was deleted; call pipe() and finish onEnd within lease_s (${this.#leaseS})` : Object(cause).message;
     return failure("interrupted", `the run in room ${this.room} was interrupted: ${why}`, cause);
   }
+}
+
+/**
+ * Joins neighbouring groups as far as they fit into one commit.
+ * @param {Group[]} groups
+ * @param {string} room
+ */
+function pack(groups, room) {
+  /** @type {Group[][]} */
+  const commits = [[]];
+  let [bytes, count] = [0, 0];
+  for (const group of groups) {
+    const size = group.changes.reduce((sum, change) => sum + utf8Bytes(JSON.stringify({ room, ...change })), 0);
+    if (count > 0 && size > 0 && (bytes + size > COMMIT_BYTES || count + group.changes.length > COMMIT_CHANGES)) {
+      commits.push([]);
+      [bytes, count] = [0, 0];
+    }
+    commits[commits.length - 1].push(group);
+    [bytes, count] = [bytes + size, count + group.changes.length];
+  }
+  return commits.map(join);
+}
+
+/**
+ * @param {Group[]} groups
+ * @returns {Group}
+ */
+function join(groups) {
+  return { changes: groups.flatMap(({ changes }) => changes), values: groups.flatMap(({ values }) => values), view: groups.find(({ view }) => view)?.view };
 }
 
 /**
@@ -196,10 +309,8 @@ async function commit(api, room, conditions, changes, options) {
  */
 export const codeOf = (error) => Object(error).code;
 
-/** A UTF-16 unit takes up to 6 bytes in JSON. A value holds 128 KiB, and a request 256 KiB. */
-const PART_LENGTH = 20_000;
-export const WRITE_LENGTH = 2 * PART_LENGTH;
-/** The next run deletes all parts in one commit, which has at most 1,000 changes. */
-const MAX_PARTS = 900;
+/** A request holds 256 KiB, and a commit 1,000 changes. The lease needs some of both. */
+const COMMIT_BYTES = 250_000;
+const COMMIT_CHANGES = 990;
 const RETRY_MS = 100;
 const STOP_TTL_S = 60;

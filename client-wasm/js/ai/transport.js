@@ -1,17 +1,20 @@
 // The `ChatTransport`: prompts and stops go to the application's route, and answers come from the room.
 
-import { HttpChatTransport } from "ai";
-import { describe, failure, invalid, readStrictOptions, toName } from "../arguments.js";
+import { describe, failure, invalid, readStrictOptions, toName, warnOnce } from "../arguments.js";
 import { RunCursor, RunFeed } from "./feed.js";
 import { Follower } from "./follower.js";
 import { toChunks } from "./message.js";
-import { abortable } from "./wait.js";
+import { baseOf } from "./prompt.js";
+import { continuedBy, reconcile, stoppedAnswer } from "./request.js";
+import { Route } from "./route.js";
+import { abortError, abortable, throwIfAborted } from "./wait.js";
 
-/** @import { ChatTransport, UIMessage, UIMessageChunk } from "ai" */
+/** @import { UIMessage, UIMessageChunk } from "ai" */
 /** @import { FollowedChat, RollcallChatTransportOptions } from "rollcall-client/ai" */
 /** @import { SeenRun } from "./feed.js" */
-/** @typedef {Parameters<ChatTransport<UIMessage>["sendMessages"]>[0]} SendOptions */
-/** @typedef {{ chatId: string, abortSignal?: AbortSignal, trigger?: string, isOutdated?: boolean }} Request A later message outdates a resume. */
+/** @import { SendOptions } from "./request.js" */
+/** @typedef {{ chatId: string, abortSignal?: AbortSignal, trigger?: string }} Call */
+/** @typedef {Call & { isOutdated?: boolean, runId?: string | Promise<string | undefined> }} Request A later message outdates a resume. */
 
 export class RollcallChatTransport {
   resumeStreamIsReplay = true;
@@ -23,6 +26,10 @@ export class RollcallChatTransport {
   #active = new Set();
   /** @type {Map<string, Promise<void>>} */
   #stops = new Map();
+  /** @type {Map<string, string>} The last run that each chat has shown or begun to read. */
+  #read = new Map();
+  /** @type {Map<string, Request["runId"]>} The run whose end a chat lacks, because it stopped reading. */
+  #cut = new Map();
 
   /** @param {RollcallChatTransportOptions} options */
   constructor(options) {
@@ -37,37 +44,42 @@ export class RollcallChatTransport {
 
   /** @param {SendOptions} options */
   sendMessages = (options) =>
-    this.#stream(options, async (feed) => {
+    this.#stream(options, async (feed, request) => {
       const { chatId, abortSignal } = options;
       await this.#stops.get(chatId)?.catch(() => {});
-      abortSignal?.throwIfAborted();
+      const messages = await this.#completeStopped(feed, options);
+      throwIfAborted(abortSignal);
       // An aborted request might start its run anyway, and nothing would know which run to stop.
-      const starting = this.#start(feed, { ...options, abortSignal: undefined });
+      const starting = this.#startOrJoin(feed, { ...options, messages, abortSignal: undefined });
       feed.sending = Promise.allSettled([feed.sending, starting]).then(() => {});
-      const cursor = new RunCursor(feed, await abortable(starting, abortSignal));
+      request.runId = starting.then(({ run }) => run.id, () => undefined);
+      const cursor = await abortable(starting, abortSignal);
       const follower = this.#followers.get(chatId);
       if (follower) follower.shown = cursor.run;
-      await cursor.fill(1, abortSignal);
-      cursor.chunks.shift();
+      this.#checkContinuation(cursor, options);
+      this.#markRead(chatId, cursor.run);
       return cursor;
     });
 
-  /** @param {Request} options */
+  /** @param {Call} options */
   reconnectToStream = (options) =>
     this.#stream(options, async (feed, request) => {
       if (request.isOutdated) return undefined;
-      const { chatId, abortSignal } = options;
+      const { chatId, abortSignal: signal } = options;
       const follower = this.#followers.get(chatId);
       const unseen = follower?.shown?.next;
       if (follower) follower.shown = unseen ?? feed.latest;
       // A finished run is replayed too, because it may have ended after the page loaded its messages.
-      const cursor = unseen || feed.isStored ? new RunCursor(feed, unseen ?? feed.latest) : undefined;
-      await cursor?.fill(follower ? 2 : 1, abortSignal);
-      const isNeeded = (await follower?.prepare(cursor, !unseen, request)) ?? true;
-      if (!cursor || !isNeeded) return undefined;
-      const prompt = cursor.chunks.shift()?.message;
-      if (prompt?.role === "assistant") cursor.chunks.unshift(...toChunks(prompt));
-      return cursor;
+      const run = unseen ?? (feed.isStored ? feed.latest : undefined);
+      // The route saves the prompt before the answer begins, so from then on `loadMessages` returns it.
+      if (run) await feed.wait(() => run.status !== "active" || (follower ? run.chunks.length > 0 : run.outline), { signal });
+      const isNeeded = (await follower?.prepare(feed, run, !unseen, request)) ?? true;
+      if (!run || request.isOutdated) return undefined;
+      this.#markRead(chatId, run);
+      request.runId = run.id;
+      if (!isNeeded) return undefined;
+      const { loadMessages } = this.#options;
+      return !follower && run.isSaved && loadMessages ? replaySaved(feed, run, await loadMessages(chatId)) : replay(feed, run, signal);
     });
 
   /** @param {FollowedChat} chat */
@@ -124,6 +136,89 @@ export class RollcallChatTransport {
   }
 
   /**
+   * @param {string} chatId
+   * @param {SeenRun} run
+   */
+  #markRead(chatId, run) {
+    this.#read.set(chatId, run.id);
+    this.#cut.delete(chatId);
+  }
+
+  /**
+   * Gives the chat and its next request the last words of the answer that it has stopped.
+   * @param {RunFeed} feed
+   * @param {SendOptions} options
+   */
+  async #completeStopped(feed, options) {
+    const { chatId, messages } = options;
+    const runId = await abortable(Promise.resolve(this.#cut.get(chatId)), options.abortSignal);
+    const answer = runId === feed.latest.id ? await stoppedAnswer(feed, feed.latest, options) : undefined;
+    if (!answer) return messages;
+    const partial = messages.find(({ id }) => id === answer.id);
+    const completed = partial ? messages.map((it) => (it === partial ? answer : it)) : [...messages.slice(0, -1), answer, ...messages.slice(-1)];
+    throwIfAborted(options.abortSignal);
+    const follower = this.#followers.get(chatId);
+    if (follower) follower.setMessages(() => completed);
+    // Without `follow`, the chat's own object is the only way to its state.
+    else if (partial) for (const [field, value] of Object.entries(answer)) Reflect.set(partial, field, value);
+    return completed;
+  }
+
+  /**
+   * Every device that runs a client's tool then asks to continue the answer. The first starts a run, and the others read it.
+   * @param {RunFeed} feed
+   * @param {SendOptions} options
+   */
+  async #startOrJoin(feed, options) {
+    const own = continuedBy(options);
+    if (!own) return this.#start(feed, options);
+    const read = this.#read.get(options.chatId);
+    const first = this.#followers.get(options.chatId)?.shown ?? feed.latest;
+    const find = () => {
+      for (let /** @type {SeenRun | undefined} */ run = first; run; run = run.next) {
+        const isUnread = run.id !== read && (run.status === "active" || (run.status === "done" && (read !== undefined || run !== first)));
+        if (isUnread && baseOf(run.outline)?.id === own.id) return run;
+      }
+      return undefined;
+    };
+    const join = async () => {
+      const run = find();
+      const leading = run && reconcile(own, baseOf(await feed.loadPrompt(run, options.messages)));
+      return run && leading && Object.assign(new RunCursor(feed, run), { leading });
+    };
+    return (await join()) ?? this.#start(feed, options).catch(async (error) => {
+      // The route's refusal can overtake the run that caused it.
+      if (error?.statusCode === 409) await feed.until(() => find() || (feed.latest.status === "active" && feed.latest.outline), { ms: RIVAL_MS });
+      return (await join()) ?? Promise.reject(error);
+    });
+  }
+
+  /**
+   * A route that does not pass on the request's `messageId` and `trigger` may continue another message than the chat does.
+   * @param {RunCursor} cursor
+   * @param {SendOptions} options
+   */
+  #checkContinuation(cursor, options) {
+    const own = continuedBy(options);
+    const isEarlier = own !== undefined && own !== options.messages[options.messages.length - 1];
+    /** @type {boolean | undefined} */
+    let isMismatch;
+    cursor.mapStart = (chunk) => {
+      const { outline } = cursor.run;
+      const base = baseOf(outline)?.id;
+      isMismatch ??= outline?.message !== undefined && own?.id !== ((chunk.messageId ?? base) === base ? base : undefined);
+      if (!isMismatch) return chunk;
+      warnOnce("rollcall: the chat and its run continue different messages; pass the request's messageId and trigger to startRun()");
+      const follower = this.#followers.get(options.chatId);
+      if (follower) follower.shown = undefined;
+      // The chunks would end up in the wrong message. A followed chat resumes instead, like any other device.
+      if (follower && (isEarlier || outline?.earlier)) throw abortError("The run continues another message.");
+      // With the last message's id, the earlier message would overwrite that one.
+      return isEarlier ? { ...chunk, messageId: undefined } : chunk;
+    };
+  }
+
+  /**
    * Posts the prompt, and waits until its run has reached this device.
    * @param {RunFeed} feed
    * @param {SendOptions} options
@@ -139,16 +234,18 @@ export class RollcallChatTransport {
     };
     await feed.wait(hasArrived, { ms: ARRIVAL_MS });
     if (!hasArrived()) throw failure("timeout", `run ${runId} did not arrive within ${ARRIVAL_MS} ms; check that the page is online and uses the route's cluster`);
-    return run;
+    run.promptFrom(options.messages);
+    return new RunCursor(feed, run);
   }
 
   /**
    * Holds the room's feed from a request until the end of its stream.
-   * @param {Request} request
+   * @param {Call} call
    * @param {(feed: RunFeed, request: Request) => Promise<RunCursor | undefined>} begin
    */
   async #stream({ chatId, abortSignal, trigger }, begin) {
     for (const earlier of this.#active) earlier.isOutdated ||= trigger !== undefined && earlier.chatId === chatId;
+    /** @type {Request} */
     const request = { chatId, abortSignal };
     const opening = this.#open(chatId);
     const end = () => {
@@ -158,6 +255,7 @@ export class RollcallChatTransport {
       this.#followers.get(chatId)?.notify();
     };
     const abort = () => {
+      if (request.runId) this.#cut.set(chatId, request.runId);
       this.#handleAbort(chatId);
       end();
     };
@@ -165,6 +263,7 @@ export class RollcallChatTransport {
     abortSignal?.addEventListener("abort", abort);
     const follower = this.#followers.get(chatId);
     if (follower) follower.requests += 1;
+    if (follower && trigger === undefined) follower.resumes += 1;
     try {
       const cursor = await begin(await abortable(opening, abortSignal), request);
       if (cursor) return toStream(cursor, end, abortSignal);
@@ -178,17 +277,17 @@ export class RollcallChatTransport {
 
   /**
    * `useChat` aborts a request for `stop()`, but also when it unmounts or resumes again. Only `stop()` leaves the chat
-   * followed and without a new request.
+   * followed and not resumed.
    * @param {string} chatId
    */
   async #handleAbort(chatId) {
     const follower = this.#followers.get(chatId);
     if (!follower) return;
-    const { requests } = follower;
+    const { requests, resumes } = follower;
     const request = { chatId };
     this.#active.add(request);
     await undefined;
-    if (follower.isHeld && follower.requests === requests) {
+    if (follower.isHeld && follower.resumes === resumes) {
       await this.stop(chatId).catch((error) => console.error("rollcall: the run could not be stopped", error));
       // The chat has stopped reading, so it lacks the last words, or the rest of a run that goes on.
       if (follower.requests === requests) follower.shown = undefined;
@@ -212,34 +311,33 @@ export class RollcallChatTransport {
 }
 
 /**
- * The application's route. The base class builds the same request as the AI SDK's default transport.
- * @extends {HttpChatTransport<UIMessage>}
+ * A chat replays a run from an empty message, so the message that the run continues comes first.
+ * @param {RunFeed} feed
+ * @param {SeenRun} run
+ * @param {AbortSignal} [signal]
  */
-class Route extends HttpChatTransport {
-  /** @param {SendOptions} options */
-  async send(options) {
-    const body = /** @type {ReadableStream} */ (await this.sendMessages(options));
-    const run = await new Response(body).json().catch(() => undefined);
-    if (typeof run?.runId === "string") return run;
-    throw invalid("api", `${this.api} did not respond with a run; return Response.json(run) from it`);
-  }
+async function replay(feed, run, signal) {
+  const cursor = new RunCursor(feed, run);
+  if (!baseOf(run.outline)) return cursor;
+  const base = baseOf(await feed.loadPrompt(run, [], signal));
+  return base && Object.assign(cursor, { leading: toChunks(base) });
+}
 
-  /**
-   * @param {string} id
-   * @param {string} runId
-   */
-  async stop(id, runId) {
-    const [headers, credentials] = await Promise.all([this.headers, this.credentials].map((it) => /** @type {any} */ (typeof it === "function" ? it() : it)));
-    const url = `${this.api}${this.api.includes("?") ? "&" : "?"}${new URLSearchParams({ id, runId })}`;
-    const response = await (this.fetch ?? fetch)(url, { method: "DELETE", headers, credentials });
-    const text = await response.text();
-    if (!response.ok) throw new Error(text || `DELETE ${this.api} returned HTTP ${response.status}; add a handler that calls stopRun()`);
-  }
-
-  /** @param {ReadableStream} body */
-  processResponseStream(body) {
-    return body;
-  }
+/**
+ * Replays the database's version of an answer, if it still has one. A chat that is not followed can only get a stream.
+ * @param {RunFeed} feed
+ * @param {SeenRun} run
+ * @param {UIMessage[]} messages
+ */
+function replaySaved(feed, run, messages) {
+  const answerId = run.chunks.find((chunk) => chunk?.type === "start")?.messageId ?? baseOf(run.outline)?.id;
+  const answer = messages.find(({ id }) => id === answerId);
+  const hasPromptOnly = answerId === undefined && messages.some(({ id }) => id === run.outline?.message?.id);
+  if (!answer && !hasPromptOnly) return undefined;
+  const cursor = new RunCursor(feed, run);
+  const finishes = run.chunks.flatMap((chunk) => (chunk?.type === "finish" ? [{ type: "finish", finishReason: chunk.finishReason }] : []));
+  cursor.replace(answer ? [...toChunks(answer), ...finishes] : []);
+  return cursor;
 }
 
 /**
@@ -252,12 +350,12 @@ class Route extends HttpChatTransport {
 function toStream(cursor, onEnd, signal) {
   /** @param {ReadableStreamDefaultController} controller */
   async function pull(controller) {
-    await cursor.fill(1, signal);
-    if (cursor.chunks.length > 0) return controller.enqueue(cursor.chunks.shift());
-    const { status, error } = cursor.run;
+    const chunk = await cursor.next(signal);
+    if (chunk) return controller.enqueue(chunk);
+    const { status } = cursor.run;
     // The chat then calls `onFinish` with `isAbort`, and does not continue by itself.
-    if (status === "stopped") throw new DOMException("The answer was stopped.", "AbortError");
-    if (status !== "done") throw failure(status, error ?? "The answer was interrupted.");
+    if (status === "stopped") throw abortError("The answer was stopped.");
+    if (status !== "done") throw cursor.run.toError();
     onEnd();
     controller.close();
   }
@@ -266,3 +364,5 @@ function toStream(cursor, onEnd, signal) {
 
 /** How long a run's start or end may take to reach the device after the route has confirmed it. */
 const ARRIVAL_MS = 30_000;
+/** How long a refused continuation waits for the run of another device. */
+const RIVAL_MS = 5000;

@@ -39,6 +39,23 @@ export class Waiters {
 export const delay = (ms, signal) => new Waiters().until(() => false, { ms, signal });
 
 /**
+ * React Native's signals have neither `throwIfAborted` nor `reason`.
+ * @param {AbortSignal} [signal]
+ */
+export function throwIfAborted(signal) {
+  if (signal?.aborted) throw abortReason(signal);
+}
+
+/** @param {AbortSignal} [signal] */
+const abortReason = (signal) => signal?.reason ?? abortError("The request was aborted.");
+
+/**
+ * `useChat` knows an abort by the error's name. React Native has no `DOMException`.
+ * @param {string} message
+ */
+export const abortError = (message) => Object.assign(new Error(message), { name: "AbortError" });
+
+/**
  * Stops waiting for a promise when the signal is aborted, without cancelling its work.
  * @template T
  * @param {Promise<T>} promise
@@ -47,7 +64,7 @@ export const delay = (ms, signal) => new Waiters().until(() => false, { ms, sign
  */
 export function abortable(promise, signal) {
   return new Promise((resolve, reject) => {
-    const abort = () => reject(signal?.reason);
+    const abort = () => reject(abortReason(signal));
     if (signal?.aborted) abort();
     signal?.addEventListener("abort", abort);
     promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));

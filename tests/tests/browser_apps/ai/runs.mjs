@@ -1,9 +1,7 @@
 // `rollcall-client/ai` with the AI SDK's chat and mock model, on a server with default limits and the rule of ai.rs.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import net from "node:net";
 import { describe, test } from "node:test";
 import { Chat, useChat } from "@ai-sdk/react";
 import { lastAssistantMessageIsCompleteWithApprovalResponses, lastAssistantMessageIsCompleteWithToolCalls, readUIMessageStream, tool } from "ai";
@@ -11,25 +9,10 @@ import { StrictMode, createElement, useEffect } from "react";
 import { createRoot } from "react-dom/client";
 import { RollcallChatTransport, startRun, stopRun } from "rollcall-client/ai";
 import { z } from "zod";
-import { App, api, backend, connect, keysOf, pieces, plain, secret, shows, source, texts, until, url } from "./support.mjs";
+import { App, api, backend, connect, keysOf, logged, meter, pieces, plain, secret, shows, source, texts, until } from "./support.mjs";
 
-const logged = [];
-console.error = (...values) => logged.push(values);
 const inputSchema = z.object({ city: z.string() });
 const toolCall = (toolName) => ({ type: "tool-call", toolCallId: `call-${toolName}`, toolName, input: '{"city": "Oslo"}' });
-
-/** A proxy that counts the bytes which the server sends. */
-async function meter(t) {
-  const { hostname, port } = new URL(url);
-  const line = { bytes: 0 };
-  const proxy = net.createServer((near) => {
-    const far = net.connect(port, hostname).on("data", ({ length }) => (line.bytes += length));
-    for (const [from, to] of [[near, far], [far, near]]) from.on("error", () => to.destroy()).pipe(to);
-  });
-  await once(proxy.listen(0, "127.0.0.1"), "listening");
-  t.after(() => proxy.close());
-  return Object.assign(line, { url: `ws://127.0.0.1:${proxy.address().port}/ws` });
-}
 
 /** Writes chunks without a model, and returns what a chat then shows. */
 async function replay(t, chunks) {
@@ -315,8 +298,8 @@ describe("failures", { concurrency: 4 }, () => {
     }
     const app = new App(t, { api: backend({ fetch }) });
     const device = await app.open();
-    const answer = Array.from({ length: 30_000 }, (_, index) => index).join(" ");
-    await app.exchange(device, "question", ...pieces(answer, 1000));
+    const answer = Array.from({ length: 150_000 }, (_, index) => index).join(" ");
+    await app.exchange(device, "question", ...pieces(answer, 5000));
     await app.agree([device], ["question", answer]);
     assert.ok(count > 12 && keyed < 4, `${count} ${keyed}`);
   });

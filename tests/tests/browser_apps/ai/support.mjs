@@ -1,12 +1,19 @@
-// A route, a database, a mock model and devices for the cases of runs.mjs. The arguments are a server's URL and its secret.
+// A route, a database, a mock model and devices for the other scripts. The arguments are a server's URL and its secret.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import net from "node:net";
+import { isDeepStrictEqual } from "node:util";
 import { Chat } from "@ai-sdk/react";
 import { convertToModelMessages, isStepCount, streamText, toUIMessageStream } from "ai";
 import { MockLanguageModelV4 } from "ai/test";
 import { Rollcall } from "rollcall-client";
-import { RollcallChatTransport, startRun, stopRun } from "rollcall-client/ai";
+import * as current from "rollcall-client/ai";
 import { RollcallServer } from "rollcall-client/server";
+
+const { startRun, stopRun } = current;
+export const logged = [];
+console.error = (...values) => logged.push(values);
 
 export const [url, secret] = process.argv.slice(2);
 export const backend = (options) => new RollcallServer({ servers: [url], secret, timeout: 60_000, ...options });
@@ -16,6 +23,19 @@ export async function until(condition) {
   for (const deadline = Date.now() + 60_000; !(await condition()); await new Promise((resolve) => setTimeout(resolve, 20))) {
     assert.ok(Date.now() < deadline, `timed out: ${condition}`);
   }
+}
+
+/** Waits until a value is as expected, and otherwise shows the difference. */
+export async function becomes(read, expected, label) {
+  await until(() => isDeepStrictEqual(read(), expected)).catch(() => {});
+  assertSame(read(), expected, label);
+}
+
+/** Names the first difference, which `assert` would hide in a large value. */
+export function assertSame(actual, expected, path) {
+  if (isDeepStrictEqual(actual, expected)) return;
+  if (actual instanceof Object && expected instanceof Object) for (const key in { ...actual, ...expected }) assertSame(actual[key], expected[key], `${path}.${key}`);
+  assert.fail(`${path} is ${JSON.stringify(actual)?.slice(0, 150)}, not ${JSON.stringify(expected)?.slice(0, 150)}`);
 }
 
 export async function connect(t, user, server = url) {
@@ -58,11 +78,12 @@ export class App {
     this.t = t;
     this.fetch = async (address, { method, body }) => {
       if (method === "DELETE") return Response.json(await stopRun(api, this.room, new URL(address, "http://127.0.0.1").searchParams.get("runId")));
-      const { messages } = JSON.parse(body);
+      const { messages, messageId } = JSON.parse(body);
+      const prompt = messages.slice(0, messages.findIndex(({ id }) => id === messageId) + 1 || undefined);
       const started = await startRun(own, this.room, { messages, lease_s: 60, ...run }).catch((error) => error);
       if (started instanceof Error) return new Response(started.code, { status: 409 });
       this.saved = messages;
-      const result = streamText({ model, tools, messages: await convertToModelMessages(messages), stopWhen: isStepCount(5), abortSignal: started.signal, onError() {} });
+      const result = streamText({ model, tools, messages: await convertToModelMessages(prompt), stopWhen: isStepCount(5), abortSignal: started.signal, onError() {} });
       started.result = started.pipe(toStream(result), { onEnd: onEnd ?? ((end) => (this.saved = end.messages)) });
       this.runs.push(started);
       return Response.json(started);
@@ -90,14 +111,14 @@ export class App {
   }
 
   /** Opens the conversation as a page does: from the database, with `resume: true`. */
-  async open({ follow = true, user = "ann", server, transport: options, ...init } = {}) {
+  async open({ follow = true, user = "ann", server, transport: options, library = current, ...init } = {}) {
     const client = await connect(this.t, user, server);
-    const transport = new RollcallChatTransport({ client, room: () => this.room, fetch: this.fetch, ...options });
+    const transport = new library.RollcallChatTransport({ client, room: () => this.room, fetch: this.fetch, ...options });
     const chat = new Chat({ id: "chat", messages: structuredClone(this.saved), transport, ...init });
     const resumed = chat.resumeStream();
     const unfollow = follow ? transport.follow(chat) : () => {};
     this.t.after(unfollow);
-    const device = { client, transport, chat, resumed, unfollow };
+    const device = { client, transport, chat, resumed, unfollow, close: () => (unfollow(), client.close()) };
     if (this.runs.length === 0) await resumed;
     return device;
   }
@@ -115,6 +136,64 @@ export class App {
     await until(() => devices.every(({ chat }) => chat.status === status && texts(chat.messages).join("|") === expected.join("|")));
     for (const { chat } of devices) assert.deepEqual(plain(chat.messages), plain(this.saved));
   }
+}
+
+/** A conversation whose chunks the test writes. `producer` is the package of its route. */
+export class ScriptedApp extends App {
+  #started = [];
+
+  constructor(t, { producer = current, passesRequest = false, onEnd = (end) => (this.saved = plain(end.messages)) } = {}) {
+    super(t);
+    this.fetch = async (address, { method, body }) => {
+      if (method === "DELETE") return Response.json(await producer.stopRun(api, this.room, new URL(address, "http://127.0.0.1").searchParams.get("runId")));
+      const { messages, messageId, trigger } = JSON.parse(body);
+      const run = await producer.startRun(api, this.room, { messages, lease_s: 60, ...(passesRequest && { messageId, trigger }) }).catch((error) => error);
+      if (run instanceof Error) return new Response(run.code, { status: 409 });
+      this.saved = messages;
+      this.prompt = [messages.at(-1), messages.slice(0, -1).find(({ id }) => id === messageId)];
+      const input = source();
+      this.runs.push(run);
+      this.#started.push({ input, result: run.pipe(input.stream, { onEnd }) });
+      return Response.json(run);
+    };
+  }
+
+  /** Waits for the next run, and returns its `input` and `result`. */
+  async run() {
+    await until(() => this.#started.length > 0);
+    return this.#started.shift();
+  }
+
+  /** Answers the next request with these chunks. */
+  async answer(...chunks) {
+    const { input, result } = await this.run();
+    input.add(...chunks);
+    input.close();
+    return (await result).status;
+  }
+}
+
+/** The size of a room's state, as its limit counts it. */
+export async function storedBytes(room) {
+  let [bytes, page] = [0, { entries: [], more: true }];
+  while (page.more) {
+    page = await api.getState({ room, after: page.entries.at(-1)?.key, limit: 1000 });
+    for (const { key, value } of page.entries) bytes += 320 + Buffer.byteLength(key + JSON.stringify(value));
+  }
+  return bytes;
+}
+
+/** A proxy that counts the bytes which the server sends. */
+export async function meter(t) {
+  const { hostname, port } = new URL(url);
+  const line = { bytes: 0 };
+  const proxy = net.createServer((near) => {
+    const far = net.connect(port, hostname).on("data", ({ length }) => (line.bytes += length));
+    for (const [from, to] of [[near, far], [far, near]]) from.on("error", () => to.destroy()).pipe(to);
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  t.after(() => proxy.close());
+  return Object.assign(line, { url: `ws://127.0.0.1:${proxy.address().port}/ws` });
 }
 
 export const plain = (value) => JSON.parse(JSON.stringify(value));

@@ -1,0 +1,292 @@
+// Decides where each chunk of an answer is stored, so that replaced chunks take little space. This module performs no I/O.
+//
+// Pages of 0.4.0 read only the log, and remember a position in it. So the log keeps every chunk that adds to the message, and
+// a few updates. Further updates wait in the side log, and the last one moves to the log when its part or the run ends.
+
+import { DELTA_FIELDS, LogWriter, partOf, toRecord, toUnnumberedRecord } from "./log.js";
+import { MAX_PARTS, PART_BYTES, Parts, isPromptPart, jsonBytes } from "./parts.js";
+import { SideLog } from "./side.js";
+import { combine } from "./updates.js";
+
+/** @import { UIMessage } from "ai" */
+/** @import { Chunk } from "./log.js" */
+/** @import { Position } from "./parts.js" */
+/** @import { Entry } from "./side.js" */
+/** @typedef {{ log: string[], free: number, side: string[], held: Entry[] }} View What the room holds after one write. */
+
+/**
+ * What a `reset-step` would discard.
+ * @typedef {object} Step
+ * @property {Set<string>} parts The parts that began in the step.
+ * @property {Position} start
+ * @property {Position} anchor The end of the last record that would stay.
+ * @property {number} credit The share of the allowance that the step's text has earned.
+ */
+
+export class Recorder {
+  #parts;
+  #log;
+  #side = new SideLog();
+  /** The length of the updates and transient chunks that the log can still take. */
+  #allowance = ALLOWANCE;
+  /** @type {Step} */
+  #step;
+  /** The `start-step` chunks that wait for a change of the message, because a chat shows them only then. */
+  #emptySteps = 0;
+  #continued;
+  /** @type {Chunk | undefined} The first `start`, without its metadata. */
+  #start;
+  /** @type {Map<string, string>} The provider's metadata of each open text or reasoning part. */
+  #metadata = new Map();
+  /** @type {Map<string, { from: Position, last: number, fields: Chunk, length: number } | undefined>} The data parts, with the record of a large one. */
+  #data = new Map();
+  /** Whether the log was cut since the last view. One commit has room for one cut. */
+  #isCut = false;
+
+  /**
+   * @param {{ list: string[], record?: Chunk }} prompt The parts of a large prompt, or a small one's record.
+   * @param {UIMessage} [continued]
+   */
+  constructor({ list, record }, continued) {
+    this.#continued = continued;
+    this.#parts = answerParts(list, 0);
+    this.#log = new LogWriter(this.#parts);
+    if (record) this.#log.add(record);
+    this.#step = this.#newStep();
+  }
+
+  /**
+   * Records a prefix of the chunks, and removes it from the array.
+   * @param {Chunk[]} chunks
+   */
+  take(chunks) {
+    let count = 0;
+    // Connected devices receive a step before it is discarded, and so call `onData` and `onToolCall` for it.
+    while (count < chunks.length && !this.#isCut && (count === 0 || chunks[count].type !== "reset-step" || !this.#isWorthRewinding)) this.#add(chunks[count++]);
+    chunks.splice(0, count);
+  }
+
+  /** Call it after the last chunk. */
+  end() {
+    this.#log.end();
+  }
+
+  /** Whether another view would be smaller, even without further chunks. */
+  get isUntidy() {
+    return this.#side.isUntidy;
+  }
+
+  /** @returns {View} */
+  view() {
+    this.#isCut = false;
+    return { log: [...this.#parts.list], free: this.#parts.free, side: this.#side.write(), held: [...this.#side.held.values()] };
+  }
+
+  /** @param {Chunk} chunk */
+  #add(chunk) {
+    const { type } = chunk;
+    if (type === "start-step") return void (this.#emptySteps += 1);
+    if (type === "reset-step") return this.#reset();
+    if (type.startsWith("data-") && chunk.transient) return this.#update(chunk);
+    if (!changesMessage(chunk)) return this.#addMarker(chunk);
+    for (; this.#emptySteps > 0; this.#emptySteps--) {
+      this.#log.add({ type: "start-step" });
+      this.#step = this.#newStep();
+    }
+    const key = keyOf(chunk);
+    if (/^(text|reasoning)-(start|delta|end)$/.test(type)) this.#addText(chunk, key);
+    else if (type.startsWith("data-") && chunk.id !== undefined) this.#addData(chunk, key);
+    else if (type === "message-metadata" || (type === "tool-output-available" && chunk.preliminary)) this.#update(chunk, key);
+    else this.#append(chunk, key);
+  }
+
+  /** @param {Chunk} chunk A chunk that leaves the message as it is. */
+  #addMarker(chunk) {
+    if (chunk.type === "start" || chunk.type === "finish") this.#append(chunk, partOf(chunk));
+    else if (chunk.type === "finish-step") this.#log.add(chunk);
+  }
+
+  /**
+   * @param {Chunk} chunk
+   * @param {string} key
+   */
+  #addText(chunk, key) {
+    const { providerMetadata, ...plain } = chunk;
+    const [kind, edge] = chunk.type.split("-");
+    const json = providerMetadata ? JSON.stringify(providerMetadata) : "";
+    if (edge !== "delta") this.#metadata.delete(key);
+    if (edge === "end" || (edge === "start" && json.length <= SHORT_METADATA)) return this.#append(chunk, key);
+    if (edge === "start") this.#append(plain, key);
+    else {
+      this.#write(plain, key);
+      this.#allowance += chunk.delta.length / 2;
+      if (this.#step.parts.has(key)) this.#step.credit += chunk.delta.length / 2;
+    }
+    if (json === "" || json === this.#metadata.get(key)) return;
+    this.#metadata.set(key, json);
+    this.#update({ type: `${kind}-delta`, id: chunk.id, delta: "", providerMetadata }, key);
+  }
+
+  /**
+   * The first value gives a data part its place in the message, so it must be in the log. A large one ends a part of the log,
+   * where a smaller value can take its place.
+   * @param {Chunk} chunk
+   * @param {string} key
+   */
+  #addData(chunk, key) {
+    if (!this.#data.has(key)) {
+      this.#parts.open();
+      const from = this.#parts.end;
+      this.#append(chunk, key);
+      const length = this.#parts.lengthSince(from);
+      const isLarge = length > WORTH_A_PART && this.#parts.list.length < MAX_PARTS / 2;
+      if (isLarge) this.#parts.seal();
+      return void this.#data.set(key, isLarge ? { from, last: this.#parts.end.part, fields: { ...chunk, data: null }, length } : undefined);
+    }
+    const first = this.#data.get(key);
+    const record = first && toUnnumberedRecord({ ...first.fields, data: chunk.data });
+    if (first && record && record.length < first.length * 0.75 && jsonBytes(record) <= PART_BYTES) {
+      this.#parts.cut(first.from, first.last, record);
+      first.length = record.length;
+      this.#isCut = true;
+    }
+    this.#update(chunk, key);
+  }
+
+  /**
+   * @param {Chunk} given
+   * @param {string} [key] Absent for a transient chunk.
+   */
+  #update(given, key) {
+    const isHeld = key !== undefined && this.#side.held.has(key);
+    const chunk = key === undefined ? given : this.#absorb(given, key);
+    const outlastsStep = key !== undefined && !this.#step.parts.has(key);
+    // Such a record keeps a `reset-step` from removing the ones before it.
+    const isInTheWay = outlastsStep && this.#parts.lengthSince(this.#step.start) > ALLOWANCE;
+    const length = isHeld || isInTheWay ? Infinity : JSON.stringify(chunk).length;
+    if (length > this.#allowance) return this.#side.add(chunk, this.#parts.end, key);
+    this.#allowance -= length;
+    this.#log.add(chunk);
+    if (outlastsStep) this.#step.anchor = this.#parts.end;
+  }
+
+  /**
+   * @param {Chunk} chunk
+   * @param {string} key
+   */
+  #append(chunk, key) {
+    if (chunk.type === "start" && !this.#start) this.#begin(chunk.messageId);
+    const combined = this.#absorb(chunk, key);
+    if (!CONTINUING.test(chunk.type)) this.#step.parts.add(key);
+    this.#write(combined, key);
+  }
+
+  /**
+   * @param {Chunk} chunk
+   * @param {string} key
+   */
+  #write(chunk, key) {
+    this.#log.add(chunk);
+    if (!this.#step.parts.has(key)) this.#step.anchor = this.#parts.end;
+  }
+
+  /** @param {string | undefined} messageId */
+  #begin(messageId) {
+    this.#start = { type: "start", messageId };
+    if (!this.#continued || (messageId ?? this.#continued.id) !== this.#continued.id) return;
+    for (const part of /** @type {Chunk[]} */ (this.#continued.parts)) {
+      const key = partOf(part.toolCallId === undefined ? part : { ...part, type: "tool" });
+      if (part.type === "step-start") this.#step.parts.clear();
+      else this.#step.parts.add(key);
+      if (part.type.startsWith("data-")) this.#data.set(key, undefined);
+    }
+  }
+
+  /**
+   * Ends the wait of a part's update, and returns the chunk that follows it.
+   * @param {Chunk} chunk
+   * @param {string} key
+   */
+  #absorb(chunk, key) {
+    const entry = this.#side.held.get(key);
+    if (!entry) return chunk;
+    this.#side.held.delete(key);
+    const combined = combine(entry.chunk, chunk);
+    if (!combined) this.#write(toSettled(entry), key);
+    return combined ?? chunk;
+  }
+
+  #reset() {
+    // An empty step has nothing to discard.
+    if (this.#emptySteps > 0) return;
+    const { parts, anchor, credit } = this.#step;
+    for (const key of parts) for (const map of [this.#side.held, this.#data]) map.delete(key);
+    parts.clear();
+    this.#metadata.clear();
+    [this.#allowance, this.#step.credit] = [this.#allowance - credit, 0];
+    const isRewound = this.#isWorthRewinding;
+    if (isRewound) {
+      this.#log.rewind(anchor);
+      this.#side.restart();
+      this.#isCut = true;
+    }
+    // The text of earlier steps accepts no further delta.
+    for (const [key, entry] of this.#side.held) {
+      if (DELTA_FIELDS.has(entry.chunk.type) && this.#side.held.delete(key)) this.#write(toSettled(entry), key);
+    }
+    this.#log.add({ type: "reset-step" });
+    // A chat that has read the discarded parts now shows the step's start. This makes the others show it too.
+    if (isRewound && this.#start) this.#log.add(this.#start);
+  }
+
+  get #isWorthRewinding() {
+    return this.#parts.lengthSince(this.#step.anchor) > WORTH_A_PART && this.#parts.list.length < MAX_PARTS / 2;
+  }
+
+  /** @returns {Step} */
+  #newStep() {
+    return { parts: new Set(), start: this.#parts.end, anchor: this.#parts.end, credit: 0 };
+  }
+}
+
+/**
+ * The last view of a run: the log takes the updates that still wait, and the side log is removed.
+ * @param {View} view
+ * @returns {View}
+ */
+export function settle({ log, free, held }) {
+  const parts = answerParts(log, free);
+  for (const entry of held) parts.append(toRecord(toSettled(entry)));
+  return { log: parts.list, free: parts.free, side: [], held: [] };
+}
+
+/**
+ * @param {string[]} list
+ * @param {number} free
+ */
+const answerParts = (list, free) => new Parts({ list, free, isUsable: (index) => !isPromptPart(index) });
+
+/**
+ * With the entry's number, a reader that knows it from the side log does not call `onData` again.
+ * @param {Entry} entry
+ * @returns {Chunk}
+ */
+const toSettled = ({ chunk, seq }) => ({ ...chunk, sideSeq: seq });
+
+/** @param {Chunk} chunk */
+const keyOf = (chunk) => (chunk.messageMetadata === undefined || chunk.messageMetadata === null ? partOf(chunk) : "metadata");
+
+/** @param {Chunk} chunk */
+function changesMessage(chunk) {
+  if (keyOf(chunk) === "metadata") return true;
+  if (chunk.type === "start") return chunk.messageId !== undefined;
+  if (chunk.type === "text-delta" || chunk.type === "reasoning-delta") return chunk.delta !== "" || Boolean(chunk.providerMetadata);
+  return !["finish", "finish-step", "message-metadata"].includes(chunk.type);
+}
+
+/** The chunks that begin no part. */
+const CONTINUING = /^(start|finish|(text|reasoning)-end|tool-input-delta|tool-(output|approval)-.*)$/;
+const ALLOWANCE = 1200;
+const SHORT_METADATA = 200;
+/** Shortening the log costs a state entry, which counts as 320 bytes. */
+const WORTH_A_PART = 700;

@@ -1,0 +1,52 @@
+// Relates a chat's request to the room's runs: the run that the chat stopped, and the run of another device with the same request.
+
+import { resultChunk, toMessage } from "./message.js";
+import { baseOf, isSame } from "./prompt.js";
+
+/** @import { ChatTransport, UIMessage } from "ai" */
+/** @import { RunFeed, SeenRun } from "./feed.js" */
+/** @import { Chunk } from "./log.js" */
+/** @typedef {Parameters<ChatTransport<UIMessage>["sendMessages"]>[0]} SendOptions */
+
+/**
+ * The message that the chat extends with the chunks of this request.
+ * @param {SendOptions} options
+ */
+export function continuedBy({ trigger, messageId, messages }) {
+  const named = messages.find(({ id }) => id === messageId) ?? messages[messages.length - 1];
+  return trigger === "submit-message" && named?.role === "assistant" ? named : undefined;
+}
+
+/**
+ * A chat stops reading before its run stops. Returns the whole answer, if the request asks the next question after it.
+ * @param {RunFeed} feed
+ * @param {SeenRun} run
+ * @param {SendOptions} options
+ */
+export async function stoppedAnswer(feed, run, { trigger, messageId, messages, abortSignal }) {
+  if (run.status === "active" || trigger !== "submit-message" || messageId !== undefined || messages[messages.length - 1]?.role === "assistant") return undefined;
+  const isContinuation = baseOf(run.outline) !== undefined;
+  const base = isContinuation ? baseOf(await feed.loadPrompt(run, messages, abortSignal)) : undefined;
+  if (isContinuation && !base) return undefined;
+  // An invalid stream has already failed its own run.
+  const answer = await toMessage(run.chunks, base).catch(() => undefined);
+  const previous = messages[messages.length - 2]?.id;
+  return previous !== undefined && (previous === answer?.id || previous === run.outline?.message?.id) ? answer : undefined;
+}
+
+/**
+ * Returns the chunks that give a message the tool results of another device's copy. Returns nothing if the copies differ in
+ * more, such as in the response to an approval.
+ * @param {UIMessage} own
+ * @param {UIMessage | undefined} other
+ */
+export function reconcile(own, other) {
+  if (own.parts.length !== other?.parts.length) return undefined;
+  /** @type {[Chunk, Chunk][]} */
+  const pairs = own.parts.map((part, index) => [part, other.parts[index]]);
+  const different = pairs.filter(([mine, theirs]) => !isSame(mine, theirs));
+  const areResults = different.every((pair) => pair.every(({ toolCallId, state }) => toolCallId === pair[0].toolCallId && RESULTS.includes(state)));
+  return areResults ? different.map(([, theirs]) => resultChunk(theirs)) : undefined;
+}
+
+const RESULTS = ["output-available", "output-error"];
