@@ -9,13 +9,21 @@ import { signedIn } from "@/lib/session";
 /** On a serverless host, the longest time that an answer may take, in seconds. */
 export const maxDuration = 300;
 
-export const POST = signedIn(async (user, request) => {
-  const { id, messages } = Object(await request.json().catch(() => undefined));
-  if (!isName(id) || !(await safeValidateUIMessages({ messages })).success) return new Response("The request is invalid.", { status: 400 });
-  const prompt = await convertToModelMessages(messages, { ignoreIncompleteToolCalls: true });
+const REFUSALS: Record<string, () => Response> = {
+  conflict: () => new Response("Another answer is still being written.", { status: 409 }),
+  too_large: () => new Response("The message is too large.", { status: 413 }),
+  invalid_argument: () => new Response("The request is invalid.", { status: 400 }),
+};
 
-  const run = await startRun(api(), `chats/${user}/${id}`, { messages }).catch((error) => (error.code === "conflict" ? null : Promise.reject(error)));
-  if (!run) return new Response("Another answer is still being written.", { status: 409 });
+export const POST = signedIn(async (user, request) => {
+  const { id, messages, messageId, trigger } = Object(await request.json().catch(() => undefined));
+  if (!isName(id) || !(await safeValidateUIMessages({ messages })).success) return new Response("The request is invalid.", { status: 400 });
+  // The AI SDK executes an approved tool only if its message is the last one that the model gets.
+  const named = messages.findIndex((message: { id: string }) => message.id === messageId);
+  const prompt = await convertToModelMessages(named < 0 ? messages : messages.slice(0, named + 1), { ignoreIncompleteToolCalls: true });
+
+  const run = await startRun(api(), `chats/${user}/${id}`, { messages, messageId, trigger, prompt_bytes: 4_000_000 }).catch((error) => REFUSALS[error.code]?.() ?? Promise.reject(error));
+  if (run instanceof Response) return run;
   await saveChat(user, id, messages);
   const { stream } = streamText({ model, tools, messages: prompt, stopWhen: isStepCount(5), abortSignal: run.signal });
   after(run.pipe(toUIMessageStream({ stream }), { onEnd: (end) => saveChat(user, id, end.messages) }));
