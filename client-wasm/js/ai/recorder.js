@@ -40,6 +40,8 @@ export class Recorder {
   #metadata = new Map();
   /** @type {Map<string, { from: Position, last: number, fields: Chunk, length: number } | undefined>} The data parts, with the record of a large one. */
   #data = new Map();
+  /** @type {Map<string | undefined, string>} The tool call of each approval. */
+  #approvals = new Map();
   /** Whether the log was cut since the last view. One commit has room for one cut. */
   #isCut = false;
 
@@ -93,16 +95,28 @@ export class Recorder {
       this.#log.add({ type: "start-step" });
       this.#step = this.#newStep();
     }
-    const key = keyOf(chunk);
-    if (/^(text|reasoning)-(start|delta|end)$/.test(type)) this.#addText(chunk, key);
+    const key = this.#approvals.get(type === "tool-approval-response" ? chunk.approvalId : undefined) ?? keyOf(chunk);
+    if (type === "tool-approval-request") this.#approvals.set(chunk.approvalId, key);
+    if (type === "start" && this.#start) this.#addLaterStart(chunk, key);
+    else if (/^(text|reasoning)-(start|delta|end)$/.test(type)) this.#addText(chunk, key);
     else if (type.startsWith("data-") && chunk.id !== undefined) this.#addData(chunk, key);
     else if (type === "message-metadata" || (type === "tool-output-available" && chunk.preliminary)) this.#update(chunk, key);
     else this.#append(chunk, key);
   }
 
+  /**
+   * The `start` of a merged stream has the answer's id, so only its metadata has to outlast a `reset-step`.
+   * @param {Chunk} chunk
+   * @param {string} key
+   */
+  #addLaterStart(chunk, key) {
+    if (key === "metadata") this.#update({ type: "message-metadata", messageMetadata: chunk.messageMetadata }, key);
+    else this.#log.add(chunk);
+  }
+
   /** @param {Chunk} chunk A chunk that leaves the message as it is. */
   #addMarker(chunk) {
-    if (chunk.type === "start" || chunk.type === "finish") this.#append(chunk, partOf(chunk));
+    if ((chunk.type === "start" && !this.#start) || chunk.type === "finish") this.#append(chunk, partOf(chunk));
     else if (chunk.type === "finish-step") this.#log.add(chunk);
   }
 

@@ -148,7 +148,7 @@ describe("replaced chunks", { concurrency: 2 }, () => {
     "message metadata": times(500, (index) => ({ type: "message-metadata", messageMetadata: { usage: { text: grown(index) } } })),
     "transient chunks": times(500, (index) => ({ type: "data-progress", data: grown(index), transient: true })),
     "a large first value": [{ type: "data-draft", id: "d", data: grown(20_000) }, ...say("between", "b"), { type: "data-draft", id: "d", data: "short" }],
-    "a discarded step": [{ type: "start-step" }, ...say(grown(20_000)), { type: "reset-step" }],
+    "a discarded step": [{ type: "start-step" }, ...say(grown(20_000)), call, approval, { type: "tool-approval-response", approvalId: "p", approved: true }, start, { type: "reset-step" }],
   };
   for (const [name, chunks] of Object.entries(cases)) {
     test(`${name}: storage and a reload cost at most three times the message`, async (t) => {

@@ -90,7 +90,7 @@ function tool(random, newId) {
   const [toolCallId, approvalId, inputEncoding] = [newId(), newId(), random.pick(undefined, "json", "text")];
   const input = inputEncoding === "text" ? random.text() : { query: random.json() };
   const dynamic = random.maybe(true);
-  const call = () => ({ toolCallId, toolName: "search", dynamic, title: random.maybe("Search"), providerExecuted: random.maybe(false), providerMetadata: random.provider(), toolMetadata: random.maybe({ n: random.below(9) }) });
+  const call = () => ({ toolCallId, toolName: "search", dynamic, title: random.maybe("Search"), providerExecuted: random.maybe(false), providerMetadata: random.maybe({ mock: { n: random.below(9) } }), toolMetadata: random.maybe({ n: random.below(9) }) });
   const deltas = random.split(inputEncoding === "text" ? input : JSON.stringify(input)).map((inputTextDelta) => ({ type: "tool-input-delta", toolCallId, inputTextDelta }));
   const streamed = random.oneIn(2) ? [{ type: "tool-input-start", ...call(), inputEncoding }, ...deltas] : [];
   if (random.oneIn(8)) return [...streamed, { type: "tool-input-error", ...call(), input, errorText: "invalid" }];
