@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rollcall_replica::Rules;
+use rollcall_replica::archive::ConfiguredRules;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::auth::{Auth, FileStamp, file_stamp};
@@ -28,7 +28,7 @@ pub(crate) struct Access {
     pub(crate) pusher: Apps,
     /// The room rules from this server's configuration. They are replicated to the cluster while this server is the
     /// leader.
-    pub(crate) rooms: Rules,
+    pub(crate) rooms: ConfiguredRules,
     /// The configuration values that are needed to reload the authentication and TLS files.
     source: Source,
     /// The files that are reloaded automatically, each with its modification time and size at the last load.
@@ -55,7 +55,7 @@ impl Access {
         let (auth, allow_origins) = (config.auth.clone(), config.allow_origins.clone());
         let (requires_token, tokens) = (config.requires_token(), config.tuning.tokens.clone());
         let source = Source { requires_token, auth, tokens, tls, allow_origins };
-        let access = Self::read(source, Apps::default(), Rules::default());
+        let access = Self::read(source, Apps::default(), ConfiguredRules::default());
         let rooms = rooms::load(&config.tuning).and_then(|rules| {
             let checked = archive::check_rules(config, &rules);
             checked.map(|()| rules).map_err(|error| vec![StartError::Config(error)])
@@ -83,7 +83,7 @@ impl Access {
             .collect()
     }
 
-    fn read(source: Source, pusher: Apps, rooms: Rules) -> Result<Self, Vec<StartError>> {
+    fn read(source: Source, pusher: Apps, rooms: ConfiguredRules) -> Result<Self, Vec<StartError>> {
         // Record the file stamps before reading, so that a concurrent change triggers another reload.
         let certificate = source.tls.iter().flat_map(|(cert, key)| [cert, key]);
         let mut files: Vec<_> = certificate.map(|file| (file.clone(), file_stamp(file))).collect();

@@ -7,6 +7,7 @@ pub(crate) mod driver;
 mod fetcher;
 mod ledger;
 mod loads;
+pub(crate) mod rules;
 mod storage;
 
 use std::sync::Arc;

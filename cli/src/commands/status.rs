@@ -1,6 +1,7 @@
 //! `rollcall status`: prints the cluster's health and one server's view of it.
 
 mod archive;
+mod held;
 mod webhooks;
 
 use std::time::Duration;

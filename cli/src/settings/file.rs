@@ -257,7 +257,11 @@ fn decimal(number: &toml::de::DeInteger<'_>) -> String {
 /// An example of a valid line for this setting.
 fn example(setting: &Setting) -> String {
     let default = setting.arg.get_default_values().first().and_then(|value| value.to_str());
-    let key = setting.key.as_str();
+    // Some settings have their default only in the help, so that the server can tell whether they were given.
+    let help = setting.arg.get_help().map(ToString::to_string).unwrap_or_default();
+    let documented = help.split_once("[default: ").and_then(|it| Some(it.1.split_once(']')?.0));
+    let is_usable = |it: &&str| setting.kind() == Kind::Quantity && setting.check(it).is_ok();
+    let (key, default) = (setting.key.as_str(), default.or_else(|| documented.filter(is_usable)));
     match (setting.kind(), default) {
         (Kind::Boolean, _) => format!("{key} = true"),
         (Kind::Integer, default) => format!("{key} = {}", default.unwrap_or("1")),

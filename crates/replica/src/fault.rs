@@ -181,11 +181,15 @@ pub enum Fault {
     HoldIgnored,
     /// Injected bug: a subject may enlarge the rooms that it pins beyond its limit.
     PinnedGrowthUnchecked,
+    /// Injected bug: the defaults of a new rule apply to the archived rooms that it takes from a shorter prefix.
+    LongerPrefixUnheld,
+    /// Injected bug: a recovery adopts messages that are newer than its stub.
+    AdoptsBeyondRange,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 81] = [
+    pub const ALL: [Self; 83] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -267,6 +271,8 @@ impl Fault {
         Self::SweepDuringBackup,
         Self::HoldIgnored,
         Self::PinnedGrowthUnchecked,
+        Self::LongerPrefixUnheld,
+        Self::AdoptsBeyondRange,
     ];
 }
 

@@ -106,7 +106,7 @@ pub struct Gateway {
     now: Instant,
     /// The wall-clock time in Unix milliseconds, if the driver has set it.
     date_ms: Option<u64>,
-    rules: Option<crate::Rules>,
+    rules: Option<crate::archive::ConfiguredRules>,
     state: State,
     /// The log position at which this gateway joined, or `None` while it has yet to join.
     me: Option<Position>,

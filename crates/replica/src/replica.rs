@@ -25,7 +25,7 @@ use crate::consensus::journal::{Record, Stored};
 use crate::consensus::message::Frame;
 use crate::consensus::peer::CloseReason;
 use crate::consensus::{self, Consensus, MemberChange, StopReason, Unchanged};
-use crate::directory::{Change, Database, Directory, Effect, MessageBounds, Rules};
+use crate::directory::{Change, Database, Directory, Effect, MessageBounds};
 use crate::fault::{Fault, planted};
 use crate::sessions::attached::Attached;
 use crate::sessions::links::Links;
@@ -159,7 +159,9 @@ pub struct Replica {
     apply_at_once: u64,
     messages: MessageBounds,
     /// The room rules that this server replicates while it leads.
-    rules: Option<Rules>,
+    rules: Option<crate::archive::ConfiguredRules>,
+    /// The limits that the last proposed rules lower, until the driver takes them.
+    lowered: Vec<crate::archive::Lowered>,
     now: Instant,
     /// The wall-clock time in Unix milliseconds, if the driver has set it.
     date_ms: Option<u64>,
@@ -251,6 +253,7 @@ impl Replica {
             apply_at_once: config.apply_at_once.max(1),
             messages: config.messages,
             rules: None,
+            lowered: Vec::new(),
             now,
             date_ms: None,
             directory,

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rollcall_archive::Error;
-use rollcall_replica::Rule;
 use rollcall_replica::archiver::{Archiver, Notice, Reply, Task};
 use tokio::time::sleep;
 
@@ -42,7 +41,7 @@ pub(crate) async fn run(archive: &Archive, backend: &dyn Backend, context: &Cont
         tokio::select! {
             Ok(()) = roles.changed() => {}
             never = drive(archive, backend, context), if role == ArchiveRole::Archiver => match never {},
-            never = watch_rules(backend, context), if role == ArchiveRole::Archiver => match never {},
+            never = super::rules::watch(backend, context), if role == ArchiveRole::Archiver => match never {},
             never = probe(archive, backend), if role != ArchiveRole::Unused => match never {},
             never = expire(archive, role) => match never {},
         }
@@ -102,26 +101,6 @@ fn log(context: &Context, notice: &Notice) {
             "a copy of this cluster uses the same archive folder; moving to a new folder, run `rollcall archive verify`"),
         Notice::MarkerUnreadable(folder) => throttled_warn!(log, "archive", "marker", %folder,
             "cannot read the archive's marker; check the `archive` setting"),
-    }
-}
-
-/// Warns about a rule that the leader holds back. A reload differs only briefly, so it must differ twice in a row.
-async fn watch_rules(backend: &dyn Backend, context: &Context) -> Infallible {
-    let mut before = None;
-    loop {
-        sleep(PROBE_INTERVAL).await;
-        let (rules, own) =
-            (backend.state().database.rules().clone(), context.access().rooms.clone());
-        let is_configured = |rule: &&Rule| {
-            own.iter()
-                .any(|it| it.prefix == rule.prefix && (it.is_archived() || !rule.is_archived()))
-        };
-        let kept = rules.iter().find(|it| !is_configured(it)).and_then(|it| it.prefix.clone());
-        if let Some(prefix) = kept.as_deref().filter(|_| kept == before) {
-            throttled_warn!(context.throttled_log, "archive", "rule", %prefix,
-                "keeping a rule or its archive_bytes, because archived data would be lost; restore the rule, or raise its message_bytes");
-        }
-        before = kept;
     }
 }
 

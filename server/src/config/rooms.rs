@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use rollcall_config_files::environment::QUOTES;
 use rollcall_config_files::units::Unit::{Bytes, Retention};
+use rollcall_replica::archive::{ConfiguredRules, Limit};
 use rollcall_replica::{MembersSend, MembersWrite, Rule, Rules};
 use rollcall_shared::id::Prefix;
 use rollcall_shared::limits::{MAX_DATA_BYTES, RESERVED_PREFIX};
@@ -16,7 +17,7 @@ use super::tuning::{MAX_AGE_S, MAX_BUDGET_BYTES};
 use crate::error::StartError;
 
 /// Combines the top-level settings with the rules of the `rooms` file, or returns every error in it.
-pub(crate) fn load(tuning: &Tuning) -> Result<Rules, Vec<StartError>> {
+pub(crate) fn load(tuning: &Tuning) -> Result<ConfiguredRules, Vec<StartError>> {
     let top = tuning.top_rule();
     let Some(file) = &tuning.rooms else { return Ok(combine(tuning, top, Vec::new())) };
     tables::read("rooms", file, |reader, root| {
@@ -34,8 +35,12 @@ pub(crate) fn load(tuning: &Tuning) -> Result<Rules, Vec<StartError>> {
     })
 }
 
+/// A rule, and whether its table omits each of [`Limit::ALL`].
+type Parsed = (Rule, [bool; 2]);
+
 /// Adds the rule of `default_unordered_prefix`, unless it would take a room away from a configured rule.
-fn combine(tuning: &Tuning, top: Rule, mut rules: Vec<Rule>) -> Rules {
+fn combine(tuning: &Tuning, top: Rule, parsed: Vec<Parsed>) -> ConfiguredRules {
+    let (mut rules, mut omits): (Vec<_>, Vec<_>) = parsed.into_iter().unzip();
     if let Some(prefix) = &tuning.default_unordered_prefix
         && !top.unordered_transient
         && rules.len() < Rules::MAX
@@ -49,8 +54,14 @@ fn combine(tuning: &Tuning, top: Rule, mut rules: Vec<Rule>) -> Rules {
             unordered_transient: true,
             ..top.clone()
         });
+        omits.push([true; 2]);
     }
-    Rules::new(top, rules)
+    omits.push([tuning.message_age_s.is_none(), tuning.room_message_bytes.is_none()]);
+    let omitted = rules.iter().chain([&top]).zip(omits).flat_map(|(rule, omits)| {
+        Limit::ALL.into_iter().zip(omits).filter(|it| it.1).map(|it| (rule.prefix.clone(), it.0))
+    });
+    let omitted = omitted.collect();
+    ConfiguredRules::new(Rules::new(top, rules), omitted)
 }
 
 /// Returns a warning for each rule whose prefix is valid, but unlikely to match the rooms that it was written for.
@@ -114,7 +125,7 @@ fn rule(
     value: &Spanned<DeValue<'_>>,
     top: &Rule,
     prefixes: &mut HashSet<String>,
-) -> Option<Rule> {
+) -> Option<Parsed> {
     let table = reader.table(value, &RULE)?;
     let prefix = reader.value(table, "prefix", |it| prefix(string(it)?, prefixes));
     let [message_age_ms, state_age_ms] = ["message_age_s", "state_age_s"].map(|key| {
@@ -134,7 +145,7 @@ fn rule(
         reader
             .value(table, key, |it| it.as_bool().ok_or_else(|| "must be true or false".to_owned()))
     });
-    Some(Rule {
+    let rule = Rule {
         prefix: Some(prefix?),
         message_age_ms: message_age_ms.unwrap_or(top.message_age_ms),
         room_message_bytes: room_message_bytes.unwrap_or(top.room_message_bytes),
@@ -148,7 +159,8 @@ fn rule(
         state_age_ms,
         unordered_transient: unordered_transient.unwrap_or(top.unordered_transient),
         archive_bytes: archive_bytes.map(|it| it as usize),
-    })
+    };
+    Some((rule, [message_age_ms.is_none(), room_message_bytes.is_none()]))
 }
 
 fn prefix(text: &str, taken: &mut HashSet<String>) -> Result<String, String> {

@@ -160,14 +160,13 @@ pub struct Tuning {
     #[arg(long, value_name = "BYTES", default_value = "64MiB",
           value_parser = size(0..=MAX_BUDGET_BYTES))]
     pub(crate) message_bytes: usize,
-    /// Limit the message history of each room and each subject, in bytes. The leader's value applies
-    #[arg(long, value_name = "BYTES", default_value = Bytes.format(MessageBounds::ROOM_BYTES as u64),
-          value_parser = size(0..=MAX_BUDGET_BYTES))]
-    pub(crate) room_message_bytes: usize,
-    /// Retain message history for this many seconds
-    #[arg(long, value_name = "SECONDS", default_value = "1d",
-          value_parser = Retention.parser(1..=MAX_AGE_S))]
-    pub(crate) message_age_s: u64,
+    /// Limit the message history of each room and each subject, in bytes. The leader's value applies [default: 1MiB]
+    // This setting and the next are optional, because only a given value may lower the retention of archived rooms.
+    #[arg(long, value_name = "BYTES", value_parser = size(0..=MAX_BUDGET_BYTES))]
+    pub(crate) room_message_bytes: Option<usize>,
+    /// Retain message history for this many seconds [default: 1d]
+    #[arg(long, value_name = "SECONDS", value_parser = Retention.parser(1..=MAX_AGE_S))]
+    pub(crate) message_age_s: Option<u64>,
     /// Limit the data of one message or state value, in bytes of compact JSON. The leader's value applies
     #[arg(long, value_name = "BYTES", default_value = Bytes.format(limits::DATA_BYTES as u64),
           value_parser = size(1..=limits::MAX_DATA_BYTES as u64))]
@@ -235,11 +234,11 @@ impl Tuning {
     }
 
     /// The retention limits for message history.
-    pub(crate) const fn messages(&self) -> MessageBounds {
+    pub(crate) fn messages(&self) -> MessageBounds {
         MessageBounds {
             bytes: self.message_bytes,
-            age_ms: self.message_age_s * 1000,
-            room_bytes: Some(self.room_message_bytes),
+            age_ms: self.message_age_s.unwrap_or(24 * 60 * 60) * 1000,
+            room_bytes: Some(self.room_message_bytes.unwrap_or(MessageBounds::ROOM_BYTES)),
         }
     }
 }

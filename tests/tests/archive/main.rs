@@ -9,5 +9,6 @@ mod power_loss;
 mod releases;
 mod requests;
 mod rooms;
+mod rules;
 mod settings;
 mod storage;

@@ -7,6 +7,7 @@ use rollcall_shared::message::{MemberState, Status};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::held::HeldRule;
 use super::{MAX_BODY_BYTES, SERVER_TIMEOUT};
 use crate::commands::client;
 use crate::output::counted;
@@ -20,6 +21,7 @@ pub(super) struct Archive {
     objects: u64,
     bytes: u64,
     old_folders: Vec<OldFolder>,
+    held_rules: Vec<HeldRule>,
     servers: Vec<Access>,
 }
 
@@ -50,13 +52,17 @@ struct Report {
     bytes: u64,
     error: Option<String>,
     old_folders: Vec<OldFolder>,
+    #[serde(default)]
+    held_rules: Vec<HeldRule>,
 }
 
 /// Asks `server`, which reported `status`, and then the other members. Returns `None` if the cluster has no archive.
 pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> Option<Archive> {
     // Only operators get the version, or the archive's status.
     status.version.as_ref()?;
-    let own = ask(args, server).await.filter(|it| it.in_use || !it.old_folders.is_empty())?;
+    let own = ask(args, server)
+        .await
+        .filter(|it| it.in_use || !it.old_folders.is_empty() || !it.held_rules.is_empty())?;
     let others = status.members.iter().filter(|it| it.node != status.node).map(async |member| {
         // A token that was sent with TLS must not follow a member's URL without it.
         let is_safe = member.url.starts_with("wss:") || !server.starts_with("wss:");
@@ -68,8 +74,8 @@ pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> O
     let mut servers = join_all(others).await;
     servers.push(access(own.node, Some(&own)));
     servers.sort_by_key(|it| it.node);
-    let Report { folder, objects, bytes, old_folders, .. } = own;
-    Some(Archive { folder, objects, bytes, old_folders, servers })
+    let Report { folder, objects, bytes, old_folders, held_rules, .. } = own;
+    Some(Archive { folder, objects, bytes, old_folders, held_rules, servers })
 }
 
 async fn ask(args: &ClientArgs, server: &str) -> Option<Report> {
@@ -92,7 +98,7 @@ fn access(node: u32, report: Option<&Report>) -> Access {
 }
 
 pub(super) fn rows(archive: &Archive) -> Vec<Vec<String>> {
-    let Archive { folder, objects, bytes, old_folders, servers } = archive;
+    let Archive { folder, objects, bytes, old_folders, held_rules, servers } = archive;
     let folder =
         folder.as_ref().map_or_else(|| "no folder yet".to_owned(), |it| format!("folder {it}"));
     let total = format!("{}, {bytes} bytes, {folder}", counted(*objects, "object"));
@@ -110,5 +116,6 @@ pub(super) fn rows(archive: &Archive) -> Vec<Vec<String>> {
         _ => format!("old folder {folder} is still needed for {}", counted(*objects, "object")),
     });
     let lines = std::iter::once(total).chain(servers).chain(old);
+    let lines = lines.chain(held_rules.iter().map(ToString::to_string));
     lines.map(|line| vec!["archive".to_owned(), Escaped::new(&line).to_string()]).collect()
 }

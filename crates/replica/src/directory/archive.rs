@@ -31,6 +31,7 @@ pub(crate) use holds::Holds;
 use object::Items;
 pub use object::{Corrupt, Object};
 pub(crate) use object::{Timelines, encode_messages};
+pub use rules::{ConfiguredRules, HeldRule, HoldCause, Limit, Lowered};
 pub(crate) use step::{Op, Rewrite};
 pub use step::{Step, suspend_sweeps};
 pub(super) use stub::Totals;

@@ -114,7 +114,7 @@ impl Rules {
     }
 
     /// These rules without the settings that a log in `format` cannot store.
-    fn in_format(&self, format: Format) -> Self {
+    pub(super) fn in_format(&self, format: Format) -> Self {
         let all = || std::iter::once(self.top()).chain(self.iter());
         if format >= archive::SINCE || all().all(|rule| rule.archive_bytes.is_none()) {
             return self.clone();
@@ -316,9 +316,9 @@ impl Directory {
     }
 
     /// As much of these room rules as the log's format can store, unless that is in effect already.
-    pub(crate) fn missing_rules(&self, rules: &Rules) -> Option<Rules> {
+    pub(crate) fn missing_rules(&self, rules: &archive::ConfiguredRules) -> Option<Rules> {
         let (database, rules) = (&self.database, rules.in_format(self.format()));
-        let rules = database.keeping_archives(rules)?;
+        let rules = database.keeping_archives(&rules)?;
         (database.supports_rules() && !(database.has_rules() && *database.rules() == rules))
             .then_some(rules)
     }

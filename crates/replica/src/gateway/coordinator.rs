@@ -14,12 +14,13 @@ use super::entry::Step;
 use super::erasure::Erasure;
 use super::queue::Waiter;
 use super::{Gateway, Output};
+use crate::Format;
+use crate::archive::{ConfiguredRules, Lowered};
 use crate::command::Command;
 use crate::consensus::ids::{Index, Position};
 use crate::erasure::Deadline;
 use crate::sessions::Identity;
 use crate::sessions::timers::Timers;
-use crate::{Format, Rules};
 
 /// The coordinator's state. It is unused on other gateways.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +43,8 @@ pub(super) struct Coordinator {
     /// entries, and the total log bytes read at that time.
     to_trim: (Position, Instant, u64),
     pub(super) erasure: Erasure,
+    /// The limits that the last proposed rules lower, until the driver takes them.
+    lowered: Vec<Lowered>,
 }
 
 impl Coordinator {
@@ -131,13 +134,19 @@ impl Gateway {
     }
 
     /// Sets the room rules that apply while this gateway is the coordinator. They replace [`super::Config::messages`].
-    pub fn set_rules(&mut self, rules: Rules) {
+    pub fn set_rules(&mut self, rules: impl Into<ConfiguredRules>) {
+        let rules = rules.into();
         if self.rules.as_ref() == Some(&rules) {
             return;
         }
         self.config.messages = rules.top().message_bounds();
         self.rules = Some(rules);
         self.coordinator.next_maintenance = Instant::default();
+    }
+
+    /// The limits of archived rooms that this server has proposed to lower since the last call, for its logs.
+    pub fn take_lowered(&mut self) -> Vec<Lowered> {
+        std::mem::take(&mut self.coordinator.lowered)
     }
 
     /// Starts the session's expiry timer if it has no connection.
@@ -171,11 +180,15 @@ impl Gateway {
         let known = self.state.gateways.values().map(|member| member.about.format);
         let format = known.min().unwrap_or_default().min(Format::NEWEST);
         let (grace, bounds) = (self.config.grace, self.config.bounds);
+        let rules = self.rules.as_ref().and_then(|it| directory.missing_rules(it));
+        if let Some(rules) = &rules {
+            self.coordinator.lowered = rules.lowered_since(directory.database().rules());
+        }
         let due = [
             (directory.format() < format).then_some(Command::Format(format)),
             (directory.grace() != grace).then_some(Command::Grace(grace)),
             (directory.bounds() != bounds).then_some(Command::Bounds(bounds)),
-            self.rules.as_ref().and_then(|it| directory.missing_rules(it)).map(Command::Rules),
+            rules.map(Command::Rules),
         ];
         let housekeeping = directory.housekeeping(self.config.messages, self.date_ms);
         due.into_iter()

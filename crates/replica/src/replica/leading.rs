@@ -6,6 +6,7 @@ use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 
 use super::{LinkId, Replica, calls};
+use crate::archive::{ConfiguredRules, Lowered};
 use crate::caller::Attempt;
 use crate::command::{Command, Opened, Token};
 use crate::consensus::Rejected;
@@ -101,10 +102,16 @@ impl Replica {
     }
 
     /// Sets the room rules that apply to the cluster while this server leads. They replace [`super::Config::messages`].
-    pub fn set_rules(&mut self, rules: Rules) {
+    pub fn set_rules(&mut self, rules: impl Into<ConfiguredRules>) {
+        let rules = rules.into();
         self.messages = rules.top().message_bounds();
         self.rules = Some(rules);
         self.next_maintenance = self.now;
+    }
+
+    /// The limits of archived rooms that this server has proposed to lower since the last call, for its logs.
+    pub fn take_lowered(&mut self) -> Vec<Lowered> {
+        std::mem::take(&mut self.lowered)
     }
 
     /// This server's room rules, if they differ from the replicated ones and the log's format can store them.
@@ -114,6 +121,7 @@ impl Replica {
 
     fn propose_rules(&mut self) {
         if let Some(rules) = self.unreplicated_rules() {
+            self.lowered = rules.lowered_since(self.database().rules());
             let _ = self.consensus.propose(self.now, Command::Rules(rules));
         }
     }

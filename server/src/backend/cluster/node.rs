@@ -373,6 +373,7 @@ impl Node {
         self.published.context.metrics.applied(inputs, sessions);
         self.send(std::mem::take(&mut round.to_peers));
         self.deliver(round);
+        crate::archive::rules::log_lowered(self.replica.take_lowered());
         self.calls.publish(
             self.replica.directory(),
             self.stopped.is_some() && self.replica.sends_webhooks(),

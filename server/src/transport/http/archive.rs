@@ -1,4 +1,6 @@
-//! The operator's routes for the archive: its status, the verification of all objects, and discarding lost ones.
+//! The operator's routes for the archive: its status, the verification of all objects, and recovering or discarding lost
+//! ones.
+
 
 use std::pin::pin;
 use std::time::Duration;
@@ -35,6 +37,7 @@ pub(super) async fn status(exchange: Exchange) -> Reply {
     let old =
         old.map(|((folder, objects), _)| json!({"folder": folder.to_string(), "objects": objects}));
     let store = service.context.archive.as_ref();
+    let held = database.held_rules(&service.context.access().rooms);
     let body = json!({
         "node": service.context.node().0,
         "in_use": database.uses_archive(),
@@ -44,6 +47,7 @@ pub(super) async fn status(exchange: Exchange) -> Reply {
         "bytes": status.bytes,
         "error": access.into_iter().find_map(Result::err),
         "old_folders": old.collect::<Vec<_>>(),
+        "held_rules": held.iter().map(crate::archive::rules::to_json).collect::<Vec<_>>(),
     });
     json_text(StatusCode::OK, body.to_string())
 }

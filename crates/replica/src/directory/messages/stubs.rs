@@ -179,6 +179,13 @@ impl Messages {
         self.rooms.iter_from(start, Some(Date::Stubbed)).map(|(key, _)| RoomKey::new(key))
     }
 
+    /// The key of the first room from `start` on that has a public message in memory or a stub of either kind.
+    pub(in crate::directory) fn next_history(&self, start: &str) -> Option<SmolStr> {
+        let start = Bound::Included(start.max(super::scope::AFTER_SUBJECTS));
+        let first = |date| Some(self.rooms.iter_from(start, Some(date)).next()?.0.clone());
+        [Date::Message, Date::Stubbed].into_iter().filter_map(first).min()
+    }
+
     pub(in crate::directory) const fn archived_totals(&self) -> &Totals {
         &self.stubs.totals
     }

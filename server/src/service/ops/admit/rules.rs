@@ -21,7 +21,7 @@ impl Service {
         if database.has_rules() {
             return database.rules().clone();
         }
-        let own = self.context.access().rooms.clone();
+        let own = Rules::clone(&self.context.access().rooms);
         if database.supports_rules() || database.revision().0 == 0 {
             return own;
         }

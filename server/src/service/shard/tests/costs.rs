@@ -155,7 +155,7 @@ fn small_server(bytes_s: u64) -> Tuning {
         history_changes: 100,
         history_bytes: 128 << 10,
         message_bytes: 128 << 10,
-        room_message_bytes: 128 << 10,
+        room_message_bytes: Some(128 << 10),
         state_bytes: 1 << 20,
         room_state_bytes: 1 << 20,
         buffer_bytes: 8 << 20,

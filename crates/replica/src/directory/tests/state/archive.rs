@@ -2,6 +2,7 @@
 //! covers its races.
 
 mod fairness;
+mod rules;
 mod safeguards;
 
 use std::collections::BTreeMap;
@@ -324,10 +325,10 @@ fn the_archive_starts_with_format_6() {
     let mut app = App::new();
     app.apply(&Command::Format(Format(5)));
     let rules = Rules::new(Rule::default(), vec![archived(1000)]);
-    let stored = app.directory.missing_rules(&rules).unwrap();
+    let stored = app.directory.missing_rules(&rules.clone().into()).unwrap();
     assert!(!stored.has_archive());
     app.apply(&Command::Rules(stored));
-    assert_eq!(app.directory.missing_rules(&rules), None);
+    assert_eq!(app.directory.missing_rules(&rules.clone().into()), None);
     assert!(Archiver::new(1, Duration::from_secs(1)).poll(1, app.database()).is_none());
 
     let step = crate::archive::suspend_sweeps(1, 1);
@@ -336,5 +337,5 @@ fn the_archive_starts_with_format_6() {
     assert!(Format(5).read::<Call>(&Format(6).write(&step, Vec::new()).unwrap()).is_err());
 
     app.apply(&Command::Format(Format(6)));
-    assert_eq!(app.directory.missing_rules(&rules), Some(rules));
+    assert_eq!(app.directory.missing_rules(&rules.clone().into()), Some(rules));
 }

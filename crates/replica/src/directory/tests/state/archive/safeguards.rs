@@ -37,7 +37,7 @@ impl Rig {
     fn configure(&mut self, rules: Vec<Rule>) {
         for _ in 0..20 {
             let wanted = Rules::new(Rule::default(), rules.clone());
-            if let Some(missing) = self.app.directory.missing_rules(&wanted) {
+            if let Some(missing) = self.app.directory.missing_rules(&wanted.into()) {
                 self.app.apply(&Command::Rules(missing));
             }
             self.run(1);

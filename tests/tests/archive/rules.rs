@@ -1,0 +1,189 @@
+//! Changes of the rules that must not destroy archived messages, and one that must.
+
+use std::{fs, path::Path};
+
+use rollcall_tests::{
+    cluster::Cluster,
+    http::{get, get_as_operator},
+    server::Server,
+    wire::eventually,
+};
+use serde_json::{Value, json};
+
+use crate::rooms::{Site, commit};
+
+const ARCHIVE: &str = "[[rooms]]\nprefix = ''\narchive_bytes = 1073741824\nmessage_bytes = 65536\n\
+    message_age_s = 31536000\nroom_message_bytes = 65536\n";
+const MODERATION: &str = "[[rooms]]\nprefix = 'chat/'\nmembers_send = 'none'\n";
+/// The limit of a rule that sets none. It holds fewer messages than the tests write.
+const SMALL_DEFAULT: &str = "--room-message-bytes=4000";
+
+/// Publishes messages of about 2 kB, five in a commit.
+pub(crate) async fn chat(server: &Server, room: &str, count: usize) {
+    let messages = vec![json!({ "room": room, "data": "x".repeat(1500) }); 5];
+    for _ in 0..count / 5 {
+        commit(server, &json!({ "messages": messages })).await;
+    }
+}
+
+/// A room's newest 100 messages.
+pub(crate) async fn history(server: &Server, room: &str) -> Vec<Value> {
+    let page = eventually("the history is readable", async || {
+        let response = get(server, &format!("/v1/messages?room={room}&limit=100")).await;
+        if response.status == 503 { Err(response.text()) } else { Ok(response.expect(200)) }
+    });
+    page.await["messages"].as_array().unwrap().clone()
+}
+
+async fn configure(site: &Site, servers: &[&Server], rules: &str) {
+    fs::write(site.path("rules.toml"), rules).unwrap();
+    for server in servers {
+        assert!(server.reload().await.starts_with("configuration reloaded"));
+    }
+}
+
+/// Waits until the rule with this prefix applies to `room`, which must have messages.
+async fn wait_for_rule(server: &Server, room: &str, prefix: &str) {
+    eventually("the rule applies", async || {
+        let page = get_as_operator(server, "/v1/rooms?usage=true&limit=1000").await.expect(200);
+        let found = page["rooms"].as_array().unwrap().iter().find(|it| it["room"] == room);
+        let applies = found.is_some_and(|it| it["usage"]["rule"] == prefix);
+        if applies { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await;
+}
+
+async fn wait_for_log(servers: &[&Server], words: &str) -> String {
+    eventually(words, async || {
+        let logs: String = servers.iter().map(|it| it.log()).collect();
+        logs.lines().find(|it| it.contains(words)).map(str::to_owned).ok_or_else(String::new)
+    })
+    .await
+}
+
+fn site() -> Site {
+    let site = Site::new();
+    fs::write(site.path("rules.toml"), ARCHIVE).unwrap();
+    site
+}
+
+/// Adds a rule that sets no limit, removes it again, and then lowers a limit on purpose.
+async fn check(site: &Site, servers: &[&Server]) {
+    let server = servers[0];
+    for room in ["chat/1", "chat/2"] {
+        chat(server, room, 30).await;
+    }
+    configure(site, servers, &format!("{ARCHIVE}{MODERATION}")).await;
+    wait_for_rule(server, "chat/1", "chat/").await;
+    let held = "message_age_s = 31536000, room_message_bytes = 65536, archive_bytes = 1073741824";
+    let logged = wait_for_log(servers, "keeping settings of a rule").await;
+    assert!(logged.contains("chat/") && logged.contains(held), "{logged}");
+    let status = site.ask(server, "status", 0).await.stdout;
+    let shown = r#"rule "chat/" keeps archive_bytes = "1GiB", message_age_s = "1y", room_message_bytes = "64KiB"; write"#;
+    assert!(status.contains(shown), "{status}");
+    assert_eq!(history(server, "chat/1").await.len(), 30);
+
+    configure(site, servers, ARCHIVE).await;
+    wait_for_rule(server, "chat/1", "").await;
+    assert_eq!(history(server, "chat/1").await.len(), 30);
+    assert!(!site.ask(server, "status", 0).await.stdout.contains("keeps"));
+
+    configure(site, servers, &format!("{ARCHIVE}{MODERATION}room_message_bytes = 20000")).await;
+    let logged = wait_for_log(servers, "retention of archived rooms lowered").await;
+    assert!(logged.contains("chat/") && logged.contains("from=65536 to=20000"), "{logged}");
+    eventually("the written limit applies", async || match history(server, "chat/1").await.len() {
+        ..30 => Ok(()),
+        count => Err(format!("{count} messages")),
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_defaults_of_a_new_rule_destroy_nothing_in_a_cluster() {
+    let site = site();
+    let archive = format!("--archive={}", site.path("archive").display());
+    let cluster = Cluster::with(3, &[&site.rules_flag(), &archive, SMALL_DEFAULT]).await;
+    check(&site, &[1, 2, 3].map(|id| cluster.server(id))).await;
+}
+
+#[tokio::test]
+async fn a_hold_outlasts_a_restart_and_a_written_top_level_value_applies() {
+    let site = Site::new();
+    let rule = "[[rooms]]\nprefix = ''\narchive_bytes = 1073741824\nmessage_bytes = 65536\n";
+    fs::write(site.path("rules.toml"), rule).unwrap();
+    let server = site.serve("data", &["--message-age-s=30d".to_owned()]).await;
+    chat(&server, "chat/1", 40).await;
+    drop(server);
+    let server = site.serve("data", &[]).await;
+    site.wait_for_status(&server, r#"rule "" keeps message_age_s = "30d";"#).await;
+    drop(server);
+
+    let server = site.serve("data", &["--room-message-bytes=20000".to_owned()]).await;
+    let logged = wait_for_log(&[&server], "retention of archived rooms lowered").await;
+    assert!(logged.contains("from=1048576 to=20000"), "{logged}");
+}
+
+/// Every `[[rooms]]` table in the pages below `directory`, with its prefix.
+fn rules_in(directory: &Path) -> Vec<(String, String)> {
+    let pages = crate::rooms::files(directory).into_iter();
+    let pages = pages.filter(|it| it.extension().is_some_and(|it| it == "md"));
+    let text: String = pages.map(|it| fs::read_to_string(it).unwrap()).collect();
+    let tables = text.split("\n[[rooms]]\n").skip(1).map(|rest| {
+        let keys: Vec<_> = rest.lines().take_while(|it| it.contains(" = ")).collect();
+        let prefix = keys.iter().find_map(|it| it.strip_prefix("prefix = \"")).expect(rest);
+        (
+            prefix[..prefix.find('"').unwrap()].to_owned(),
+            format!("[[rooms]]\n{}\n", keys.join("\n")),
+        )
+    });
+    let mut tables: Vec<_> = tables.collect();
+    tables.sort();
+    tables.dedup();
+    tables
+}
+
+#[tokio::test]
+async fn no_rule_of_the_manual_lowers_the_retention_of_another_by_a_default() {
+    let rules = rules_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs"));
+    let archiving: Vec<_> = rules.iter().filter(|it| it.1.contains("archive_bytes")).collect();
+    assert!(archiving.len() >= 3 && rules.len() > archiving.len(), "{rules:?}");
+    let checks = archiving.iter().map(async |(prefix, first)| {
+        let site = Site::new();
+        fs::write(site.path("rules.toml"), first).unwrap();
+        let server = site.serve("data", &[SMALL_DEFAULT.to_owned()]).await;
+        // Two rules cannot have the same prefix, and only a longer one takes rooms away.
+        let is_longer = |it: &&(String, String)| it.0 != *prefix && it.0.starts_with(prefix);
+        for (number, (longer, second)) in rules.iter().filter(is_longer).enumerate() {
+            let room = format!("{longer}{number}");
+            chat(&server, &room, 5).await;
+            let (before, logged) = (history(&server, &room).await, server.log().len());
+            for (text, applying) in [(format!("{first}{second}"), longer), (first.clone(), prefix)]
+            {
+                configure(&site, &[&server], &text).await;
+                wait_for_rule(&server, &room, applying).await;
+                assert!(history(&server, &room).await == before, "{text}");
+            }
+            for line in server.log()[logged..].lines().filter(|it| it.contains("rooms lowered")) {
+                let key = line.split("key=\"").nth(1).and_then(|it| it.split('"').next());
+                assert!(second.contains(key.expect(line)), "{line}");
+            }
+        }
+    });
+    futures::future::join_all(checks).await;
+}
+
+mod s3 {
+    use rollcall_tests::{etcd::Etcd, seaweed::Seaweed};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_defaults_of_a_new_rule_destroy_nothing_on_gateways() {
+        let (bucket, etcd) = tokio::join!(Seaweed::start(), Etcd::start(1));
+        let (site, more) =
+            (site(), [format!("--log={}", etcd.address("rules")), SMALL_DEFAULT.into()]);
+        let flags = [bucket.flags(), more.into()].concat();
+        let gateways = [site.serve("1", &flags).await, site.serve("2", &flags).await];
+        check(&site, &gateways.each_ref()).await;
+    }
+}
