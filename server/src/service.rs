@@ -20,6 +20,7 @@ mod outbox;
 pub(crate) mod output;
 pub(crate) mod reads;
 mod recent;
+pub(crate) mod recovery;
 pub(crate) mod reserved;
 pub(crate) mod sessions;
 pub(crate) mod shard;

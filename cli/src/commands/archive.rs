@@ -1,4 +1,4 @@
-//! `rollcall archive`: finds and discards the lost objects of archived rooms.
+//! `rollcall archive`: finds, recovers and discards the lost objects of archived rooms.
 
 use std::time::Duration;
 
@@ -37,10 +37,20 @@ enum Action {
     /// Prints one line for each missing or corrupt object. Exits with 1 if there is one, or if the storage is
     /// unreachable. The cluster stays available.
     Verify,
+    /// Rebuild lost objects from the newer ones in old folders
+    ///
+    /// Run it after `rescue` or `resume` from an older copy, and before you delete an old folder. A room gets the
+    /// messages that it had archived at the time of the copy, and its newest archived state. Prints one line for each
+    /// missing or corrupt object, and exits with 1 if one remains. The command deletes nothing and can be repeated.
+    Recover {
+        /// Use an older object if a room has no newer one; this undoes the changes and deletions since then
+        #[arg(long)]
+        older: bool,
+    },
     /// Give up the lost data of a room, so that it works again
     ///
     /// Drops the room's archived state or archived messages if their object is missing or corrupt, and keeps what is
-    /// intact. This cannot be undone, so first try to recover the object, for example from a bucket version.
+    /// intact. This cannot be undone, so first try `rollcall archive recover`, or a bucket version.
     Discard {
         /// Discard the lost data of this room, as `verify` prints it
         #[arg(value_name = "ROOM")]
@@ -53,7 +63,13 @@ impl Archive {
         let Self { action, client: args } = self;
         match action {
             Action::Verify => {
-                verify(post(&args, "/archive/verify", Duration::ZERO).await?, &args).await
+                let response = post(&args, "/archive/verify", Duration::ZERO).await?;
+                conclude(&follow(response, "verification", &args).await?, args.json)
+            }
+            Action::Recover { older } => {
+                let path = format!("/archive/recover?older={older}");
+                let response = post(&args, &path, Duration::ZERO).await?;
+                conclude_recovery(&follow(response, "recovery", &args).await?, older, args.json)
             }
             Action::Discard { room } => {
                 // Members whose names have no room share the history with the empty name.
@@ -95,8 +111,13 @@ async fn post(
     Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
 }
 
-async fn verify(response: Response<Incoming>, args: &ClientArgs) -> Result<(), Failure> {
-    let incomplete = |cause: &str| refused(&format!("the verification is incomplete: {cause}"));
+/// Prints the damaged objects and the progress of a verification or recovery, and returns its summary.
+async fn follow(
+    response: Response<Incoming>,
+    task: &str,
+    args: &ClientArgs,
+) -> Result<Value, Failure> {
+    let incomplete = |cause: &str| refused(&format!("the {task} is incomplete: {cause}"));
     let (mut body, mut buffer) = (response.into_body(), Vec::new());
     let mut reported_at = Instant::now();
     loop {
@@ -112,7 +133,7 @@ async fn verify(response: Response<Incoming>, args: &ClientArgs) -> Result<(), F
             if let Some(cause) = line["error"].as_str() {
                 return Err(incomplete(cause));
             } else if line["done"] == true {
-                return conclude(&line, args.json);
+                return Ok(line);
             } else if line["room"].is_string() {
                 // Exit status 0 would claim that the archive is intact.
                 print_object(&line, "", args.json).map_err(|it| incomplete(&it.to_string()))?;
@@ -137,8 +158,25 @@ fn conclude(summary: &Value, is_json: bool) -> Result<(), Failure> {
         return printed;
     }
     Err(refused(&format!(
-        "{} of {objects} damaged; recover them in the storage, or run `rollcall archive discard ROOM`",
+        "{} of {objects} damaged; run `rollcall archive recover`, restore them in the storage, or run \
+         `rollcall archive discard ROOM`",
         summary["damaged"]
+    )))
+}
+
+fn conclude_recovery(summary: &Value, has_tried_older: bool, is_json: bool) -> Result<(), Failure> {
+    let [checked, recovered, damaged] = ["checked", "recovered", "damaged"]
+        .map(|key| counted(summary[key].as_u64().unwrap_or_default(), "object"));
+    let printed = match is_json {
+        true => output::line(summary),
+        false => output::line(format_args!("checked {checked}; recovered {recovered}")),
+    };
+    if summary["damaged"] == 0 {
+        return printed;
+    }
+    let older = if has_tried_older { "" } else { "try --older, " };
+    Err(refused(&format!(
+        "{damaged} not recovered; restore them in the storage, {older}or run `rollcall archive discard ROOM`"
     )))
 }
 
@@ -149,7 +187,18 @@ fn print_object(object: &Value, action: &str, is_json: bool) -> Result<(), Failu
     let [room, kind, name, defect] = ["room", "kind", "object", "defect"].map(|key| {
         Escaped::new(object[key].as_str().filter(|it| !it.is_empty()).unwrap_or("\"\""))
     });
-    output::line(format_args!("{action}{room}: {kind} object {name} is {defect}"))
+    let content = match (&object["items"], &object["expected"]) {
+        (items, _) if object["kind"] == "state" => format!("entries: {items}"),
+        (items, expected) => format!("messages: {items} of {expected}"),
+    };
+    let result = match object["result"].as_str() {
+        Some("recovered") => format!("; recovered ({content})"),
+        Some("recovered_older") => format!("; recovered from an older object ({content})"),
+        Some("changed") => "; the room changed meanwhile, so run the command again".to_owned(),
+        Some(_) => "; found no replacement".to_owned(),
+        None => String::new(),
+    };
+    output::line(format_args!("{action}{room}: {kind} object {name} is {defect}{result}"))
 }
 
 fn refused(text: &str) -> Failure {
@@ -163,6 +212,9 @@ const EXAMPLES: &str = "\
 EXAMPLES
   Check every object:
     rollcall archive verify
+
+  Rebuild the objects that are missing after a return to an older disk image:
+    rollcall archive recover
 
   Give up the lost data of the room docs/42:
     rollcall archive discard docs/42";

@@ -26,6 +26,7 @@ use crate::settings::values;
 /// Writes that this server had not received are lost: usually the last milliseconds, but more if it was
 /// stopped or partitioned earlier. Sequence numbers and revisions continue far above all issued ones.
 /// The objects of archived rooms are not in the file: they stay in the archive, which the new cluster must use.
+/// If some were replaced after this server's last write, `rollcall archive recover` rebuilds them there.
 ///
 /// The command refuses if the cluster is available, if a server named by --lost responds, or if the
 /// remaining servers form a quorum: starting them loses nothing.
@@ -70,6 +71,7 @@ impl Rescue {
             return Err(Failure::Refused(quorum_remains_message(left.collect())));
         }
         let (epoch, last) = remains.newest();
+        let has_objects = remains.archived_objects() > 0;
         let saved = remains.save(&file).map_err(refused)?;
         backup::print_summary(&file, &saved, 0)?;
         output::line(format_args!(
@@ -79,7 +81,14 @@ impl Rescue {
         output::line(format_args!(
             "writes that server {id} had not received are lost. Never start a server on an old \
              data directory again"
-        ))
+        ))?;
+        if has_objects {
+            output::line(
+                "archived objects may have been replaced since: run `rollcall archive recover` on \
+                 the new cluster, before you delete an old folder",
+            )?;
+        }
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ mod damage;
 mod faults;
 mod load;
 mod power_loss;
+mod recovery;
 mod releases;
 mod requests;
 mod rooms;

@@ -6,6 +6,7 @@
 
 mod holds;
 mod object;
+mod recovery;
 mod rules;
 mod step;
 mod stub;
@@ -31,6 +32,7 @@ pub(crate) use holds::Holds;
 use object::Items;
 pub use object::{Corrupt, Object};
 pub(crate) use object::{Timelines, encode_messages};
+pub use recovery::{Recovered, Recovery, Search, Source};
 pub use rules::{ConfiguredRules, HeldRule, HoldCause, Limit, Lowered};
 pub(crate) use step::{Op, Rewrite};
 pub use step::{Step, suspend_sweeps};

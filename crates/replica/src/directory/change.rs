@@ -78,8 +78,8 @@ pub enum Event {
     Edited(Arc<MessageEdited>),
     /// An entry of a room's state changed. The change's username is `<room>/`.
     State(Arc<StateEvent>),
-    /// An operator gave up a room's archived state, whose keys are unknown. No subscription to that state can continue
-    /// past this change. The change's username is `<room>/`.
+    /// An operator gave up or recovered a room's archived state, whose keys are unknown. No subscription to that state
+    /// can continue past this change. The change's username is `<room>/`.
     Discarded(RoomName),
 }
 

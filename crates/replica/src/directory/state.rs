@@ -438,6 +438,15 @@ impl Room {
 }
 
 impl StoredEntry {
+    pub(super) const fn expires_at_ms(&self) -> Option<u64> {
+        self.expires_at_ms
+    }
+
+    /// This entry, counted toward no member's share.
+    pub(super) fn without_subject(self) -> Self {
+        Self { subject: None, ..self }
+    }
+
     /// The client id of the session that owns this state entry, if the entry is ephemeral.
     pub(super) fn client(&self) -> Option<&ClientId> {
         self.owner.as_ref().map(|owner| &owner.client)

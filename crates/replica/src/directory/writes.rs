@@ -130,8 +130,11 @@ impl Directory {
     /// Passes a change to webhooks and subscribers.
     pub(super) fn emit(&mut self, mut change: Change, effects: &mut Vec<Effect>) {
         let state = self.database.state();
-        let has_state =
-            matches!(&change.event, Event::State(it) if state.room_bytes(&it.id.room) > 0);
+        let has_state = match &change.event {
+            Event::State(it) => state.room_bytes(&it.id.room) > 0,
+            Event::Discarded(room) => state.room_bytes(room) > 0,
+            _ => false,
+        };
         change.previous = self.database.change_messages(|it| it.record_change(&change, has_state));
         self.database.webhooks.record(&change, &self.database.reserved);
         effects.push(Effect::Changed(change));

@@ -57,6 +57,12 @@ impl Remains {
         format!("{:016x}", self.cluster.0)
     }
 
+    /// The number of archived objects that the state needs.
+    #[must_use]
+    pub fn archived_objects(&self) -> usize {
+        self.directory.database().archive_status().objects
+    }
+
     /// The other servers and their peer URLs. A URL is empty if neither the log nor the given member list has it.
     #[must_use]
     pub fn others(&self, configured: &[(NodeId, String)]) -> Vec<(NodeId, String)> {

@@ -1,6 +1,7 @@
 //! The operator's routes for the archive: its status, the verification of all objects, and recovering or discarding lost
 //! ones.
 
+mod recover;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
+pub(super) use self::recover::recover;
 use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};

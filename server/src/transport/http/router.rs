@@ -54,6 +54,7 @@ fn routes() -> Routes {
         .route("/pusher/apps", Kind::GetStatus, get(pusher_console::apps))
         .route("/pusher/apps/{id}", Kind::GetStatus, get(pusher_console::app))
         .operator("/archive/verify", post(archive::verify))
+        .operator("/archive/recover", destructive(Scope::ARCHIVE, post(archive::recover)))
         .operator("/archive/discard", destructive(Scope::ARCHIVE, post(archive::discard)))
         .operator("/backup", get(backup::serve))
         .operator("/drain", destructive(Scope::SINGLE, post(drain::begin)))

@@ -63,29 +63,36 @@ impl Archived {
     /// The bytes are not those of this stub's object.
     pub fn decode(&self, bytes: &[u8]) -> Result<Arc<Object>, Corrupt> {
         self.check(bytes)?;
-        let (room, items) = read(bytes).filter(|it| it.0 == self.room).ok_or(Corrupt)?;
-        let (mut entries, mut timelines) = (Vec::new(), Timelines::default());
-        match (items, self.kind) {
-            (Items::State(items), Kind::State) => {
-                let room = room.name().ok_or(Corrupt)?;
-                let entry = |(key, stored)| (EntryId { room: room.clone(), key }, stored);
-                let items = items.into_iter().map(entry);
-                entries = items.map(|(id, it)| (id, StateVersion::from_stored(it))).collect();
-            }
-            (Items::Messages(items), Kind::Messages) => {
-                for stored in items.into_iter().rev().map(MessageItem::into_stored) {
-                    timelines[usize::from(stored.is_direct())].push(Arc::new(stored));
-                }
-            }
-            _ => return Err(Corrupt),
-        }
-        let bytes = entries.iter().map(|(id, version)| version.bytes(id));
-        let bytes = bytes.chain(timelines.iter().flatten().map(|it| it.bytes())).sum();
-        Ok(Arc::new(Object { id: self.id(), key: self.key(), entries, timelines, bytes }))
+        let object = Object::decode(self.id(), bytes).filter(|it| it.key == self.key());
+        object.map(Arc::new).ok_or(Corrupt)
     }
 }
 
 impl Object {
+    /// Decodes an object of any room, without a checksum.
+    pub(super) fn decode(id: ObjectId, bytes: &[u8]) -> Option<Self> {
+        let (room, items) = read(bytes)?;
+        let (mut entries, mut timelines) = (Vec::new(), Timelines::default());
+        let kind = match items {
+            Items::State(items) => {
+                let room = room.name()?;
+                let entry = |(key, stored)| (EntryId { room: room.clone(), key }, stored);
+                let items = items.into_iter().map(entry);
+                entries = items.map(|(id, it)| (id, StateVersion::from_stored(it))).collect();
+                Kind::State
+            }
+            Items::Messages(items) => {
+                for stored in items.into_iter().rev().map(MessageItem::into_stored) {
+                    timelines[usize::from(stored.is_direct())].push(Arc::new(stored));
+                }
+                Kind::Messages
+            }
+        };
+        let bytes = entries.iter().map(|(id, version)| version.bytes(id));
+        let bytes = bytes.chain(timelines.iter().flatten().map(|it| it.bytes())).sum();
+        Some(Self { id, key: (room, kind), entries, timelines, bytes })
+    }
+
     /// The object's name.
     #[must_use]
     pub const fn id(&self) -> ObjectId {

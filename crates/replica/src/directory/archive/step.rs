@@ -1,5 +1,5 @@
 //! The archive's steps in the log. Each names the state that it was planned for, and changes nothing in any other, so a
-//! late or duplicate step is harmless. Only the discarding of state takes a revision.
+//! late or duplicate step is harmless. Only the discarding and the recovery of state take a revision.
 //!
 //! The order of variants and fields is part of the stored format.
 
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rollcall_shared::id::{Device, Revision};
 use serde::{Deserialize, Serialize};
 
+use super::recovery::Adoption;
 use super::{
     Archived, Blocked, CLAIMS, Folder, Head, Holds, Items, Key, Kind, Object, ObjectId, Obstacle,
     PART_ITEMS, RoomKey, Stub,
@@ -64,6 +65,8 @@ pub(crate) enum Op {
     Leave(ObjectId),
     /// Blocks the writes to a room's state or messages until their stub applies (A10).
     Hold(#[serde(with = "OnlySince::<7>")] RoomKey, Kind),
+    /// Replaces the stub of a lost object by that of a rebuilt one.
+    Adopt(#[serde(with = "OnlySince::<7>")] Box<Adoption>),
 }
 
 /// Replaces a room's message stub and its oldest messages in memory by a new stub.
@@ -113,6 +116,7 @@ impl Step {
     pub(crate) fn min_format(&self) -> Format {
         match *self.0 {
             Op::Hold(..) => Holds::SINCE,
+            Op::Adopt(_) => super::Search::SINCE,
             _ => super::SINCE,
         }
     }
@@ -124,7 +128,10 @@ impl Step {
 
     /// Whether the step carries or removes messages or state values.
     pub(crate) fn needs_erasure(&self) -> bool {
-        matches!(*self.0, Op::State(..) | Op::Messages(_) | Op::Load { .. } | Op::Discard(..))
+        matches!(
+            *self.0,
+            Op::State(..) | Op::Messages(_) | Op::Load { .. } | Op::Discard(..) | Op::Adopt(_)
+        )
     }
 }
 
@@ -157,7 +164,12 @@ impl Directory {
             return called;
         }
         self.database.head_mut().steps += 1;
-        if let Op::Discard((room, Kind::State), _) = &*step.0
+        let replaced = match &*step.0 {
+            Op::Discard(key, _) => Some(key),
+            Op::Adopt(adoption) => Some(&adoption.key),
+            _ => None,
+        };
+        if let Some((room, Kind::State)) = replaced
             && let Some(room) = room.name()
         {
             let change = Change {
@@ -223,6 +235,7 @@ impl Database {
                 let archived = self.stub(key).filter(|it| it.id() == *id)?;
                 return self.discard(archived);
             }
+            Op::Adopt(adoption) => return self.adopt(adoption),
         }
         Some(Called::Done)
     }
@@ -305,7 +318,7 @@ impl Database {
         Some(Called::Done)
     }
 
-    fn discard(&mut self, Archived { room, kind, stub }: Archived) -> Option<Called> {
+    pub(super) fn discard(&mut self, Archived { room, kind, stub }: Archived) -> Option<Called> {
         if kind == Kind::Messages {
             self.change_messages(|it| it.evict_archived(room.history(), [true; 2]));
             return Some(Called::Done);

@@ -290,7 +290,7 @@ impl Messages {
     }
 
     /// Records that a room's public or direct messages from revision `first` to `last` were evicted.
-    pub(super) fn record_loss(
+    pub(in crate::directory) fn record_loss(
         &mut self,
         key: &str,
         is_direct: bool,

@@ -2,6 +2,7 @@
 //! covers its races.
 
 mod fairness;
+mod recovery;
 mod rules;
 mod safeguards;
 

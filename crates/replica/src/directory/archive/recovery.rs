@@ -1,0 +1,278 @@
+//! Rebuilds a lost object from other objects of its room in the old folders (A11). A cluster that returned to an older
+//! copy of its data needs this, because its predecessor has replaced and deleted the objects that the copy names.
+//!
+//! A [`Search`] finds the sources of each stub, a [`Recovery`] merges them, and the log applies the [`Adoption`]. The
+//! caller makes the storage requests.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use rollcall_shared::id::{Revision, StateKey};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Archived, Folder, Items, Key, Kind, Object, ObjectId, Op, RoomKey, Span, Stub, encode_messages,
+    object,
+};
+use crate::Format;
+use crate::command::{Call, Called};
+use crate::directory::{Database, StoredEntry, StoredMessage};
+use crate::fault::{Fault, planted};
+
+/// The objects of the old folders that belong to rooms with a lost object.
+#[derive(Debug)]
+pub struct Search {
+    /// The old folders, oldest first.
+    folders: Vec<Folder>,
+    /// No object from before this age is wanted.
+    oldest: Age,
+    found: BTreeMap<(RoomKey, Kind), Vec<Source>>,
+}
+
+/// The position of an object's folder among the incarnations, and its round.
+type Age = (usize, u32);
+
+/// An object from which a lost one may be rebuilt. The newer of two is the greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Source {
+    age: Age,
+    modified_ms: u64,
+    /// The newest revision in the object, because storage may record only whole seconds.
+    revision: Revision,
+    /// The object's name.
+    pub id: ObjectId,
+}
+
+/// The content that has been found for one stub.
+#[derive(Debug)]
+pub struct Recovery {
+    lost: Archived,
+    /// The revision of the cluster. It has yet to issue the later ones, for other changes.
+    ceiling: Revision,
+    state: Option<(Object, u64)>,
+    timelines: [BTreeMap<Revision, Arc<StoredMessage>>; 2],
+    /// The revisions that each source spans. An older source has nothing to add there but deleted messages.
+    covered: [Vec<RangeInclusive<Revision>>; 2],
+}
+
+/// A rebuilt object.
+#[derive(Debug)]
+pub struct Recovered {
+    /// The content to store.
+    pub bytes: Vec<u8>,
+    /// The number of state entries or messages in it.
+    pub items: usize,
+    /// The call to submit once it is stored (A1).
+    pub call: Call,
+}
+
+/// Replaces the stub of a lost object. The field order is part of the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Adoption {
+    pub(super) key: Key,
+    missing: ObjectId,
+    /// The stub's spans, which evictions and loads change without changing its object.
+    spans: [Span; 2],
+    /// The public and direct revisions among which messages were not found.
+    gaps: [Option<(Revision, Revision)>; 2],
+    new: Stub,
+}
+
+impl Search {
+    /// The first log format that can adopt an object.
+    pub const SINCE: Format = Format(7);
+
+    /// Starts a search for the stubs `lost`. Without `wants_older`, it skips objects that are older than all of them.
+    #[must_use]
+    pub fn new<'a>(
+        database: &Database,
+        lost: impl IntoIterator<Item = &'a Archived>,
+        wants_older: bool,
+    ) -> Self {
+        let folders = database.archive.head.old_folders.clone();
+        let mut search = Self { folders, oldest: (usize::MAX, 0), found: BTreeMap::new() };
+        for archived in lost {
+            let age = if wants_older { (0, 0) } else { search.age(archived.id()) };
+            search.oldest = search.oldest.min(age);
+            search.found.insert((archived.room.clone(), archived.kind), Vec::new());
+        }
+        search
+    }
+
+    /// The folders to list.
+    #[must_use]
+    pub fn folders(&self) -> &[Folder] {
+        self.folders.get(self.oldest.0..).unwrap_or_default()
+    }
+
+    /// Whether a listed object must be read and passed to [`Search::note`].
+    #[must_use]
+    pub fn wants(&self, id: ObjectId) -> bool {
+        !id.is_claim() && self.age(id) >= self.oldest
+    }
+
+    /// Identifies an object by the room name inside it. `modified_ms` is when it was stored, in Unix milliseconds.
+    pub fn note(&mut self, id: ObjectId, modified_ms: u64, bytes: &[u8]) {
+        let (Some(object), age) = (Object::decode(id, bytes), self.age(id)) else { return };
+        let Some(sources) = self.found.get_mut(object.key()) else { return };
+        let messages = object.timelines.iter().flatten().map(|it| &it.message);
+        let messages = messages.map(|it| it.edit_revision.unwrap_or(it.revision));
+        let entries = object.entries.iter().map(|it| it.1.revision());
+        let revision = messages.chain(entries).max().unwrap_or_default();
+        sources.push(Source { age, modified_ms, revision, id });
+    }
+
+    /// The sources of a stub, newest first: those that were written after its object, or else before it.
+    #[must_use]
+    pub fn sources(&self, lost: &Archived, are_older: bool) -> Vec<Source> {
+        let found = self.found.get(&(lost.room.clone(), lost.kind)).into_iter().flatten();
+        // The stub's own object is listed if it is corrupt.
+        let is_source =
+            |it: &&Source| it.id != lost.id() && (it.age < self.age(lost.id())) == are_older;
+        let mut sources: Vec<_> = found.filter(is_source).copied().collect();
+        sources.sort_unstable_by(|a, b| b.cmp(a));
+        sources
+    }
+
+    fn age(&self, id: ObjectId) -> Age {
+        let position = self.folders.iter().position(|it| *it == id.folder);
+        (position.unwrap_or(self.folders.len()), id.round)
+    }
+}
+
+impl Recovery {
+    /// Starts rebuilding the object of a stub of `database`.
+    #[must_use]
+    pub fn new(database: &Database, lost: Archived) -> Self {
+        let (state, timelines, covered) = Default::default();
+        Self { lost, ceiling: database.revision(), state, timelines, covered }
+    }
+
+    /// Whether no further source can add anything.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.state.is_some() || self.lost.kind == Kind::Messages && self.gaps() == [None; 2]
+    }
+
+    /// Adds the next source, in the order of [`Search::sources`].
+    pub fn add(&mut self, source: &Source, bytes: &[u8]) {
+        let Some(object) = Object::decode(source.id, bytes) else { return };
+        if self.lost.kind == Kind::State {
+            self.state.get_or_insert((object, source.modified_ms));
+            return;
+        }
+        for (at, timeline) in object.timelines.iter().enumerate() {
+            let Some((first, last)) = timeline.first().zip(timeline.last()) else { continue };
+            let range = self.range(at);
+            for stored in timeline {
+                let revision = stored.message.revision;
+                // Later messages are in memory, or belong to a history that this cluster has never had.
+                let is_wanted = range.contains(&revision) || planted(Fault::AdoptsBeyondRange);
+                if is_wanted && !self.covered[at].iter().any(|it| it.contains(&revision)) {
+                    self.timelines[at].insert(revision, Arc::clone(stored));
+                }
+            }
+            self.covered[at].push(first.message.revision..=last.message.revision);
+        }
+        // A stub lacks the revision of its oldest direct message, so their number bounds the range.
+        while self.timelines[1].len() > self.lost.stub.spans[1].items {
+            self.timelines[1].pop_first();
+        }
+    }
+
+    /// Encodes what was found as the object `id`. Returns `None` if that is nothing.
+    #[must_use]
+    pub fn finish(&self, id: ObjectId) -> Option<Recovered> {
+        let (bytes, new, gaps) = if let Some((object, modified_ms)) = &self.state {
+            let (bytes, stub) = self.encode_state(id, object, *modified_ms);
+            (bytes, stub, [None; 2])
+        } else {
+            let timelines = [0, 1].map(|at| self.messages(at));
+            let (bytes, stub) = encode_messages(id, &self.lost.room, &timelines);
+            (bytes, stub, self.gaps())
+        };
+        let items = new.spans[0].items + new.spans[1].items;
+        let (key, missing, spans) = (self.lost.key(), self.lost.id(), self.lost.stub.spans);
+        let call = Op::Adopt(Box::new(Adoption { key, missing, spans, gaps, new })).into();
+        (items > 0).then_some(Recovered { bytes, items, call })
+    }
+
+    /// The revisions of the stub's public or direct messages. An evicted timeline has the last revision 0.
+    fn range(&self, at: usize) -> RangeInclusive<Revision> {
+        let stub = &self.lost.stub;
+        (if at == 0 { stub.first } else { Revision(0) }).max(Revision(1))..=stub.spans[at].last
+    }
+
+    /// Each timeline's range up to the last revision that no source spans, if messages are lacking.
+    fn gaps(&self) -> [Option<(Revision, Revision)>; 2] {
+        [0, 1].map(|at| {
+            let (first, mut last) = self.range(at).into_inner();
+            while let Some(covered) = self.covered[at].iter().find(|it| it.contains(&last)) {
+                last = Revision(covered.start().0.checked_sub(1)?);
+            }
+            let is_short = self.timelines[at].len() < self.lost.stub.spans[at].items;
+            (is_short && first <= last).then_some((first, last))
+        })
+    }
+
+    fn messages(&self, at: usize) -> Vec<Arc<StoredMessage>> {
+        let mut messages: Vec<_> = self.timelines[at].values().cloned().collect();
+        for stored in messages.iter_mut().filter(|it| it.message.edit_revision > Some(self.ceiling))
+        {
+            Arc::make_mut(stored).message.edit_revision = Some(self.lost.stub.spans[at].last);
+        }
+        messages
+    }
+
+    fn encode_state(&self, id: ObjectId, source: &Object, modified_ms: u64) -> (Vec<u8>, Stub) {
+        let old = &self.lost.stub;
+        let mut span = Span { items: source.entries.len(), bytes: source.bytes(), ..old.spans[0] };
+        let mut entries: Vec<(StateKey, StoredEntry)> = Vec::new();
+        for (id, version) in &source.entries {
+            let mut entry = version.to_stored().without_subject();
+            if entry.revision > self.ceiling {
+                entry.revision = old.spans[0].last;
+            }
+            span.last = span.last.max(entry.revision);
+            entries.push((id.key.clone(), entry));
+        }
+        let expiries = entries.iter().filter_map(|it| it.1.expires_at_ms());
+        let earliest_ms = expiries.min().unwrap_or(u64::MAX);
+        let (bytes, stub) = object::encode(id, &self.lost.room, &Items::State(entries));
+        // The object does not say when its state last changed, and `state_age_s` must not end early.
+        let latest_ms = old.latest_ms.max(modified_ms);
+        (bytes, Stub { spans: [span, Span::default()], earliest_ms, latest_ms, ..stub })
+    }
+}
+
+impl Database {
+    /// A name in the current folder and round, from a random number. `None` while there is no folder.
+    #[must_use]
+    pub fn new_object_id(&self, random: u64) -> Option<ObjectId> {
+        let head = &self.archive.head;
+        // Small numbers are those of claims.
+        Some(ObjectId { folder: head.folder?, round: head.round, number: random | 1 << 63 })
+    }
+
+    /// Applies [`Op::Adopt`]. Returns `None` if it is outdated.
+    pub(super) fn adopt(&mut self, adoption: &Adoption) -> Option<Called> {
+        let Adoption { key, missing, spans, gaps, new } = adoption;
+        let lost = self.stub(key).filter(|it| (it.id(), it.stub.spans) == (*missing, *spans))?;
+        if !self.archive.head.accepts(new.id) {
+            return None;
+        }
+        // The members' holdings and a partial load describe the lost state.
+        if key.1 == Kind::State
+            && let blocked @ Called::Blocked(_) = self.discard(lost)?
+        {
+            return Some(blocked);
+        }
+        for (is_direct, gap) in [false, true].into_iter().zip(gaps) {
+            let Some((first, last)) = *gap else { continue };
+            self.change_messages(|it| _ = it.record_loss(key.0.history(), is_direct, first, last));
+        }
+        self.set_stub(key, new.clone());
+        Some(Called::Done)
+    }
+}

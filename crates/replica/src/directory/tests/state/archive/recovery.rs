@@ -1,0 +1,140 @@
+//! Tests the recovery of an old image. The simulator covers the range of its messages under faults.
+
+use rollcall_shared::id::{Revision, RoomName};
+
+use super::*;
+use crate::archive::{Archived, Recovery, Search};
+use crate::directory::{Bounds, Directory};
+
+impl Rig {
+    /// Replaces the cluster by a new incarnation that starts from `image`, and lets it sweep.
+    fn return_to(&mut self, image: &Directory) {
+        let mut loaded = Directory::to_be_loaded(image.revision().next(), Bounds::default())
+            .in_format(Format::NEWEST);
+        for piece in image.pieces() {
+            loaded.apply(loaded.applied().next(), Command::Load(piece), &mut Vec::new());
+        }
+        self.app.directory = loaded;
+        self.app.apply(&Command::Begin);
+        self.archiver = Archiver::new(self.app.now_ms, Duration::from_secs(40));
+        self.run(90);
+    }
+
+    /// The only stub, whose object must be missing.
+    fn lost(&self) -> Archived {
+        let lost = self.app.database().archived().next().unwrap();
+        assert!(!self.objects.contains_key(&lost.id().to_string()));
+        lost
+    }
+
+    /// Uploads the replacement of the lost object, and returns its call.
+    fn rebuild(&mut self, older: bool) -> Option<Call> {
+        let (database, lost) = (self.app.database(), self.lost());
+        let mut search = Search::new(database, [&lost], older);
+        for (name, bytes) in &self.objects {
+            let id = ObjectId::parse(name).filter(|id| search.folders().contains(&id.folder));
+            id.filter(|id| search.wants(*id)).into_iter().for_each(|id| search.note(id, 0, bytes));
+        }
+        let mut recovery = Recovery::new(database, lost.clone());
+        for source in search.sources(&lost, older) {
+            recovery.add(&source, &self.objects[&source.id.to_string()]);
+        }
+        let id = database.new_object_id(self.app.now_ms).unwrap();
+        let recovered = recovery.finish(id)?;
+        self.objects.insert(id.to_string(), recovered.bytes);
+        Some(recovered.call)
+    }
+
+    fn recover(&mut self, older: bool) {
+        let call = self.rebuild(older).unwrap();
+        assert_eq!(self.app.call(call.clone()), Called::Done);
+        assert_eq!(self.app.call(call), Called::Conflict);
+    }
+
+    fn revisions(&self) -> (Vec<Revision>, bool) {
+        let (room, mut database) =
+            ("d/a".parse::<RoomName>().unwrap(), self.app.database().for_readers());
+        for archived in self.app.database().archived() {
+            database.attach(&archived.decode(&self.objects[&archived.id().to_string()]).unwrap());
+        }
+        let page = database.messages_page(&room, None, 100);
+        (page.messages.iter().map(|it| it.revision).collect(), page.truncated.is_some())
+    }
+
+    fn chat(&mut self, count: usize) {
+        for _ in 0..count {
+            assert!(matches!(self.publish("d/a/ann"), Called::Published { .. }));
+            self.run(1);
+        }
+    }
+}
+
+#[test]
+fn recovered_state_is_the_newest_and_belongs_to_no_share() {
+    let mut rig = Rig::new(archived(2000));
+    let ann = |change| Commit { subject: "ann".parse().ok(), ..changing([change]) };
+    assert_eq!(rig.commit(ann(sized("d/a:x", 500))), None);
+    assert_eq!(rig.commit(changing([sized("d/a:y", 1200)])), None);
+    rig.run(2);
+    let image = rig.app.directory.clone();
+    for bytes in [1250, 1300] {
+        rig.load("d/a");
+        rig.commit(changing([sized("d/a:y", bytes)]));
+        rig.run(60);
+    }
+    let room = "d/a".parse::<RoomName>().unwrap();
+    let newest = rig.app.database().state().room_bytes(&room);
+    rig.return_to(&image);
+    rig.recover(false);
+    assert_eq!(rig.app.database().state().room_bytes(&room), newest);
+    assert_eq!(rig.app.database().state().stored_holdings(std::ops::Bound::Unbounded).count(), 0);
+
+    rig.load("d/a");
+    let database = rig.app.database();
+    assert!(database.state().entries(&room, None, None).all(|it| it.revision <= image.revision()));
+    assert_eq!(rig.commit(changing([delete("d/a:x"), delete("d/a:y")])), None);
+}
+
+#[test]
+fn an_adoption_of_a_closed_round_is_refused() {
+    let mut rig = Rig::new(archived(4000));
+    rig.chat(20);
+    let (image, had) = (rig.app.directory.clone(), rig.revisions());
+    rig.chat(60);
+    rig.return_to(&image);
+    let late = rig.rebuild(false).unwrap();
+    rig.run(20);
+    assert_eq!(rig.app.call(late), Called::Conflict);
+    rig.recover(false);
+    assert_eq!(rig.revisions(), had);
+}
+
+#[test]
+fn messages_that_no_source_has_are_reported_as_a_gap() {
+    let mut rig = Rig::new(Rule { room_message_bytes: 20_000, ..archived(4000) });
+    rig.chat(40);
+    let (image, (had, is_truncated)) = (rig.app.directory.clone(), rig.revisions());
+    rig.chat(20);
+    rig.run(60);
+    let first = rig.revisions().0[0];
+    assert!(!is_truncated && first > had[0]);
+    rig.return_to(&image);
+    rig.recover(false);
+    assert_eq!(rig.revisions(), (had.into_iter().filter(|it| *it >= first).collect(), true));
+}
+
+#[test]
+fn an_older_object_is_used_only_on_request() {
+    let mut rig = Rig::new(archived(4000));
+    rig.chat(20);
+    let (old_bucket, (had, _)) = (rig.objects.clone(), rig.revisions());
+    rig.run(30);
+    rig.chat(20);
+    let image = rig.app.directory.clone();
+    rig.objects = old_bucket;
+    rig.return_to(&image);
+    assert!(rig.rebuild(false).is_none());
+    rig.recover(true);
+    let (has, is_truncated) = rig.revisions();
+    assert!(is_truncated && has[..5] == had[..5] && has.len() < 40, "{has:?}");
+}

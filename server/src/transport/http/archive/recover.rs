@@ -1,0 +1,110 @@
+//! `POST /archive/recover`: replaces lost objects with the content of the old folders.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use hyper::{StatusCode, Uri};
+use rollcall_replica::archive::{Archived, Search};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{PROGRESS_INTERVAL, describe, unavailable};
+use crate::net::reply::{Reply, text};
+use crate::service::audit::{Auditor, Defect};
+use crate::service::ops::archive::Suspension;
+use crate::service::recovery::{Outcome, PARALLEL, Recoverer};
+use crate::transport::http::download::{self, Aborted, Parts};
+use crate::transport::http::error::ApiError;
+use crate::transport::http::exchange::{Exchange, Operator};
+use crate::transport::http::query::Query;
+
+/// Responds like a verification. The line of each lost object also has its `result`.
+pub(in crate::transport::http) async fn recover(
+    Operator(operator): Operator,
+    exchange: Exchange,
+    uri: Uri,
+) -> Result<Reply, ApiError> {
+    Query(&uri).allow_only(&["older"])?;
+    let accepts_older = Query(&uri).value("older")?.unwrap_or(false);
+    if !exchange.is_readable().await {
+        return Ok(unavailable("no leader"));
+    }
+    let service = Arc::clone(exchange.service());
+    if service.backend.state().database.format() < Search::SINCE {
+        let cause = "recovery needs storage format 7; upgrade all servers first\n";
+        return Ok(text(StatusCode::CONFLICT, cause));
+    }
+    let Some(store) = service.context.archive.clone() else {
+        return Ok(unavailable("this server has no `archive` setting"));
+    };
+    let suspension = match Suspension::begin(&service).await {
+        Ok(suspension) => suspension,
+        Err(cause) => return Ok(unavailable(cause)),
+    };
+    let database = service.backend.state().database.clone();
+    if let Err(defect) = Auditor::new(&service, &database).check_access(&database).await {
+        return Ok(unavailable(&defect.to_string()));
+    }
+    tracing::info!(by = operator, older = accepts_older, "archive recovery requested");
+    Ok(download::start("application/x-ndjson", move |parts| async move {
+        let _suspension = suspension;
+        let recoverer =
+            Recoverer { service: &service, store: &store, accepts_older, checked: Cell::new(0) };
+        let last = tokio::select! {
+            last = run(&recoverer, &parts) => last.unwrap_or_else(|it| json!({ "error": it })),
+            aborted = report_progress(&recoverer, &parts) => return Err(aborted),
+        };
+        send(&parts, &last).await?;
+        parts.finish().await
+    }))
+}
+
+/// Returns the last line.
+async fn run(recoverer: &Recoverer<'_>, parts: &Parts) -> Result<Value, String> {
+    let database = recoverer.service.backend.state().database.clone();
+    let lost = recoverer.lost(&database).await?;
+    let checked = recoverer.checked.get();
+    let search = Search::new(&database, lost.iter().map(|it| &it.0), recoverer.accepts_older);
+    drop(database);
+    let search = &recoverer.search(search).await?;
+    let attempts =
+        lost.iter().map(|it| async move { (it, recoverer.recover(search, &it.0).await) });
+    let (mut attempts, mut recovered) = (stream::iter(attempts).buffer_unordered(PARALLEL), 0);
+    while let Some(((stub, defect), outcome)) = attempts.next().await {
+        let outcome = outcome?;
+        if let Outcome::Recovered { items, is_older } = outcome {
+            recovered += 1;
+            tracing::warn!(room = %stub.room, object = %stub.id(), items, expected = stub.items(), older = is_older,
+                "archived data recovered");
+        }
+        send(parts, &line(stub, defect, &outcome)).await.map_err(|_| "the client is gone")?;
+    }
+    let damaged = lost.len() - recovered;
+    Ok(json!({ "done": true, "checked": checked, "recovered": recovered, "damaged": damaged }))
+}
+
+fn line(stub: &Archived, defect: &Defect, outcome: &Outcome) -> Value {
+    let mut line = describe(stub, defect);
+    line["result"] = json!(match outcome {
+        Outcome::Recovered { is_older: false, .. } => "recovered",
+        Outcome::Recovered { is_older: true, .. } => "recovered_older",
+        Outcome::NotFound => "not_found",
+        Outcome::Changed => "changed",
+    });
+    if let Outcome::Recovered { items, .. } = outcome {
+        (line["items"], line["expected"]) = (json!(items), json!(stub.items()));
+    }
+    line
+}
+
+async fn report_progress(recoverer: &Recoverer<'_>, parts: &Parts) -> Aborted {
+    while send(parts, &json!({ "checked": recoverer.checked.get() })).await.is_ok() {
+        sleep(PROGRESS_INTERVAL).await;
+    }
+    Aborted
+}
+
+async fn send(parts: &Parts, line: &Value) -> Result<(), Aborted> {
+    parts.send(format!("{line}\n").into_bytes()).await
+}
