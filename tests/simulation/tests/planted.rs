@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 74] = [
+const FAULTS: [(Fault, Kind, u64); 76] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -93,6 +93,8 @@ const FAULTS: [(Fault, Kind, u64); 74] = [
     (SweepDuringBackup, Archive, 200),
     (HoldIgnored, Archive, 200),
     (PinnedGrowthUnchecked, Archive, 200),
+    (LongerPrefixUnheld, Archive, 200),
+    (AdoptsBeyondRange, Archive, 200),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

@@ -8,6 +8,7 @@ mod backups;
 mod clients;
 mod fairness;
 mod log;
+mod mistakes;
 mod reads;
 mod storage;
 
@@ -48,6 +49,7 @@ struct World {
     backup: Option<Backup>,
     /// The last state of the previous incarnation, which may still be serving reads.
     predecessor: Option<Database>,
+    image: Option<mistakes::Image>,
     trace: Trace,
     counts: Counts,
     notes: Option<Vec<String>>,
@@ -70,6 +72,7 @@ pub(super) fn run(seed: u64, logged: bool) -> Run {
         waiting: Vec::new(),
         backup: None,
         predecessor: None,
+        image: None,
         trace: Trace::new(),
         counts: Counts::default(),
         notes: logged.then(Vec::new),
@@ -94,6 +97,7 @@ impl World {
             self.start_write();
             self.read_something()?;
             self.continue_backup()?;
+            self.check_image()?;
             self.tick()?;
         }
         self.heal()
@@ -125,6 +129,7 @@ impl World {
                 let layout = self.pick(&layouts);
                 return self.set_layout(layout);
             }
+            598 | 599 => return self.add_bare_rule(),
             _ => {}
         }
         Ok(())

@@ -8,7 +8,7 @@ use rollcall_shared::id::Revision;
 
 use super::World;
 use super::log::Log;
-use crate::sim::{Count, Outcome};
+use crate::sim::{Count, Failure, Outcome};
 
 /// A backup in progress.
 pub(super) struct Backup {
@@ -72,20 +72,24 @@ impl World {
         self.start_incarnation(self.log.clone())
     }
 
+    /// The state with which a new incarnation starts at the revision `first`.
+    pub(super) fn restarted(&self, old: &Directory, first: Revision) -> Result<Directory, Failure> {
+        let mut loaded = Directory::to_be_loaded(first, Bounds::default()).in_format(old.format());
+        let outcomes = old.pieces().map(|piece| {
+            loaded.apply(loaded.applied().next(), Command::Load(piece), &mut Vec::new())
+        });
+        if outcomes.fold(None, |_, it| Some(it)) != Some(Applied::Loaded(true)) {
+            return Err(self.failure(RESTORES, "the state was refused".to_owned()));
+        }
+        Ok(loaded)
+    }
+
     fn start_incarnation(&mut self, mut log: Log) -> Outcome {
         let first = Revision(self.database().revision().0 + 1);
         for directory in [&mut log.actual, &mut log.model] {
-            let mut loaded =
-                Directory::to_be_loaded(first, Bounds::default()).in_format(directory.format());
-            let outcomes = directory.pieces().map(|piece| {
-                loaded.apply(loaded.applied().next(), Command::Load(piece), &mut Vec::new())
-            });
-            if outcomes.fold(None, |_, it| Some(it)) != Some(Applied::Loaded(true)) {
-                return Err(self.failure(RESTORES, "the state was refused".to_owned()));
-            }
-            *directory = loaded;
+            *directory = self.restarted(directory, first)?;
         }
-        (self.log, self.backup) = (log, None);
+        (self.log, self.backup, self.image) = (log, None, None);
         self.stop_incarnation();
         self.apply(Command::Begin)?;
         self.elect();
