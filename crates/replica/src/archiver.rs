@@ -4,9 +4,9 @@
 //!
 //! `plan` chooses the jobs, `job` takes one room through its stages, and `sweep` deletes unreferenced objects.
 
-mod contention;
 mod job;
 mod plan;
+mod recent;
 mod sweep;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 use rollcall_shared::id::RoomName;
 
 use super::Archiver;
-use super::contention::Contention;
 use super::job::JobKind;
+use super::recent::Recent;
 use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, RoomKey, View};
 use crate::fault::{Fault, planted};
 use crate::{Rule, Rules};
@@ -27,9 +27,12 @@ pub(super) struct Planner {
     folder: Option<Folder>,
     /// The last expiring room that was visited, so that rooms that cannot be loaded do not hide later ones.
     expiring: Option<(u64, RoomName)>,
-    /// When the next overdue room may be loaded into a budget that is over three quarters full, by its rule's prefix.
+    /// When the next paced load of an overdue room may start, by the prefix of its rule.
     next_overdue_ms: BTreeMap<Option<String>, u64>,
-    pub(super) contention: Contention,
+    /// The rooms that were loaded for an expiry. No user pays for that, so repetitions are paced.
+    expired: Recent,
+    /// The rooms whose last upload was outdated, so that the next one needs a hold (A10).
+    pub(super) contention: Recent,
     /// Whether a job that a scan may have started has failed since.
     pub(super) has_failed: bool,
 }
@@ -51,6 +54,7 @@ impl Archiver {
             self.planner.next_check_ms = self.after(CHECK_MS);
             self.resting.retain(|_, until_ms| self.now_ms < *until_ms);
             self.planner.next_overdue_ms.retain(|_, at_ms| self.now_ms < *at_ms);
+            self.planner.expired.expire(self.now_ms);
             self.planner.contention.expire(self.now_ms);
             self.finish_abandoned_loads(view);
         }
@@ -157,6 +161,7 @@ impl Archiver {
             let archived = view.stub(&key).filter(|it| it.stub.loaded.is_none());
             let Some(archived) = archived.filter(|_| self.is_free(&key)) else { continue };
             if self.admit_expiring(view, &archived, next.0 < self.now_ms) {
+                self.planner.expired.insert(key, self.now_ms);
                 self.load(archived);
             }
         }
@@ -207,7 +212,8 @@ impl Archiver {
     }
 
     /// Whether expiring state may be loaded now. Where the archiver can make space, it leaves some for the loads of
-    /// clients: above three quarters, it loads only overdue rooms, one by one and with a pause after each.
+    /// clients. Above three quarters, and for a room that has just had its turn, it loads only overdue rooms, one by
+    /// one and with a pause after each.
     fn admit_expiring(&mut self, view: View<'_>, archived: &Archived, is_overdue: bool) -> bool {
         let (rule, Fill { used, limit }) =
             (view.rule_of(&archived.room), self.fill_after(view, archived));
@@ -215,7 +221,7 @@ impl Archiver {
             return used <= limit;
         }
         let before = Fill { used: used - archived.bytes(), limit };
-        if before.excess() == 0 {
+        if before.excess() == 0 && !self.planner.expired.contains(&archived.key()) {
             return true;
         }
         let is_due =
@@ -294,7 +300,7 @@ const SCANNED_AT_ONCE: usize = 4096;
 const CHECK_MS: u64 = 1000;
 /// State in which something expires within this time is archived last, because it must soon be loaded again.
 const SOON_MS: u64 = 60_000;
-/// Overdue rooms enter a budget that is over three quarters full at the rate that would fill all of it in this time.
+/// Paced loads of overdue rooms enter a budget at the rate that would fill all of it in this time.
 /// Each stays for 10 s, so together they take a sixteenth.
 const OVERDUE_FILL_MS: u64 = 160_000;
 /// How long before an expiry archived state is loaded.

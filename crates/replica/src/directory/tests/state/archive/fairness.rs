@@ -321,7 +321,7 @@ fn a_load_and_an_upload_continue_through_the_switch_of_the_format() {
 }
 
 #[test]
-fn rooms_that_keep_expiring_leave_space_for_the_loads_of_clients() {
+fn rooms_that_keep_expiring_leave_space_for_clients_and_cause_bounded_traffic() {
     let mut rig = Rig::new(archived(32 * ROOM));
     for room in 0..60 {
         let keys =
@@ -332,10 +332,13 @@ fn rooms_that_keep_expiring_leave_space_for_the_loads_of_clients() {
         );
         rig.run(1);
     }
+    let mut uploads = 0;
     for second in 0..120 {
-        rig.run(1);
+        uploads += rig.during_uploads(1, |_| {}).len();
         assert!(rig.used() < 28 * ROOM, "{} bytes at {second} s", rig.used());
     }
+    // Each room gets one turn. Further ones take a sixteenth of the budget, which is two rooms, in 10 s.
+    assert!((24..=60 + 24).contains(&uploads), "{uploads} uploads");
 }
 
 /// The size of a room. By default, a budget holds 32 of the largest.

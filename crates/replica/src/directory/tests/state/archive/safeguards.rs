@@ -277,8 +277,7 @@ fn rooms_that_keep_expiring_do_not_stop_the_expiry_of_others() {
         rig.run(160);
         assert!(rig.archived().contains(&"d/quiet".to_owned()));
         rig.app.events();
-        // The entry is due in 16 s. Five of the 24 rooms fit for 10 s each, so its turn comes within another 50 s.
-        rig.run(66);
+        rig.run(45);
         assert!(rig.app.events().contains(&"delete d/quiet:x".to_owned()), "{step_s}");
     }
 }

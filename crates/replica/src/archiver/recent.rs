@@ -1,19 +1,19 @@
-//! Remembers the rooms whose upload was outdated by a write, so that the next one is made under a hold (A10).
+//! A bounded set of the rooms that have caused the archiver extra work in the last ten minutes.
 
 use std::collections::BTreeMap;
 
 use crate::archive::Key;
 
-/// When each room's upload or hold was last refused, in Unix milliseconds.
+/// When each room was last added, in Unix milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct Contention(BTreeMap<Key, u64>);
+pub(super) struct Recent(BTreeMap<Key, u64>);
 
-impl Contention {
+impl Recent {
     pub(super) fn contains(&self, key: &Key) -> bool {
         self.0.contains_key(key)
     }
 
-    /// Records a refusal, and returns whether the room's previous attempt was refused too.
+    /// Returns whether the room was in the set already.
     pub(super) fn insert(&mut self, key: Key, now_ms: u64) -> bool {
         let is_repeated = self.0.insert(key, now_ms).is_some();
         if self.0.len() > ROOMS {
@@ -31,7 +31,6 @@ impl Contention {
     }
 }
 
-/// A writer who pins a room for this long can waste another upload of it.
 const REMEMBERED_MS: u64 = 600_000;
 /// The most rooms that are remembered.
 const ROOMS: usize = 16_384;
