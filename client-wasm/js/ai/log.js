@@ -42,6 +42,19 @@ export class LogWriter {
     this.#delta(head, wellFormed(text.slice(0, end)));
   }
 
+  /**
+   * Adds a long record that ends its part, so that `Parts.cut` can replace it. Returns where it starts.
+   * @param {Chunk} chunk
+   */
+  addApart(chunk) {
+    this.#release(partOf(chunk));
+    this.#parts.open();
+    const from = this.#parts.end;
+    this.#record(chunk);
+    this.#parts.seal();
+    return from;
+  }
+
   /** Writes the halves whose rest will never arrive. */
   end() {
     for (const part of this.#halves.keys()) this.#release(part);

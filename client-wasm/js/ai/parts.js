@@ -16,12 +16,14 @@ import { failure } from "../arguments.js";
  */
 /** @typedef {{ part: number, offset: number }} Position The offset counts UTF-16 units. */
 
-/** The run's `Summary`. The key is also the prefix of the next two, so that one request reads all three. */
+/** The run's `Summary`. The key is also the prefix of the next three, so that one request reads them all. */
 export const SUMMARY = "ai/run";
 /** Exists while the producer lives. An active run without it was interrupted. */
 export const LEASE = "ai/run/lease";
 /** Asks the producer to stop. */
 export const STOP = "ai/run/stop";
+/** The number of parts that a large prompt takes. It lets the next run delete them if the producer dies before it has a summary. */
+export const UPLOAD = "ai/run/upload";
 export const LOG = "ai/log/";
 export const SIDE = "ai/side/";
 /** @param {number} index */
@@ -91,6 +93,14 @@ export class Parts {
     return this.list.slice(part).reduce((sum, { length }) => sum + length, -offset);
   }
 
+  /**
+   * Whether removing this much text justifies a further part.
+   * @param {number} length
+   */
+  isWorthAPart(length) {
+    return length > WORTH_A_PART && this.list.length < MAX_PARTS / 2;
+  }
+
   /** Makes `end` the exact place of the next text. */
   open() {
     if (this.free >= CHARACTER_BYTES) return;
@@ -130,6 +140,8 @@ export const jsonBytes = (text) => utf8Bytes(JSON.stringify(text)) - 2;
 /** A value holds 128 KiB, so a part can also take a replacement. One request, of 256 KiB, then has room for another part. */
 export const PART_BYTES = 60_000;
 /** The next run deletes all parts in one commit, which has at most 1,000 changes. */
-export const MAX_PARTS = 900;
+const MAX_PARTS = 900;
+/** A state entry counts as 320 bytes. */
+const WORTH_A_PART = 700;
 /** The longest that two UTF-16 units get in JSON. */
 const CHARACTER_BYTES = 12;

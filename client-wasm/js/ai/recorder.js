@@ -3,10 +3,11 @@
 // Pages of 0.4.0 read only the log, and remember a position in it. So the log keeps every chunk that adds to the message, and
 // a few updates. Further updates wait in the side log, and the last one moves to the log when its part or the run ends.
 
-import { DELTA_FIELDS, LogWriter, partOf, toRecord, toUnnumberedRecord } from "./log.js";
-import { MAX_PARTS, PART_BYTES, Parts, isPromptPart, jsonBytes } from "./parts.js";
+import { DELTA_FIELDS, LogWriter, partOf, toRecord } from "./log.js";
+import { Parts, isPromptPart } from "./parts.js";
+import { Pruner } from "./pruner.js";
 import { SideLog } from "./side.js";
-import { combine } from "./updates.js";
+import { combine, splitMetadata } from "./updates.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { Chunk } from "./log.js" */
@@ -26,6 +27,7 @@ import { combine } from "./updates.js";
 export class Recorder {
   #parts;
   #log;
+  #pruner;
   #side = new SideLog();
   /** The length of the updates and transient chunks that the log can still take. */
   #allowance = ALLOWANCE;
@@ -38,10 +40,12 @@ export class Recorder {
   #start;
   /** @type {Map<string, string>} The provider's metadata of each open text or reasoning part. */
   #metadata = new Map();
-  /** @type {Map<string, { from: Position, last: number, fields: Chunk, length: number } | undefined>} The data parts, with the record of a large one. */
-  #data = new Map();
+  /** @type {Set<string>} The data parts, and the tool calls with a final result. */
+  #hasValue = new Set();
   /** @type {Map<string | undefined, string>} The tool call of each approval. */
   #approvals = new Map();
+  /** Whether every reader gets some message metadata before the update that waits. */
+  #hasMetadata = false;
   /** Whether the log was cut since the last view. One commit has room for one cut. */
   #isCut = false;
 
@@ -53,6 +57,7 @@ export class Recorder {
     this.#continued = continued;
     this.#parts = answerParts(list, 0);
     this.#log = new LogWriter(this.#parts);
+    this.#pruner = new Pruner(this.#parts, this.#log);
     if (record) this.#log.add(record);
     this.#step = this.#newStep();
   }
@@ -63,8 +68,11 @@ export class Recorder {
    */
   take(chunks) {
     let count = 0;
-    // Connected devices receive a step before it is discarded, and so call `onData` and `onToolCall` for it.
-    while (count < chunks.length && !this.#isCut && (count === 0 || chunks[count].type !== "reset-step" || !this.#isWorthRewinding)) this.#add(chunks[count++]);
+    while (!(this.#isCut ||= this.#pruner.cut()) && count < chunks.length) {
+      // Connected devices receive a step before it is discarded, and so call `onData` and `onToolCall` for it.
+      if (count > 0 && chunks[count].type === "reset-step" && this.#isWorthRewinding) break;
+      this.#add(chunks[count++]);
+    }
     chunks.splice(0, count);
   }
 
@@ -75,7 +83,12 @@ export class Recorder {
 
   /** Whether another view would be smaller, even without further chunks. */
   get isUntidy() {
-    return this.#side.isUntidy;
+    return this.hasCuts || this.#side.isUntidy;
+  }
+
+  /** Whether the next `take` shortens the log, even without further chunks. */
+  get hasCuts() {
+    return this.#pruner.hasCuts;
   }
 
   /** @returns {View} */
@@ -94,13 +107,18 @@ export class Recorder {
     for (; this.#emptySteps > 0; this.#emptySteps--) {
       this.#log.add({ type: "start-step" });
       this.#step = this.#newStep();
+      this.#pruner.forgetTools();
     }
     const key = this.#approvals.get(type === "tool-approval-response" ? chunk.approvalId : undefined) ?? keyOf(chunk);
     if (type === "tool-approval-request") this.#approvals.set(chunk.approvalId, key);
+    if (type.startsWith("tool-input-")) this.#hasValue.delete(key);
+    this.#isCut = this.#pruner.dropInput(chunk, key);
+    this.#pruner.replace(chunk, key);
     if (type === "start" && this.#start) this.#addLaterStart(chunk, key);
+    else if (type === "finish" && this.#side.held.has(key)) this.#addLateFinish(chunk);
     else if (/^(text|reasoning)-(start|delta|end)$/.test(type)) this.#addText(chunk, key);
-    else if (type.startsWith("data-") && chunk.id !== undefined) this.#addData(chunk, key);
-    else if (type === "message-metadata" || (type === "tool-output-available" && chunk.preliminary)) this.#update(chunk, key);
+    else if (type === "tool-output-available" || (type.startsWith("data-") && chunk.id !== undefined)) this.#addValue(chunk, key);
+    else if (type === "message-metadata") this.#update(chunk, key);
     else this.#append(chunk, key);
   }
 
@@ -112,6 +130,12 @@ export class Recorder {
   #addLaterStart(chunk, key) {
     if (key === "metadata") this.#update({ type: "message-metadata", messageMetadata: chunk.messageMetadata }, key);
     else this.#log.add(chunk);
+  }
+
+  /** @param {Chunk} chunk A `finish` whose metadata must follow the updates that wait. */
+  #addLateFinish({ messageMetadata, ...plain }) {
+    this.#update({ type: "message-metadata", messageMetadata }, "metadata");
+    this.#addMarker(plain);
   }
 
   /** @param {Chunk} chunk A chunk that leaves the message as it is. */
@@ -142,29 +166,15 @@ export class Recorder {
   }
 
   /**
-   * The first value gives a data part its place in the message, so it must be in the log. A large one ends a part of the log,
-   * where a smaller value can take its place.
+   * The first value gives a data part its place in the message, and the first final result completes a tool call. So these
+   * must be in the log.
    * @param {Chunk} chunk
    * @param {string} key
    */
-  #addData(chunk, key) {
-    if (!this.#data.has(key)) {
-      this.#parts.open();
-      const from = this.#parts.end;
-      this.#append(chunk, key);
-      const length = this.#parts.lengthSince(from);
-      const isLarge = length > WORTH_A_PART && this.#parts.list.length < MAX_PARTS / 2;
-      if (isLarge) this.#parts.seal();
-      return void this.#data.set(key, isLarge ? { from, last: this.#parts.end.part, fields: { ...chunk, data: null }, length } : undefined);
-    }
-    const first = this.#data.get(key);
-    const record = first && toUnnumberedRecord({ ...first.fields, data: chunk.data });
-    if (first && record && record.length < first.length * 0.75 && jsonBytes(record) <= PART_BYTES) {
-      this.#parts.cut(first.from, first.last, record);
-      first.length = record.length;
-      this.#isCut = true;
-    }
-    this.#update(chunk, key);
+  #addValue(chunk, key) {
+    if (this.#hasValue.has(key) || (chunk.type === "tool-output-available" && chunk.preliminary)) return this.#update(chunk, key);
+    this.#hasValue.add(key);
+    this.#append(chunk, key);
   }
 
   /**
@@ -181,6 +191,7 @@ export class Recorder {
     if (length > this.#allowance) return this.#side.add(chunk, this.#parts.end, key);
     this.#allowance -= length;
     this.#log.add(chunk);
+    this.#hasMetadata ||= key === "metadata";
     if (outlastsStep) this.#step.anchor = this.#parts.end;
   }
 
@@ -200,7 +211,8 @@ export class Recorder {
    * @param {string} key
    */
   #write(chunk, key) {
-    this.#log.add(chunk);
+    this.#hasMetadata ||= key === "metadata";
+    this.#pruner.write(chunk, key);
     if (!this.#step.parts.has(key)) this.#step.anchor = this.#parts.end;
   }
 
@@ -212,7 +224,7 @@ export class Recorder {
       const key = partOf(part.toolCallId === undefined ? part : { ...part, type: "tool" });
       if (part.type === "step-start") this.#step.parts.clear();
       else this.#step.parts.add(key);
-      if (part.type.startsWith("data-")) this.#data.set(key, undefined);
+      if (part.type.startsWith("data-")) this.#hasValue.add(key);
     }
   }
 
@@ -226,15 +238,37 @@ export class Recorder {
     if (!entry) return chunk;
     this.#side.held.delete(key);
     const combined = combine(entry.chunk, chunk);
-    if (!combined) this.#write(toSettled(entry), key);
-    return combined ?? chunk;
+    if (combined) return combined;
+    if (key === "metadata") return this.#holdClearing(entry.chunk, chunk);
+    this.#write(toSettled(entry), key);
+    return chunk;
+  }
+
+  /**
+   * Makes a further update wait in front of metadata that cannot be merged, and returns the rest. Both stay in the side log
+   * until the run ends.
+   * @param {Chunk} earlier
+   * @param {Chunk} later
+   */
+  #holdClearing(earlier, later) {
+    const { name, clearing, merged } = splitMetadata(earlier.messageMetadata, later.messageMetadata);
+    // Single fields at the start of the metadata might fail a chat's `messageMetadataSchema`.
+    if (this.#hasMetadata) this.#side.add({ ...earlier, messageMetadata: clearing }, this.#parts.end, `clearing ${name}`);
+    else this.#side.add(earlier, this.#parts.end, "first metadata");
+    this.#hasMetadata = true;
+    return { ...later, messageMetadata: merged };
   }
 
   #reset() {
     // An empty step has nothing to discard.
     if (this.#emptySteps > 0) return;
     const { parts, anchor, credit } = this.#step;
-    for (const key of parts) for (const map of [this.#side.held, this.#data]) map.delete(key);
+    for (const key of parts) {
+      this.#side.held.delete(key);
+      this.#hasValue.delete(key);
+      this.#pruner.forget(key);
+    }
+    this.#pruner.forgetTools();
     parts.clear();
     this.#metadata.clear();
     [this.#allowance, this.#step.credit] = [this.#allowance - credit, 0];
@@ -254,7 +288,7 @@ export class Recorder {
   }
 
   get #isWorthRewinding() {
-    return this.#parts.lengthSince(this.#step.anchor) > WORTH_A_PART && this.#parts.list.length < MAX_PARTS / 2;
+    return this.#parts.isWorthAPart(this.#parts.lengthSince(this.#step.anchor));
   }
 
   /** @returns {Step} */
@@ -302,5 +336,3 @@ function changesMessage(chunk) {
 const CONTINUING = /^(start|finish|(text|reasoning)-end|tool-input-delta|tool-(output|approval)-.*)$/;
 const ALLOWANCE = 1200;
 const SHORT_METADATA = 200;
-/** Shortening the log costs a state entry, which counts as 320 bytes. */
-const WORTH_A_PART = 700;

@@ -176,7 +176,7 @@ class Run {
         this.#waiters.notify();
       }
       this.#recorder.take(batch);
-      const ending = batch.length === 0 && this.#queue.length === 0 ? this.#ending : undefined;
+      const ending = batch.length === 0 && this.#queue.length === 0 && !this.#recorder.hasCuts ? this.#ending : undefined;
       if (ending) this.#recorder.end();
       if (!(await this.#store.write(this.#recorder.view()))) return { status: "stopped" };
       if (ending) return ending;

@@ -1,7 +1,7 @@
 // The producer's commits, over HTTP. Each requires the revision of the lease, so a producer that has lost it changes nothing.
 
 import { TEMPORARY_CODES, failure } from "../arguments.js";
-import { LEASE, LOG, SIDE, STOP, SUMMARY, partKey, sideKey, utf8Bytes } from "./parts.js";
+import { LEASE, LOG, SIDE, STOP, SUMMARY, UPLOAD, partKey, sideKey, utf8Bytes } from "./parts.js";
 import { delay } from "./wait.js";
 
 /** @import { RunApi } from "rollcall-client/ai" */
@@ -47,13 +47,17 @@ export class RunStore {
    */
   async start(view, stub) {
     this.#stub = stub;
-    const { summary, lease } = await readControl(this.#api, this.room);
+    const { summary, lease, upload } = await readControl(this.#api, this.room);
     if (lease) throw this.#conflict();
     const groups = this.#plan(view);
     // A short, finished run stays until the new one is published, which overwrites it.
     const isInTheWay = summary !== undefined && (summary.value.parts > 1 || summary.value.status !== "done");
-    const stale = [STOP, ...(isInTheWay ? [SUMMARY, ...(await this.#keysOf(summary.value))] : [])];
-    const [first, ...rest] = pack([{ changes: stale.map((key) => ({ key, delete: true })), values: [] }, ...groups], this.room);
+    const abandoned = upload ? [UPLOAD, ...partKeys(Number(upload.value)).slice(1)] : [];
+    const stale = [...new Set([STOP, ...(isInTheWay ? [SUMMARY, ...(await this.#keysOf(summary.value))] : []), ...abandoned])].slice(0, COMMIT_CHANGES);
+    const deletion = { changes: stale.map((key) => ({ key, delete: true })), values: [] };
+    // The first write removes this key again.
+    const note = stub ? [this.#change(UPLOAD, String(stub.parts))] : [];
+    const [first, ...rest] = pack([join([deletion, ...note]), ...groups], this.room);
     const conditions = [{ key: LEASE, revision: 0 }];
     [this.#lease.revision] = await commit(this.#api, this.room, conditions, [this.#renewal(0), ...first.changes]).catch((error) => {
       throw codeOf(error) === "conflict" ? this.#conflict() : error;
@@ -169,7 +173,7 @@ export class RunStore {
    * @param {Summary} summary
    */
   async #keysOf({ parts, status }) {
-    const keys = Array.from({ length: parts }, (_, index) => partKey(index));
+    const keys = partKeys(parts);
     if (status === "done" || status === "stopped") return keys;
     for (const prefix of [SIDE, LOG]) {
       /** @type {{ entries: { key: string }[], more?: boolean }} */
@@ -179,7 +183,7 @@ export class RunStore {
         keys.push(...page.entries.map(({ key }) => key));
       }
     }
-    return [...new Set(keys)].slice(0, COMMIT_CHANGES);
+    return keys;
   }
 
   #conflict() {
@@ -286,9 +290,12 @@ export async function requestStop(api, room, runId) {
 async function readControl(api, room) {
   /** @type {{ entries: { key: string, value: any, revision: number }[] }} */
   const { entries } = await api.getState({ room, prefix: SUMMARY });
-  const [summary, lease, stop] = [SUMMARY, LEASE, STOP].map((key) => entries.find((entry) => entry.key === key));
-  return { summary, lease, stop };
+  const [summary, lease, stop, upload] = [SUMMARY, LEASE, STOP, UPLOAD].map((key) => entries.find((entry) => entry.key === key));
+  return { summary, lease, stop, upload };
 }
+
+/** @param {number} count */
+const partKeys = (count) => Array.from({ length: count }, (_, index) => partKey(index));
 
 /**
  * @param {RunApi} api

@@ -4,13 +4,13 @@
 
 /**
  * Returns one chunk with the effect of both, or nothing if `later` has to be applied after `earlier`.
- * @param {Chunk} earlier An update: metadata, a preliminary tool result, or a new value of a data part.
+ * @param {Chunk} earlier An update: metadata, a tool's result, or a new value of a data part.
  * @param {Chunk} later A chunk for the same part.
  * @returns {Chunk | undefined}
  */
 export function combine(earlier, later) {
   if (earlier.type === "message-metadata") {
-    const messageMetadata = merge(earlier.messageMetadata, later.messageMetadata);
+    const messageMetadata = mergeMetadata(earlier.messageMetadata, later.messageMetadata);
     return messageMetadata && { ...later, messageMetadata };
   }
   if (earlier.type.startsWith("data-")) return later;
@@ -26,15 +26,38 @@ export function combine(earlier, later) {
  * @param {any} later
  * @returns {object | undefined}
  */
-function merge(earlier, later) {
+export function mergeMetadata(earlier, later) {
+  const { merged, cleared } = overlay(earlier, later) ?? {};
+  return cleared?.length === 0 ? merged : undefined;
+}
+
+/**
+ * Splits metadata that `mergeMetadata` refuses into two updates. `clearing` has the fields of `earlier` in which a value such as
+ * `null` keeps an object of `later` from extending an older one. `name` identifies the places of these values.
+ * @param {any} earlier
+ * @param {any} later
+ */
+export function splitMetadata(earlier, later) {
+  const { merged, cleared } = overlay(earlier, later) ?? {};
+  if (!cleared) return { name: "all", clearing: earlier, merged: later };
+  return { name: JSON.stringify(cleared), clearing: Object.fromEntries(cleared.map(([field]) => [field, earlier[field]])), merged };
+}
+
+/**
+ * @param {any} earlier
+ * @param {any} later
+ * @returns {{ merged: object, cleared: string[][] } | undefined} `cleared` has the paths where an object follows another kind of value.
+ */
+function overlay(earlier, later) {
   if (!isObject(earlier) || !isObject(later)) return undefined;
   const merged = new Map(Object.entries(earlier));
+  const cleared = [];
   for (const [key, value] of Object.entries(later)) {
-    const next = isObject(value) && merged.has(key) ? merge(merged.get(key), value) : value;
-    if (next === undefined) return undefined;
-    merged.set(key, next);
+    const inner = overlay(merged.get(key), value);
+    for (const path of inner?.cleared ?? (isObject(value) && merged.has(key) ? [[]] : [])) cleared.push([key, ...path]);
+    merged.set(key, inner?.merged ?? value);
   }
-  return Object.fromEntries(merged);
+  return { merged: Object.fromEntries(merged), cleared };
 }
 
 /** @param {unknown} value */

@@ -9,7 +9,7 @@ import { DefaultChatTransport, createUIMessageStreamResponse, readUIMessageStrea
 import * as released from "rollcall-0.4.0/ai";
 import { RunCursor } from "rollcall-0.4.0/ai_feed";
 import { stopRun } from "rollcall-client/ai";
-import { Random, answer, ending } from "./streams.mjs";
+import { Random, answer, ending, metadataOnly } from "./streams.mjs";
 import { ScriptedApp, api, assertSame, becomes, plain, source, storedBytes, until } from "./support.mjs";
 
 const [first, last = first] = (process.env.SEEDS ?? "1-6").split("-").map(Number);
@@ -158,9 +158,10 @@ test("readers that miss any writes, also those of 0.4.0, end with the AI SDK's m
   }
   for (let seed = 10 * first; seed < 10 * (last + 1); seed++) {
     const random = new Random(seed);
-    const chunks = new Opening("id", {}).apply(cutShort(random, answer(random, "a", {})));
+    const given = seed % 5 === 0 ? metadataOnly(random) : cutShort(random, answer(random, "a", {}));
+    const chunks = new Opening("id", {}).apply(plain(given));
     const [recorder, waiting, views] = [new Recorder({ list: [] }), structuredClone(chunks), []];
-    for (let batch = []; batch.length + waiting.length > 0; views.push(recorder.view())) recorder.take(batch.length > 0 ? batch : (batch = waiting.splice(0, 1 + random.below(8))));
+    for (let batch = []; batch.length + waiting.length > 0 || recorder.hasCuts; views.push(recorder.view())) recorder.take(batch.length > 0 ? batch : (batch = waiting.splice(0, 1 + random.below(8))));
     const expected = await toMessage(chunks);
     for (const rate of [1, 4, 1000]) {
       const [decoder, old] = [new Decoder(0), new RunCursor({ wait: (decode) => decode() }, {})];

@@ -148,6 +148,16 @@ describe("replaced chunks", { concurrency: 2 }, () => {
     "message metadata": times(500, (index) => ({ type: "message-metadata", messageMetadata: { usage: { text: grown(index) } } })),
     "transient chunks": times(500, (index) => ({ type: "data-progress", data: grown(index), transient: true })),
     "a large first value": [{ type: "data-draft", id: "d", data: grown(20_000) }, ...say("between", "b"), { type: "data-draft", id: "d", data: "short" }],
+    "metadata that is cleared in between": times(500, (index) => ({ type: "message-metadata", messageMetadata: { text: grown(index), tool: index % 10 ? { index } : null } })),
+    "the metadata of start": [{ ...start, messageMetadata: { text: grown(20_000) } }, { type: "message-metadata", messageMetadata: { text: "short" } }],
+    "repeated final results": [call, ...times(500, (index) => ({ type: "tool-output-available", toolCallId: "c", output: grown(index === 1 ? 20_000 : index) }))],
+    "a tool call's input and metadata": [
+      { ...call, type: "tool-input-start", toolMetadata: { text: grown(20_000) } },
+      { type: "tool-input-delta", toolCallId: "c", inputTextDelta: JSON.stringify({ text: grown(2000) }) },
+      { ...call, providerMetadata: { mock: { text: grown(20_000) } }, toolMetadata: {} },
+      approval,
+      { type: "tool-approval-response", approvalId: "p", approved: true, providerMetadata: {} },
+    ],
     "a discarded step": [{ type: "start-step" }, ...say(grown(20_000)), call, approval, { type: "tool-approval-response", approvalId: "p", approved: true }, start, { type: "reset-step" }],
   };
   for (const [name, chunks] of Object.entries(cases)) {
@@ -157,7 +167,7 @@ describe("replaced chunks", { concurrency: 2 }, () => {
       const [sender, old] = [await app.open({ onData }), await app.open({ library: released })];
       sender.chat.sendMessage({ text: "question" });
       const { input, result } = await app.run();
-      input.add(start, ...chunks, ...say("answer", "last"));
+      input.add(...(chunks[0].type === "start" ? [] : [start]), ...chunks, ...say("answer", "last"));
       await until(() => sender.chat.messages[1]?.parts.at(-1)?.text === "answer");
       const limit = 3 * JSON.stringify(sender.chat.messages[1]).length + 4000;
       await until(async () => (await storedBytes(app.room)) <= limit);
@@ -220,6 +230,16 @@ describe("a large prompt", { concurrency: 2 }, () => {
       expected.push("question", "x".repeat(70_000));
       await route.agree(devices, expected);
     }
+  });
+
+  test("the next run deletes what a producer wrote before it died", async () => {
+    const room = "ann/abandoned";
+    let commits = 0;
+    const dying = { getState: (query) => api.getState(query), commit: (...call) => (++commits > 2 ? Promise.reject(new Error("killed")) : api.commit(...call)) };
+    await assert.rejects(startRun(dying, room, { messages: [{ id: "1", role: "user", parts: photo(1_000_000) }], lease_s: 60 }), /killed/);
+    await api.commit({ changes: [{ room, key: "ai/run/lease", delete: true }] });
+    await startRun(api, room, { lease_s: 3 });
+    assert.deepEqual(await keysOf(room), ["ai/log/0", "ai/run", "ai/run/lease"]);
   });
 
   test("one that is too large leaves the room as it was, and no device sees it", async (t) => {

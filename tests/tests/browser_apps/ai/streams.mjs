@@ -66,6 +66,12 @@ export function answer(random, name, { continued, isUsual }) {
   return [...chunks, ...text(random, id), ...random.interleave([steps.flat(), hasResets ? [] : text(random, id), isUsual ? [] : random.times(1, start)])];
 }
 
+/** Metadata in which objects and other values replace each other at several depths. */
+export function metadataOnly(random) {
+  const tree = (depth) => ({ [random.pick("a", "b")]: depth > 0 && !random.oneIn(3) ? tree(depth - 1) : random.pick(null, 1, "x".repeat(800)) });
+  return ["start", ...Array(30).fill("message-metadata"), "finish"].map((type) => ({ type, messageMetadata: type === "start" ? random.maybe(tree(3)) : tree(3) }));
+}
+
 export function ending(random, isUsual) {
   const finish = (finishReason) => [{ type: "finish", finishReason, messageMetadata: random.maybe(random.metadata()) }];
   const endings = [
@@ -90,8 +96,8 @@ function tool(random, newId) {
   const [toolCallId, approvalId, inputEncoding] = [newId(), newId(), random.pick(undefined, "json", "text")];
   const input = inputEncoding === "text" ? random.text() : { query: random.json() };
   const dynamic = random.maybe(true);
-  const call = () => ({ toolCallId, toolName: "search", dynamic, title: random.maybe("Search"), providerExecuted: random.maybe(false), providerMetadata: random.maybe({ mock: { n: random.below(9) } }), toolMetadata: random.maybe({ n: random.below(9) }) });
-  const deltas = random.split(inputEncoding === "text" ? input : JSON.stringify(input)).map((inputTextDelta) => ({ type: "tool-input-delta", toolCallId, inputTextDelta }));
+  const call = () => ({ toolCallId, toolName: "search", dynamic, title: random.maybe("Search"), providerExecuted: random.maybe(false), providerMetadata: random.provider(), toolMetadata: random.maybe({ n: random.json() }) });
+  const deltas = random.split(inputEncoding === "text" ? input : JSON.stringify(random.oneIn(4) ? { repaired: random.text() } : input)).map((inputTextDelta) => ({ type: "tool-input-delta", toolCallId, inputTextDelta }));
   const streamed = random.oneIn(2) ? [{ type: "tool-input-start", ...call(), inputEncoding }, ...deltas] : [];
   if (random.oneIn(8)) return [...streamed, { type: "tool-input-error", ...call(), input, errorText: "invalid" }];
   const request = { type: "tool-approval-request", toolCallId, approvalId, reason: random.maybe("costly"), signature: random.maybe("s"), isAutomatic: random.maybe(true), approvalDescriptor: random.maybe({ d: 1 }), inputSchemaInput: random.maybe(input) };
@@ -101,9 +107,9 @@ function tool(random, newId) {
 }
 
 function results(random, toolCallId) {
-  const fields = () => ({ toolCallId, providerMetadata: random.provider(), toolMetadata: random.maybe({ n: random.below(9) }) });
+  const fields = () => ({ toolCallId, providerMetadata: random.provider(), toolMetadata: random.maybe({ n: random.json() }) });
   const output = (preliminary) => ({ type: "tool-output-available", ...fields(), output: random.json(), preliminary });
-  return [...random.times(4, () => output(true)), random.oneIn(4) ? { type: "tool-output-error", ...fields(), errorText: "failed" } : output()];
+  return [...random.times(4, () => output(!random.oneIn(4))), random.oneIn(4) ? { type: "tool-output-error", ...fields(), errorText: "failed" } : output()];
 }
 
 /** The ids recur, in all steps and messages. */
