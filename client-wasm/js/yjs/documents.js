@@ -287,7 +287,9 @@ export class Documents {
     followed.isApplying = false;
     if (!this.#connection) return;
     // What Yjs held back for lack of these updates may be from another provider, but now has this one's origin.
-    if (heldBack(doc) < held && findMissing(this.#connection.log, followed).size > 0) this.#writer.restore(followed);
+    // Yjs may also have applied the start of an invalid update, and later edits would depend on it.
+    const mayBeAhead = heldBack(doc) < held || updates.some(({ status }) => status === "invalid");
+    if (mayBeAhead && findMissing(this.#connection.log, followed).size > 0) this.#writer.restore(followed);
     this.#connection.compactor.check(followed);
   }
 

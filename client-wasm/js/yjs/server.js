@@ -218,7 +218,7 @@ async function retryConflicts(attempt) {
       return await attempt();
     } catch (error) {
       if (/** @type {Failure} */ (error).code !== "conflict") throw error;
-      if (Date.now() > deadline) throw failure("conflict", `other writers kept the document busy for ${PATIENCE_S} s; the write was not completed, try again`, error);
+      if (Date.now() > deadline) throw failure("conflict", `other writers kept the document busy for ${PATIENCE_S} s; the write was not completed; try again, and delete the state key "yjs/lock" if it has no lifetime`, error);
     }
     await new Promise((resolve) => setTimeout(resolve, pauseMs * (0.5 + Math.random())));
   }

@@ -366,6 +366,15 @@ test("with onInvalid, each call skips invalid updates whole and reports them onc
   await assert.rejects(readDocument(api, room, { onInvalid: true }), { code: "invalid_argument", field: "onInvalid" });
 });
 
+test("an editor's edits after a truncated update reach readers that skip it", async (t) => {
+  const room = "docs/truncated";
+  await store(room, "a", updateOf("", "cut").slice(0, -1));
+  const { provider, text } = await edit(t, room);
+  text.insert(text.length, " mine");
+  await provider.flush();
+  assert.equal((await readDocument(api, room, { onInvalid() {} })).getText().toString(), text.toString());
+});
+
 test("an invalid update is not blamed on the later one that it depends on", async () => {
   const [room, doc, reported] = ["docs/blame", Object.assign(new Y.Doc(), { clientID: 1 }), []];
   insert("valid")(doc);
