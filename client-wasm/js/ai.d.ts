@@ -62,11 +62,18 @@ export interface RollcallChatTransportOptions<Message extends UIMessage = UIMess
   loadMessages?: ((chatId: string) => PromiseLike<Message[]>) | undefined;
 }
 
-/** The result of `useChat`, or a `Chat`. */
+/** The result of React's `useChat`, or a `Chat`. */
 export type FollowedChat<Message extends UIMessage = UIMessage> = { readonly id: string; resumeStream(): Promise<void> } & (
   | { setMessages(change: (messages: Message[]) => Message[]): void }
   | { messages: Message[] }
 );
+
+/** The result of Vue's `useChat`. */
+export interface FollowedVueChat<Message extends UIMessage = UIMessage> {
+  readonly id: { readonly value: string };
+  messages: { value: Message[] };
+  resumeStream(): Promise<void>;
+}
 
 /** Sends prompts to the application's route, and reads the answers from Rollcall. */
 export class RollcallChatTransport<Message extends UIMessage = UIMessage> implements ChatTransport<Message> {
@@ -75,7 +82,7 @@ export class RollcallChatTransport<Message extends UIMessage = UIMessage> implem
   sendMessages: ChatTransport<Message>["sendMessages"];
   reconnectToStream: ChatTransport<Message>["reconnectToStream"];
   /** Shows the runs that other devices start, and makes the chat's `stop()` end a run everywhere, until the result is called. */
-  follow(chat: FollowedChat<Message>): () => void;
+  follow(chat: FollowedChat<Message> | FollowedVueChat<Message>): () => void;
   /** Stops the chat's active run on all devices, with a `DELETE` request to the route, and waits for its end. */
   stop(chatId: string): Promise<void>;
 }

@@ -3,11 +3,12 @@
 import { TEMPORARY_CODES, failure } from "../arguments.js";
 import { toMessage, withAnswer } from "./message.js";
 import { baseOf, isSame } from "./prompt.js";
+import { withResultsOf } from "./request.js";
 import { Waiters, delay, throwIfAborted } from "./wait.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { Rollcall } from "rollcall-client" */
-/** @import { FollowedChat } from "rollcall-client/ai" */
+/** @import { FollowedChat, FollowedVueChat } from "rollcall-client/ai" */
 /** @import { RunFeed, SeenRun } from "./feed.js" */
 /** @typedef {{ abortSignal?: AbortSignal, isOutdated?: boolean }} Request */
 
@@ -27,9 +28,11 @@ export class Follower {
   #waiters = new Waiters();
   /** Whether runs may have come and gone unseen. */
   #hasGap = false;
+  /** @type {SeenRun | undefined} The last resumed run, if it continues a message. */
+  #continuation;
 
   /**
-   * @param {FollowedChat} chat
+   * @param {FollowedChat | FollowedVueChat} chat
    * @param {(() => PromiseLike<UIMessage[]>) | undefined} load
    * @param {() => boolean} isBusy Whether the chat has a request or stream in progress.
    */
@@ -84,6 +87,7 @@ export class Follower {
    * @param {Request} request
    */
   async prepare(feed, run, isOld, request) {
+    this.undoLateResults();
     if (isOld && run?.isSaved && this.#load) return this.#showSaved(run, this.#load, request);
     const isFinished = isOld && (run?.status === "done" || run?.status === "stopped");
     const whole = run && (await feed.loadPrompt(run, this.#messages(), request.abortSignal));
@@ -108,12 +112,27 @@ export class Follower {
     const at = prompt && !hasAnswer ? indexOfPrompt(messages, prompt, after) : undefined;
     if (prompt && at !== undefined) messages = [...(at < 0 ? messages : messages.slice(0, at)), prompt];
     this.setMessages(() => withAnswer(messages, answer ?? earlier));
+    if (!isFinished && baseOf(whole)) this.#continuation = run;
     return !isFinished;
+  }
+
+  /**
+   * Restores the tool results that the last resumed run was made from, once. Returns the messages with them.
+   * @param {UIMessage[]} [messages] Those of a request.
+   * @param {boolean} [keepsOwn]
+   */
+  undoLateResults(messages, keepsOwn = false) {
+    const run = this.#continuation;
+    this.#continuation = undefined;
+    if (!run || keepsOwn) return messages;
+    this.setMessages((current) => withResultsOf(current, run));
+    return messages && withResultsOf(messages, run);
   }
 
   /** @param {(messages: UIMessage[]) => UIMessage[]} change */
   setMessages(change) {
     if ("setMessages" in this.chat) this.chat.setMessages(change);
+    else if ("value" in this.chat.messages) this.chat.messages.value = change(this.chat.messages.value);
     else this.chat.messages = change(this.chat.messages);
   }
 

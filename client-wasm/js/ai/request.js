@@ -49,4 +49,22 @@ export function reconcile(own, other) {
   return areResults ? different.map(([, theirs]) => resultChunk(theirs)) : undefined;
 }
 
+/**
+ * A slower device's `addToolOutput` overwrites the result with which another device has continued a message. Returns the
+ * messages with the results of that copy, except those that the run has changed.
+ * @param {UIMessage[]} messages
+ * @param {SeenRun} run
+ */
+export function withResultsOf(messages, run) {
+  const used = baseOf(run.prompt);
+  if (!used) return messages;
+  const changed = new Set(run.chunks.map((chunk) => chunk?.toolCallId));
+  const own = messages.find(({ id }) => id === used.id);
+  /** @type {(mine: Chunk, theirs?: Chunk) => boolean} */
+  const isLate = (mine, theirs) => mine.toolCallId === theirs?.toolCallId && !changed.has(mine.toolCallId) && [mine, theirs].every((it) => RESULTS.includes(it?.state)) && !isSame(mine, theirs);
+  if (!own?.parts.some((part, index) => isLate(part, used.parts[index]))) return messages;
+  const parts = own.parts.map((part, index) => (isLate(part, used.parts[index]) ? structuredClone(used.parts[index]) : part));
+  return messages.map((it) => (it === own ? { ...own, parts } : it));
+}
+
 const RESULTS = ["output-available", "output-error"];

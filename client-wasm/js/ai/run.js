@@ -39,7 +39,10 @@ export async function startRun(api, room, options) {
   const earlier = continued === messages.at(-1) ? undefined : continued;
   const prompt = layOut({ message: messages.at(-1), after: messages.at(-2)?.id, earlier }, prompt_bytes ?? Infinity);
   const recorder = new Recorder(prompt, continued);
-  await store.start(recorder.view(), prompt.stub);
+  await store.start(recorder.view(), prompt.stub).catch((error) => {
+    if (codeOf(error) !== "too_large") throw error;
+    throw Object.assign(error, { message: `the prompt does not fit into the room; send large files by URL: ${error.message}` });
+  });
   const opening = new Opening(continued?.id ?? store.id, { isFixed: isCertain, isImplied: earlier !== undefined });
   return new Run(store, recorder, opening, { messages: [...messages], continued, firstPart: prompt.list.length });
 }

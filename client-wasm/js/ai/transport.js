@@ -10,7 +10,7 @@ import { Route } from "./route.js";
 import { abortError, abortable, throwIfAborted } from "./wait.js";
 
 /** @import { UIMessage, UIMessageChunk } from "ai" */
-/** @import { FollowedChat, RollcallChatTransportOptions } from "rollcall-client/ai" */
+/** @import { FollowedChat, FollowedVueChat, RollcallChatTransportOptions } from "rollcall-client/ai" */
 /** @import { SeenRun } from "./feed.js" */
 /** @import { SendOptions } from "./request.js" */
 /** @typedef {{ chatId: string, abortSignal?: AbortSignal, trigger?: string }} Call */
@@ -47,7 +47,9 @@ export class RollcallChatTransport {
     this.#stream(options, async (feed, request) => {
       const { chatId, abortSignal } = options;
       await this.#stops.get(chatId)?.catch(() => {});
-      const messages = await this.#completeStopped(feed, options);
+      const completed = await this.#completeStopped(feed, options);
+      // A request that continues a message may have changed a result on purpose.
+      const messages = this.#followers.get(chatId)?.undoLateResults(completed, continuedBy(options) !== undefined) ?? completed;
       throwIfAborted(abortSignal);
       // An aborted request might start its run anyway, and nothing would know which run to stop.
       const starting = this.#startOrJoin(feed, { ...options, messages, abortSignal: undefined });
@@ -78,14 +80,13 @@ export class RollcallChatTransport {
       this.#markRead(chatId, run);
       request.runId = run.id;
       if (!isNeeded) return undefined;
-      const { loadMessages } = this.#options;
-      return !follower && run.isSaved && loadMessages ? replaySaved(feed, run, await loadMessages(chatId)) : replay(feed, run, signal);
+      return !follower && run.isSaved && this.#options.loadMessages ? replaySaved(feed, run, await this.#load(chatId)) : replay(feed, run, signal);
     });
 
-  /** @param {FollowedChat} chat */
+  /** @param {FollowedChat | FollowedVueChat} chat */
   follow(chat) {
     if (typeof chat?.resumeStream !== "function") throw invalid("chat", `must be the result of useChat(), got ${describe(chat)}`);
-    const { id } = chat;
+    const id = idOf(chat);
     const previous = this.#followers.get(id);
     if (previous?.isHeld) throw invalid("chat", `${JSON.stringify(id)} is already followed; end that first, or use a transport for each chat`);
     const follower = previous?.chat.resumeStream === chat.resumeStream ? previous : this.#startFollower(chat);
@@ -111,11 +112,10 @@ export class RollcallChatTransport {
     return stopping;
   };
 
-  /** @param {FollowedChat} chat */
+  /** @param {FollowedChat | FollowedVueChat} chat */
   #startFollower(chat) {
-    const { id } = chat;
-    const { loadMessages } = this.#options;
-    const follower = new Follower(chat, loadMessages && (() => loadMessages(id)), () => [...this.#active].some(({ chatId }) => chatId === id));
+    const id = idOf(chat);
+    const follower = new Follower(chat, this.#options.loadMessages && (() => this.#load(id)), () => [...this.#active].some(({ chatId }) => chatId === id));
     follower.run(() => this.#connect(), () => this.#open(id));
     return follower;
   }
@@ -296,6 +296,14 @@ export class RollcallChatTransport {
     this.#followers.get(chatId)?.notify();
   }
 
+  /** @param {string} chatId */
+  async #load(chatId) {
+    const { loadMessages } = this.#options;
+    const messages = await loadMessages?.(chatId);
+    if (Array.isArray(messages)) return messages;
+    throw invalid("loadMessages", `must resolve to the array of the chat's messages, got ${typeof messages === "string" ? "a string" : describe(messages)}`);
+  }
+
   async #connect() {
     const given = this.#options.client;
     const client = await (typeof given === "function" ? given() : given);
@@ -309,6 +317,12 @@ export class RollcallChatTransport {
     return RunFeed.open(await this.#connect(), toName("room", typeof room === "function" ? room(chatId) : room));
   }
 }
+
+/**
+ * Vue's `useChat` returns refs.
+ * @param {FollowedChat | FollowedVueChat} chat
+ */
+const idOf = ({ id }) => (typeof id === "object" ? id.value : id);
 
 /**
  * A chat replays a run from an empty message, so the message that the run continues comes first.

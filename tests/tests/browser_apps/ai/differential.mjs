@@ -33,6 +33,9 @@ class Reference {
       onData: (part) => part.transient && this.transient.push(plain(part)),
       onFinish: ({ message }) => (answerId = message.id),
     });
+    // The chat shares a newly added message with its stream, and so holds an empty step that it has never rendered.
+    const { pushMessage } = chat.state;
+    chat.state.pushMessage = (message) => pushMessage(structuredClone(message));
     await prepare?.(chat);
     await send(chat);
     const message = plain(chat.messages.findLast(({ id }) => id === answerId));

@@ -129,6 +129,13 @@ describe("the database", { concurrency: 4 }, () => {
     }
   });
 
+  test("a result of loadMessages that is no array is an error that names the option", async (t) => {
+    const app = new ScriptedApp(t);
+    await ask(app, await app.open(), "question", ...say("answer"));
+    const { chat } = await loaded(app, { messages: [], transport: { loadMessages: async () => JSON.stringify(app.saved) } });
+    assert.deepEqual([chat.error?.field, chat.messages], ["loadMessages", []]);
+  });
+
   for (const [name, options] of Object.entries({ "no onEnd": { onEnd: null }, "a failed onEnd": { onEnd: () => Promise.reject(new Error("down")) }, "a producer of 0.4.0": { producer: released } })) {
     test(`the run decides after ${name}`, async (t) => {
       const app = new ScriptedApp(t, options);
@@ -247,7 +254,7 @@ describe("a large prompt", { concurrency: 2 }, () => {
     const device = await app.open();
     await ask(app, device, "question", ...say("answer"));
     const before = (await api.getState({ room: app.room })).entries;
-    const refuse = (length, own, options) => assert.rejects(startRun(own, app.room, { messages: [{ id: "1", role: "user", parts: photo(length) }], ...options }), { code: "too_large" });
+    const refuse = (length, own, options) => assert.rejects(startRun(own, app.room, { messages: [{ id: "1", role: "user", parts: photo(length) }], ...options }), { code: "too_large", message: /^the prompt / });
     for (const length of [200_000, 1_000_000]) await refuse(length, api);
     await refuse(5000, backend({ fetch: () => assert.fail("a request") }), { prompt_bytes: 4000 });
     assert.deepEqual((await api.getState({ room: app.room })).entries, before);
@@ -299,6 +306,23 @@ describe("races", { concurrency: 4 }, () => {
     assert.deepEqual([onError.mock.callCount(), app.runs.length], [0, 2]);
   });
 
+  for (const asker of [0, 1]) {
+    test(`a late result of a client's tool is not saved over the used one, when the ${asker ? "late" : "other"} device asks`, async (t) => {
+      const app = new ScriptedApp(t);
+      const options = { sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithToolCalls };
+      const devices = [await app.open(options), await app.open(options)];
+      await ask(app, devices[0], "q1", ...step(call, { ...call, toolCallId: "d" }));
+      await devices[0].chat.addToolOutput({ toolCallId: "d", output: "confirmed" });
+      devices[0].chat.addToolOutput({ toolCallId: "c", output: "north" });
+      await app.answer(start, { type: "tool-output-available", toolCallId: "d", output: "booked" }, ...step(...say("a1")));
+      await app.agree(devices, ["q1", "a1"]);
+      await devices[1].chat.addToolOutput({ toolCallId: "c", output: "south" });
+      await ask(app, devices[asker], "q2", ...say("a2"));
+      await app.agree(devices, ["q1", "a1", "q2", "a2"]);
+      assert.deepEqual(app.saved[1].parts.slice(1, 3).map(({ output }) => output), ["north", "booked"]);
+    });
+  }
+
   test("a denial that loses to another device's approval is an error", async (t) => {
     const app = new ScriptedApp(t);
     const options = { follow: false, sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses };
@@ -319,6 +343,16 @@ describe("races", { concurrency: 4 }, () => {
     await ask(app, device, "question", ...say("answer"));
     await app.agree([device], ["question", "answer"]);
   });
+});
+
+test("a chat whose id and messages are refs, as in Vue, is followed", async (t) => {
+  const app = new ScriptedApp(t);
+  const [sender, device] = [await app.open(), await app.open({ follow: false })];
+  const { chat } = device;
+  const messages = Object.defineProperty({}, "value", { get: () => chat.messages, set(value) { chat.messages = value; } });
+  t.after(device.transport.follow({ id: { value: chat.id }, messages, resumeStream: chat.resumeStream }));
+  await ask(app, sender, "question", ...say("answer"));
+  await app.agree([device], ["question", "answer"]);
 });
 
 test("a chat sends and stops without the APIs that React Native lacks", async (t) => {
