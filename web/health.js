@@ -35,10 +35,12 @@ function ofCluster(picture, now) {
     return { tone: "warn", words: `Electing: ${present.length} of ${total}, no leader yet`, hint: "Writes and reads wait until a leader is elected." };
   }
   const words = `${present.length} of ${total}, server ${status.leader} leads`;
-  if (missing.length + blank.length === 0) return { tone: "ok", words: `Healthy: ${words}` };
+  const faults = (status.archive_faults ?? []).map(({ message }) => `${message.replaceAll("`", "")}.`).join(" ");
+  const banner = faults ? { title: "Archive fault", text: faults } : undefined;
+  if (missing.length + blank.length === 0) return banner ? { tone: "warn", words: `Archive fault: ${words}`, banner } : { tone: "ok", words: `Healthy: ${words}` };
   const spare = present.length - needed;
   const rest = spare > 0 ? `The cluster tolerates ${plural(spare, "more failure")}.` : "Another failure would lose the quorum.";
-  return { tone: "warn", words: `Degraded: ${words}`, hint: [are(missing, "unreachable."), are(blank, "catching up."), rest].filter(Boolean).join(" ") };
+  return { tone: "warn", words: `Degraded: ${words}`, hint: [are(missing, "unreachable."), are(blank, "catching up."), rest].filter(Boolean).join(" "), banner };
 }
 
 /** Draws the verdict. */

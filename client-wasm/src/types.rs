@@ -476,6 +476,8 @@ export interface Status {
   }[];
   /** Milliseconds until shutdown, if the server is draining. */
   ends_in_ms?: number;
+  /** The faults of the archive, if there are any. */
+  archive_faults?: { code: string; message: string }[];
   /** This field and the following ones may be omitted for clients that are not operators. */
   version?: string;
   uptime_ms?: number;

@@ -403,7 +403,7 @@ export type StatusIs = Holds<Equal<Status, {
     lag?: number; links?: number; version?: string;
   }[];
   ends_in_ms?: number; version?: string; uptime_ms?: number; connections?: number; sessions?: number; registrations?: number; users?: number;
-  subscriptions?: number;
+  subscriptions?: number; archive_faults?: { code: string; message: string }[];
 }>>;
 
 export type WelcomeIs = Holds<Equal<Welcome, {

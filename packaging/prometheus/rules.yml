@@ -113,6 +113,16 @@ groups:
           description: >-
             Run `rollcall archive verify` to list the damaged rooms; see docs/deployment/archive.md.
 
+      - alert: RollcallArchiveFault
+        expr: max by (job, fault) (rollcall_archive_fault) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The archive of {{ $labels.job }} has a fault: {{ $labels.fault }}"
+          description: >-
+            Archived data or its erasure is at risk. `rollcall status` gives the remedy; see
+            docs/operations/archive-faults.md.
+
       - alert: RollcallArchiveSweepOverdue
         expr: rollcall_archive_sweep_age_seconds > 3 * rollcall_archive_sweep_interval_seconds
         for: 15m

@@ -7,6 +7,8 @@ pub(crate) mod driver;
 mod fetcher;
 mod ledger;
 mod loads;
+mod losses;
+mod probe;
 pub(crate) mod rules;
 mod storage;
 
@@ -35,7 +37,7 @@ pub(crate) struct Archive {
 /// Why an object is not available.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The storage, or the marker of the object's folder, cannot be read.
+    /// The storage cannot be read, is not current, or lacks the marker of the object's folder.
     Unreachable,
     /// The object of this room is missing or corrupt.
     Damaged(RoomKey),
@@ -51,7 +53,7 @@ impl Archive {
         backend: &Arc<dyn Backend>,
         quotas: &Arc<Quotas>,
     ) -> Self {
-        let storage = Arc::new(Storage::new(Arc::clone(context)));
+        let storage = Arc::new(Storage::new(Arc::clone(context), Arc::clone(backend)));
         let fetcher = Arc::new(Fetcher::new(Arc::clone(&storage), quotas));
         let loads = Arc::new(Loads::new(Arc::clone(&fetcher), Arc::clone(backend)));
         Self { storage, fetcher, loads, sweeps: driver::Sweeps::default() }

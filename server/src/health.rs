@@ -23,14 +23,19 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     // A leader that has just lost its quorum briefly still reports itself as the leader.
     let left_alone = status.leader == Some(status.node) && 2 * present.len() < total;
     if let Some(leader) = status.leader.filter(|_| !left_alone) {
+        let faults = status.archive_faults.as_deref().unwrap_or_default();
         let (health, state) = match (answered, present.len() == total) {
             (false, _) => (Health::Unavailable, "Lookups unavailable"),
+            // Released programs take `health` for the state of the servers alone.
+            (true, true) if !faults.is_empty() => (Health::Healthy, "Archive fault"),
             (true, true) => (Health::Healthy, "Healthy"),
             (true, false) => (Health::Degraded, "Degraded"),
         };
         let catching_up = are(&blank, "catching up");
         let leads = format!("{state}: {count}, server {leader} leads");
-        return (health, sentences(&[leads, down, catching_up]));
+        let mut why = vec![leads, down, catching_up];
+        why.extend(faults.iter().map(|it| it.message.clone()));
+        return (health, sentences(&why));
     }
     let why = if present.is_empty() && status.cluster.is_empty() {
         vec![
@@ -96,12 +101,17 @@ fn named(nodes: &[NodeId]) -> String {
     }
 }
 
+/// Like [`named`], for the start of a sentence.
+pub(crate) fn capitalized(nodes: &[NodeId]) -> String {
+    named(nodes).replacen('s', "S", 1)
+}
+
 /// Formats a sentence such as "Servers 1 and 3 are down", or an empty string if there are no servers.
 fn are(nodes: &[NodeId], what: &str) -> String {
     match nodes {
         [] => String::new(),
-        [_] => format!("{} is {what}", named(nodes).replacen('s', "S", 1)),
-        _ => format!("{} are {what}", named(nodes).replacen('s', "S", 1)),
+        [_] => format!("{} is {what}", capitalized(nodes)),
+        _ => format!("{} are {what}", capitalized(nodes)),
     }
 }
 
@@ -169,6 +179,16 @@ mod tests {
         let (health, why) = assess(&status("BLF"), false);
         assert_eq!(health, Health::Unavailable);
         assert_eq!(why, "Lookups unavailable: 2 of 3, server 2 leads. Server 1 is catching up");
+    }
+
+    #[test]
+    fn an_archive_fault_changes_the_summary_but_not_the_health() {
+        let fault = wire::ArchiveFault::new("lost_objects".to_owned(), "1 is lost".to_owned());
+        let assessed = |members| assess(&status(members).archive_faults(vec![fault.clone()]), true);
+        let why = "Archive fault: 1 of 1, server 1 leads. 1 is lost";
+        assert_eq!(assessed("L"), (Health::Healthy, why.to_owned()));
+        let why = "Degraded: 2 of 3, server 2 leads. Server 3 is down. 1 is lost";
+        assert_eq!(assessed("FL-"), (Health::Degraded, why.to_owned()));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! [`Service`] is shared by all threads, and each thread has a [`shard::Shard`]. Nothing here parses or encodes,
 //! and all replicated state is behind [`crate::backend`].
 
+mod archive_faults;
 mod archived;
 pub(crate) mod audit;
 pub(crate) mod authorize;

@@ -56,6 +56,16 @@ enum Action {
         #[arg(value_name = "ROOM")]
         room: String,
     },
+    /// Continue in a new folder after restoring the storage or a disk
+    ///
+    /// A cluster archives and deletes nothing while its storage is older or newer than its own data. This command
+    /// accepts the storage as it is: the leader copies the objects that it finds into a new folder, and deletes nothing
+    /// in the old one. Run `rollcall archive verify` afterwards.
+    NewFolder {
+        /// Continue even if the old folder is gone, or another server still reads the current storage
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 impl Archive {
@@ -71,6 +81,7 @@ impl Archive {
                 let response = post(&args, &path, Duration::ZERO).await?;
                 conclude_recovery(&follow(response, "recovery", &args).await?, older, args.json)
             }
+            Action::NewFolder { force } => new_folder(&args, force).await,
             Action::Discard { room } => {
                 // Members whose names have no room share the history with the empty name.
                 let query =
@@ -84,6 +95,20 @@ impl Archive {
             }
         }
     }
+}
+
+async fn new_folder(args: &ClientArgs, force: bool) -> Result<(), Failure> {
+    let path = format!("/archive/new-folder?force={force}");
+    let body = client::short_body(post(args, &path, STORAGE_WAIT).await?).await;
+    let body = body.and_then(|it| serde_json::from_slice(&it).ok());
+    let body: Value = body.ok_or_else(|| refused("the response is incomplete"))?;
+    if args.json {
+        return output::line(body);
+    }
+    let folder = Escaped::new(body["old_folder"].as_str().unwrap_or_default());
+    output::line(format_args!(
+        "left folder {folder}; keep it until `rollcall status` says that it can be deleted"
+    ))
 }
 
 /// Sends the request to each server in turn, until one accepts it or refuses it for good. `reading` is how long a

@@ -17,6 +17,7 @@ use rollcall_server::health::Checkup;
 use rollcall_shared::json::{self, Json};
 use rollcall_shared::message::api::{StatusExtras, With};
 use rollcall_shared::message::{self, Health, MemberState, MemberStatus, Role};
+use rollcall_shared::wire::{self, ArchiveFault};
 use tokio::time::timeout;
 
 use super::client;
@@ -32,7 +33,8 @@ use crate::settings::flags::ClientArgs;
 /// Exits with 0 if the cluster serves lookups and writes, otherwise with 1. Prints the health, the leader
 /// (marked *) and the state of one server: the first of --server that reports the cluster as available, or
 /// else the first that responds. A server responds even when partitioned or at its connection limit. With
-/// --json, prints one object that includes `health` (healthy, degraded or unavailable) and `why`. For an
+/// --json, prints one object that includes `health` (healthy, degraded or unavailable) and `why`. Faults of
+/// the archive appear in `why` and `archive_faults`, and change neither `health` nor the exit status. For an
 /// operator, also prints the size of the archive, each server's access to it, and old folders.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -45,6 +47,8 @@ pub(crate) struct Status {
 struct Report {
     server: String,
     body: With<Checkup, StatusExtras>,
+    /// The types of `body` are frozen, and lack this field.
+    archive_faults: Option<Vec<ArchiveFault>>,
     /// Why the token gave no access to the status fields that only operators may see.
     token_error: Option<String>,
 }
@@ -66,11 +70,12 @@ impl Status {
         let archive = archive::fetch(&self.client, &report.server, &checkup.status).await;
         if self.client.json {
             let mut text = json::text(&report.body);
-            if let Some(archive) = &archive {
-                text.insert_str(
-                    text.len() - 1,
-                    &format!(r#","archive":{}"#, serde_json::json!(archive)),
-                );
+            let faults = report.archive_faults.as_ref().map(json::text);
+            let archive = archive.map(|it| serde_json::json!(it).to_string());
+            for (name, value) in [("archive_faults", faults), ("archive", archive)] {
+                if let Some(value) = value {
+                    text.insert_str(text.len() - 1, &format!(r#","{name}":{value}"#));
+                }
             }
             output::line(text)?;
         } else {
@@ -120,16 +125,17 @@ async fn report(args: &ClientArgs) -> Result<Report, Failure> {
     let (mut found, mut why) = (None, None);
     while let Some(response) = responses.next().await {
         match response {
-            Ok(Report { server, body: With(checkup, mut extras), token_error })
-                if checkup.health != Health::Unavailable =>
-            {
-                while webhooks::needs_sender(&extras)
+            Ok(mut report) if report.body.0.health != Health::Unavailable => {
+                let extras = &mut report.body.1;
+                while webhooks::needs_sender(extras)
                     && let Some(other) = responses.next().await
                 {
                     let other = other.ok().map(|report| report.body.1);
-                    extras = other.filter(webhooks::is_from_sender).unwrap_or(extras);
+                    if let Some(other) = other.filter(webhooks::is_from_sender) {
+                        *extras = other;
+                    }
                 }
-                return Ok(Report { server, body: With(checkup, extras), token_error });
+                return Ok(report);
             }
             Ok(checkup) => found = found.or(Some(checkup)),
             Err((server, error)) => why = why.or_else(|| Some(format!("{server}: {error}"))),
@@ -160,7 +166,8 @@ async fn fetch(
     };
     let token_error = response.headers().get("rollcall-token-error");
     let token_error = token_error.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
-    Ok(Report { server: server.to_owned(), body: read(response).await?, token_error })
+    let With(body, wire::Status { archive_faults, .. }) = read(response).await?;
+    Ok(Report { server: server.to_owned(), body, archive_faults, token_error })
 }
 
 /// Parses the JSON body of a successful HTTP response.

@@ -2,8 +2,10 @@
 //! `View`, and asks its driver for storage operations and log calls. It keeps nothing that a successor needs, and an
 //! outdated one is harmless.
 //!
-//! `plan` chooses the jobs, `job` takes one room through its stages, and `sweep` deletes unreferenced objects.
+//! `plan` chooses the jobs, `job` takes one room through its stages, `sweep` deletes unreferenced objects, and `claim`
+//! proves that the storage is current.
 
+mod claim;
 mod job;
 mod plan;
 mod recent;
@@ -13,8 +15,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::Database;
-use crate::archive::{Archived, Folder, Key, ObjectId, Op, View};
+use crate::archive::{Archived, Folder, Key, ObjectId, Op, Probe, ProofOp, View};
 use crate::command::{Call, Called};
+use claim::Claimer;
+pub use claim::Servers;
 use job::Job;
 use plan::Planner;
 use sweep::Sweeper;
@@ -33,7 +37,12 @@ pub struct Archiver {
     proposed: Folder,
     /// The folder and round of the last polled state that had a folder.
     place: Option<(Folder, u32)>,
+    /// The objects that prove the storage current, as of the same state.
+    probe: Option<Probe>,
+    /// Whether the folder had no data yet in that state.
+    is_folder_new: bool,
     access: Access,
+    claimer: Claimer,
     jobs: BTreeMap<Key, Job>,
     /// The rooms whose last job failed, and when they may be tried again.
     resting: BTreeMap<Key, u64>,
@@ -88,14 +97,18 @@ pub enum Notice {
     Damaged(Archived),
     /// A copy of this cluster wrote this object, so the cluster has left its folder.
     SharedFolder(ObjectId),
-    /// The folder's marker cannot be read or written, so nothing is archived.
+    /// The folder's marker or confirmed claim cannot be read, or the marker cannot be written, so nothing is archived.
     MarkerUnreadable(Folder),
+    /// This server cannot prove its storage current, and asks the log to let it give up its role.
+    Resigning,
+    /// The log has agreed. That has replaced a coordinator, but a leader must now transfer its leadership.
+    Resigned,
 }
 
 /// Whether the storage is known to be the right one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
-    /// The marker is next read, or created, at this time.
+    /// The proof is next read, or the marker created, at this time.
     Unknown {
         retry_at_ms: u64,
         has_failed: bool,
@@ -103,7 +116,7 @@ enum Access {
     Checking {
         has_failed: bool,
     },
-    /// The marker was read, and is read again at this time.
+    /// The proof was read, and is read again at this time.
     Confirmed(Folder, u64),
 }
 
@@ -113,8 +126,13 @@ enum Owner {
     ReadMarker(Folder),
     WriteMarker(Folder),
     ClaimFolder,
+    Claim,
+    Resign,
+    /// A call whose result does not matter, because a later one corrects it.
+    Report,
     Job(Key),
     Sweep,
+    Closure,
     Delete(ObjectId),
 }
 
@@ -128,7 +146,10 @@ impl Archiver {
             random: seed,
             proposed: Folder(seed),
             place: None,
+            probe: None,
+            is_folder_new: false,
             access: Access::Unknown { retry_at_ms: 0, has_failed: false },
+            claimer: Claimer::default(),
             jobs: BTreeMap::new(),
             resting: BTreeMap::new(),
             planner: Planner::default(),
@@ -140,6 +161,11 @@ impl Archiver {
         }
     }
 
+    /// Sets the servers that vote on a claim. Call it before the first poll, and whenever they change.
+    pub fn set_servers(&mut self, servers: Servers) {
+        self.claimer.servers = servers;
+    }
+
     /// The next task at `now_ms`, in Unix milliseconds. `database` is the newest published state.
     pub fn poll(&mut self, now_ms: u64, database: &Database) -> Option<(TaskId, Task)> {
         if self.tasks.is_empty() {
@@ -147,8 +173,11 @@ impl Archiver {
             let view = View::new(database);
             let head = view.head();
             self.place = head.folder.map(|it| (it, head.round)).or(self.place);
+            (self.probe, self.is_folder_new) = (head.probe().or(self.probe), head.proof.is_new);
             self.settle(view);
-            if self.has_access(view) && !self.sweep(view) {
+            let may_work = self.has_access(view) && self.claim(view);
+            self.watch_claims(view, may_work);
+            if may_work && !self.sweep(view) {
                 self.plan(view);
             }
         }
@@ -158,12 +187,22 @@ impl Archiver {
     /// Handles the result of a task.
     pub fn handle(&mut self, id: TaskId, reply: Reply) {
         let Some(owner) = self.owners.remove(&id) else { return };
+        if matches!(owner, Owner::ReadMarker(_)) {
+            self.claimer.lacks_proof = matches!(reply, Reply::Missing);
+        }
         match (owner, reply) {
             (Owner::ReadMarker(folder), Reply::Bytes(_)) => {
                 self.access = Access::Confirmed(folder, self.after(MARKER_MS));
             }
             (Owner::WriteMarker(folder), Reply::Done) => {
                 self.start(Owner::ClaimFolder, Task::Call(Op::Folder(folder).into()));
+            }
+            // Another server created the folder at a location that this one does not share.
+            (Owner::ReadMarker(folder), Reply::Missing)
+                if self.is_folder_new && folder != self.proposed =>
+            {
+                let abandon = ProofOp::Abandon { folder, only_if_new: true };
+                self.start(Owner::ClaimFolder, Task::Call(abandon.into()));
             }
             (Owner::ReadMarker(folder) | Owner::WriteMarker(folder), _) => {
                 if self.access == (Access::Checking { has_failed: false }) {
@@ -173,6 +212,10 @@ impl Archiver {
                     Access::Unknown { retry_at_ms: self.after(RETRY_MS), has_failed: true };
             }
             (Owner::ClaimFolder, _) => self.doubt_access(),
+            (Owner::Claim, reply) => self.advance_claim(reply),
+            (Owner::Resign, Reply::Called(Called::Done)) => self.notify(Notice::Resigned),
+            (Owner::Closure, Reply::Bytes(_)) => self.handle_closure(),
+            (Owner::Resign | Owner::Report | Owner::Closure, _) => {}
             (Owner::Job(key), reply) => self.advance(key, reply),
             (Owner::Sweep, reply) => self.advance_sweep(reply),
             (Owner::Delete(id), reply) => self.handle_deleted(id, &reply),
@@ -190,7 +233,7 @@ impl Archiver {
         self.sweeper.completed_at_ms
     }
 
-    /// Whether the marker was read since the last failure. If not, reads it, or creates the folder.
+    /// Whether the proof was read since the last failure. If not, reads it, or creates the folder.
     fn has_access(&mut self, view: View<'_>) -> bool {
         let folder = view.head().folder;
         let (has_failed, is_due) = match self.access {
@@ -210,7 +253,7 @@ impl Archiver {
         };
         match folder {
             _ if !is_due => return false,
-            Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(folder.marker())),
+            Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(self.proof())),
             None if view.uses_archive() => {
                 if view.head().old_folders.contains(&self.proposed) {
                     self.proposed = Folder(self.next_random());
@@ -225,13 +268,18 @@ impl Archiver {
         false
     }
 
+    /// The name of the object that proves the storage current: the confirmed claim, or else the marker.
+    fn proof(&self) -> String {
+        self.probe.expect("work starts only once there is a folder").name()
+    }
+
     const fn handle_storage_failure(&mut self) {
         if matches!(self.access, Access::Confirmed(..)) {
             self.doubt_access();
         }
     }
 
-    /// Pauses all work until the marker has been read again.
+    /// Pauses all work until the proof has been read again.
     const fn doubt_access(&mut self) {
         self.access = Access::Unknown { retry_at_ms: self.after(RETRY_MS), has_failed: false };
     }
@@ -270,7 +318,7 @@ impl Archiver {
 
 /// The pause after a failure.
 const RETRY_MS: u64 = 250;
-/// How long a marker that was read is trusted.
+/// How long a proof that was read is trusted.
 const MARKER_MS: u64 = 10_000;
 /// The most notices that wait for the driver.
 const NOTICES: usize = 64;

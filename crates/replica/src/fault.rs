@@ -185,11 +185,15 @@ pub enum Fault {
     LongerPrefixUnheld,
     /// Injected bug: a recovery adopts messages that are newer than its stub.
     AdoptsBeyondRange,
+    /// Injected bug: a term's first claim is confirmed without a vote.
+    ClaimWithoutMajority,
+    /// Injected bug: a term deletes before a running original must have stored a claim.
+    CopyDeletesEarly,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 83] = [
+    pub const ALL: [Self; 85] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -273,6 +277,8 @@ impl Fault {
         Self::PinnedGrowthUnchecked,
         Self::LongerPrefixUnheld,
         Self::AdoptsBeyondRange,
+        Self::ClaimWithoutMajority,
+        Self::CopyDeletesEarly,
     ];
 }
 

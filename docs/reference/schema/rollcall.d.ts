@@ -19,6 +19,14 @@ export type Address = {
   revision: Revision;
 };
 
+/** A fault of the archive that needs an operator. */
+export type ArchiveFault = {
+  /** `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder` or `lost_objects`. Later versions may add codes. */
+  code: string;
+  /** A human-readable description, with the remedy. */
+  message: string;
+};
+
 /** A random identifier that the client chooses: 1–64 of `A-Z a-z 0-9 . _ -`. It names the client's session and is a secret: anyone who knows it can act as that client. */
 export type ClientId = string;
 
@@ -687,6 +695,8 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `Status`. */
   payload: {
+    /** The faults of the archive, if there are any. */
+    archive_faults?: ArchiveFault[];
     /** The id of the cluster incarnation; empty until the server knows it. */
     cluster: string;
     /** The index of the last replicated log entry that the server knows to be committed. */

@@ -1,5 +1,5 @@
 //! The archive's own thread. It runs the tasks of the [`Archiver`] while this server is the leader or coordinator, and
-//! on every server probes the storage and expires the cache. It makes no decisions.
+//! on every server probes the storage, records lost objects and expires the cache. It makes no decisions.
 
 use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
@@ -9,11 +9,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rollcall_archive::Error;
-use rollcall_replica::archiver::{Archiver, Notice, Reply, Task};
-use tokio::time::sleep;
+use rollcall_replica::archiver::{Archiver, Notice, Reply, Servers, Task};
+use rollcall_shared::wire::MemberState;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Archive;
-use crate::backend::{ArchiveRole, Backend};
+use super::{Archive, losses, probe};
+use crate::backend::{ArchiveRole, Backend, HAND_OVER_TIMEOUT};
 use crate::context::Context;
 use crate::runtime::clock;
 use crate::telemetry::throttled_log::throttled_warn;
@@ -31,18 +32,25 @@ impl Sweeps {
 
 /// Runs until dropped. Without an archive it only waits.
 pub(crate) async fn run(archive: &Archive, backend: &dyn Backend, context: &Context) -> Infallible {
+    tokio::select! {
+        never = follow_roles(archive, backend, context) => never,
+        never = losses::run(&archive.storage, backend) => never,
+    }
+}
+
+async fn follow_roles(archive: &Archive, backend: &dyn Backend, context: &Context) -> Infallible {
     let mut roles = backend.calls().archive_role();
     loop {
         let role = *roles.borrow_and_update();
         archive.sweeps.0.store(0, Ordering::Relaxed);
         if role == ArchiveRole::Unused {
-            archive.storage.probe(None).await;
+            archive.storage.set_access(None);
         }
         tokio::select! {
             Ok(()) = roles.changed() => {}
             never = drive(archive, backend, context), if role == ArchiveRole::Archiver => match never {},
             never = super::rules::watch(backend, context), if role == ArchiveRole::Archiver => match never {},
-            never = probe(archive, backend), if role != ArchiveRole::Unused => match never {},
+            never = probe::run(&archive.storage, backend, context), if role != ArchiveRole::Unused => match never {},
             never = expire(archive, role) => match never {},
         }
     }
@@ -53,7 +61,12 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
     let seed = RandomState::new().hash_one(context.node());
     let mut archiver = Archiver::new(seed, context.config.tuning.erase_within());
     let (mut tasks, started_ms) = (FuturesUnordered::new(), clock::unix_millis());
+    let mut servers_due = Instant::now();
     loop {
+        if servers_due <= Instant::now() {
+            archiver.set_servers(servers(backend, context));
+            servers_due = Instant::now() + SERVERS_INTERVAL;
+        }
         let state = backend.state();
         while let Some((id, task)) = archiver.poll(clock::unix_millis(), &state.database) {
             tasks.push(async move { (id, execute(archive, backend, task).await) });
@@ -62,6 +75,11 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
         drop(state);
         while let Some(notice) = archiver.poll_notice() {
             log(context, &notice);
+            match notice {
+                Notice::Damaged(archived) => archive.storage.losses.note(&archived, true),
+                Notice::Resigned => _ = timeout(HAND_OVER_TIMEOUT, backend.hand_over()).await,
+                _ => {}
+            }
         }
         // The storage of an archive that was turned off may be gone, which is no cause for an alert.
         let swept_at_ms = if is_used { archiver.swept_at_ms().unwrap_or(started_ms) } else { 0 };
@@ -71,6 +89,13 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
             () = sleep(if is_used { POLL_INTERVAL } else { UNUSED_POLL_INTERVAL }) => {}
         }
     }
+}
+
+fn servers(backend: &dyn Backend, context: &Context) -> Servers {
+    let members = backend.cluster().members.into_iter().map(|it| it.status);
+    let others = members.filter(|it| it.node != context.node());
+    let others = others.map(|it| (it.node, it.state == MemberState::Up)).collect();
+    Servers { own: Some(context.node()), others }
 }
 
 async fn execute(archive: &Archive, backend: &dyn Backend, task: Task) -> Reply {
@@ -101,16 +126,10 @@ fn log(context: &Context, notice: &Notice) {
             "a copy of this cluster uses the same archive folder; moving to a new folder, run `rollcall archive verify`"),
         Notice::MarkerUnreadable(folder) => throttled_warn!(log, "archive", "marker", %folder,
             "cannot read the archive's marker; check the `archive` setting"),
-    }
-}
-
-async fn probe(archive: &Archive, backend: &dyn Backend) -> Infallible {
-    loop {
-        let folder =
-            backend.state().database.archive_status().folder.filter(|_| backend.uses_archive());
-        archive.storage.probe(folder).await;
-        let is_accessible = archive.storage.access() == Some(Ok(()));
-        sleep(if is_accessible { PROBE_INTERVAL } else { EXPIRY_INTERVAL }).await;
+        Notice::Resigning => tracing::warn!(
+            "cannot prove the archive's storage current; handing over to another server, check the `archive` setting"
+        ),
+        Notice::Resigned => {}
     }
 }
 
@@ -126,5 +145,6 @@ async fn expire(archive: &Archive, role: ArchiveRole) -> Infallible {
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The same after the archive was turned off, when only sweeps remain.
 const UNUSED_POLL_INTERVAL: Duration = Duration::from_millis(250);
-const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the archiver learns which servers are up.
+const SERVERS_INTERVAL: Duration = Duration::from_millis(100);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,67 +1,82 @@
 //! Requests to the object storage, with their metrics. Tells a damaged object from unreachable storage.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use rollcall_archive::{Error, Listed, Store};
-use rollcall_replica::archive::{Archived, Folder, Object, ObjectId};
+use rollcall_replica::archive::{Archived, Folder, Object, ObjectId, Probe};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
 use super::Failure;
+use super::losses::Losses;
+use crate::backend::Backend;
 use crate::context::Context;
 use crate::telemetry::throttled_log::throttled_warn;
 
 pub(crate) struct Storage {
     context: Arc<Context>,
+    backend: Arc<dyn Backend>,
     access: Mutex<Option<Result<(), String>>>,
+    pub(crate) losses: Losses,
 }
 
 impl Storage {
-    pub(super) const fn new(context: Arc<Context>) -> Self {
-        Self { context, access: Mutex::new(None) }
+    pub(super) fn new(context: Arc<Context>, backend: Arc<dyn Backend>) -> Self {
+        Self { context, backend, access: Mutex::new(None), losses: Losses::new() }
     }
 
-    /// The result of this server's last read of the current folder's marker. `None` while the archive is unused.
+    /// The result of this server's last probe. `None` while the archive is unused.
     pub(crate) fn access(&self) -> Option<Result<(), String>> {
         self.access.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reads the marker of the current folder, if there is one, and records the result.
-    pub(super) async fn probe(&self, folder: Option<Folder>) {
-        let Some(folder) = folder else { return self.set_access(None) };
-        // Storage that hangs fails a request only much later, so report it now and keep waiting.
-        let mut read = std::pin::pin!(self.read_marker(folder));
-        let access = if let Ok(access) = timeout(PROBE_PATIENCE, &mut read).await {
-            access
-        } else {
-            let error = format!("no response within {} s", PROBE_PATIENCE.as_secs());
-            self.set_access(Some(Err(error.clone())));
-            throttled_warn!(self.context.throttled_log, "archive", "silence", %error,
-                "archive storage is not responding");
-            read.await
-        };
-        self.set_access(Some(access));
+    pub(super) fn set_access(&self, access: Option<Result<(), String>>) {
+        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
     }
 
-    fn set_access(&self, access: Option<Result<(), String>>) {
-        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
+    /// Checks that the storage is this cluster's, and no outdated copy of it.
+    pub(super) async fn check(&self, probe: Probe) -> Result<(), String> {
+        self.read_marker(probe.folder).await?;
+        let Some(claim) = probe.confirmed else { return Ok(()) };
+        let error = match self.get(&claim.to_string()).await {
+            Ok(_) => return Ok(()),
+            Err(Error::Missing) => format!("{claim} is missing"),
+            Err(error) => return Err(error.to_string()),
+        };
+        throttled_warn!(self.context.throttled_log, "archive", "claim", %error,
+            "the archive's storage is not current; run `rollcall status`");
+        Err(error)
+    }
+
+    /// Whether an object that this storage lacks in `folder` is really missing.
+    async fn is_authoritative(&self, folder: Folder) -> bool {
+        let probe = self.backend.state().database.archive_probe();
+        if let Some(probe) = probe
+            && self.check(probe).await.is_err()
+        {
+            return false;
+        }
+        probe.is_some_and(|it| it.folder == folder) || self.read_marker(folder).await.is_ok()
     }
 
     /// Fetches, verifies and decodes an object.
     pub(super) async fn fetch(&self, archived: Archived) -> Result<Arc<Object>, Failure> {
         let (id, room) = (archived.id(), archived.room.clone());
         let problem = match self.get(&id.to_string()).await {
-            Ok(bytes) => match decode(archived, bytes).await {
-                Some(object) => return Ok(object),
+            Ok(bytes) => match decode(archived.clone(), bytes).await {
+                Some(object) => {
+                    self.losses.note(&archived, false);
+                    return Ok(object);
+                }
                 None => "corrupt",
             },
-            Err(Error::Missing) if self.read_marker(id.folder).await.is_ok() => "missing",
+            Err(Error::Missing) if self.is_authoritative(id.folder).await => "missing",
             Err(_) => return Err(Failure::Unreachable),
         };
         self.context.metrics.archive.damaged.inc();
+        self.losses.note(&archived, true);
         throttled_warn!(self.context.throttled_log, "archive_object", room.as_str(), %room, object = %id, problem,
             "cannot read an archived object; run `rollcall archive verify`");
         Err(Failure::Damaged(room))
@@ -132,8 +147,6 @@ async fn decode(archived: Archived, bytes: Bytes) -> Option<Arc<Object>> {
     spawn_blocking(move || archived.decode(&bytes).ok()).await.expect("decoding does not panic")
 }
 
-/// How long a read of the marker may take before the storage counts as unreachable.
-const PROBE_PATIENCE: Duration = Duration::from_secs(3);
 /// An object within both of these limits takes less time to decode than to pass to another thread and back.
 const INLINE_BYTES: usize = 64 * 1024;
 const INLINE_ITEMS: usize = 128;

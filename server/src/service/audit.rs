@@ -9,11 +9,12 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use rollcall_archive::{Error, Store, with_retries};
 use rollcall_replica::Database;
-use rollcall_replica::archive::{Archived, Folder, Kind};
+use rollcall_replica::archive::{Archived, Folder, Kind, ObjectId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::Service;
+use crate::archive::Storage;
 
 /// Why an object cannot be used.
 pub(crate) enum Defect {
@@ -45,6 +46,9 @@ pub(crate) const fn kind_name(kind: Kind) -> &'static str {
 pub(crate) struct Auditor {
     store: Option<Store>,
     folder: Option<Folder>,
+    /// The claim that an outdated copy of the storage lacks.
+    claim: Option<ObjectId>,
+    storage: Arc<Storage>,
 }
 
 /// The result of reading an object. It counts toward the memory limit of its scan until it is dropped.
@@ -56,7 +60,13 @@ pub(crate) struct Scanned {
 
 impl Auditor {
     pub(crate) fn new(service: &Service, database: &Database) -> Self {
-        Self { store: service.context.archive.clone(), folder: database.archive_status().folder }
+        let probe = database.archive_probe();
+        Self {
+            store: service.context.archive.clone(),
+            folder: probe.map(|it| it.folder),
+            claim: probe.and_then(|it| it.confirmed),
+            storage: Arc::clone(&service.archive.storage),
+        }
     }
 
     /// Reads and checks every object of `database`, in any order.
@@ -68,7 +78,11 @@ impl Auditor {
             tokio::spawn(async move {
                 let space = space.acquire_many_owned(stub.size().min(SCAN_BYTES) as u32).await;
                 let _space = space.expect("the semaphore is never closed");
-                Scanned { bytes: auditor.read_with_retries(&stub).await, stub, _space }
+                let bytes = auditor.read_with_retries(&stub).await;
+                if !matches!(bytes, Err(Defect::Unreachable(_))) {
+                    auditor.storage.losses.note_all(&stub, bytes.is_err()).await;
+                }
+                Scanned { bytes, stub, _space }
             })
         });
         reads.buffer_unordered(SCAN_READS).map(|it| it.expect("a panic ends the process"))
@@ -107,18 +121,29 @@ impl Auditor {
         self.probe(self.folder.unwrap_or(folder)).await.map_err(Defect::Unreachable)
     }
 
-    /// Checks that the folder's marker is readable without a long wait.
+    /// Checks without a long wait that the folder's marker is readable, and for the current folder its claim.
     pub(crate) async fn probe(&self, folder: Folder) -> Result<(), String> {
-        let late = |_| Err(format!("no response within {} ms", PROBE_TIMEOUT.as_millis()));
-        timeout(PROBE_TIMEOUT, self.check_marker(folder)).await.unwrap_or_else(late)
+        timeout(PROBE_TIMEOUT, self.check_marker(folder)).await.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// When a cluster last showed that it uses `folder`, in Unix milliseconds. `None` if the folder does not exist.
+    pub(crate) async fn last_written_ms(&self, folder: Folder) -> Result<Option<u64>, String> {
+        // The marker and the claims are the only objects outside the subfolders.
+        let listed = timeout(PROBE_TIMEOUT, self.store()?.list_top(&folder.to_string())).await;
+        let listed = listed.map_err(|_| late())?.map_err(|it| it.to_string())?;
+        Ok(listed.iter().map(|it| it.modified_ms).max())
     }
 
     async fn check_marker(&self, folder: Folder) -> Result<(), String> {
-        let marker = folder.marker();
-        self.store()?.get(&marker).await.map(drop).map_err(|error| match error {
-            Error::Missing => {
-                format!("{marker} is missing; check the `archive` setting and the storage")
-            }
+        self.require(&folder.marker(), "check the `archive` setting and the storage").await?;
+        let Some(claim) = self.claim.filter(|it| it.folder == folder) else { return Ok(()) };
+        self.require(&claim.to_string(), "this storage or the cluster's data is an outdated copy")
+            .await
+    }
+
+    async fn require(&self, name: &str, hint: &str) -> Result<(), String> {
+        self.store()?.get(name).await.map(drop).map_err(|error| match error {
+            Error::Missing => format!("{name} is missing; {hint}"),
             Error::Unreachable(cause) => cause,
         })
     }
@@ -126,6 +151,10 @@ impl Auditor {
     fn store(&self) -> Result<&Store, String> {
         self.store.as_ref().ok_or_else(|| "this server has no `archive` setting".to_owned())
     }
+}
+
+fn late() -> String {
+    format!("no response within {} ms", PROBE_TIMEOUT.as_millis())
 }
 
 /// Limits on the objects that a scan reads ahead. One object may exceed the size limit.

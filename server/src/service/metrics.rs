@@ -4,7 +4,7 @@
 use rollcall_replica::directory::Bounds;
 use rollcall_shared::wire::{MemberState, Role};
 
-use super::Service;
+use super::{Service, archive_faults};
 use crate::backend::Cluster;
 use crate::telemetry::metrics::Scrape;
 use crate::webhooks;
@@ -21,6 +21,7 @@ impl Service {
         self.add_directory(&mut now, cluster.bounds);
         self.add_state(&mut now);
         self.add_archive(&mut now);
+        self.add_archive_faults(&mut now, &cluster);
         self.add_limits(&mut now);
         webhooks::add_metrics(&mut now, &self.context.webhooks.monitor.status(&*self.backend));
         self.context.metrics.render(&now, open_metrics)
@@ -102,8 +103,7 @@ impl Service {
         now.gauge("archive_bytes", "Stored size of the archive's objects, in bytes", status.bytes);
         let help = "Memory used by fetched objects, in bytes; part of rollcall_buffered_bytes";
         now.gauge("archive_cache_bytes", help, archive.fetcher.bytes());
-        let help =
-            "1 if this server could not read the archive's marker at its last attempt, otherwise 0";
+        let help = "1 if this server could not read the archive's current storage at its last attempt, otherwise 0";
         now.gauge(
             "archive_unreachable",
             help,
@@ -127,6 +127,14 @@ impl Service {
             rules.filter_map(|it| Some((it.prefix.as_deref()?, it, it.archive_bytes?))).collect();
         let used = rules.iter().map(|it| (it.0, database.archive_used(it.1) as u64));
         add_archive_limits(now, used, rules.iter().map(|it| (it.0, it.2 as u64)));
+    }
+
+    fn add_archive_faults(&self, now: &mut Scrape, cluster: &Cluster) {
+        let faults = self.archive_faults(cluster);
+        let value = |code| (code, u64::from(faults.iter().any(|it| it.code == code)));
+        let help = "1 while the status reports this fault of the archive (storage_not_current, archiving_stalled, \
+            deletion_failed, shared_folder or lost_objects), otherwise 0";
+        now.gauges("archive_fault", help, "fault", archive_faults::CODES.map(value));
     }
 
     /// Adds gauges for this server's own limits, such as its maximum number of connections, to a metrics scrape.

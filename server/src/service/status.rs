@@ -55,8 +55,9 @@ impl Service {
     pub(crate) fn status(&self, url_choice: UrlChoice, is_full: bool) -> Status {
         let (metrics, state) = (&self.context.metrics, self.backend.state());
         let database = &state.database;
-        let Cluster { id, role, leader, epoch, commit, members, readable, .. } =
-            self.backend.cluster();
+        let cluster = self.backend.cluster();
+        let archive_faults = Some(self.archive_faults(&cluster)).filter(|it| !it.is_empty());
+        let Cluster { id, role, leader, epoch, commit, members, readable, .. } = cluster;
         let members = members.into_iter().map(|member| {
             let mut status = member.status.url(url_choice.choose(&member.urls));
             if !is_full {
@@ -84,6 +85,7 @@ impl Service {
         .registrations(is_full.then(|| database.registrations() as u64))
         .users(is_full.then(|| database.user_count() as u64))
         .subscriptions(is_full.then(|| metrics.subscriptions()))
+        .archive_faults(archive_faults)
     }
 }
 

@@ -21,6 +21,7 @@ mod keep_alive;
 mod members;
 mod messages;
 mod monitoring;
+mod new_folder;
 mod operators;
 mod pusher;
 mod pusher_console;

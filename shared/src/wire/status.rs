@@ -43,6 +43,18 @@ objects! {
         pub users: Option<u64>,
         /// The number of subscriptions on this server.
         pub subscriptions: Option<u64>,
+        /// The faults of the archive, if there are any.
+        pub archive_faults: Option<Vec<ArchiveFault>>,
+    }
+
+    /// A fault of the archive that needs an operator.
+    #[non_exhaustive]
+    pub struct ArchiveFault {
+        /// `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder` or `lost_objects`. Later
+        /// versions may add codes.
+        pub code: String,
+        /// A human-readable description, with the remedy.
+        pub message: String,
     }
 
     /// A cluster member as seen by the responding server.

@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 76] = [
+const FAULTS: [(Fault, Kind, u64); 78] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -95,6 +95,8 @@ const FAULTS: [(Fault, Kind, u64); 76] = [
     (PinnedGrowthUnchecked, Archive, 200),
     (LongerPrefixUnheld, Archive, 200),
     (AdoptsBeyondRange, Archive, 200),
+    (ClaimWithoutMajority, Archive, 200),
+    (CopyDeletesEarly, Archive, 200),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

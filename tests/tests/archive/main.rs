@@ -2,6 +2,7 @@
 
 mod azure;
 mod backups;
+mod claims;
 mod damage;
 mod faults;
 mod load;

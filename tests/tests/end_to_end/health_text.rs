@@ -11,7 +11,7 @@ async fn every_cluster_state_has_the_expected_health_text() {
     let server = Server::start();
     let console = Console::open("verdicts", &server).await;
     let cases = members().into_iter().chain(blank_servers()).chain(links()).chain(lost_links());
-    for (picture, expected) in cases {
+    for (picture, expected) in cases.chain(archive_faults()) {
         let script = format!("const given = {picture}; {ASSESS}");
         let mut found = console.page.value(&script).await;
         // Mask the time of day, which depends on the machine's time zone.
@@ -84,6 +84,26 @@ fn members() -> [Case; 7] {
                 "Until a majority of the servers is connected, reads and writes are unavailable. \
                  Showing the last confirmed state.",
             ],
+        ),
+    ]
+}
+
+fn archive_faults() -> [Case; 2] {
+    let with_faults = |states| {
+        let mut status = of_three(states, json!(3));
+        status["archive_faults"] = json!([{ "message": "Run `this`" }, { "message": "And that" }]);
+        json!({ "status": status })
+    };
+    let (title, text) = ("Archive fault", "Run this. And that.");
+    let hint = "Server 2 is unreachable. Another failure would lose the quorum.";
+    [
+        (
+            with_faults(["up"; 3]),
+            ["warn", "Archive fault: 3 of 3, server 3 leads", "", title, text],
+        ),
+        (
+            with_faults(["up", "down", "up"]),
+            ["warn", "Degraded: 2 of 3, server 3 leads", hint, title, text],
         ),
     ]
 }

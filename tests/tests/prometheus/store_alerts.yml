@@ -62,16 +62,21 @@ tests:
       - { series: 'rollcall_archive_sweep_interval_seconds{instance="stuck"}', values: 900x20 }
       - { series: 'rollcall_archive_sweep_age_seconds{instance="slow"}', values: 0+60x20 }
       - { series: 'rollcall_archive_sweep_interval_seconds{instance="slow"}', values: 900x20 }
+      - { series: 'rollcall_archive_fault{instance="a", fault="shared_folder"}', values: 0x10 1x9 }
+      - { series: 'rollcall_archive_fault{instance="b", fault="shared_folder"}', values: 0x10 1x9 }
+      - { series: 'rollcall_archive_fault{instance="a", fault="storage_not_current"}', values: 0x17 1x2 }
+      - { series: 'rollcall_archive_fault{instance="a", fault="lost_objects"}', values: 0x20 }
       - { series: 'rollcall_archive_used_bytes{prefix="full/"}', values: 81x20 }
       - { series: 'rollcall_archive_limit_bytes{prefix="full/"}', values: 100x20 }
       - { series: 'rollcall_archive_used_bytes{prefix="empty/"}', values: 81x20 }
       - { series: 'rollcall_archive_limit_bytes{prefix="empty/"}', values: 1000x20 }
     promql_expr_test:
-      - expr: count by (alertname, instance, prefix) (ALERTS{alertstate="firing", alertname=~"RollcallArchive.*"})
+      - expr: count by (alertname, instance, prefix, fault) (ALERTS{alertstate="firing", alertname=~"RollcallArchive.*"})
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="RollcallArchiveFails", instance="unmounted"}', value: 1 }
           - { labels: '{alertname="RollcallArchiveFails", instance="read-only"}', value: 1 }
           - { labels: '{alertname="RollcallArchiveDamaged", instance="damaged"}', value: 1 }
+          - { labels: '{alertname="RollcallArchiveFault", fault="shared_folder"}', value: 1 }
           - { labels: '{alertname="RollcallArchiveSweepOverdue", instance="stuck"}', value: 1 }
           - { labels: '{alertname="RollcallArchiveNearlyFull", prefix="full/"}', value: 1 }

@@ -1,5 +1,7 @@
 //! The archive lines of `rollcall status`.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Method;
@@ -8,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::held::HeldRule;
-use super::{MAX_BODY_BYTES, SERVER_TIMEOUT};
+use super::{MAX_BODY_BYTES, SERVER_TIMEOUT, uptime};
 use crate::commands::client;
 use crate::output::counted;
 use crate::output::escape::Escaped;
@@ -30,6 +32,36 @@ pub(super) struct Archive {
 struct OldFolder {
     folder: String,
     objects: u64,
+    /// The age of the folder's newest claim. `None` if the server could not list them, or is of an older release.
+    idle_ms: Option<u64>,
+    #[serde(skip_deserializing)]
+    deletable: bool,
+}
+
+impl OldFolder {
+    /// A cluster that was restored from a backup does not need the original's folder, but the original does.
+    fn assessed(self) -> Self {
+        Self { deletable: self.objects == 0 && self.idle_ms.is_some_and(|it| it > DAY_MS), ..self }
+    }
+
+    fn describe(&self) -> String {
+        let Self { folder, objects, idle_ms, deletable } = self;
+        let unneeded = format!("old folder {folder} is not needed by this cluster");
+        match idle_ms.map(|it| uptime(Duration::from_millis(it))) {
+            _ if *objects > 0 => {
+                format!("old folder {folder} is still needed for {}", counted(*objects, "object"))
+            }
+            _ if *deletable => format!("{unneeded} and can be deleted"),
+            Some(idle) => {
+                format!(
+                    "{unneeded}, but was last written {idle} ago, so another cluster may use it"
+                )
+            }
+            None => {
+                format!("{unneeded}, but its last write is unknown, so another cluster may use it")
+            }
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -75,6 +107,7 @@ pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> O
     servers.push(access(own.node, Some(&own)));
     servers.sort_by_key(|it| it.node);
     let Report { folder, objects, bytes, old_folders, held_rules, .. } = own;
+    let old_folders = old_folders.into_iter().map(OldFolder::assessed).collect();
     Some(Archive { folder, objects, bytes, old_folders, held_rules, servers })
 }
 
@@ -111,11 +144,30 @@ pub(super) fn rows(archive: &Archive) -> Vec<Vec<String>> {
             (None, None, None) => format!("server {node} did not report its access"),
         }
     });
-    let old = old_folders.iter().map(|OldFolder { folder, objects }| match objects {
-        0 => format!("old folder {folder} is not needed by this cluster and can be deleted"),
-        _ => format!("old folder {folder} is still needed for {}", counted(*objects, "object")),
-    });
+    let old = old_folders.iter().map(OldFolder::describe);
     let lines = std::iter::once(total).chain(servers).chain(old);
     let lines = lines.chain(held_rules.iter().map(ToString::to_string));
     lines.map(|line| vec!["archive".to_owned(), Escaped::new(&line).to_string()]).collect()
+}
+
+const DAY_MS: u64 = 86_400_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_is_deletable_only_if_it_is_unneeded_and_idle_for_a_day() {
+        for (fields, expected) in [
+            (r#""objects":0,"idle_ms":86400001"#, "and can be deleted"),
+            (r#""objects":0,"idle_ms":86399000"#, "was last written 23 h 59 min ago"),
+            (r#""objects":2,"idle_ms":86400001"#, "is still needed for 2 objects"),
+            (r#""objects":0"#, "its last write is unknown"),
+        ] {
+            let folder = serde_json::from_str(&format!(r#"{{"folder":"f",{fields}}}"#));
+            let folder = OldFolder::assessed(folder.unwrap());
+            assert!(folder.describe().contains(expected), "{}", folder.describe());
+            assert_eq!(folder.deletable, expected == "and can be deleted");
+        }
+    }
 }

@@ -8,8 +8,8 @@ use rollcall_shared::id::{Revision, RoomName};
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
 use crate::StoredMessage;
 use crate::archive::{
-    Archived, Folder, Holds, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub,
-    Timelines, View, encode_messages,
+    Archived, Holds, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub, Timelines,
+    View, encode_messages,
 };
 use crate::command::{Call, Called};
 use crate::fault::{Fault, planted};
@@ -46,8 +46,8 @@ enum Stage {
     Held(Revision, u64),
     Fetching(Archived, Purpose),
     /// The call follows once the object is durable (A1).
-    Uploading(Folder, Call),
-    /// The marker is read again, because a directory that was unmounted still accepts uploads.
+    Uploading(Call),
+    /// The storage is proven current again, because a directory that was unmounted still accepts uploads.
     Confirming(Call),
     /// These calls follow the one in flight.
     Submitting(VecDeque<Call>),
@@ -209,8 +209,8 @@ impl Archiver {
                 self.use_fetched(&archived, purpose, bytes).ok_or_else(|| self.damaged(archived))
             }
             (Stage::Fetching(archived, _), Reply::Missing) => Err(self.damaged(archived)),
-            (Stage::Uploading(folder, call), Reply::Done) => {
-                self.start(Owner::Job(key.clone()), Task::Get(folder.marker()));
+            (Stage::Uploading(call), Reply::Done) => {
+                self.start(Owner::Job(key.clone()), Task::Get(self.proof()));
                 Ok(Stage::Confirming(call))
             }
             (Stage::Confirming(call), Reply::Bytes(_)) => Ok(self.submit(&key, [call].into())),
@@ -316,7 +316,7 @@ impl Archiver {
         if planted(Fault::StubBeforeUpload) {
             self.start(Owner::Job(key.clone()), Task::Call(call.clone()));
         }
-        Stage::Uploading(id.folder, call)
+        Stage::Uploading(call)
     }
 
     fn submit(&mut self, key: &Key, mut calls: VecDeque<Call>) -> Stage {

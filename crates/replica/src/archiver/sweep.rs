@@ -4,11 +4,12 @@
 //! sweep found unreferenced too, so that readers and backups of an older state keep their objects. Sweeps
 //! continue after the archive was turned off, because an earlier archiver may still complete an upload.
 //!
-//! A copy of the cluster would take the other's objects for garbage. Each sweep therefore stores a claim that only its
-//! own log knows, and one that finds an unknown claim closes the folder for both clusters (A8).
+//! A copy of the cluster would take the other's objects for garbage. Each cluster therefore stores claims that only
+//! its own log knows, and a sweep that finds an unknown claim closes the folder for both clusters (A8). In format 6, the
+//! sweep itself stores the claim.
 
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
-use crate::archive::{ObjectId, Op, View};
+use crate::archive::{FaultOp, Folder, ObjectId, Op, View};
 use crate::command::Called;
 use crate::fault::{Fault, planted};
 
@@ -18,10 +19,16 @@ pub(super) struct Sweeper {
     due_at_ms: u64,
     /// The unreferenced objects that the next sweep deletes. `None` before the first sweep.
     noted: Option<Vec<ObjectId>>,
+    /// Whether the running sweep started late enough to list the claim of a running original.
+    has_outwaited: bool,
+    /// Whether the last listing failed.
+    has_failed: bool,
+    /// Whether the log records the results of sweeps.
+    reports: bool,
     pub(super) completed_at_ms: Option<u64>,
 }
 
-/// The stages after `Draining` know the sweep's claim, which names its folder and the round that it starts.
+/// The stages after `Draining` know the sweep's claim of format 6, which names its folder and the round that it starts.
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
@@ -41,6 +48,8 @@ enum Stage {
         rest: Vec<ObjectId>,
         in_flight: usize,
         has_failed: bool,
+        /// Whether the sweep was allowed to delete.
+        deletes: bool,
     },
 }
 
@@ -49,6 +58,7 @@ enum Stage {
 struct Garbage {
     noted: Vec<ObjectId>,
     new: Vec<ObjectId>,
+    deletes: bool,
     next_sweep_ms: u64,
 }
 
@@ -58,17 +68,20 @@ impl Archiver {
         let Some((folder, round)) = self.place else { return true };
         let is_due =
             self.sweeper.due_at_ms <= self.now_ms && !view.head().is_suspended(self.now_ms);
+        self.sweeper.reports = view.has_proofs();
         self.sweeper.stage = match std::mem::take(&mut self.sweeper.stage) {
             Stage::Idle if is_due && !self.jobs.is_empty() => Stage::Draining(self.after(DRAIN_MS)),
             Stage::Draining(until_ms) if self.now_ms < until_ms && !self.jobs.is_empty() => {
                 Stage::Draining(until_ms)
             }
             Stage::Idle | Stage::Draining(_) if is_due => {
+                self.sweeper.has_outwaited = self.has_outwaited(&view.head().proof);
                 self.start(Owner::Sweep, Task::Call(Op::Round(folder, round).into()));
                 let (round, number) = (round.saturating_add(1), self.next_random() >> 32);
                 Stage::Starting(ObjectId { folder, round, number })
             }
             Stage::Draining(_) => Stage::Idle,
+            Stage::Listed(own, _) if own.folder != folder => Stage::Idle,
             Stage::Listed(own, listed) if own.round <= round => self.compare(view, own, listed),
             stage => stage,
         };
@@ -86,18 +99,16 @@ impl Archiver {
             (Stage::Starting(own), Reply::Called(Called::Done)) => {
                 (Some(Task::List(own.folder)), Stage::Listing(own))
             }
-            (Stage::Listing(own), Reply::Listed(listed)) => (None, Stage::Listed(own, listed)),
+            (Stage::Listing(own), Reply::Listed(listed)) => {
+                self.sweeper.has_failed = false;
+                (None, Stage::Listed(own, listed))
+            }
             (Stage::Claiming(own, garbage), Reply::Called(Called::Done)) => {
                 (Some(Task::Put(own.to_string(), Vec::new())), Stage::Claiming(own, garbage))
             }
-            (Stage::Claiming(_, Garbage { noted, new, next_sweep_ms }), Reply::Done) => {
-                (self.sweeper.noted, self.sweeper.due_at_ms) = (Some(new), next_sweep_ms);
-                (None, Stage::Deleting { rest: noted, in_flight: 0, has_failed: false })
-            }
+            (Stage::Claiming(_, garbage), Reply::Done) => (None, self.begin_deleting(garbage)),
             (Stage::Confirming(id), Reply::Called(Called::Done)) => {
-                // No cluster reaches this round, so the claim is foreign to all of them.
-                let last = ObjectId { round: u32::MAX, number: 0, ..id };
-                (Some(Task::Put(last.to_string(), Vec::new())), Stage::Closing(id))
+                (Some(Task::Put(closing_claim(id.folder), Vec::new())), Stage::Closing(id))
             }
             (Stage::Closing(id), Reply::Done) => {
                 self.notify(Notice::SharedFolder(id));
@@ -105,7 +116,8 @@ impl Archiver {
             }
             (stage, _) => {
                 match stage {
-                    Stage::Listing(_) | Stage::Closing(_) => self.handle_storage_failure(),
+                    Stage::Listing(_) => self.handle_failed_listing(),
+                    Stage::Closing(_) => self.handle_storage_failure(),
                     Stage::Leaving => self.sweeper.noted = None,
                     _ => {}
                 }
@@ -119,30 +131,65 @@ impl Archiver {
         }
     }
 
+    /// Asks whether a copy has closed the folder, which the next sweep could take days to notice.
+    pub(super) fn look_for_closure(&mut self, folder: Folder) {
+        self.start(Owner::Closure, Task::Get(closing_claim(folder)));
+    }
+
+    pub(super) const fn handle_closure(&mut self) {
+        self.sweeper.due_at_ms = 0;
+    }
+
+    /// An outage fails one listing and then pauses the archiver, so a second failure concerns listings alone.
+    fn handle_failed_listing(&mut self) {
+        self.handle_storage_failure();
+        if std::mem::replace(&mut self.sweeper.has_failed, true) {
+            self.report_sweep(true);
+        }
+    }
+
+    fn report_sweep(&mut self, has_failed: bool) {
+        if self.sweeper.reports {
+            self.start(Owner::Report, Task::Call(FaultOp::Swept { has_failed }.into()));
+        }
+    }
+
     /// Compares the listing with the stubs and claims of a state that has reached the round of `own`.
     fn compare(&mut self, view: View<'_>, own: ObjectId, mut listed: Vec<ObjectId>) -> Stage {
         if let Some(&id) = listed.iter().find(|id| view.head().is_foreign(**id)) {
             self.start(Owner::Sweep, Task::Call(Op::Foreign(id).into()));
             return Stage::Confirming(id);
         }
-        listed.retain(|id| id.round < own.round && id.folder == own.folder);
+        let is_kept =
+            |id: ObjectId| id.is_claim() && view.has_proofs() && view.head().proof.keeps(id);
+        listed.retain(|id| id.round < own.round && id.folder == own.folder && !is_kept(*id));
         listed.sort_unstable();
         listed.dedup();
         let mut is_named = vec![false; listed.len()];
         for at in view.stubs(None).filter_map(|it| listed.binary_search(&it.id()).ok()) {
             is_named[at] = true;
         }
-        let deletes = self.sweeper.noted.is_some();
+        let deletes = self.sweeper.noted.is_some() && self.sweeper.has_outwaited;
         let noted = self.sweeper.noted.as_deref_mut().unwrap_or_default();
         noted.sort_unstable();
         let unnamed = listed.into_iter().zip(is_named).filter(|it| !it.1).map(|it| it.0);
-        let is_noted =
-            |id: &ObjectId| noted.binary_search(id).is_ok() && !planted(Fault::OrphanKept);
+        let is_noted = |id: &ObjectId| {
+            deletes && noted.binary_search(id).is_ok() && !planted(Fault::OrphanKept)
+        };
         let (noted, new) = unnamed.partition(is_noted);
         let next_sweep_ms =
             if deletes { self.after(self.period_ms) } else { self.second_sweep_ms(view) };
+        let garbage = Garbage { noted, new, deletes, next_sweep_ms };
+        if view.has_proofs() {
+            return self.begin_deleting(garbage);
+        }
         self.start(Owner::Sweep, Task::Call(Op::Claim { id: own, deletes }.into()));
-        Stage::Claiming(own, Garbage { noted, new, next_sweep_ms })
+        Stage::Claiming(own, garbage)
+    }
+
+    fn begin_deleting(&mut self, Garbage { noted, new, deletes, next_sweep_ms }: Garbage) -> Stage {
+        (self.sweeper.noted, self.sweeper.due_at_ms) = (Some(new), next_sweep_ms);
+        Stage::Deleting { rest: noted, in_flight: 0, has_failed: false, deletes }
     }
 
     /// When a term first deletes. That depends on the last deletion, so that short terms cannot put it off. If this is a
@@ -150,18 +197,25 @@ impl Archiver {
     fn second_sweep_ms(&self, view: View<'_>) -> u64 {
         let deleted_at_ms = view.head().deleted_at_ms.min(self.now_ms);
         let due_at_ms = deleted_at_ms.saturating_add((self.period_ms / 2).saturating_mul(3));
-        due_at_ms.max(self.after(self.period_ms.min(SECOND_SWEEP_MS)))
+        // A copy with a short period keeps sweeping during its wait, to find the original's claim early.
+        let outwaited_at_ms =
+            self.outwaited_at_ms(&view.head().proof).min(self.after(self.period_ms));
+        due_at_ms.max(self.after(self.period_ms.min(SECOND_SWEEP_MS))).max(outwaited_at_ms)
     }
 
     fn delete_some(&mut self) {
-        while let Stage::Deleting { rest, in_flight, has_failed } = &mut self.sweeper.stage
+        while let Stage::Deleting { rest, in_flight, has_failed, deletes } = &mut self.sweeper.stage
             && *in_flight < DELETES
         {
             let Some(id) = rest.pop() else {
                 if *in_flight == 0 {
-                    let completed_at_ms = (!*has_failed).then_some(self.now_ms);
+                    let (has_failed, deletes) = (*has_failed, *deletes);
+                    let completed_at_ms = (!has_failed).then_some(self.now_ms);
                     self.sweeper.completed_at_ms = completed_at_ms.or(self.sweeper.completed_at_ms);
                     self.sweeper.stage = Stage::Idle;
+                    if deletes {
+                        self.report_sweep(has_failed);
+                    }
                 }
                 return;
             };
@@ -178,6 +232,11 @@ impl Archiver {
             self.sweeper.noted.get_or_insert_default().push(id);
         }
     }
+}
+
+/// The name of the claim that closes a folder. No cluster reaches its round, so it is foreign to all of them.
+fn closing_claim(folder: Folder) -> String {
+    ObjectId { folder, round: u32::MAX, number: 0 }.to_string()
 }
 
 /// How long a sweep waits for running jobs.

@@ -4,8 +4,10 @@
 //! request needs. The stubs are kept beside the data that they replace, in `state` and `messages`. The
 //! [archiver](crate::archiver) chooses the steps that change them.
 
+mod faults;
 mod holds;
 mod object;
+mod proof;
 mod recovery;
 mod rules;
 mod step;
@@ -28,10 +30,14 @@ use super::{Database, Directory, Scope};
 use crate::command::Call;
 use crate::fault::{Fault, planted};
 use crate::{Format, Since};
+pub(crate) use faults::FaultOp;
+pub use faults::Faults;
 pub(crate) use holds::Holds;
 use object::Items;
 pub use object::{Corrupt, Object};
 pub(crate) use object::{Timelines, encode_messages};
+pub use proof::Probe;
+pub(crate) use proof::{Proof, ProofOp};
 pub use recovery::{Recovered, Recovery, Search, Source};
 pub use rules::{ConfiguredRules, HeldRule, HoldCause, Limit, Lowered};
 pub(crate) use step::{Op, Rewrite};
@@ -70,12 +76,16 @@ pub(crate) struct Head {
     backups: Vec<(u64, u64)>,
     /// The number of applied steps. They take no revision, so only this reveals them.
     pub(super) steps: u64,
-    /// The newest claims that this log has made in the folder, oldest first.
+    /// The newest claims that this log has made in the folder in format 6, oldest first.
     claims: Vec<ObjectId>,
     /// When a sweep was last able to delete, or else the folder was created, in Unix milliseconds.
     pub(crate) deleted_at_ms: u64,
     #[serde(with = "Since::<7>")]
     pub(crate) holds: Holds,
+    #[serde(with = "Since::<7>")]
+    pub(crate) proof: Arc<Proof>,
+    #[serde(with = "Since::<7>")]
+    pub(crate) faults: Faults,
 }
 
 /// A summary of the archive for operators.
@@ -269,7 +279,7 @@ impl Directory {
     pub fn into_folder(mut self, folder: Folder) -> Self {
         for archived in self.database.clone().archived() {
             let id = archived.id().in_folder(folder);
-            self.database.set_stub(&archived.key(), Stub { id, ..Stub::clone(&archived.stub) });
+            self.database.set_stub(&archived.key(), archived.stub.copied_to(id));
         }
         let head = Arc::make_mut(&mut self.database.archive.head);
         head.leave_folder();
@@ -284,6 +294,7 @@ impl Archive {
         let head = Arc::make_mut(&mut self.head);
         head.backups.clear();
         head.holds = Holds::default();
+        head.faults = Faults::default();
         if !std::mem::take(&mut head.is_fresh) && !planted(Fault::ForeignFolderSwept) {
             head.leave_folder();
         }
@@ -320,6 +331,7 @@ impl Archive {
 impl Head {
     fn leave_folder(&mut self) {
         self.claims.clear();
+        self.proof = Arc::default();
         self.old_folders.extend(self.folder.take());
         self.old_folders.drain(..self.old_folders.len().saturating_sub(OLD_FOLDERS));
     }
@@ -333,9 +345,8 @@ impl Head {
     /// Whether only a copy of this cluster can have written this object (A8).
     pub(crate) fn is_foreign(&self, id: ObjectId) -> bool {
         let is_forgotten = self.claims.len() == CLAIMS && id.round < self.claims[0].round;
-        self.folder == Some(id.folder)
-            && (id.round > self.round
-                || id.is_claim() && !is_forgotten && !self.claims.contains(&id))
+        let is_known = || is_forgotten || self.claims.contains(&id) || self.proof.knows(id);
+        self.folder == Some(id.folder) && (id.round > self.round || id.is_claim() && !is_known())
     }
 
     pub(crate) fn is_suspended(&self, now_ms: u64) -> bool {

@@ -1,9 +1,9 @@
 //! The coordinator role: one gateway expires sessions that have no connection, replicates its settings, and decides
 //! how far the log is trimmed.
 //!
-//! The coordinator is the longest-standing gateway in the cluster. A second or lagging coordinator is harmless,
-//! because its actions go through the log. Each expiry also names the session and its last known connection, so an
-//! outdated expiry is ignored.
+//! The coordinator is the longest-standing gateway in the cluster, unless that one resigned for lack of archive
+//! storage. A second or lagging coordinator is harmless, because its actions go through the log. Each expiry also names
+//! the session and its last known connection, so an outdated expiry is ignored.
 
 use std::time::Duration;
 

@@ -51,10 +51,12 @@ impl State {
         self.gateways.values().any(|member| member.joined == gateway)
     }
 
-    /// The coordinator, which is the current gateway that joined first.
+    /// The coordinator, which is the current gateway that joined first. Those that gave up the role come last.
     #[must_use]
     pub fn coordinator(&self) -> Option<(NodeId, &Member)> {
-        let first = self.gateways.iter().min_by_key(|(_, member)| member.joined);
+        let faults = self.directory.database().archive_faults();
+        let rank = |(node, it): &(&NodeId, &Member)| (faults.resignation(**node), it.joined);
+        let first = self.gateways.iter().min_by_key(rank);
         first.map(|(node, member)| (*node, member))
     }
 

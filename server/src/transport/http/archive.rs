@@ -22,7 +22,9 @@ use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
+use crate::backend::Calls;
 use crate::net::reply::{Reply, json_text, text};
+use crate::runtime::clock;
 use crate::service::audit::{Auditor, Defect, kind_name};
 use crate::service::ops::archive::Suspension;
 
@@ -32,12 +34,15 @@ pub(super) async fn status(exchange: Exchange) -> Reply {
     let database = service.backend.state().database.clone();
     let (status, auditor) = (database.archive_status(), &Auditor::new(service, &database));
     let check = |folder: Folder| auditor.probe(folder);
-    let old = join_all(status.old_folders.iter().map(|(folder, _)| check(*folder)));
+    let old = join_all(status.old_folders.iter().map(|(it, _)| auditor.last_written_ms(*it)));
     let (access, old) = tokio::join!(join_all(status.folder.map(check)), old);
     // An unneeded folder without a marker has been deleted.
-    let old = status.old_folders.iter().zip(old).filter(|(it, found)| it.1 > 0 || found.is_ok());
     let old =
-        old.map(|((folder, objects), _)| json!({"folder": folder.to_string(), "objects": objects}));
+        status.old_folders.iter().zip(old).filter(|(it, found)| it.1 > 0 || *found != Ok(None));
+    let old = old.map(|((folder, objects), written_ms)| {
+        let idle_ms = written_ms.ok().flatten().map(|it| clock::unix_millis().saturating_sub(it));
+        json!({"folder": folder.to_string(), "objects": objects, "idle_ms": idle_ms})
+    });
     let store = service.context.archive.as_ref();
     let held = database.held_rules(&service.context.access().rooms);
     let body = json!({
@@ -71,13 +76,19 @@ pub(super) async fn verify(Operator(operator): Operator, exchange: Exchange) -> 
     if let Err(defect) = auditor.check_access(&database).await {
         return unavailable(&defect.to_string());
     }
+    let calls = service.backend.calls().clone();
     download::start("application/x-ndjson", move |parts| async move {
         let _suspension = suspension;
-        report(&database, &auditor, &parts).await
+        report(&database, &auditor, &calls, &parts).await
     })
 }
 
-async fn report(database: &Database, auditor: &Auditor, parts: &Parts) -> Result<(), Aborted> {
+async fn report(
+    database: &Database,
+    auditor: &Auditor,
+    calls: &Calls,
+    parts: &Parts,
+) -> Result<(), Aborted> {
     let send = async |line: Value| parts.send(format!("{line}\n").into_bytes()).await;
     let (mut objects, mut ticks) = (pin!(auditor.scan(database)), interval(PROGRESS_INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -91,6 +102,10 @@ async fn report(database: &Database, auditor: &Auditor, parts: &Parts) -> Result
             }
         };
         let Some(object) = object else {
+            if let Some(call) = database.report_verification() {
+                // After a failure, the status still asks for a verification.
+                let _ = calls.call(call).await;
+            }
             break json!({ "done": true, "checked": checked, "damaged": damaged });
         };
         match &object.bytes {

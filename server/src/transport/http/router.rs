@@ -56,6 +56,7 @@ fn routes() -> Routes {
         .operator("/archive/verify", post(archive::verify))
         .operator("/archive/recover", destructive(Scope::ARCHIVE, post(archive::recover)))
         .operator("/archive/discard", destructive(Scope::ARCHIVE, post(archive::discard)))
+        .operator("/archive/new-folder", destructive(Scope::SINGLE, post(super::new_folder::leave)))
         .operator("/backup", get(backup::serve))
         .operator("/drain", destructive(Scope::SINGLE, post(drain::begin)))
         .operator(members::PATH, destructive(Scope::SINGLE, post(members::change)))

@@ -5,6 +5,7 @@
 //! late from a paused archiver, and those are injected directly.
 
 mod backups;
+mod claims;
 mod clients;
 mod fairness;
 mod log;
@@ -100,7 +101,8 @@ impl World {
             self.check_image()?;
             self.tick()?;
         }
-        self.heal()
+        self.heal()?;
+        claims::run(&mut self.random).map_err(|what| self.failure(claims::PROPERTY, what))
     }
 
     fn tick(&mut self) -> Outcome {
@@ -184,12 +186,14 @@ impl World {
         Ok(())
     }
 
-    /// The objects of the current folder that no stub names.
+    /// The objects of the current folder that no stub names. Claims stay for longer than a run.
     fn orphans(&self) -> Vec<ObjectId> {
         let named: Vec<_> = self.database().archived().map(|it| it.id()).collect();
         let folder = self.database().archive_status().folder;
         let stored = self.objects.keys().filter_map(|name| ObjectId::parse(name));
-        stored.filter(|id| Some(id.folder) == folder && !named.contains(id)).collect()
+        stored
+            .filter(|id| Some(id.folder) == folder && !id.is_claim() && !named.contains(id))
+            .collect()
     }
 
     const fn database(&self) -> &Database {

@@ -176,6 +176,7 @@ pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> (Vec<u8>, S
         latest_ms: 0,
         loaded: None,
         has_evicted: false,
+        is_lost: false,
     };
     (bytes, stub)
 }

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::recovery::Adoption;
 use super::{
-    Archived, Blocked, CLAIMS, Folder, Head, Holds, Items, Key, Kind, Object, ObjectId, Obstacle,
-    PART_ITEMS, RoomKey, Stub,
+    Archived, Blocked, CLAIMS, FaultOp, Folder, Head, Holds, Items, Key, Kind, Object, ObjectId,
+    Obstacle, PART_ITEMS, ProofOp, RoomKey, Stub,
 };
 use crate::Format;
 use crate::command::{Call, Called};
@@ -54,7 +54,7 @@ pub(crate) enum Op {
     },
     /// Drops the stub of a lost object.
     Discard(Key, ObjectId),
-    /// Records a claim before it is stored, and whether its sweep may delete.
+    /// Records a claim of format 6 before it is stored, and whether its sweep may delete.
     Claim {
         id: ObjectId,
         deletes: bool,
@@ -67,6 +67,8 @@ pub(crate) enum Op {
     Hold(#[serde(with = "OnlySince::<7>")] RoomKey, Kind),
     /// Replaces the stub of a lost object by that of a rebuilt one.
     Adopt(#[serde(with = "OnlySince::<7>")] Box<Adoption>),
+    Proof(#[serde(with = "OnlySince::<7>")] ProofOp),
+    Fault(#[serde(with = "OnlySince::<7>")] FaultOp),
 }
 
 /// Replaces a room's message stub and its oldest messages in memory by a new stub.
@@ -117,6 +119,7 @@ impl Step {
         match *self.0 {
             Op::Hold(..) => Holds::SINCE,
             Op::Adopt(_) => super::Search::SINCE,
+            Op::Proof(_) | Op::Fault(_) => super::proof::SINCE,
             _ => super::SINCE,
         }
     }
@@ -190,15 +193,21 @@ impl Directory {
 impl Database {
     /// Returns `None` if the step is outdated.
     fn apply_op(&mut self, op: &Op, at_ms: u64) -> Option<Called> {
-        let head = Arc::clone(&self.archive.head);
+        let (head, has_proofs) = (Arc::clone(&self.archive.head), self.has_proofs());
         match op {
             Op::Folder(folder) => {
                 require(head.folder.is_none() && !head.old_folders.contains(folder))?;
                 let head = self.head_mut();
                 (head.folder, head.deleted_at_ms) = (Some(*folder), at_ms);
+                head.proof_mut().is_new = has_proofs;
             }
             Op::Claim { id, deletes } => self.claim(*id, deletes.then_some(at_ms))?,
-            Op::Foreign(id) => require(head.is_foreign(*id))?,
+            Op::Proof(op) => self.head_mut().apply_proof(op)?,
+            Op::Fault(op) => self.apply_fault(op, at_ms)?,
+            Op::Foreign(id) => {
+                require(head.is_foreign(*id))?;
+                self.head_mut().faults.is_shared = has_proofs;
+            }
             Op::Leave(id) => {
                 require(head.is_foreign(*id))?;
                 self.head_mut().leave_folder();
@@ -208,6 +217,9 @@ impl Database {
                 require(!head.is_suspended(at_ms))?;
                 let (round, head) = (round.checked_add(1)?, self.head_mut());
                 (head.round, head.round_at_ms) = (round, at_ms);
+                if has_proofs {
+                    head.proof_mut().note_round(round, at_ms);
+                }
             }
             Op::Suspend { backup, for_ms } => return Some(self.suspend(*backup, *for_ms, at_ms)),
             Op::State(room, stub) => {
@@ -229,7 +241,7 @@ impl Database {
             }
             Op::Move { key, from, to } => {
                 let archived = self.stub(key).filter(|it| it.id() == *from && head.accepts(*to))?;
-                self.set_stub(key, Stub { id: *to, ..Stub::clone(&archived.stub) });
+                self.set_stub(key, archived.stub.copied_to(*to));
             }
             Op::Discard(key, id) => {
                 let archived = self.stub(key).filter(|it| it.id() == *id)?;
@@ -240,7 +252,7 @@ impl Database {
         Some(Called::Done)
     }
 
-    fn head_mut(&mut self) -> &mut Head {
+    pub(super) fn head_mut(&mut self) -> &mut Head {
         Arc::make_mut(&mut self.archive.head)
     }
 
@@ -332,7 +344,7 @@ impl Database {
     }
 }
 
-fn require(condition: bool) -> Option<()> {
+pub(super) fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 

@@ -12,6 +12,8 @@ use rollcall_shared::id::{Revision, RoomName};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use crate::format::Since;
+
 /// The randomly named folder to which one cluster incarnation writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Folder(pub u64);
@@ -63,6 +65,9 @@ pub(crate) struct Stub {
     pub(crate) loaded: Option<u32>,
     /// Whether the object holds evicted messages, which must be erased.
     pub(crate) has_evicted: bool,
+    /// Whether the object was missing or corrupt at its last read.
+    #[serde(with = "Since::<7>")]
+    pub(crate) is_lost: bool,
 }
 
 /// The totals of some items of an object.
@@ -92,6 +97,7 @@ pub(in crate::directory) struct Totals {
     pub(in crate::directory) items: usize,
     pub(in crate::directory) bytes: usize,
     pub(super) size: u64,
+    pub(super) lost: usize,
     by_folder: OrdMap<Folder, usize>,
 }
 
@@ -131,7 +137,7 @@ impl ObjectId {
         Some(Self { folder, round, number }).filter(|id| id.to_string() == name)
     }
 
-    /// Whether this is a claim: an empty object by which a sweep shows that its cluster uses the folder (A8).
+    /// Whether this is a claim: an empty object by which a cluster shows that it uses the folder (A8, A12).
     #[must_use]
     pub const fn is_claim(self) -> bool {
         self.number <= u32::MAX as u64
@@ -203,6 +209,11 @@ impl fmt::Display for RoomKey {
 }
 
 impl Stub {
+    /// This stub for an intact copy of its object.
+    pub(super) fn copied_to(&self, id: ObjectId) -> Self {
+        Self { id, is_lost: false, ..self.clone() }
+    }
+
     pub(in crate::directory) const fn bytes(&self) -> usize {
         self.spans[0].bytes + self.spans[1].bytes
     }
@@ -254,6 +265,12 @@ impl Archived {
         self.stub.items()
     }
 
+    /// Whether the object was missing or corrupt at its last read.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.stub.is_lost
+    }
+
     /// Whether the log has delivered a part of the object.
     #[must_use]
     pub fn is_loading(&self) -> bool {
@@ -266,11 +283,13 @@ impl Totals {
         if let Some(new) = new {
             (self.objects, self.size) = (self.objects + 1, self.size + new.size);
             (self.items, self.bytes) = (self.items + new.items(), self.bytes + new.bytes());
+            self.lost += usize::from(new.is_lost);
             *self.by_folder.entry(new.id.folder).or_default() += 1;
         }
         if let Some(old) = old {
             (self.objects, self.size) = (self.objects - 1, self.size - old.size);
             (self.items, self.bytes) = (self.items - old.items(), self.bytes - old.bytes());
+            self.lost -= usize::from(old.is_lost);
             if let Some(count @ 2..) = self.by_folder.remove(&old.id.folder) {
                 self.by_folder.insert(old.id.folder, count - 1);
             }

@@ -33,6 +33,11 @@ impl<'a> View<'a> {
         self.0.format()
     }
 
+    /// Whether the log's format has periodic claims and records faults.
+    pub(crate) fn has_proofs(self) -> bool {
+        self.0.has_proofs()
+    }
+
     pub(crate) fn uses_archive(self) -> bool {
         self.0.uses_archive()
     }

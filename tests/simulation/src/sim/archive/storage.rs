@@ -170,7 +170,10 @@ impl World {
     fn check_unreferenced(&self, name: &str) -> Outcome {
         let id = ObjectId::parse(name);
         let mut states = std::iter::once(self.database()).chain(&self.predecessor);
-        if id.is_none() || states.any(|database| database.archived().any(|it| Some(it.id()) == id))
+        let confirmed = self.database().archive_probe().and_then(|it| it.confirmed);
+        if id.is_none()
+            || id == confirmed
+            || states.any(|database| database.archived().any(|it| Some(it.id()) == id))
         {
             return Err(self.failure(OBJECTS, format!("{name} was deleted while in use")));
         }

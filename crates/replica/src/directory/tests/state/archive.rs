@@ -1,6 +1,7 @@
 //! Tests of the archive's limits, costs and formats, on storage that answers at once. The simulator's `archive` plan
 //! covers its races.
 
+mod claims;
 mod fairness;
 mod recovery;
 mod rules;
@@ -115,7 +116,11 @@ impl Rig {
 
     /// A rig whose only room, `d/a`, has archived state.
     fn with_stub() -> Self {
-        let mut rig = Self::new(archived(1000));
+        Self::with_stub_in(Format::NEWEST)
+    }
+
+    fn with_stub_in(format: Format) -> Self {
+        let mut rig = Self::in_format(format, archived(1000));
         rig.commit(changing([sized("d/a:x", 900)]));
         rig.run(2);
         assert_eq!(rig.archived(), ["d/a"]);
@@ -171,7 +176,6 @@ fn archived_state_expires_with_its_events() {
     assert_eq!((rig.archived().len(), rig.app.events()), (0, vec!["delete d/a:x".to_owned()]));
     rig.run(40);
     assert!(rig.objects.keys().all(|it| it.ends_with("marker")), "{:?}", rig.objects.keys());
-    assert!(rig.objects.len() <= 3, "old claims are deleted too");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 
 impl Rig {
     /// A second cluster, started from a copy of this one's data directory.
-    fn copy(&self) -> Self {
+    pub(super) fn copy(&self) -> Self {
         let mut app = App::new();
         (app.directory, app.now_ms) = (self.app.directory.clone(), self.app.now_ms);
         app.apply(&Command::Begin);
@@ -12,23 +12,23 @@ impl Rig {
         Self { app, archiver, objects: BTreeMap::new(), most_visits: 0 }
     }
 
-    fn restart(&mut self, erase_within_s: u64) {
+    pub(super) fn restart(&mut self, erase_within_s: u64) {
         self.archiver = Archiver::new(self.app.now_ms, Duration::from_secs(erase_within_s));
     }
 
     /// Runs `other` on this rig's storage.
-    fn lend(&mut self, other: &mut Self, action: impl FnOnce(&mut Self)) {
+    pub(super) fn lend(&mut self, other: &mut Self, action: impl FnOnce(&mut Self)) {
         std::mem::swap(&mut self.objects, &mut other.objects);
         action(other);
         std::mem::swap(&mut self.objects, &mut other.objects);
     }
 
-    fn archive(&mut self, entry: &str) {
+    pub(super) fn archive(&mut self, entry: &str) {
         assert_eq!(self.commit(changing([sized(entry, 900)])), None);
         self.run(2);
     }
 
-    fn assert_intact(&self, rooms: usize) {
+    pub(super) fn assert_intact(&self, rooms: usize) {
         let names = self.app.database().archived().map(|it| it.id().to_string());
         assert_eq!(names.filter(|it| self.objects.contains_key(it)).count(), rooms);
     }
@@ -102,16 +102,19 @@ fn two_running_copies_move_to_separate_folders_even_if_the_later_one_is_ahead() 
 
 #[test]
 fn terms_shorter_than_the_period_of_sweeps_still_delete() {
-    let mut rig = Rig::with_stub();
-    let name = rig.app.database().archived().next().unwrap().id().to_string();
-    rig.load("d/a");
-    rig.commit(changing([delete("d/a:x")]));
-    for _ in 0..12 {
-        rig.restart(1200);
-        rig.run(100);
+    // In format 7, a term first waits for two claim intervals.
+    for (format, term_s) in [(Format(6), 100), (Format::NEWEST, 125)] {
+        let mut rig = Rig::with_stub_in(format);
+        let name = rig.app.database().archived().next().unwrap().id().to_string();
+        rig.load("d/a");
+        rig.commit(changing([delete("d/a:x")]));
+        for _ in 0..12 {
+            rig.restart(1200);
+            rig.run(term_s);
+        }
+        assert!(!rig.objects.contains_key(&name));
+        assert_eq!(rig.app.database().archive_status().old_folders, []);
     }
-    assert!(!rig.objects.contains_key(&name));
-    assert_eq!(rig.app.database().archive_status().old_folders, []);
 }
 
 #[test]

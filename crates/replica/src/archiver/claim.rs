@@ -1,0 +1,263 @@
+//! Stores a claim at every interval, and holds back all other work until the term's first one is confirmed (A12).
+//!
+//! A fresh copy of the storage has every earlier claim. Only a vote on a new one shows which storage the other servers
+//! use. An archiver that gets no claim confirmed gives up its role.
+
+use rollcall_shared::id::NodeId;
+
+use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
+use crate::archive::{FaultOp, Folder, Head, ObjectId, Proof, ProofOp, View};
+use crate::command::Called;
+use crate::fault::{Fault, planted};
+
+/// The servers that vote on a claim. The default is a single server.
+#[derive(Clone, Debug, Default)]
+pub struct Servers {
+    /// The archiver's own server.
+    pub own: Option<NodeId>,
+    /// The other members of the cluster or the other live gateways, each with whether it is up.
+    pub others: Vec<(NodeId, bool)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Claimer {
+    pub(super) servers: Servers,
+    /// When the term started.
+    started_at_ms: Option<u64>,
+    /// The folder of this term's claims, the number of the first one, and their count.
+    run: Option<(Folder, u32, u32)>,
+    stage: Stage,
+    /// When the last claim was begun, and when the last attempt ended.
+    began_at_ms: u64,
+    ended_at_ms: u64,
+    /// The pause after the last attempt, if it failed.
+    retry_ms: Option<u64>,
+    /// Since when the archiver has waited for its storage or for a confirmation.
+    waits_since_ms: Option<u64>,
+    /// Whether the storage answered the last probe, and lacks the proof.
+    pub(super) lacks_proof: bool,
+    /// When the next fault or resignation may be submitted. The published state shows the last one by then.
+    quiet_until_ms: u64,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    Logging(Claim),
+    Storing(Claim),
+    /// The previous proof is read again, because a directory that was unmounted still accepts uploads.
+    Checking(Claim),
+    /// The claim is read last, in case that directory was mounted again meanwhile.
+    Reading(Claim),
+    Announcing(Claim),
+    /// The servers have voted since this time.
+    Voting(Claim, u64),
+    /// The majority uses other storage.
+    Outvoted,
+    Confirming,
+}
+
+#[derive(Debug)]
+struct Claim {
+    id: ObjectId,
+    /// The version of the proof once this claim is logged.
+    version: u64,
+    previous: String,
+    needs_vote: bool,
+}
+
+impl Archiver {
+    /// Takes the next step of a claim. Returns whether the storage is proven current, so that other work may start.
+    pub(super) fn claim(&mut self, view: View<'_>) -> bool {
+        let head = view.head();
+        // Without stubs, nothing can be lost, and the other servers do not vote.
+        let is_needed = view.has_proofs() && view.uses_archive();
+        let Some(folder) = head.folder.filter(|_| is_needed) else { return true };
+        if self.claimer.run.is_none_or(|it| it.0 != folder) {
+            self.claimer.run = Some((folder, self.next_random() as u32, 0));
+            (self.claimer.began_at_ms, self.claimer.ended_at_ms) = (0, 0);
+        }
+        let is_proven = head.proof.confirmed.is_some_and(|it| self.claimer.has_made(it));
+        let since = |at_ms: u64| self.now_ms.abs_diff(at_ms);
+        let (since_begin_ms, since_end_ms) =
+            (since(self.claimer.began_at_ms), since(self.claimer.ended_at_ms));
+        let is_due = match self.claimer.retry_ms {
+            Some(retry_ms) => since_end_ms >= retry_ms,
+            None if is_proven => since_begin_ms >= self.interval_ms(),
+            None => since_end_ms >= LAG_MS,
+        };
+        self.claimer.stage = match std::mem::take(&mut self.claimer.stage) {
+            Stage::Idle if is_due => self.begin_claim(head, is_proven),
+            Stage::Voting(..) | Stage::Outvoted if since_begin_ms >= PATIENCE_MS => {
+                self.begin_claim(head, is_proven)
+            }
+            Stage::Voting(claim, _) if claim.id.folder != folder => self.end_claim(Some(0)),
+            Stage::Voting(claim, at_ms) => self.count_votes(head, claim, at_ms),
+            stage => stage,
+        };
+        is_proven
+    }
+
+    fn begin_claim(&mut self, head: &Head, is_proven: bool) -> Stage {
+        let (folder, first, count) = self.claimer.run.expect("the caller has started the run");
+        self.claimer.run = Some((folder, first, count.saturating_add(1)));
+        self.claimer.began_at_ms = self.now_ms;
+        let id = ObjectId { folder, round: head.round, number: first.wrapping_add(count).into() };
+        // If this is a copy, a lower interval would shorten the wait after its next restart.
+        let least_ms = if self.has_outwaited(&head.proof) { 0 } else { head.proof.interval_ms };
+        let (version, interval_ms) = (head.proof.version, self.interval_ms().max(least_ms));
+        let claim = ProofOp::Claim { id, first, version, interval_ms };
+        self.start(Owner::Claim, Task::Call(claim.into()));
+        if is_proven {
+            self.look_for_closure(folder);
+        }
+        let is_alone = self.claimer.servers.others.is_empty();
+        let needs_vote = !is_proven && !is_alone && !planted(Fault::ClaimWithoutMajority);
+        Stage::Logging(Claim { id, version: version + 1, previous: self.proof(), needs_vote })
+    }
+
+    pub(super) fn advance_claim(&mut self, reply: Reply) {
+        let (task, stage) = match (std::mem::take(&mut self.claimer.stage), reply) {
+            (Stage::Logging(it), Reply::Called(Called::Done)) => {
+                (Some(Task::Put(it.id.to_string(), Vec::new())), Stage::Storing(it))
+            }
+            (Stage::Storing(it), Reply::Done) => {
+                (Some(Task::Get(it.previous.clone())), Stage::Checking(it))
+            }
+            (Stage::Checking(it), Reply::Bytes(_)) => {
+                (Some(Task::Get(it.id.to_string())), Stage::Reading(it))
+            }
+            (Stage::Reading(it), Reply::Bytes(_)) if it.needs_vote => {
+                (Some(Task::Call(ProofOp::Stored(it.id).into())), Stage::Announcing(it))
+            }
+            (Stage::Reading(it), Reply::Bytes(_)) => (None, self.confirm(it.id)),
+            (Stage::Announcing(it), Reply::Called(Called::Done)) => {
+                (None, Stage::Voting(it, self.now_ms))
+            }
+            (Stage::Confirming, Reply::Called(Called::Done)) => {
+                self.claimer.waits_since_ms = None;
+                (None, self.end_claim(None))
+            }
+            (Stage::Storing(_), _) => (None, self.end_claim(Some(LAG_MS))),
+            (Stage::Checking(_) | Stage::Reading(_), _) => {
+                self.handle_storage_failure();
+                (None, self.end_claim(Some(RETRY_MS)))
+            }
+            _ => (None, self.end_claim(Some(RETRY_MS))),
+        };
+        self.claimer.stage = stage;
+        if let Some(task) = task {
+            self.start(Owner::Claim, task);
+        }
+    }
+
+    fn count_votes(&mut self, head: &Head, claim: Claim, since_ms: u64) -> Stage {
+        if head.proof.version > claim.version {
+            return self.end_claim(Some(RETRY_MS));
+        }
+        let others = &self.claimer.servers.others;
+        let (mut seen, mut unseen, mut elsewhere, mut is_complete) = (1, 0, 0, true);
+        for (node, is_up) in others {
+            let report = head.proof.reports.get(node);
+            let is_current = report.map(|it| it.is_current);
+            match report.and_then(|it| it.vote).filter(|it| it.0 == claim.id) {
+                Some((_, true)) => seen += 1,
+                Some((_, false)) => {
+                    unseen += 1;
+                    elsewhere += usize::from(is_current == Some(true));
+                }
+                None => is_complete &= !is_up || is_current == Some(false),
+            }
+        }
+        let is_majority = |count: usize| 2 * count > others.len() + 1;
+        // A wrong location also accepts the marker of a new folder, so another server gets one attempt.
+        let is_misplaced =
+            head.proof.is_new && is_majority(unseen) && head.faults.allows_resigning(self.now_ms);
+        let wait_ms = if is_complete { VOTE_MS } else { SLOW_VOTE_MS };
+        if is_majority(elsewhere) || is_misplaced {
+            Stage::Outvoted
+        } else if is_majority(seen) || seen > elsewhere && self.now_ms.abs_diff(since_ms) >= wait_ms
+        {
+            self.confirm(claim.id)
+        } else {
+            Stage::Voting(claim, since_ms)
+        }
+    }
+
+    fn confirm(&mut self, id: ObjectId) -> Stage {
+        self.start(Owner::Claim, Task::Call(ProofOp::Confirm(id).into()));
+        Stage::Confirming
+    }
+
+    const fn end_claim(&mut self, retry_ms: Option<u64>) -> Stage {
+        (self.claimer.ended_at_ms, self.claimer.retry_ms) = (self.now_ms, retry_ms);
+        Stage::Idle
+    }
+
+    /// Logs whether the archiver is stalled, and gives up its role if another server may do better.
+    pub(super) fn watch_claims(&mut self, view: View<'_>, may_work: bool) {
+        let (head, now_ms, claimer) = (view.head(), self.now_ms, &mut self.claimer);
+        claimer.started_at_ms.get_or_insert(now_ms);
+        let is_needed = view.has_proofs() && view.uses_archive();
+        let is_idle = matches!(claimer.stage, Stage::Idle) && claimer.retry_ms.is_none();
+        let waits = is_needed && !(may_work && is_idle);
+        claimer.waits_since_ms = waits.then(|| claimer.waits_since_ms.unwrap_or(now_ms));
+        if !is_needed || now_ms < claimer.quiet_until_ms {
+            return;
+        }
+        let waited_ms = claimer.waits_since_ms.map_or(0, |it| now_ms.saturating_sub(it));
+        let is_stalled = waited_ms >= if claimer.lacks_proof { MISSING_MS } else { PATIENCE_MS };
+        let has_storage = |node| {
+            let is_current = head.proof.reports.get(node).is_some_and(|it| it.is_current);
+            is_current || head.folder.is_none() || head.proof.is_new
+        };
+        let resigns = (is_stalled || matches!(claimer.stage, Stage::Outvoted))
+            && head.faults.allows_resigning(now_ms)
+            && claimer.servers.others.iter().any(|(node, is_up)| *is_up && has_storage(node));
+        let (owner, op) = match claimer.servers.own {
+            Some(own) if resigns => (Owner::Resign, FaultOp::Resign(own)),
+            _ if is_stalled != head.faults.is_stalled && (is_stalled || may_work) => {
+                (Owner::Report, FaultOp::Stalled(is_stalled))
+            }
+            _ => return,
+        };
+        claimer.quiet_until_ms = now_ms + LAG_MS;
+        if matches!(op, FaultOp::Resign(_)) {
+            self.notify(Notice::Resigning);
+        }
+        self.start(owner, Task::Call(op.into()));
+    }
+
+    /// When a running original has certainly stored a claim that this cluster, if it is a copy, does not know (A8).
+    pub(super) fn outwaited_at_ms(&self, proof: &Proof) -> u64 {
+        let wait_ms = if planted(Fault::CopyDeletesEarly) { 0 } else { proof.interval_ms };
+        self.claimer.started_at_ms.unwrap_or(self.now_ms).saturating_add(wait_ms.saturating_mul(2))
+    }
+
+    pub(super) fn has_outwaited(&self, proof: &Proof) -> bool {
+        self.outwaited_at_ms(proof) <= self.now_ms
+    }
+
+    fn interval_ms(&self) -> u64 {
+        (self.period_ms / 2).clamp(1, INTERVAL_MS)
+    }
+}
+
+impl Claimer {
+    fn has_made(&self, id: ObjectId) -> bool {
+        self.run.is_some_and(|(_, first, count)| (id.number as u32).wrapping_sub(first) < count)
+    }
+}
+
+/// The longest time between two claims.
+const INTERVAL_MS: u64 = 60_000;
+/// How long a vote without a majority lasts, and how long if a server that may have storage has not answered.
+const VOTE_MS: u64 = 2000;
+const SLOW_VOTE_MS: u64 = 10_000;
+/// How long the archiver waits for a confirmation before it counts as stalled.
+const PATIENCE_MS: u64 = 15_000;
+/// The same if the storage lacks the proof. The other servers have repeated their probes by then.
+const MISSING_MS: u64 = 6000;
+/// How long a published state may lag behind a call, and the pause after a refused upload.
+const LAG_MS: u64 = 1000;

@@ -1,0 +1,252 @@
+//! The replicated claims of format 7, by which a server proves that its storage is current (A12) and a cluster
+//! recognizes a copy of itself (A8). The archiver's side is in `archiver/claim.rs`.
+//!
+//! The order of variants and fields is part of the stored format.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rollcall_shared::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::step::require;
+use super::{Folder, Head, ObjectId, Op};
+use crate::Format;
+use crate::command::Call;
+use crate::directory::Database;
+
+/// What the log knows about the claims in the current folder.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Proof {
+    /// Counts the logged and the confirmed claims, so that an outdated archiver cannot add one.
+    pub(crate) version: u64,
+    /// The longest time between two claims of a running cluster.
+    pub(crate) interval_ms: u64,
+    /// Whether an archiver created the folder and has confirmed no claim, so that the folder holds no data.
+    pub(crate) is_new: bool,
+    /// The claims of the newest terms, oldest first.
+    runs: Vec<Run>,
+    /// Claims of earlier rounds may belong to terms that `runs` has dropped.
+    remembered_from: u32,
+    /// The last logged claim. No other one can become confirmed.
+    latest: Option<ObjectId>,
+    /// Whether `latest` is stored, and the servers vote on it.
+    is_pending: bool,
+    pub(crate) confirmed: Option<ObjectId>,
+    pub(crate) reports: BTreeMap<NodeId, Report>,
+    /// Claims of earlier rounds are over five minutes old.
+    young_from: u32,
+    /// The next value of `young_from`, and when that round started.
+    aging: (u32, u64),
+}
+
+/// The claims of one term. Their numbers are consecutive, so a term of any length needs one record.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Run {
+    first: ObjectId,
+    last: ObjectId,
+}
+
+/// What one server can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// Whether it reads the confirmed claim, or the marker if there is none.
+    pub(crate) is_current: bool,
+    /// The pending claim that it tried, and whether it reads that.
+    pub(crate) vote: Option<(ObjectId, bool)>,
+}
+
+/// A step that changes the [`Proof`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum ProofOp {
+    /// Records a claim before it is stored. `first` is the number of the term's first claim.
+    Claim {
+        id: ObjectId,
+        first: u32,
+        version: u64,
+        interval_ms: u64,
+    },
+    /// Asks the servers whether they can read this claim.
+    Stored(ObjectId),
+    Seen {
+        node: NodeId,
+        folder: Folder,
+        report: Report,
+    },
+    Confirm(ObjectId),
+    /// Leaves this folder, as after `rescue`.
+    Abandon {
+        folder: Folder,
+        only_if_new: bool,
+    },
+}
+
+/// The objects that a server reads to check its storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Probe {
+    /// The current folder, whose marker shows that the storage is this cluster's.
+    pub folder: Folder,
+    /// The claim that an outdated copy of the storage lacks.
+    pub confirmed: Option<ObjectId>,
+    /// The claim on which the servers vote.
+    pub pending: Option<ObjectId>,
+}
+
+impl Probe {
+    /// The name of the one object that proves the storage current.
+    pub(crate) fn name(&self) -> String {
+        self.confirmed.map_or_else(|| self.folder.marker(), |it| it.to_string())
+    }
+}
+
+impl From<ProofOp> for Call {
+    fn from(op: ProofOp) -> Self {
+        Op::Proof(op).into()
+    }
+}
+
+impl Database {
+    /// What a server must read to check its storage. `None` while there is no folder.
+    #[must_use]
+    pub fn archive_probe(&self) -> Option<Probe> {
+        self.archive.head.probe()
+    }
+
+    /// The call that reports a server's results of `probe`, unless the log has them already or cannot store them.
+    #[must_use]
+    pub fn report_probe(
+        &self,
+        node: NodeId,
+        probe: Probe,
+        is_current: bool,
+        sees_pending: bool,
+    ) -> Option<Call> {
+        let vote = probe.pending.map(|id| (id, sees_pending));
+        let logged = self.archive.head.proof.reports.get(&node);
+        let is_logged = logged
+            .is_some_and(|it| it.is_current == is_current && (vote.is_none() || it.vote == vote));
+        let seen =
+            ProofOp::Seen { node, folder: probe.folder, report: Report { is_current, vote } };
+        (self.has_proofs() && !is_logged).then(|| seen.into())
+    }
+
+    /// Whether this server last reported that its storage is current. `None` without a report.
+    #[must_use]
+    pub fn has_current_storage(&self, node: NodeId) -> Option<bool> {
+        self.archive.head.proof.reports.get(&node).map(|it| it.is_current)
+    }
+
+    /// The call that leaves `folder` for a new one. `None` if the log's format lacks it.
+    #[must_use]
+    pub fn abandon_folder(&self, folder: Folder) -> Option<Call> {
+        self.has_proofs().then(|| ProofOp::Abandon { folder, only_if_new: false }.into())
+    }
+
+    /// Whether the log's format has the steps of this module and of `faults`.
+    pub(super) fn has_proofs(&self) -> bool {
+        self.format() >= SINCE
+    }
+}
+
+impl Head {
+    pub(crate) fn probe(&self) -> Option<Probe> {
+        let Proof { confirmed, latest, is_pending, .. } = *self.proof;
+        Some(Probe { folder: self.folder?, confirmed, pending: latest.filter(|_| is_pending) })
+    }
+
+    pub(super) fn proof_mut(&mut self) -> &mut Proof {
+        Arc::make_mut(&mut self.proof)
+    }
+
+    /// Returns `None` if the step is outdated.
+    pub(super) fn apply_proof(&mut self, op: &ProofOp) -> Option<()> {
+        match *op {
+            ProofOp::Claim { id, first, version, interval_ms } => {
+                require(self.folder == Some(id.folder) && id.round <= self.round)?;
+                require(self.proof.version == version)?;
+                self.proof_mut().add(id, first, interval_ms);
+            }
+            ProofOp::Stored(id) => {
+                require(self.proof.is_unconfirmed(id))?;
+                self.proof_mut().is_pending = true;
+            }
+            ProofOp::Seen { node, folder, report } => {
+                require(self.folder == Some(folder))?;
+                self.proof_mut().reports.insert(node, report);
+            }
+            ProofOp::Confirm(id) => {
+                require(self.proof.is_unconfirmed(id))?;
+                self.proof_mut().confirm(id);
+            }
+            ProofOp::Abandon { folder, only_if_new } => {
+                require(self.folder == Some(folder) && (self.proof.is_new || !only_if_new))?;
+                self.leave_folder();
+            }
+        }
+        Some(())
+    }
+}
+
+impl Proof {
+    /// Whether this log has, or may have, made this claim.
+    pub(super) fn knows(&self, id: ObjectId) -> bool {
+        id.round < self.remembered_from || self.runs.iter().rev().any(|it| it.contains(id))
+    }
+
+    /// Whether a server may still probe this claim, or a copy may still have to find it.
+    pub(crate) fn keeps(&self, id: ObjectId) -> bool {
+        id.round >= self.young_from || [self.confirmed, self.latest].contains(&Some(id))
+    }
+
+    pub(super) const fn note_round(&mut self, round: u32, at_ms: u64) {
+        if at_ms.abs_diff(self.aging.1) >= KEPT_MS {
+            (self.young_from, self.aging) = (self.aging.0, (round, at_ms));
+        }
+    }
+
+    fn is_unconfirmed(&self, id: ObjectId) -> bool {
+        self.latest == Some(id) && self.confirmed != Some(id)
+    }
+
+    fn add(&mut self, id: ObjectId, first: u32, interval_ms: u64) {
+        match self.runs.last_mut().filter(|it| it.first.number == u64::from(first)) {
+            Some(run) => run.last = ObjectId { round: id.round.max(run.last.round), ..id },
+            None => {
+                let first = ObjectId { number: first.into(), ..id };
+                self.runs.push(Run { first, last: id });
+            }
+        }
+        if self.runs.len() > RUNS {
+            let dropped = self.runs.remove(0).last.round;
+            self.remembered_from = self.remembered_from.max(dropped.saturating_add(1));
+        }
+        (self.latest, self.is_pending) = (Some(id), false);
+        (self.version, self.interval_ms) = (self.version + 1, interval_ms);
+    }
+
+    fn confirm(&mut self, id: ObjectId) {
+        if std::mem::take(&mut self.is_pending) {
+            // This drops the reports of departed servers. One that was merely slow reports again.
+            self.reports.retain(|_, report| {
+                report.is_current = report.vote == Some((id, true));
+                report.vote.take().is_some_and(|it| it.0 == id)
+            });
+        }
+        (self.version, self.confirmed, self.is_new) = (self.version + 1, Some(id), false);
+    }
+}
+
+impl Run {
+    fn contains(&self, id: ObjectId) -> bool {
+        let offset = |it: ObjectId| (it.number as u32).wrapping_sub(self.first.number as u32);
+        (self.first.round..=self.last.round).contains(&id.round) && offset(id) <= offset(self.last)
+    }
+}
+
+/// The first log format that has periodic claims and records faults.
+pub(super) const SINCE: Format = Format(7);
+/// The number of terms whose claims the log remembers. Changing it requires a new log format.
+const RUNS: usize = 256;
+/// How long sweeps leave a claim alone. Changing it requires a new log format.
+const KEPT_MS: u64 = 300_000;

@@ -1,0 +1,115 @@
+//! The faults of the archive, as the status, the console and the metrics report them.
+
+use rollcall_replica::archive::Faults;
+use rollcall_shared::id::NodeId;
+use rollcall_shared::wire::{ArchiveFault, MemberState};
+
+use super::Service;
+use crate::backend::Cluster;
+use crate::health;
+
+/// The code of every fault.
+pub(super) const CODES: [&str; 5] = [
+    "storage_not_current",
+    "archiving_stalled",
+    "deletion_failed",
+    "shared_folder",
+    "lost_objects",
+];
+
+impl Service {
+    /// The faults that the log has recorded, and this server's own lack of storage.
+    pub(super) fn archive_faults(&self, cluster: &Cluster) -> Vec<ArchiveFault> {
+        let database = &self.backend.state().database;
+        // The storage of an archive that was turned off may be gone.
+        if !database.uses_archive() {
+            return Vec::new();
+        }
+        let own = self.archive.storage.access().map(|it| it.is_ok());
+        let is_current = |node| {
+            own.filter(|_| node == self.context.node())
+                .or_else(|| database.has_current_storage(node))
+        };
+        let up = cluster.members.iter().filter(|it| it.status.state == MemberState::Up);
+        let up: Vec<_> = up.map(|it| (it.status.node, is_current(it.status.node))).collect();
+        describe(&up, cluster.leader, database.archive_faults(), database.lost_objects())
+    }
+}
+
+/// `servers` are those that are up, each with whether its storage is current, if that is known.
+fn describe(
+    servers: &[(NodeId, Option<bool>)],
+    leader: Option<NodeId>,
+    faults: &Faults,
+    lost: usize,
+) -> Vec<ArchiveFault> {
+    let lacking: Vec<_> = servers.iter().filter(|it| it.1 == Some(false)).map(|it| it.0).collect();
+    let storage = if lacking.len() == servers.len() {
+        "No server can read the archive's current storage; repair it, or run `rollcall archive new-folder` \
+         if the storage or a disk was deliberately restored"
+            .to_owned()
+    } else {
+        let servers = health::capitalized(&lacking);
+        format!(
+            "{servers} cannot read the archive's current storage; compare the `archive` settings"
+        )
+    };
+    let objects = if lost == 1 { "object is" } else { "objects are" };
+    let messages = [
+        (!lacking.is_empty(), storage),
+        (
+            // A leader without storage is stalled too, which needs no second sentence.
+            faults.is_stalled && leader.is_none_or(|it| !lacking.contains(&it)),
+            "Archiving is stalled; check that the leader can write to the storage, and that all servers use \
+             the same location"
+                .to_owned(),
+        ),
+        (
+            faults.cannot_delete,
+            "Sweeps cannot delete archived objects, so erasure has stopped; allow the servers to list and delete"
+                .to_owned(),
+        ),
+        (
+            faults.is_shared,
+            "A copy of this cluster wrote to the same archive folder; run `rollcall archive verify`".to_owned(),
+        ),
+        (lost > 0, format!("{lost} archived {objects} lost; run `rollcall archive verify`")),
+    ];
+    let present = CODES.into_iter().zip(messages).filter(|(_, (is_present, _))| *is_present);
+    present.map(|(code, (_, message))| ArchiveFault::new(code.to_owned(), message)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(access: &[Option<bool>], faults: &Faults, lost: usize) -> Vec<ArchiveFault> {
+        let servers: Vec<_> = (1..).map(NodeId).zip(access.iter().copied()).collect();
+        describe(&servers, Some(NodeId(1)), faults, lost)
+    }
+
+    #[test]
+    fn a_new_folder_is_advised_only_if_no_server_has_current_storage() {
+        let message = |access| found(access, &Faults::default(), 0).pop().map(|it| it.message);
+        assert_eq!(message(&[Some(true), None]), None);
+        let some = message(&[Some(false), None, Some(false)]).unwrap();
+        assert!(some.starts_with("Servers 1 and 3 cannot read") && !some.contains("new-folder"));
+        assert!(message(&[Some(false), Some(false)]).unwrap().contains("new-folder"));
+    }
+
+    #[test]
+    fn each_fault_has_its_code() {
+        let codes = |access, faults: &Faults, lost| -> Vec<String> {
+            found(access, faults, lost).into_iter().map(|it| it.code).collect()
+        };
+        let mut faults = Faults::default();
+        assert_eq!(codes(&[Some(true)], &faults, 2), ["lost_objects"]);
+        faults.is_stalled = true;
+        assert_eq!(codes(&[Some(true)], &faults, 0), ["archiving_stalled"]);
+        assert_eq!(codes(&[Some(false)], &faults, 0), ["storage_not_current"]);
+        faults.cannot_delete = true;
+        assert_eq!(codes(&[Some(true)], &faults, 0), ["archiving_stalled", "deletion_failed"]);
+        faults.is_shared = true;
+        assert_eq!(codes(&[Some(true), Some(false)], &faults, 1), CODES);
+    }
+}

@@ -1,0 +1,72 @@
+//! `POST /archive/new-folder`: leaves the archive's folder after the storage or a disk was deliberately restored.
+
+use hyper::{StatusCode, Uri};
+use rollcall_replica::command::Called;
+use rollcall_shared::wire::MemberState;
+use serde_json::json;
+
+use super::error::ApiError;
+use super::exchange::{Exchange, Operator};
+use super::query::Query;
+use crate::net::reply::{Reply, json_text, text};
+use crate::service::Service;
+use crate::service::audit::Auditor;
+
+pub(super) async fn leave(
+    Operator(operator): Operator,
+    exchange: Exchange,
+    uri: Uri,
+) -> Result<Reply, ApiError> {
+    let is_forced = Query(&uri).value::<bool>("force")?.unwrap_or(false);
+    let result = if exchange.is_readable().await {
+        abandon(exchange.service(), is_forced).await
+    } else {
+        Err((StatusCode::SERVICE_UNAVAILABLE, "no leader".to_owned()))
+    };
+    Ok(match result {
+        Ok(folder) => {
+            tracing::warn!(folder, by = operator, "leaving the archive folder on request");
+            json_text(StatusCode::OK, json!({ "old_folder": folder }).to_string())
+        }
+        Err((status, cause)) => text(status, format!("{cause}\n")),
+    })
+}
+
+/// Returns the name of the folder that the cluster has left.
+async fn abandon(service: &Service, is_forced: bool) -> Result<String, (StatusCode, String)> {
+    let refused = |cause: &str| (StatusCode::CONFLICT, format!("{cause}; nothing was changed"));
+    let unavailable = |cause| (StatusCode::SERVICE_UNAVAILABLE, cause);
+    let database = service.backend.state().database.clone();
+    let folder = database.archive_status().folder;
+    let folder = folder.ok_or_else(|| refused("the archive has no folder"))?;
+    let call = database.abandon_folder(folder);
+    let call = call.ok_or_else(|| refused("upgrade every server first"))?;
+    let auditor = Auditor::new(service, &database);
+    let written = auditor.last_written_ms(folder).await;
+    let written = written.map_err(|it| unavailable(format!("the archive is unreachable: {it}")))?;
+    if !is_forced && auditor.probe(folder).await.is_err() {
+        let members = service.backend.cluster().members.into_iter().map(|it| it.status);
+        let mut others =
+            members.filter(|it| it.state == MemberState::Up && it.node != service.context.node());
+        if let Some(other) = others.find(|it| database.has_current_storage(it.node) == Some(true)) {
+            let (own, other) = (service.context.node(), other.node);
+            return Err(refused(&format!(
+                "server {other} reads the current storage, so correct the `archive` setting of server {own} instead"
+            )));
+        }
+        if written.is_none() {
+            return Err(refused(&format!(
+                "folder {folder} is not in the storage: check the `archive` setting and the mount, or add --force if \
+                 the folder is lost"
+            )));
+        }
+    }
+    match service.backend.calls().call(call).await {
+        Ok(Called::Done) => Ok(folder.to_string()),
+        // A retry on the next server could leave the new folder too.
+        _ => Err((
+            StatusCode::CONFLICT,
+            "the change is not confirmed; run `rollcall status`".to_owned(),
+        )),
+    }
+}
