@@ -126,6 +126,16 @@ impl Auditor {
         timeout(PROBE_TIMEOUT, self.check_marker(folder)).await.unwrap_or_else(|_| Err(late()))
     }
 
+    /// Whether the storage has `folder`, whatever its claims are. Unlike a listing, this takes one request.
+    pub(crate) async fn has_folder(&self, folder: Folder) -> Result<bool, String> {
+        let marker = folder.marker();
+        match timeout(PROBE_TIMEOUT, self.store()?.get(&marker)).await.map_err(|_| late())? {
+            Ok(_) => Ok(true),
+            Err(Error::Missing) => Ok(false),
+            Err(Error::Unreachable(cause)) => Err(cause),
+        }
+    }
+
     /// When a cluster last showed that it uses `folder`, in Unix milliseconds. `None` if the folder does not exist.
     pub(crate) async fn last_written_ms(&self, folder: Folder) -> Result<Option<u64>, String> {
         // The marker and the claims are the only objects outside the subfolders.

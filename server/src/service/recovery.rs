@@ -56,15 +56,29 @@ impl Recoverer<'_> {
         Ok(lost)
     }
 
-    /// Reads the objects that `search` wants.
-    pub(crate) async fn search(&self, search: Search) -> Result<Search, String> {
-        let mut wanted = Vec::new();
+    /// Reads the objects that `search` wants for the stubs `lost`.
+    pub(crate) async fn search(
+        &self,
+        search: Search,
+        lost: &[(Archived, Defect)],
+    ) -> Result<Search, String> {
+        let (mut wanted, mut is_empty) = (Vec::new(), true);
         for folder in search.folders() {
             let mut listing = self.store.list(&folder.to_string());
             while let Some(listed) = listing.try_next().await.map_err(unreachable)? {
                 let id = ObjectId::parse(&listed.name).filter(|id| search.wants(*id));
                 wanted.extend(id.map(|id| (id, listed.modified_ms)));
+                is_empty = false;
             }
+        }
+        // A new cluster creates its folder at any location. At a wrong one, every object merely seems lost.
+        let needed =
+            lost.iter().map(|it| it.0.id().folder).find(|it| search.folders().contains(it));
+        if let Some(folder) = needed.filter(|_| is_empty) {
+            return Err(format!(
+                "old folder {folder} is not in the storage; check the `archive` setting and the mount, and discard \
+                 nothing unless that folder is really lost"
+            ));
         }
         let search = RefCell::new(search);
         let reads = stream::iter(wanted).map(async |(id, modified_ms)| {

@@ -1,6 +1,9 @@
 //! `rollcall archive recover` after a return to an old disk image or an old copy of a store.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -11,7 +14,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    rooms::{Site, commit, document, files, fill, read},
+    rooms::{Site, commit, document, files, fill, folder, read},
     rules::{chat, history},
 };
 
@@ -127,6 +130,14 @@ async fn an_old_image_gets_its_history_and_the_newest_state_back_after_sweeps() 
         .await;
     })
     .await;
+    // Without `--archive`, the server uses a location that has no old folder.
+    copy(&site.path("new"), &site.path("misplaced"));
+    let misplaced = site.serve("misplaced", &[]).await;
+    site.wait_for_status(&misplaced, "lost; run `rollcall archive verify`").await;
+    let error = site.ask(&misplaced, "archive recover", 1).await.stderr;
+    assert!(error.contains("is not in the storage; check the `archive` setting"), "{error}");
+    drop(misplaced);
+
     let mut old = files(&site.path("archive"));
     let server = site.serve("new", &flags).await;
     wait_for_sweeps(&server).await;
@@ -140,6 +151,37 @@ async fn an_old_image_gets_its_history_and_the_newest_state_back_after_sweeps() 
     let server = site.serve("new", &flags).await;
     assert!(history(&server, "talk").await == chat);
     site.ask(&server, "backup recovered", 0).await;
+}
+
+#[tokio::test]
+async fn a_single_server_that_starts_on_an_old_image_recovers_after_new_folder() {
+    let site = site();
+    let flags = [format!("--archive={}", site.path("archive").display()), FAST_SWEEPS.to_owned()];
+    let server = site.serve("data", &flags).await;
+    let chat = write_image(&server).await;
+    let old = site.path("archive").join(folder(&server).await);
+    drop(server);
+    copy(&site.path("data"), &site.path("image"));
+    let is_claim = |file: &PathBuf| file.extension().is_some_and(|it| it == "marker");
+    let claims: Vec<_> = files(&old).into_iter().filter(is_claim).collect();
+    move_on(&site.serve("data", &flags).await).await;
+    // Sweeps would delete the image's claims after five minutes.
+    for claim in claims {
+        fs::remove_file(claim).unwrap();
+    }
+
+    let server = site.serve("image", &flags).await;
+    site.wait_for_status(&server, "rollcall archive new-folder").await;
+    for refused in ["archive recover", "archive discard talk"] {
+        let error = site.ask(&server, refused, 1).await.stderr;
+        assert!(error.contains("is an outdated copy"), "{error}");
+    }
+    // A folder with very many claims cannot be listed in time. This link fails every listing.
+    std::os::unix::fs::symlink(old.join("loop"), old.join("loop")).unwrap();
+    site.ask(&server, "archive new-folder", 0).await;
+    fs::remove_file(old.join("loop")).unwrap();
+    site.wait_for_status(&server, "lost; run `rollcall archive verify`").await;
+    recover(&site, &server, &chat).await;
 }
 
 #[tokio::test]

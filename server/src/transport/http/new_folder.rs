@@ -42,8 +42,8 @@ async fn abandon(service: &Service, is_forced: bool) -> Result<String, (StatusCo
     let call = database.abandon_folder(folder);
     let call = call.ok_or_else(|| refused("upgrade every server first"))?;
     let auditor = Auditor::new(service, &database);
-    let written = auditor.last_written_ms(folder).await;
-    let written = written.map_err(|it| unavailable(format!("the archive is unreachable: {it}")))?;
+    let exists = auditor.has_folder(folder).await;
+    let exists = exists.map_err(|it| unavailable(format!("the archive is unreachable: {it}")))?;
     if !is_forced && auditor.probe(folder).await.is_err() {
         let members = service.backend.cluster().members.into_iter().map(|it| it.status);
         let mut others =
@@ -54,7 +54,7 @@ async fn abandon(service: &Service, is_forced: bool) -> Result<String, (StatusCo
                 "server {other} reads the current storage, so correct the `archive` setting of server {own} instead"
             )));
         }
-        if written.is_none() {
+        if !exists {
             return Err(refused(&format!(
                 "folder {folder} is not in the storage: check the `archive` setting and the mount, or add --force if \
                  the folder is lost"

@@ -67,7 +67,7 @@ async fn run(recoverer: &Recoverer<'_>, parts: &Parts) -> Result<Value, String> 
     let checked = recoverer.checked.get();
     let search = Search::new(&database, lost.iter().map(|it| &it.0), recoverer.accepts_older);
     drop(database);
-    let search = &recoverer.search(search).await?;
+    let search = &recoverer.search(search, &lost).await?;
     let attempts =
         lost.iter().map(|it| async move { (it, recoverer.recover(search, &it.0).await) });
     let (mut attempts, mut recovered) = (stream::iter(attempts).buffer_unordered(PARALLEL), 0);
