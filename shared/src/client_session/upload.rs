@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::in_flight::Owner;
-use super::link::Link;
 use super::round_trips::MIN_TIMEOUT;
 use super::{LinkId, Session};
 use crate::id::RequestId;
@@ -58,7 +57,8 @@ impl Upload {
 impl Session {
     /// Records a response, which shows that the server has received this request and all that were sent before it.
     pub(super) fn confirm_upload(&mut self, link: LinkId, id: RequestId) {
-        let Some(ready) = self.links.get_mut(&link).and_then(Link::ready_mut) else { return };
+        let Some(known) = self.links.get_mut(&link) else { return };
+        let Some(ready) = known.ready_mut() else { return };
         let (upload, late) = (&mut ready.upload, self.now + ready.round_trips.response_timeout());
         let Some(at) = upload.position(id) else { return };
         upload.progress_at = self.now;
