@@ -6,6 +6,7 @@ import init, { Rollcall as Bindings, Watch } from "./rollcall_bindings.js";
 import { readOptions, readToken, requestToken, toName, toNames } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
 import { EarlySockets } from "./early_sockets.js";
+import { inflater } from "./inflate.js";
 import { listen, notifications } from "./feed.js";
 import { bindHandle } from "./handle.js";
 import { claim, releaseUnclaimed } from "./handover.js";
@@ -108,7 +109,7 @@ Rollcall.connect = async function (given) {
   try {
     const replacement = await loading;
     if (replacement) return replacement.connect(given);
-    client = await start({ ...options, earlySockets });
+    client = await start({ ...options, earlySockets, inflate: inflater() });
     return client;
   } finally {
     // A lazy client may still be waiting for its token.

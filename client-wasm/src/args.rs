@@ -22,6 +22,8 @@ pub(crate) struct Options {
     pub(crate) lazy: bool,
     /// The `EarlySockets` of `js/early_sockets.js`, which `rollcall.js` adds to the options.
     pub(crate) early_sockets: Option<JsValue>,
+    /// `inflate` of `js/inflate.js`, if the runtime can decompress.
+    pub(crate) inflate: Option<Function>,
 }
 
 impl Args {
@@ -86,6 +88,7 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
         get_token,
         lazy: args.find("lazy").is_some_and(|value| value.is_truthy()),
         early_sockets: args.find("earlySockets"),
+        inflate: args.find("inflate").and_then(|it| it.dyn_into().ok()),
     })
 }
 

@@ -45,6 +45,7 @@ pub(crate) struct Core {
     pub(crate) session: Session,
     sockets: Table<LinkId, Socket>,
     early_sockets: Option<JsValue>,
+    inflate: Option<Function>,
     waiting: Table<CallId, (ResolveWith, Settle)>,
     pub(crate) watches: Table<WatchId, Rc<Inbox>>,
     listeners: Vec<(String, Function)>,
@@ -89,7 +90,7 @@ pub(crate) fn connect(options: Options) -> Promise {
         let error = Error::new(Code::Unreachable, message);
         return Promise::reject(&host::error(&error));
     }
-    let Options { config, client, get_token, lazy, early_sockets } = options;
+    let Options { config, client, get_token, lazy, early_sockets, inflate } = options;
     identity::choose(client, move |identity| {
         let now = host::now();
         let seed = u64::from_le_bytes(host::random());
@@ -98,9 +99,11 @@ pub(crate) fn connect(options: Options) -> Promise {
         let mut core = Core {
             session: Session::new(config, client, seed, host::unix_ms(), now)
                 .compact()
-                .compact_state(),
+                .compact_state()
+                .deflate(inflate.is_some()),
             sockets: Table::default(),
             early_sockets,
+            inflate,
             waiting: Table::default(),
             watches: Table::default(),
             listeners: Vec::new(),
@@ -356,7 +359,12 @@ impl Core {
                             core.handle_socket_event(now, link, socket_event)
                         });
                     };
-                    match Socket::open(&url, self.early_sockets.as_ref(), on_event) {
+                    match Socket::open(
+                        &url,
+                        self.early_sockets.as_ref(),
+                        self.inflate.clone(),
+                        on_event,
+                    ) {
                         Some(socket) => {
                             self.sockets.insert(link, socket);
                         }

@@ -4,6 +4,7 @@
 //! makes all protocol decisions.
 
 mod args;
+mod arrivals;
 mod driver;
 mod host;
 mod identity;

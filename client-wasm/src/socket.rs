@@ -11,9 +11,11 @@ use std::task::{Context, Poll, Waker};
 use futures::{Sink as _, Stream as _};
 use gloo_net::websocket::futures::WebSocket;
 use gloo_net::websocket::{Message, WebSocketError};
+use js_sys::Function;
 use rollcall_shared::wire::SUBPROTOCOL;
 use wasm_bindgen::{JsCast as _, JsValue};
 
+use crate::arrivals::Arrivals;
 use crate::host::{self, Listener};
 
 /// A WebSocket that reports its events through a callback.
@@ -24,6 +26,7 @@ struct Inner {
     /// immediately.
     raw: web_sys::WebSocket,
     stream: RefCell<WebSocket>,
+    on_binary: Listener,
     /// The socket's event listener. It forms a reference cycle that keeps the socket alive until its stream ends.
     /// Dropping the stream earlier would leave a listener attached that calls a freed closure.
     listener: RefCell<Option<Listener>>,
@@ -35,6 +38,7 @@ impl Socket {
     pub(crate) fn open(
         url: &str,
         early_sockets: Option<&JsValue>,
+        inflate: Option<Function>,
         on_event: impl Fn(SocketEvent) + 'static,
     ) -> Option<Self> {
         let early = early_sockets.and_then(|it| host::call_method(it, "take", &[url.into()]));
@@ -46,8 +50,26 @@ impl Socket {
             let guard = EVENT_GUARD.with(|guard| guard.as_ref().clone());
             host::call_method(&raw, "addEventListener", &[event.into(), guard])?;
         }
+        let arrivals = Arrivals::new(raw.clone().into(), inflate, Box::new(on_event));
+        // gloo-net panics on an `ArrayBuffer` of another realm, as in jsdom, so it never sees a binary message.
+        let on_binary = host::listener({
+            let arrivals = Rc::clone(&arrivals);
+            move |event| {
+                let data = host::property(&event, "data");
+                if data.is_object() {
+                    host::call_method(&event, "stopImmediatePropagation", &[]);
+                    arrivals.push(Err(data));
+                }
+            }
+        });
+        host::call_method(
+            &raw,
+            "addEventListener",
+            &["message".into(), on_binary.as_ref().clone()],
+        );
+        let on_event = move |event| arrivals.push(Ok(event));
         let stream = RefCell::new(WebSocket::try_from(raw.clone()).ok()?);
-        let inner = Rc::new(Inner { raw, stream, listener: RefCell::new(None) });
+        let inner = Rc::new(Inner { raw, stream, on_binary, listener: RefCell::new(None) });
         // An early socket may have fired its `open` event already.
         let mut opening = true;
         inner.read(&mut opening, &on_event);
@@ -99,8 +121,7 @@ pub(crate) enum SocketEvent {
     Opened,
     Text(String),
     Closed(u16),
-    /// An event that the session ignores: a binary message, which no server sends, or an error on an open socket,
-    /// which is always followed by a close event.
+    /// An event that the session ignores: an error on an open socket, which is always followed by a close event.
     Other,
 }
 
@@ -113,6 +134,7 @@ impl Inner {
                 // event.
                 if let Some(listener) = self.listener.take() {
                     self.attach("removeEventListener", &listener);
+                    self.attach("removeEventListener", &self.on_binary);
                 }
                 return;
             };

@@ -117,7 +117,8 @@ pub(crate) fn spawn(
     let driver = Driver {
         session: Session::new(config, client_id, seed, unix_ms(), Instant::default())
             .compact()
-            .compact_state(),
+            .compact_state()
+            .deflate(true),
         identity,
         start,
         options,

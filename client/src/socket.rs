@@ -4,11 +4,13 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
+use std::io::Read as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use flate2::bufread::ZlibDecoder;
 use futures::{SinkExt as _, StreamExt as _};
 use rollcall_shared::limits;
 use rollcall_shared::message::SUBPROTOCOL;
@@ -112,6 +114,10 @@ impl Socket {
         };
         Poll::Ready(match ready!(stream.poll_next_unpin(cx)) {
             Some(Ok(Message::Text(text))) => SocketEvent::Text(text),
+            Some(Ok(Message::Binary(data))) => match inflate(&data) {
+                Some(text) => SocketEvent::Text(text.into()),
+                None => self.closed(NO_CLOSE_FRAME, "invalid compressed message".to_owned()),
+            },
             Some(Ok(Message::Close(frame))) => {
                 let (code, reason) = frame.map_or_else(
                     || (1005, String::new()),
@@ -182,6 +188,13 @@ async fn connect(url: &str, roots: &Roots) -> Result<Stream, String> {
         .map_err(|error| format!("{url}: {error}{}", response_detail(&error)))
 }
 
+/// The text of a compressed message, unless it is damaged or longer than a message may be.
+fn inflate(data: &[u8]) -> Option<String> {
+    let mut text = String::new();
+    ZlibDecoder::new(data).take(limits::MESSAGE_BYTES as u64 + 1).read_to_string(&mut text).ok()?;
+    (text.len() <= limits::MESSAGE_BYTES).then_some(text)
+}
+
 /// The cause of a rejected upgrade, usually the first line of the response body, as a suffix for the error message.
 fn response_detail(error: &Error) -> String {
     let Error::Http(response) = error else { return String::new() };
@@ -201,3 +214,22 @@ const NO_CLOSE_FRAME: u16 = 1006;
 const BUFFER_BYTES: usize = 4 * 1024;
 /// The timeout of the close handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use flate2::{Compression, bufread::ZlibEncoder};
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_or_oversized_message_is_not_inflated() {
+        let packed = |bytes| {
+            let (text, mut packed) = (vec![b'a'; bytes], Vec::new());
+            ZlibEncoder::new(&text[..], Compression::fast()).read_to_end(&mut packed).unwrap();
+            packed
+        };
+        assert_eq!(inflate(&packed(3)).as_deref(), Some("aaa"));
+        assert_eq!(inflate(&packed(limits::MESSAGE_BYTES + 1)), None);
+        assert_eq!(inflate(packed(3).split_last().unwrap().1), None);
+    }
+}

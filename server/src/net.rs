@@ -2,6 +2,7 @@
 
 pub(crate) mod buffers;
 pub(crate) mod cluster_secret;
+pub(crate) mod deflate;
 pub(crate) mod http_client;
 pub(crate) mod metered_stream;
 pub(crate) mod remote;

@@ -121,6 +121,7 @@ pub struct Session {
     /// Whether `Hello` asks for the compact envelope.
     is_compact: bool,
     is_state_compact: bool,
+    can_inflate: bool,
     random: Random,
     backoff: Backoff,
     servers: Servers,
@@ -190,6 +191,7 @@ impl Session {
         let mut session = Self {
             is_compact: false,
             is_state_compact: false,
+            can_inflate: false,
             random,
             backoff: Backoff::new(config.min_reconnect_delay, config.max_reconnect_delay),
             servers: Servers::new(&config.servers, first),

@@ -139,6 +139,8 @@ impl Known {
             properties["compact"] = described(json!({ "type": "boolean" }), about);
             let about = "Allow the server to send `CompactState` arrays on this connection.";
             properties["compact_state"] = described(json!({ "type": "boolean" }), about);
+            let about = "Allow the server to send large responses as binary zlib streams on this connection.";
+            properties["deflate"] = described(json!({ "type": "boolean" }), about);
             let about = "Send `Receiving` events while a large request arrives on this connection.";
             properties["upload_progress"] = described(json!({ "type": "boolean" }), about);
         } else if name == "Ping" {

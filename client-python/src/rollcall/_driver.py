@@ -23,6 +23,7 @@ from websockets.typing import Subprotocol
 from . import _outputs as outputs
 from ._feed import MOST_WAITING, Feed, FeedEvent
 from ._fork import Owner
+from ._inflate import inflate
 from ._links import OPEN_S
 from ._membership import Membership
 from ._requests import Key
@@ -254,7 +255,7 @@ class Driver:
                     self._session.greet(self._now(), link, token)
                     self._carry_out()
                     async for text in socket:
-                        self._session.received(self._now(), link, str(text))
+                        self._session.received(self._now(), link, inflate(text, LARGEST_MESSAGE))
                         self._carry_out()
                 finally:
                     writer.cancel()

@@ -42,6 +42,7 @@ pub(crate) struct Native {
     compact_state: RefCell<Option<StateEncoder>>,
     /// The earliest time of the next `Receiving` event, if the client wants them.
     next_receiving: Cell<Option<Instant>>,
+    deflates: Cell<bool>,
 }
 
 impl Native {
@@ -52,6 +53,7 @@ impl Native {
             compact: RefCell::new(None),
             compact_state: RefCell::new(None),
             next_receiving: Cell::new(None),
+            deflates: Cell::new(false),
         }
     }
 
@@ -107,6 +109,7 @@ impl Protocol for Native {
             self.part_bytes.set(part_bytes);
             self.compact.replace(incoming.compact.then(Encoder::default));
             self.compact_state.replace(incoming.compact_state.then(StateEncoder::default));
+            self.deflates.set(incoming.deflate);
             self.next_receiving.set(incoming.upload_progress.then_some(started));
         } else if kind == RequestKind::Ping {
             // A ping tells the server whether this is the client's active connection or a spare one for failover.
@@ -178,6 +181,10 @@ impl Sink for Native {
 
     fn is_compact(&self) -> bool {
         self.compact.borrow().is_some()
+    }
+
+    fn deflates(&self) -> bool {
+        self.deflates.get()
     }
 
     fn state_encoder(&self) -> Option<RefMut<'_, StateEncoder>> {

@@ -142,7 +142,7 @@ pub(crate) struct State {
 }
 
 /// The result of encoding a piece of a large response: the response, its newly encoded parts, and whether more follow.
-pub(crate) type Part = (Box<dyn Parts>, Vec<String>, bool);
+pub(crate) type Part = (Box<dyn Parts>, Vec<Vec<u8>>, bool);
 
 /// Identifies a request from its arrival to its response.
 #[derive(Clone, Copy, Debug)]

@@ -28,6 +28,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use super::writer;
 use crate::limits::quotas::Share;
 use crate::net::buffers::READ_BUFFER_BYTES;
+use crate::net::deflate;
 use crate::net::metered_stream::Metered;
 use crate::protocol::Protocol;
 use crate::runtime::clock;
@@ -133,7 +134,7 @@ impl Outlet for RefCell<Driver> {
         }
         // No waker is needed: if output is left, the caller wakes the connection's task, which writes again.
         let cx = &mut Context::from_waker(Waker::noop());
-        match writer::poll_queue(driver.socket.get_mut(), &driver.link, cx, text_frame) {
+        match writer::poll_queue(driver.socket.get_mut(), &driver.link, cx, data_frame) {
             Poll::Ready(Ok(())) => {
                 driver.record_traffic(now);
                 return true;
@@ -291,7 +292,7 @@ impl Driver {
         // frames.
         std::task::ready!(self.socket.poll_flush_unpin(cx)).map_err(drop)?;
         let stream = self.socket.get_mut();
-        writer::poll_write(stream, &self.link, &self.shard.hub, cx, text_frame).map_err(drop)
+        writer::poll_write(stream, &self.link, &self.shard.hub, cx, data_frame).map_err(drop)
     }
 
     fn poll_timers(&mut self, cx: &mut Context<'_>) -> Poll<End> {
@@ -440,8 +441,9 @@ fn wrap(stream: Metered) -> WebSocketStream<Metered> {
     socket.now_or_never().expect("there is no handshake to wait for")
 }
 
-fn text_frame(text: &[u8], buffer: &mut Vec<u8>) {
-    let header = FrameHeader { opcode: OpCode::Data(Data::Text), ..FrameHeader::default() };
+fn data_frame(text: &[u8], buffer: &mut Vec<u8>) {
+    let kind = if text.first() == Some(&deflate::ZLIB_START) { Data::Binary } else { Data::Text };
+    let header = FrameHeader { opcode: OpCode::Data(kind), ..FrameHeader::default() };
     header.format(text.len() as u64, buffer).expect("writing to a Vec does not fail");
     buffer.extend_from_slice(text);
 }

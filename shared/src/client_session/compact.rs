@@ -17,6 +17,14 @@ impl Session {
         self
     }
 
+    /// Sets whether the session asks its servers to compress large responses. The driver must then inflate each binary
+    /// message, which is a zlib stream, and pass on its text in the order of arrival.
+    #[must_use]
+    pub const fn deflate(mut self, can_inflate: bool) -> Self {
+        self.can_inflate = can_inflate;
+        self
+    }
+
     /// Converts a message in the compact envelope to its plain form, for a driver that shows messages to the
     /// application. If this returns a text, pass it to [`Session::handle_text`] instead of the original.
     pub fn expand(&mut self, link: LinkId, text: &str) -> Option<String> {

@@ -124,6 +124,9 @@ impl Session {
         if self.is_state_compact {
             add_field(&mut text, "compact_state", &true);
         }
+        if self.can_inflate {
+            add_field(&mut text, "deflate", &true);
+        }
         self.output(Output::Send { link, text });
     }
 

@@ -34,6 +34,8 @@ pub struct Incoming<'a> {
     pub compact_state: bool,
     /// For `Hello`: whether the client wants `Receiving` events while a large request arrives.
     pub upload_progress: bool,
+    /// For `Hello`: whether the client accepts large responses as binary zlib streams.
+    pub deflate: bool,
     /// For `Ping`: `true` marks the connection as an unused spare (standby) with a slower heartbeat, and `false`
     /// marks it as active.
     pub standby: Option<bool>,
@@ -113,6 +115,7 @@ impl<'a> Incoming<'a> {
         let compact = flag(kind == RequestKind::Hello, "compact")? == Some(true);
         let compact_state = flag(kind == RequestKind::Hello, "compact_state")? == Some(true);
         let upload_progress = flag(kind == RequestKind::Hello, "upload_progress")? == Some(true);
+        let deflate = flag(kind == RequestKind::Hello, "deflate")? == Some(true);
         let standby = flag(kind == RequestKind::Ping, "standby")?;
         let payload = message.text("payload").unwrap_or("{}");
         Ok(Self {
@@ -124,6 +127,7 @@ impl<'a> Incoming<'a> {
             compact,
             compact_state,
             upload_progress,
+            deflate,
             standby,
             payload,
         })

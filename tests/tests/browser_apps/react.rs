@@ -143,7 +143,7 @@ async fn a_room_shows_no_message_of_another_room_and_none_that_was_deleted() {
     // Delay a message from the old room until React commits the switch to another room. Only component `b`, which stays
     // in the old room, may receive it.
     let hold = "window.intercept = (event, socket) => { \
-        if (window.release || !event.data.includes('cursor!')) return; \
+        if (window.release || !String(event.data).includes('cursor!')) return; \
         event.stopImmediatePropagation(); \
         window.release = () => socket.dispatchEvent(new MessageEvent('message', { data: event.data })); \
         }; \

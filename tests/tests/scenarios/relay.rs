@@ -56,6 +56,8 @@ async fn relay(
             else => return Ok(()),
         };
         let Message::Text(text) = message else { continue };
+        // Filters read the messages, so the server must not compress them.
+        let text = text.replace(r#""deflate":true"#, r#""deflate":false"#);
         for frame in filter(direction(text.parse().expect("JSON"))) {
             match frame {
                 Frame::ToServer(message) => server.send(message.to_string().into()).await?,

@@ -26,13 +26,14 @@ scenarios!(
 scenarios!(on [served, python, rust]: writes_in_flight_survive_an_expired_session);
 scenarios!(on [served, python]: a_large_write_is_uploaded_once = uploads(1, 60_000));
 scenarios!(on [python, rust]: a_burst_is_uploaded_once = uploads(20, 3000));
+scenarios!(on [served, python, rust]: a_large_snapshot_is_compressed_and_precedes_later_events);
 scenarios!(on [python]: a_subscription_beyond_the_limit_is_overloaded);
 scenarios!(frequent_updates_end_with_the_last_value, rate_limited_sends_keep_their_order);
 
 async fn downloads_history(language: Language, bytes_per_s: u32) {
     let setup = Setup::start(100, bytes_per_s).await;
     let mut bob = bob(setup.cluster.server(1)).await;
-    let texts: Vec<_> = (0..50).map(|number| format!("{number:x>2500}")).collect();
+    let texts: Vec<_> = (0..50).map(|number| noise(number, 3200)).collect();
     for text in &texts {
         send_as_bob(&mut bob, text.as_str()).await;
     }
@@ -45,7 +46,33 @@ async fn downloads_history(language: Language, bytes_per_s: u32) {
     client.send("room", "live").await;
     client.expect("room", json!({ "data": "live", "history": false })).await;
     let bytes = setup.line.downloaded();
-    assert!((125_000..160_000).contains(&bytes), "downloaded {bytes} bytes for 125,000 of text");
+    assert!((120_000..200_000).contains(&bytes), "downloaded {bytes} bytes for 160,000 of text");
+}
+
+/// Text of which compression saves at most a quarter.
+fn noise(seed: u64, length: usize) -> String {
+    let next = |state: &u64| Some(state.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1));
+    let states = std::iter::successors(Some(seed << 8), next).take(length);
+    states
+        .map(|state| char::from(b"#]"[(state >> 63) as usize] + (state >> 58) as u8 % 32))
+        .collect()
+}
+
+async fn a_large_snapshot_is_compressed_and_precedes_later_events(language: Language) {
+    let setup = Setup::start(20, 1_000_000).await;
+    let mut bob = bob(setup.cluster.server(1)).await;
+    let text = |number| format!("{number} {}", "名前 and more. ".repeat(150));
+    for number in 0..50 {
+        send_as_bob(&mut bob, text(number).as_str()).await;
+    }
+    let mut client = Driver::connect(language, &setup.url).await;
+    client.join("room", json!({ "history": 50 })).await;
+    client.send("room", text(50)).await;
+    for number in 0..=50 {
+        client.expect("room", json!({ "data": text(number), "history": number < 50 })).await;
+    }
+    let bytes = setup.line.downloaded();
+    assert!(bytes < 40_000, "downloaded {bytes} bytes for 130,000 of text");
 }
 
 async fn frequent_updates_end_with_the_last_value(language: Language) {

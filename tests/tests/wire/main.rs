@@ -14,6 +14,7 @@ mod batching;
 mod bursts;
 mod client_address;
 mod compact;
+mod compression;
 mod drain;
 mod edits;
 mod envelope;

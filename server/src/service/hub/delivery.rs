@@ -19,6 +19,7 @@ use super::frames::{Frames, Variant};
 use super::state_events::{InRun, follows, replayed_variant};
 use super::{Hub, progress};
 use crate::backend::{Announcement, State, Step};
+use crate::net::deflate;
 use crate::service::link::{Closing, Feed, Link, Part, Subscription};
 use crate::service::links::Links;
 use crate::service::topic::{Topic, size_of_filter};
@@ -197,25 +198,37 @@ impl Hub {
                 return;
             }
             let Some(mut response) = state.responses.pop_front() else { return };
-            if response.is_large() {
-                // Encode on a helper thread, so that this shard's other connections do not wait.
-                let permits = Rc::clone(&self.large_responses);
-                let held = response.held_bytes();
-                let part = spawn_local(async move {
-                    let _permit = permits.acquire().await;
-                    let encoded = spawn_blocking(move || {
-                        let (texts, more) = response.next_parts();
-                        (response, texts, more)
-                    });
-                    encoded.await.expect("encoding a response does not panic")
-                });
-                state.part = Some((part, held));
-                state.wake();
-                return;
-            }
             drop(state);
-            let (texts, more) = response.next_parts();
-            self.send_part(link, (response, texts, more));
+            let (held, deflates) = (response.held_bytes(), link.sink.deflates());
+            let encoded = (!response.is_large()).then(|| response.next_parts());
+            let is_quick = encoded.as_ref().is_some_and(|(texts, _)| {
+                !deflates || texts.iter().all(|text| text.len() < deflate::MIN_BYTES)
+            });
+            let finish = move || {
+                let (texts, more) = encoded.unwrap_or_else(|| response.next_parts());
+                let pack = if deflates { deflate::message } else { String::into_bytes };
+                (response, texts.into_iter().map(pack).collect(), more)
+            };
+            if is_quick {
+                self.send_part(link, finish());
+                continue;
+            }
+            let part = spawn_local(self.on_helper(finish));
+            let mut state = link.state();
+            state.part = Some((part, held));
+            return state.wake();
+        }
+    }
+
+    /// Encodes or compresses a response on a helper thread, so that this shard's other connections do not wait.
+    pub(crate) fn on_helper<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = T> + use<T, F> {
+        let permits = Rc::clone(&self.large_responses);
+        async move {
+            let _permit = permits.acquire().await;
+            spawn_blocking(work).await.expect("encoding a response does not panic")
         }
     }
 

@@ -63,6 +63,11 @@ pub(crate) trait Sink: Any {
         false
     }
 
+    /// Whether the client accepts the [`Parts`] of a response in compressed form.
+    fn deflates(&self) -> bool {
+        false
+    }
+
     /// The transport under which the service records this connection's refusals. `None` if its protocol or the HTTP
     /// layer records them.
     fn transport(&self) -> Option<Transport> {

@@ -12,7 +12,7 @@ use rollcall_shared::wire::{Error, ErrorCode, RequestKind};
 use super::error::ApiError;
 use super::exchange::{Api, Exchange, Operator};
 use super::operators::{self, Privilege};
-use super::{client_address, counted};
+use super::{client_address, counted, files};
 use crate::auth::{Cause, Grant};
 use crate::net::reply::Reply;
 use crate::service::ops::caller::Caller;
@@ -50,10 +50,11 @@ pub(super) async fn api(
             caller.wait_s = preferred_wait_s(request.headers());
             let api = Api { exchange: exchange.clone(), caller };
             let reader = request.method().is_safe().then(|| api.clone());
+            let accepts_gzip = files::accepts(request.headers(), "gzip");
             request.extensions_mut().insert(api);
             let reply = next.run(request).await;
             match reader {
-                Some(api) => counted::reply(&api, reply).await,
+                Some(api) => counted::reply(&api, reply, accepts_gzip).await,
                 None => reply,
             }
         }

@@ -258,7 +258,7 @@ window.cases = {
       constructor(...args) {
         super(...args);
         this.addEventListener("message", (event) => {
-          if (event.data.includes('"first"') && losses++ === 0) Object.defineProperty(event, "data", { value: null });
+          if (String(event.data).includes('"first"') && losses++ === 0) Object.defineProperty(event, "data", { value: null });
         });
       }
     };

@@ -1,0 +1,34 @@
+// Decompresses a binary WebSocket message with the platform's own decompression.
+
+/** Returns the function for the WebAssembly module, or nothing if this runtime cannot decompress. */
+export function inflater() {
+  try {
+    new DecompressionStream("deflate");
+    return inflate;
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Resolves to the text, or to nothing if the data is damaged or inflates to more than a server may send.
+ * @param {ArrayBuffer} data
+ */
+async function inflate(data) {
+  try {
+    const { readable, writable } = new DecompressionStream("deflate");
+    const [reader, writer, decoder] = [readable.getReader(), writable.getWriter(), new TextDecoder()];
+    // The reader gets the same errors.
+    for (const step of [writer.write(new Uint8Array(data)), writer.close()]) step.catch(() => {});
+    let [text, bytes] = ["", 0];
+    for (let part; !(part = await reader.read()).done; ) {
+      if ((bytes += part.value.length) > MAX_BYTES) return void (await reader.cancel());
+      text += decoder.decode(part.value, { stream: true });
+    }
+    return text;
+  } catch {
+    return undefined;
+  }
+}
+
+const MAX_BYTES = 1024 * 1024;
