@@ -7,17 +7,20 @@ mod socket_io;
 
 use crate::{
     client::Client,
+    payload,
     plan::{Plan, System},
+    servers::Servers,
 };
 
-pub(crate) fn new(plan: &Plan, urls: Vec<String>) -> Box<dyn Client> {
+pub(crate) fn new(plan: &Plan, servers: &Servers, user: usize) -> Box<dyn Client> {
+    let token = servers.issuer.as_ref().map(|issuer| issuer.sign(&payload::name(user)));
     match plan.system {
         System::Rollcall
         | System::RollcallDisk
         | System::RollcallUnordered
         | System::RollcallManyThreads
         | System::RollcallTwoThreads
-        | System::Baseline => Box::new(rollcall::Rollcall::new(urls)),
+        | System::Baseline => Box::new(rollcall::Rollcall::new(servers.urls(), token)),
         System::RollcallPusher | System::Sockudo => Box::<pusher::Pusher>::default(),
         System::SocketIo => Box::<socket_io::SocketIo>::default(),
         System::Nats | System::Jetstream => Box::<nats::Nats>::default(),

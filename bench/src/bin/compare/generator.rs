@@ -1,14 +1,14 @@
 //! The load generator: one thread that drives the sockets and timers of all users, in the same way for every system.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::ErrorKind,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use mio::{Events, Interest, Poll, Token, event::Event};
-use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::{ClientConfig, client::Resumption};
 
 use crate::{
     client::{Action, Client, Context, Input},
@@ -45,6 +45,8 @@ struct User {
     client: Box<dyn Client>,
     connections: Vec<Connection>,
     timer: Duration,
+    /// In the storm workload, the user's TLS session with each server, as a browser keeps it.
+    sessions: BTreeMap<usize, Arc<ClientConfig>>,
 }
 
 struct Connection {
@@ -55,8 +57,9 @@ struct Connection {
 
 impl Generator {
     pub(crate) fn new(plan: &Plan, servers: &Servers) -> Result<Self> {
-        let user = |_| User {
-            client: clients::new(plan, servers.urls()),
+        let user = |user| User {
+            client: clients::new(plan, servers, user),
+            sessions: BTreeMap::new(),
             connections: Vec::new(),
             timer: Duration::ZERO,
         };
@@ -96,6 +99,12 @@ impl Generator {
         (self.context.user, self.context.now) = (user, self.now());
         self.users[user].client.handle(&mut self.context, input);
         self.apply_actions(user)
+    }
+
+    /// Closes all of a user's connections without a close frame.
+    pub(crate) fn cut(&mut self, user: usize) -> Result {
+        let mut lost = std::mem::take(&mut self.users[user].connections).into_iter();
+        lost.try_for_each(|connection| self.input(user, Input::Closed(connection.id)))
     }
 
     pub(crate) fn run_for(&mut self, duration: Duration) -> Result {
@@ -151,7 +160,7 @@ impl Generator {
     fn apply_actions(&mut self, user: usize) -> Result {
         let binary = matches!(self.context.plan.system, System::Nats | System::Jetstream);
         while let Some(action) = self.context.actions.pop_front() {
-            let User { client, connections, timer } = &mut self.users[user];
+            let User { client, connections, timer, .. } = &mut self.users[user];
             match action {
                 Action::Delivered(id) => {
                     self.completed.extend(self.ledger.deliver(user, id, self.context.now)?)
@@ -191,7 +200,17 @@ impl Generator {
     }
 
     fn open(&mut self, user: usize, id: u64, server: usize, path: &str) -> Result {
-        let mut socket = Socket::connect(self.ports[server], path, self.tls.clone())?;
+        let mut tls = self.tls.clone();
+        if let Some(config) = tls.as_mut().filter(|_| self.context.plan.workload == Workload::Storm)
+        {
+            let own = self.users[user].sessions.entry(server).or_insert_with(|| {
+                let mut own = ClientConfig::clone(config);
+                own.resumption = Resumption::in_memory_sessions(32);
+                Arc::new(own)
+            });
+            *config = Arc::clone(own);
+        }
+        let mut socket = Socket::connect(self.ports[server], path, tls)?;
         let token = Token(id as usize * self.users.len() + user);
         self.poll.registry().register(
             &mut socket.stream,

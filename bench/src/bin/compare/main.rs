@@ -24,6 +24,7 @@ mod servers;
 mod slow_line;
 mod socket;
 mod table;
+mod tokens;
 mod turns;
 mod usage;
 mod websocket;

@@ -50,7 +50,7 @@ impl Plan {
     }
 
     pub(crate) fn uses_tls(&self) -> bool {
-        self.workload == Workload::Idle { tls: true }
+        matches!(self.workload, Workload::Idle { tls: true } | Workload::Storm)
     }
 
     /// Whether the workload requires every user to learn who else is in its room.
@@ -100,6 +100,8 @@ pub(crate) enum Workload {
     Memory,
     Resume,
     Failover,
+    /// All users lose their connections at once, and return with TLS and, to Rollcall, with ES256 tokens.
+    Storm,
     Idle {
         tls: bool,
     },
@@ -211,6 +213,8 @@ pub(crate) enum Metric {
     ResumeCpuMany,
     ResumeTimeFew,
     ResumeTimeMany,
+    ReturnCpu,
+    SettledCpu,
     PauseMedian,
     PauseMax,
     P50,
@@ -250,6 +254,8 @@ impl Metric {
             Self::ResumeCpuMany => "CPU after many, ms",
             Self::ResumeTimeFew => "Time after few, ms",
             Self::ResumeTimeMany => "Time after many, ms",
+            Self::ReturnCpu => "CPU per user until resumed, µs",
+            Self::SettledCpu => "With standby connections, µs",
             Self::PauseMedian => "Median pause, ms",
             Self::PauseMax => "Longest pause, ms",
             Self::P50 => "p50, ms",

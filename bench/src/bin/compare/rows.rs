@@ -314,6 +314,18 @@ pub(crate) const ROWS: &[Row] = &[
         ..CHAT
     },
     Row {
+        name: "storm-3",
+        description: "2,000 users reconnect at once with TLS",
+        workload: Workload::Storm,
+        users: 2000,
+        // Long enough for the standby connections to open.
+        seconds: 8.0,
+        systems: &[Rollcall, Baseline, Nats],
+        metrics: &[Metric::ReturnCpu, Metric::SettledCpu, Metric::JoinTime],
+        aims: &[Aim(Rollcall, Metric::ReturnCpu, 1.5, Some(Nats))],
+        ..CHAT
+    },
+    Row {
         name: "resume-3",
         description: "1,000 users resume after few (1,000) or many (100,000) unrelated messages",
         workload: Workload::Resume,

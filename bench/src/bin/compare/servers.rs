@@ -19,6 +19,7 @@ use crate::{
     payload::{after, number},
     plan::{Plan, Result, SLOW_HEARTBEAT, System, Workload},
     programs,
+    tokens::Issuer,
 };
 
 #[derive(Default)]
@@ -26,6 +27,8 @@ pub(crate) struct Servers {
     /// The ports that clients connect to.
     pub(crate) ports: Vec<u16>,
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// Set if users need tokens.
+    pub(crate) issuer: Option<Issuer>,
     /// The server that leads the JetStream stream.
     pub(crate) stream_leader: Option<usize>,
     /// Every process, including Redis behind Socket.IO, with its port.
@@ -83,6 +86,10 @@ impl Servers {
         }
         if plan.uses_tls() {
             config += "tls_cert = 'cert.pem'\ntls_key = 'key.pem'\n";
+        }
+        if plan.workload == Workload::Storm {
+            self.issuer = Some(Issuer::new(&self.directory.join("issuer.pem"))?);
+            config += "[auth]\nkeys = 'issuer.pem'\n";
         }
         if plan.system == System::RollcallPusher {
             config += &format!(
@@ -366,7 +373,7 @@ fn create_certificate(directory: &Path) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
     let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    // Disable TLS session resumption, because real users would not share TLS sessions.
+    // Real users do not share TLS sessions. The storm workload gives each user a session cache.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

@@ -31,6 +31,7 @@ pub(crate) fn start<'a>(plan: &'a Plan, directory: &'a Path) -> Result<Box<dyn C
         Workload::Memory => with_new_servers(Run::memory),
         Workload::Resume => with_new_servers(Run::resume),
         Workload::Failover => with_new_servers(Run::failover),
+        Workload::Storm => with_new_servers(Run::storm),
         Workload::PageLoad => {
             Box::new(PageLoad::start(plan, Servers::start(plan, directory)?, directory)?)
         }
@@ -189,6 +190,22 @@ impl<'a> Run<'a> {
             (Metric::Dropped, self.load.ledger.dropped() as f64),
         ]);
         Ok(sample)
+    }
+
+    fn storm(&mut self) -> Result<Sample> {
+        self.connect()?;
+        self.fill_rooms()?;
+        let (users, start, cpu) = (self.plan.users, self.load.now(), CpuMeter::start(&self.pids));
+        self.load.joined = 0;
+        (0..users).try_for_each(|user| self.load.cut(user))?;
+        self.finish("resumes", |load| users.saturating_sub(load.joined))?;
+        let (time, resumed) = (self.load.now() - start, cpu.micros());
+        self.load.run_for(self.plan.duration)?;
+        Ok(Sample::from([
+            (Metric::ReturnCpu, resumed / users as f64),
+            (Metric::SettledCpu, cpu.micros() / users as f64),
+            (Metric::JoinTime, time.as_secs_f64()),
+        ]))
     }
 
     fn join(&mut self) -> Result<Sample> {

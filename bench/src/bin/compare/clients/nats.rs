@@ -77,7 +77,10 @@ impl Client for Nats {
             Input::Closed(_) => {
                 self.partial.clear();
                 self.buffered = Some(String::new());
-                context.open("/", true);
+                // After a storm the same server is still there, and has the user's TLS session.
+                let is_storm = context.plan.workload == Workload::Storm;
+                self.on_pong = is_storm.then_some(Action::Joined);
+                context.open("/", !is_storm);
             }
             Input::Timer if self.buffered.is_none() => {
                 if self.next_ping <= context.now {

@@ -1,7 +1,7 @@
 //! A simulated Rollcall user for benchmarks. The production client session opens the sockets, picks the primary
 //! connection and handles heartbeats.
 //!
-//! In the idle and failover workloads the session handles all other traffic too. In the other workloads, room
+//! In the idle, failover and storm workloads the session handles all other traffic too. In the other workloads, room
 //! messages bypass the session and its JSON parsing. That keeps the comparison fair, because the load generator
 //! does not parse the JSON of other products either.
 //!
@@ -12,7 +12,7 @@ use std::time::Duration;
 use rollcall_shared::{
     id::ClientId,
     message::api::{Request, RequestKind},
-    session::{CallId, Config, Event, LinkId, Output, Session},
+    session::{CallId, Config, Event, LinkId, Output, Session, Token},
     time::Instant,
 };
 use serde_json::{Map, Value};
@@ -25,6 +25,9 @@ use crate::{
 
 pub(super) struct Rollcall {
     urls: Vec<String>,
+    token: Option<String>,
+    /// Whether the user has lost its connections in a storm, and its subscription has not resumed yet.
+    is_returning: bool,
     session: Option<Box<Session>>,
     welcomes: usize,
     /// Whether the servers accept a `Subscribe` before the response to the `ConnectUser` of its inbox.
@@ -48,7 +51,10 @@ impl Client for Rollcall {
         }
         match input {
             Input::Join
-                if matches!(context.plan.workload, Workload::Idle { .. } | Workload::Failover) =>
+                if matches!(
+                    context.plan.workload,
+                    Workload::Idle { .. } | Workload::Failover | Workload::Storm
+                ) =>
             {
                 let request = request(RequestKind::ConnectUser, &registration(context));
                 self.registering = Some(session.call(now, request));
@@ -66,9 +72,14 @@ impl Client for Rollcall {
                 session.handle_text(now, LinkId(link), &String::from_utf8_lossy(text));
                 if kind(text) == b"Welcome" {
                     self.handle_welcome(context, text);
+                } else if kind(text) == b"Subscribed" && std::mem::take(&mut self.is_returning) {
+                    context.push(Action::Joined);
                 }
             }
-            Input::Closed(link) => session.handle_closed(now, LinkId(link), 1006),
+            Input::Closed(link) => {
+                self.is_returning = context.plan.workload == Workload::Storm;
+                session.handle_closed(now, LinkId(link), 1006);
+            }
             Input::Timer => session.handle_timeout(now),
             Input::Connect | Input::Resume => {}
         }
@@ -83,9 +94,11 @@ impl Client for Rollcall {
 }
 
 impl Rollcall {
-    pub(super) const fn new(urls: Vec<String>) -> Self {
+    pub(super) const fn new(urls: Vec<String>, token: Option<String>) -> Self {
         Self {
             urls,
+            token,
+            is_returning: false,
             session: None,
             welcomes: 0,
             pipelines_joins: false,
@@ -96,7 +109,8 @@ impl Rollcall {
     }
 
     fn new_session(&self, context: &Context) -> Box<Session> {
-        let config = Config { servers: self.urls.clone(), ..Config::default() };
+        let token = self.token.clone().map_or(Token::None, Token::Fixed);
+        let config = Config { servers: self.urls.clone(), token, ..Config::default() };
         let id =
             ClientId::new(&format!("{:022x}", fastrand::u64(..))).expect("the id is alphanumeric");
         Box::new(Session::new(config, id, fastrand::u64(..), UNIX_MS, instant(context.now)))
@@ -338,7 +352,7 @@ mod tests {
     #[test]
     fn the_compact_envelope_is_requested_and_read() {
         let mut context = Context::new(Plan::example(System::Rollcall, Workload::Cursors));
-        let mut client = Rollcall::new(vec!["ws://127.0.0.1:1/ws".to_owned()]);
+        let mut client = Rollcall::new(vec!["ws://127.0.0.1:1/ws".to_owned()], None);
         let Action::Open { connection, .. } = context.check(&mut client, Input::Connect)[0] else {
             panic!("the client opens a connection first")
         };
@@ -358,7 +372,8 @@ mod tests {
     #[test]
     fn a_resume_starts_at_the_last_message_and_must_recover() {
         let mut context = Context::new(Plan::example(System::Rollcall, Workload::Resume));
-        let mut client = Rollcall { bypass: Some(Bypass::default()), ..Rollcall::new(Vec::new()) };
+        let mut client =
+            Rollcall { bypass: Some(Bypass::default()), ..Rollcall::new(Vec::new(), None) };
         let mut check = |input: Input<'_>| context.check(&mut client, input);
         let message = format!(
             r#"{{"type":"Message","payload":{{"data":{},"revision":42}}}}"#,
