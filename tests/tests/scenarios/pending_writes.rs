@@ -77,10 +77,10 @@ async fn drags(language: Language, shapes: usize, frames: usize) {
     assert_eq!(metrics.value(limited), 0.0);
 }
 
-/// The relay withholds messages of the type `late` until the client asks for the room list.
-async fn shows_pending_writes(language: Language, late: &'static str) {
+/// A relay's filter that withholds messages of the type `late` until the client asks for the room list.
+fn withholding(late: &'static str) -> impl Fn(Frame) -> Vec<Frame> + Clone + Send + Sync {
     let held = Arc::new(Mutex::new(Some(Vec::new())));
-    let (server, mut client) = relay::connect(language, move |mut frame| {
+    move |mut frame| {
         let mut held = held.lock().expect("the filter does not panic");
         match &mut frame {
             Frame::ToServer(request) if request["type"] == "GetRooms" => {
@@ -97,8 +97,11 @@ async fn shows_pending_writes(language: Language, late: &'static str) {
             Frame::ToClient(_) => {}
         }
         vec![frame]
-    })
-    .await;
+    }
+}
+
+async fn shows_pending_writes(language: Language, late: &'static str) {
+    let (server, mut client) = relay::connect(language, withholding(late)).await;
     let mut backend = Client::new(&server).await;
     let set = |key, value: Value| json!({ "room": "hall", "key": key, "set": value });
     let changes = [set("gone", json!(1)), set("n", json!(1)), set("text", json!("a"))];

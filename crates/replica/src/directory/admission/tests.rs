@@ -209,13 +209,8 @@ fn the_first_exceeded_limit_is_reported() {
     let later = Total { growth: Growth { index: INDEX + 1, ..over.growth }, ..over };
     let budgets = [budget(0, 1), archived(1000, 1), budget(1000, 1)];
     let ephemeral = (limits::EPHEMERAL_ENTRIES, growth(0, 1));
-    let all = Demand {
-        rooms: &[fits, over, later],
-        members: &[over],
-        budgets: &budgets,
-        ephemeral,
-        ..NOTHING
-    };
+    let all =
+        Demand { rooms: &[fits, over, later], members: &[over], budgets: &budgets, ephemeral };
     for (demand, verdict) in [
         (Demand { ..all }, refused(Cause::RoomBytes)),
         (Demand { rooms: &[], ..all }, refused(Cause::MemberBytes)),

@@ -47,7 +47,9 @@ impl Database {
         if !is_movable || !self.rule_of(room).is_archived() || self.holds().0.len() >= HOLDS {
             return None;
         }
-        self.holds_mut().entry((room.clone(), kind)).or_insert(at_ms.saturating_add(HOLD_MS));
+        self.holds_mut()
+            .entry((room.clone(), kind))
+            .or_insert_with(|| at_ms.saturating_add(HOLD_MS));
         Some(())
     }
 
