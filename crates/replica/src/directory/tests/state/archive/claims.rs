@@ -41,7 +41,7 @@ impl Rig {
     }
 
     /// Runs the leader of a cluster, and returns whether it resigned.
-    fn lead(&mut self, others: &[Other<'_>], seconds: u64) -> bool {
+    fn vote(&mut self, others: &[Other<'_>], seconds: u64) -> bool {
         let others = || (2..).map(NodeId).zip(others);
         let up = others().map(|(node, it)| (node, !matches!(it, Other::Down))).collect();
         self.archiver.set_servers(Servers { own: Some(NodeId(1)), others: up });
@@ -126,13 +126,13 @@ fn a_leader_on_the_old_bucket_archives_nothing_and_resigns() {
     let mut rig = Rig::upgraded();
     let (moved, confirmed) = (rig.objects.clone(), rig.confirmed());
     rig.elect();
-    assert!(rig.lead(&[Other::Uses(&moved); 2], 2));
-    assert!(!rig.lead(&[Other::Uses(&moved); 2], 55), "one resignation a minute");
+    assert!(rig.vote(&[Other::Uses(&moved); 2], 2));
+    assert!(!rig.vote(&[Other::Uses(&moved); 2], 55), "one resignation a minute");
     assert_eq!((rig.archived().len(), rig.confirmed()), (1, confirmed));
 
     let old = std::mem::replace(&mut rig.objects, moved);
     rig.restart(40);
-    assert!(!rig.lead(&[Other::Uses(&old), Other::Same], 3));
+    assert!(!rig.vote(&[Other::Uses(&old), Other::Same], 3));
     rig.assert_intact(2);
     let access = [2, 3].map(|it| rig.app.database().has_current_storage(NodeId(it)));
     assert_eq!(access, [Some(false), Some(true)]);
@@ -144,10 +144,10 @@ fn a_tie_between_buckets_stalls_until_another_server_votes() {
     let mut rig = Rig::upgraded();
     let old = rig.objects.clone();
     rig.elect();
-    assert!(!rig.lead(&[Other::Uses(&old), Other::Down], 14));
-    assert!(rig.lead(&[Other::Uses(&old), Other::Down], 5));
+    assert!(!rig.vote(&[Other::Uses(&old), Other::Down], 14));
+    assert!(rig.vote(&[Other::Uses(&old), Other::Down], 5));
     assert!(rig.app.database().archive_faults().is_stalled && rig.archived().len() == 1);
-    rig.lead(&[Other::Uses(&old), Other::Same], 3);
+    rig.vote(&[Other::Uses(&old), Other::Same], 3);
     assert!(!rig.app.database().archive_faults().is_stalled && rig.archived().len() == 2);
 }
 
@@ -157,9 +157,9 @@ fn servers_without_storage_or_a_vote_only_delay_the_first_claim() {
     for (others, wait_s) in [([Other::Uses(&empty), Other::Down], 2), ([Other::Silent; 2], 10)] {
         let mut rig = Rig::upgraded();
         rig.elect();
-        rig.lead(&others, wait_s);
+        rig.vote(&others, wait_s);
         assert_eq!(rig.archived().len(), 1);
-        assert!(!rig.lead(&others, 2));
+        assert!(!rig.vote(&others, 2));
         assert_eq!(rig.archived().len(), 2);
     }
 }
@@ -169,8 +169,8 @@ fn a_leader_without_storage_resigns_only_if_another_server_has_it() {
     let mut rig = Rig::upgraded();
     let right = std::mem::take(&mut rig.objects);
     rig.elect();
-    assert!(!rig.lead(&[Other::Same; 2], 30));
-    assert!(rig.lead(&[Other::Same, Other::Uses(&right)], 2));
+    assert!(!rig.vote(&[Other::Same; 2], 30));
+    assert!(rig.vote(&[Other::Same, Other::Uses(&right)], 2));
     assert_eq!(rig.objects.len(), 0);
 }
 
@@ -182,12 +182,12 @@ fn a_first_folder_at_a_wrong_location_is_replaced() {
     assert_eq!(rig.app.call(abandon), Called::Done);
     let right = std::mem::take(&mut rig.objects);
     rig.elect();
-    assert!(rig.lead(&[Other::Uses(&right); 2], 4));
+    assert!(rig.vote(&[Other::Uses(&right); 2], 4));
     let misplaced = folder(&rig);
 
     let wrong = std::mem::replace(&mut rig.objects, right);
     rig.restart(40);
-    assert!(!rig.lead(&[Other::Uses(&wrong), Other::Same], 6));
+    assert!(!rig.vote(&[Other::Uses(&wrong), Other::Same], 6));
     assert_ne!(folder(&rig), misplaced);
     rig.assert_intact(2);
 }
