@@ -108,10 +108,12 @@ export type HistoryPage<Data = AppMessage> = With<Received<"Messages">, { messag
 export type User = With<Wire.User, { addresses: With<Wire.Address, { meta?: AppMeta }>[] }>;
 export type MemberPage = { members: (User & { name: string })[]; more: boolean; revision: Wire.Revision };
 export type { StatePage };
-/** A page of state with the fields that the option `lifetimes` adds. Times are in Unix milliseconds. */
+/** A page of state with the fields that the options `lifetimes` and `usage` add. Times are in Unix milliseconds. */
 export interface StatePageWithLifetimes<Value = AppValue> extends StatePage<Value> {
   entries: (StatePage<Value>["entries"][number] & { expires_at_ms?: number; ephemeral?: boolean })[];
   now_ms?: number;
+  bytes?: number;
+  limit_bytes?: number;
 }
 
 /** A client of the HTTP API. It holds no connection, so create one at import and share it. */

@@ -104,7 +104,7 @@ export class RollcallServer {
 
   /** @param {unknown} options */
   async getState(options) {
-    const page = await this.#read("/v1/state", readPayload("getState", options, ["room", "prefix", "after", "limit", "lifetimes"]));
+    const page = await this.#read("/v1/state", readPayload("getState", options, ["room", "prefix", "after", "limit", "lifetimes", "usage"]));
     for (const entry of page.entries) decodeBytes(entry, "value");
     return page;
   }

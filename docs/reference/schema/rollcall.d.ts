@@ -312,6 +312,8 @@ export type ClientMessage = {
     prefix?: string;
     /** The room whose state is read. */
     room: RoomName;
+    /** Also report the size of the room's state and its limit. A server that supports this responds with `limit_bytes`. */
+    usage?: boolean;
   };
 };
 
@@ -809,8 +811,12 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `State`: a page of a room's state. */
   payload: {
+    /** With `usage`: the size of the room's whole state in bytes, as counted against `limit_bytes`. */
+    bytes?: number;
     /** The state entries on this page, sorted by the bytes of their keys. */
     entries: StateEntry[];
+    /** With `usage`: the size limit of the room's state in bytes, which is its `room_state_bytes` setting. */
+    limit_bytes?: number;
     /** Whether more state entries follow this page. */
     more: boolean;
     /** With `lifetimes`: the server's time, in Unix milliseconds. */

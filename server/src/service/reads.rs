@@ -220,13 +220,19 @@ impl Read {
             Query::State(page) => page.keys().and_then(|[prefix, after]| {
                 let limit = page_size(page.limit)?;
                 let (room, prefix, after) = (&page.room, prefix.as_ref(), after.as_ref());
-                Ok(Response::State(if page.lifetimes == Some(true) {
+                let mut state = if page.lifetimes == Some(true) {
                     database
                         .state_page_with_lifetimes(room, prefix, after, limit)
                         .now_ms(clock::unix_millis())
                 } else {
                     database.state_page(room, prefix, after, limit)
-                }))
+                };
+                if page.usage == Some(true) {
+                    state.bytes = Some(database.state().room_bytes(room) as u64);
+                    state.limit_bytes =
+                        Some(database.rules().of_room(room).room_state_bytes as u64);
+                }
+                Ok(Response::State(state))
             }),
             Query::Members(GetMembers { room, after, limit }) => page_size(limit).map(|limit| {
                 Response::Members(database.presence_page(&room, after.as_ref(), limit))

@@ -124,6 +124,7 @@ fn state(known: &mut Known) -> Value {
         .query::<String>("prefix", "Return only keys with this prefix.")
         .query::<String>("after", "The last key of the previous page.")
         .query::<bool>("lifetimes", "Also report each entry's lifetime.")
+        .query::<bool>("usage", "Also report the size of the room's state and its limit.")
         .limit()
         .value
 }

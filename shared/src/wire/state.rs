@@ -74,6 +74,8 @@ objects! {
         pub limit: Option<u32>,
         /// Also report each state entry's lifetime. A server that supports this responds with `now_ms`.
         pub lifetimes: Option<bool>,
+        /// Also report the size of the room's state and its limit. A server that supports this responds with `limit_bytes`.
+        pub usage: Option<bool>,
     }
 
     /// An entry of a room's state.
@@ -104,6 +106,10 @@ objects! {
         pub revision: Revision,
         /// With `lifetimes`: the server's time, in Unix milliseconds.
         pub now_ms: Option<u64>,
+        /// With `usage`: the size of the room's whole state in bytes, as counted against `limit_bytes`.
+        pub bytes: Option<u64>,
+        /// With `usage`: the size limit of the room's state in bytes, which is its `room_state_bytes` setting.
+        pub limit_bytes: Option<u64>,
     }
 
     /// Payload of `StateEntries`, in addition to `subscription`.

@@ -31,6 +31,7 @@ pub(super) async fn read(api: Api, uri: Uri) -> Result<Reply, ApiError> {
         .prefix(query.text("prefix")?)
         .after(query.text("after")?)
         .lifetimes(query.value("lifetimes")?)
+        .usage(query.value("usage")?)
         .limit(query.value("limit")?);
     ok(api.call(Request::GetState(page)).await?)
 }
