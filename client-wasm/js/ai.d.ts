@@ -12,8 +12,6 @@ export interface RunOptions<Message extends UIMessage = UIMessage> {
   messageId?: string | undefined;
   /** The request's `trigger`. */
   trigger?: "submit-message" | "regenerate-message" | undefined;
-  /** A larger prompt, counted as stored, fails with `too_large` before any request. By default, only the room's limit applies. */
-  prompt_bytes?: number | undefined;
   /** The run is deleted this many seconds after its start, and fails if it takes longer. Default 3600. */
   ttl_s?: number | undefined;
   /** A producer that is silent for this many seconds counts as dead. At least 3; default 15. */

@@ -1,6 +1,5 @@
 // A run's prompt: the messages that other devices lack, and which of them the answer continues. This module performs no I/O.
 
-import { failure } from "../arguments.js";
 import { toRecord } from "./log.js";
 import { PART_BYTES, Parts, isPromptPart, jsonBytes } from "./parts.js";
 
@@ -41,15 +40,12 @@ export function findContinued(messages, { messageId, trigger }) {
 /**
  * Returns the start of a run's log.
  * @param {Prompt} prompt
- * @param {number} limit In bytes.
  * @returns {{ list: string[], record?: Chunk, stub?: PromptStub }}
  */
-export function layOut(prompt, limit) {
+export function layOut(prompt) {
   const record = { type: "prompt", ...prompt };
   const text = toRecord(record);
-  const bytes = jsonBytes(text);
-  if (bytes > limit) throw Object.assign(failure("too_large", `the prompt has ${bytes} bytes, and prompt_bytes is ${limit}; send large files by URL`), { field: "messages" });
-  if (bytes <= SMALL_BYTES || !prompt.message) return { list: [], record };
+  if (jsonBytes(text) <= SMALL_BYTES || !prompt.message) return { list: [], record };
   const parts = new Parts({ isUsable: (index) => isPromptPart(index) || index >= OVERFLOW, partBytes: 2 * PART_BYTES });
   parts.append(text);
   const { after, message, earlier } = prompt;

@@ -4,8 +4,8 @@
 // its part, where a shorter one can take its place.
 
 import { toUnnumberedRecord } from "./log.js";
+import { mergeMetadata } from "./metadata.js";
 import { PART_BYTES, jsonBytes } from "./parts.js";
-import { mergeMetadata } from "./updates.js";
 
 /** @import { Chunk, LogWriter } from "./log.js" */
 /** @import { Parts, Position } from "./parts.js" */
@@ -122,10 +122,7 @@ function replaceable(chunk) {
  */
 function supersede(earlier, later) {
   if (earlier.type.startsWith("data-")) return { ...earlier, data: later.data };
-  if (earlier.type === "start") {
-    const messageMetadata = mergeMetadata(earlier.messageMetadata, later.messageMetadata);
-    return messageMetadata && { ...earlier, messageMetadata };
-  }
+  if (earlier.type === "start") return { ...earlier, messageMetadata: mergeMetadata(earlier.messageMetadata, later.messageMetadata) };
   const [own, others] = [TOOL_FIELDS.get(earlier.type) ?? {}, TOOL_FIELDS.get(later.type)];
   if (!others) return earlier;
   // The AI SDK makes two parts of a static and a dynamic call.

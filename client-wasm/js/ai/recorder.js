@@ -4,10 +4,11 @@
 // a few updates. Further updates wait in the side log, and the last one moves to the log when its part or the run ends.
 
 import { DELTA_FIELDS, LogWriter, partOf, toRecord } from "./log.js";
-import { Parts, isPromptPart } from "./parts.js";
+import { MetadataFolder } from "./metadata.js";
+import { Parts, isPromptPart, jsonBytes } from "./parts.js";
 import { Pruner } from "./pruner.js";
 import { SideLog } from "./side.js";
-import { combine, splitMetadata } from "./updates.js";
+import { combine } from "./updates.js";
 
 /** @import { UIMessage } from "ai" */
 /** @import { Chunk } from "./log.js" */
@@ -29,7 +30,8 @@ export class Recorder {
   #log;
   #pruner;
   #side = new SideLog();
-  /** The length of the updates and transient chunks that the log can still take. */
+  #folder = new MetadataFolder();
+  /** The bytes of updates and transient chunks that the log can still take. */
   #allowance = ALLOWANCE;
   /** @type {Step} */
   #step;
@@ -55,6 +57,7 @@ export class Recorder {
    */
   constructor({ list, record }, continued) {
     this.#continued = continued;
+    this.#folder.note(continued?.metadata);
     this.#parts = answerParts(list, 0);
     this.#log = new LogWriter(this.#parts);
     this.#pruner = new Pruner(this.#parts, this.#log);
@@ -120,6 +123,7 @@ export class Recorder {
     else if (type === "tool-output-available" || (type.startsWith("data-") && chunk.id !== undefined)) this.#addValue(chunk, key);
     else if (type === "message-metadata") this.#update(chunk, key);
     else this.#append(chunk, key);
+    this.#folder.note(chunk.messageMetadata);
   }
 
   /**
@@ -187,7 +191,7 @@ export class Recorder {
     const outlastsStep = key !== undefined && !this.#step.parts.has(key);
     // Such a record keeps a `reset-step` from removing the ones before it.
     const isInTheWay = outlastsStep && this.#parts.lengthSince(this.#step.start) > ALLOWANCE;
-    const length = isHeld || isInTheWay ? Infinity : JSON.stringify(chunk).length;
+    const length = isHeld || isInTheWay ? Infinity : jsonBytes(toRecord(chunk));
     if (length > this.#allowance) return this.#side.add(chunk, this.#parts.end, key);
     this.#allowance -= length;
     this.#log.add(chunk);
@@ -237,25 +241,22 @@ export class Recorder {
     const entry = this.#side.held.get(key);
     if (!entry) return chunk;
     this.#side.held.delete(key);
+    if (key === "metadata") return this.#fold(entry.chunk, chunk);
     const combined = combine(entry.chunk, chunk);
     if (combined) return combined;
-    if (key === "metadata") return this.#holdClearing(entry.chunk, chunk);
     this.#write(toSettled(entry), key);
     return chunk;
   }
 
   /**
-   * Makes a further update wait in front of metadata that cannot be merged, and returns the rest. Both stay in the side log
-   * until the run ends.
+   * Returns the merged metadata, and makes its clearing update wait in front of it. Both stay in the side log until the run ends.
    * @param {Chunk} earlier
    * @param {Chunk} later
    */
-  #holdClearing(earlier, later) {
-    const { name, clearing, merged } = splitMetadata(earlier.messageMetadata, later.messageMetadata);
-    // Single fields at the start of the metadata might fail a chat's `messageMetadataSchema`.
-    if (this.#hasMetadata) this.#side.add({ ...earlier, messageMetadata: clearing }, this.#parts.end, `clearing ${name}`);
-    else this.#side.add(earlier, this.#parts.end, "first metadata");
-    this.#hasMetadata = true;
+  #fold(earlier, later) {
+    const { merged, clearing } = this.#folder.fold(earlier.messageMetadata, later.messageMetadata, !this.#hasMetadata);
+    if (clearing) this.#side.add({ ...earlier, messageMetadata: clearing }, this.#parts.end, "clearing");
+    else if (clearing === null) this.#side.held.delete("clearing");
     return { ...later, messageMetadata: merged };
   }
 

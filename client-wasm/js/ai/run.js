@@ -23,21 +23,20 @@ import { Waiters } from "./wait.js";
  */
 export async function startRun(api, room, options) {
   /** @type {RunOptions} */
-  const { messages = [], ttl_s = 3600, lease_s = 15, prompt_bytes, messageId, trigger } = readStrictOptions("startRun", options, START_OPTIONS);
+  const { messages = [], ttl_s = 3600, lease_s = 15, messageId, trigger } = readStrictOptions("startRun", options, START_OPTIONS);
   for (const [field, seconds] of Object.entries({ ttl_s, lease_s })) {
     if (!Number.isSafeInteger(seconds) || seconds < SHORTEST_S) throw invalid(field, `must be an integer from ${SHORTEST_S}, got ${describe(seconds)}`);
   }
   if (!Array.isArray(messages) || !messages.every((it) => typeof it?.id === "string" && Array.isArray(it.parts))) {
     throw invalid("messages", "must be the chat's messages, each with id and parts; pass them before convertToModelMessages()");
   }
-  if (prompt_bytes !== undefined && !(Number.isSafeInteger(prompt_bytes) && prompt_bytes > 0)) throw invalid("prompt_bytes", `must be a positive integer, got ${describe(prompt_bytes)}`);
   for (const [field, value] of Object.entries({ messageId, trigger })) {
     if (value !== undefined && typeof value !== "string") throw invalid(field, `must be the request's ${field}, got ${describe(value)}`);
   }
   const store = new RunStore(checkApi(api), toName("room", room), { ttl_s, lease_s });
   const { continued, isCertain } = findContinued(messages, { messageId, trigger });
   const earlier = continued === messages.at(-1) ? undefined : continued;
-  const prompt = layOut({ message: messages.at(-1), after: messages.at(-2)?.id, earlier }, prompt_bytes ?? Infinity);
+  const prompt = layOut({ message: messages.at(-1), after: messages.at(-2)?.id, earlier });
   const recorder = new Recorder(prompt, continued);
   await store.start(recorder.view(), prompt.stub).catch((error) => {
     if (codeOf(error) !== "too_large") throw error;
@@ -247,7 +246,7 @@ function refused(error) {
   return failed(error, codeOf(error) === "too_large" ? "The answer or its prompt is too large to store." : HIDDEN_ERROR);
 }
 
-const START_OPTIONS = ["messages", "messageId", "trigger", "ttl_s", "lease_s", "prompt_bytes"];
+const START_OPTIONS = ["messages", "messageId", "trigger", "ttl_s", "lease_s"];
 const BATCH_MS = 50;
 /** While the model is silent, each renewal also looks for a stop. */
 const RENEW_MS = 1000;

@@ -58,6 +58,8 @@ export class RunStore {
     // The first write removes this key again.
     const note = stub ? [this.#change(UPLOAD, String(stub.parts))] : [];
     const [first, ...rest] = pack([join([deletion, ...note]), ...groups], this.room);
+    // A single commit is refused as a whole.
+    if (rest.length > 0) await this.#checkSpace(view);
     const conditions = [{ key: LEASE, revision: 0 }];
     [this.#lease.revision] = await commit(this.#api, this.room, conditions, [this.#renewal(0), ...first.changes]).catch((error) => {
       throw codeOf(error) === "conflict" ? this.#conflict() : error;
@@ -175,15 +177,37 @@ export class RunStore {
   async #keysOf({ parts, status }) {
     const keys = partKeys(parts);
     if (status === "done" || status === "stopped") return keys;
-    for (const prefix of [SIDE, LOG]) {
-      /** @type {{ entries: { key: string }[], more?: boolean }} */
-      let page = { entries: [], more: true };
-      while (page.more) {
-        page = await this.#api.getState({ room: this.room, prefix, after: page.entries[page.entries.length - 1]?.key, limit: 1000 });
-        keys.push(...page.entries.map(({ key }) => key));
-      }
-    }
+    for (const prefix of [SIDE, LOG]) for await (const { key } of this.#entries(prefix)) keys.push(key);
     return keys;
+  }
+
+  /** @param {string} prefix */
+  async *#entries(prefix) {
+    /** @type {{ entries: { key: string, value: unknown }[], more?: boolean }} */
+    let page = { entries: [], more: true };
+    while (page.more) {
+      page = await this.#api.getState({ room: this.room, prefix, after: page.entries[page.entries.length - 1]?.key, limit: 1000 });
+      yield* page.entries;
+    }
+  }
+
+  /**
+   * Throws if the room cannot hold the start of this run in place of the previous one.
+   * @param {View} view
+   */
+  async #checkSpace({ log }) {
+    const page = await this.#api.getState({ room: this.room, prefix: LEASE, usage: true }).catch((error) => (codeOf(error) === "invalid_argument" ? undefined : Promise.reject(error)));
+    // Servers and clients of 0.4.0 do not know `usage`. The commit that exceeds the limit is then refused.
+    if (page?.bytes === undefined || page.limit_bytes === undefined) return;
+    const control = [this.#renewal(0), this.#summary({ parts: log.length, status: "active" }), { key: UPLOAD, set: String(log.length) }];
+    const needed = [...control, ...log.map((set, index) => ({ key: partKey(index), set }))].reduce((sum, { key, set }) => sum + entryBytes(key, set), 0);
+    let free = page.limit_bytes - page.bytes;
+    if (needed <= free) return;
+    if (needed > page.limit_bytes) free = page.limit_bytes;
+    else for (const prefix of [SUMMARY, SIDE, LOG]) for await (const { key, value } of this.#entries(prefix)) free += entryBytes(key, value);
+    if (needed <= free) return;
+    const message = `it needs ${needed} bytes, and room_state_bytes (${page.limit_bytes} bytes) leaves at most ${Math.max(free, 0)} in room ${this.room}`;
+    throw Object.assign(failure("too_large", message), { field: "messages" });
   }
 
   #conflict() {
@@ -293,6 +317,9 @@ async function readControl(api, room) {
   const [summary, lease, stop, upload] = [SUMMARY, LEASE, STOP, UPLOAD].map((key) => entries.find((entry) => entry.key === key));
   return { summary, lease, stop, upload };
 }
+
+/** @type {(key: string, value: unknown) => number} As the server counts it. */
+const entryBytes = (key, value) => 320 + utf8Bytes(key + JSON.stringify(value));
 
 /** @param {number} count */
 const partKeys = (count) => Array.from({ length: count }, (_, index) => partKey(index));

@@ -37,7 +37,8 @@ async fn seeded_conversations_end_as_with_the_transport_of_the_ai_sdk() {
 async fn run(script: &str) {
     let secret = "0123456789abcdef".repeat(4);
     let config = "[auth]\nsecret_file = \"token.secret\"\ndefault_rights = \"none\"\n\
-        [[rooms]]\nprefix = \"ann/small/\"\nroom_state_bytes = 131072\n";
+        [[rooms]]\nprefix = \"ann/small/\"\nroom_state_bytes = 131072\n\
+        [[rooms]]\nprefix = \"ann/medium/\"\nroom_state_bytes = 524288\n";
     let server = Server::with_auth(config, &[("token.secret", &secret)], &[]);
     // The example has installed the packed package and the AI SDK.
     let project = tempfile::tempdir_in(target("ai-chat")).expect("the example is built");

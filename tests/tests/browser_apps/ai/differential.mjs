@@ -135,8 +135,9 @@ async function preview({ messages }, { prepare, continued }) {
   return chat.messages[continued];
 }
 
+const bytes = (value) => Buffer.byteLength(JSON.stringify(JSON.stringify(value).replaceAll("\x7f", "\\u007f")));
+
 async function checkSize(app, { continued }, chunks) {
-  const bytes = (value) => Buffer.byteLength(JSON.stringify(JSON.stringify(value).replaceAll("\x7f", "\\u007f")));
   const resets = chunks.filter(({ type }) => type === "reset-step").length;
   const limit = bytes(app.prompt) + 3 * bytes(app.saved.at(continued ?? -1)) + 4000 + 700 * resets;
   const stored = await storedBytes(app.room);
@@ -151,33 +152,59 @@ test("the streams have every chunk type of the AI SDK", () => {
   assert.deepEqual([...types].filter((type) => !type.startsWith("data-")).sort(), known.sort());
 });
 
-test("readers that miss any writes, also those of 0.4.0, end with the AI SDK's message", async () => {
-  const internal = (name) => import(new URL(`ai/${name}.js`, import.meta.resolve("rollcall-client/ai")));
-  const [{ Decoder }, { Opening }, { Recorder, settle }] = await Promise.all(["decoder", "opening", "recorder"].map(internal));
-  async function toMessage(chunks) {
-    let message;
-    for await (message of readUIMessageStream({ stream: ReadableStream.from(structuredClone(chunks.filter(Boolean))), terminateOnError: true }));
-    return plain(message);
+const internal = (name) => import(new URL(`ai/${name}.js`, import.meta.resolve("rollcall-client/ai")));
+const [{ Decoder }, { Opening }, { Recorder, settle }] = await Promise.all(["decoder", "opening", "recorder"].map(internal));
+
+async function toMessage(chunks) {
+  let message;
+  for await (message of readUIMessageStream({ stream: ReadableStream.from(structuredClone(chunks.filter(Boolean))), terminateOnError: true }));
+  return plain(message);
+}
+
+/** Records a stream in random batches, and compares readers that miss writes with the AI SDK. Returns whether it meets the bound. */
+async function checkReaders(random, given, name) {
+  const chunks = new Opening("id", {}).apply(plain(given));
+  const [recorder, waiting, views] = [new Recorder({ list: [] }), structuredClone(chunks), []];
+  for (let batch = []; batch.length + waiting.length > 0 || recorder.hasCuts; views.push(recorder.view())) recorder.take(batch.length > 0 ? batch : (batch = waiting.splice(0, 1 + random.below(8))));
+  const expected = await toMessage(chunks);
+  for (const rate of [1, 4, 1000]) {
+    const [decoder, old] = [new Decoder(0), new RunCursor({ wait: (decode) => decode() }, {})];
+    const seen = [...views.filter(() => random.oneIn(rate)), ...(rate === 4 ? [] : [views.at(-1)]), settle(views.at(-1))];
+    for (const { log, side } of seen) {
+      decoder.read(log, side);
+      old.run.parts = log;
+      old.fill(0);
+    }
+    assertSame(await toMessage(decoder.chunks), expected, `${name} with 1 of ${rate} writes`);
+    assertSame(await toMessage(old.chunks), expected, `${name} with 1 of ${rate} writes on 0.4.0`);
   }
+  const summaryBytes = 450;
+  return settle(views.at(-1)).log.reduce((sum, text) => sum + 330 + Buffer.byteLength(JSON.stringify(text)), summaryBytes) <= 3 * bytes(expected) + 4000;
+}
+
+test("readers that miss any writes, also those of 0.4.0, end with the AI SDK's message", async () => {
   for (let seed = 10 * first; seed < 10 * (last + 1); seed++) {
     const random = new Random(seed);
-    const given = seed % 5 === 0 ? metadataOnly(random) : cutShort(random, answer(random, "a", {}));
-    const chunks = new Opening("id", {}).apply(plain(given));
-    const [recorder, waiting, views] = [new Recorder({ list: [] }), structuredClone(chunks), []];
-    for (let batch = []; batch.length + waiting.length > 0 || recorder.hasCuts; views.push(recorder.view())) recorder.take(batch.length > 0 ? batch : (batch = waiting.splice(0, 1 + random.below(8))));
-    const expected = await toMessage(chunks);
-    for (const rate of [1, 4, 1000]) {
-      const [decoder, old] = [new Decoder(0), new RunCursor({ wait: (decode) => decode() }, {})];
-      const seen = [...views.filter(() => random.oneIn(rate)), ...(rate === 4 ? [] : [views.at(-1)]), settle(views.at(-1))];
-      for (const { log, side } of seen) {
-        decoder.read(log, side);
-        old.run.parts = log;
-        old.fill(0);
-      }
-      assertSame(await toMessage(decoder.chunks), expected, `seed ${seed} with 1 of ${rate} writes`);
-      assertSame(await toMessage(old.chunks), expected, `seed ${seed} with 1 of ${rate} writes on 0.4.0`);
-    }
+    const isSmall = await checkReaders(random, seed % 5 === 0 ? metadataOnly(random) : cutShort(random, answer(random, "a", {})), `seed ${seed}`);
+    if (seed % 5 === 0) assert.ok(isSmall, `the size of seed ${seed}`);
   }
+});
+
+test("streams that replace large values in unusual ways stay within three times the message plus 4 kB", async () => {
+  for (const seed of [24, 422, 605]) {
+    const random = new Random(seed);
+    assert.ok(await checkReaders(random, answer(random, "a", {}), `seed ${seed}`), `the size of seed ${seed}`);
+  }
+});
+
+test("a reload gets all fields of the metadata at once, also if an object was cleared", async () => {
+  const shapes = [{ a: 1 }, "x".repeat(5000), { b: 2 }, null, { c: 3 }];
+  const recorder = new Recorder({ list: [] });
+  recorder.take([{ type: "start", messageId: "m" }, ...shapes.map((model) => ({ type: "message-metadata", messageMetadata: { required: "y".repeat(2000), model } }))]);
+  const [decoder, { log, side }] = [new Decoder(0), recorder.view()];
+  decoder.read(log, side);
+  for (let count = 2; count <= decoder.chunks.length; count++) assert.ok((await toMessage(decoder.chunks.slice(0, count))).metadata.required);
+  assert.deepEqual((await toMessage(decoder.chunks)).metadata.model, { c: 3 });
 });
 
 describe("every device and onEnd end as the AI SDK's own transport", { concurrency: 4 }, () => {

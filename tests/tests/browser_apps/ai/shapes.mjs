@@ -6,7 +6,7 @@ import { createUIMessageStream, lastAssistantMessageIsCompleteWithApprovalRespon
 import * as released from "rollcall-0.4.0/ai";
 import { startRun, stopRun } from "rollcall-client/ai";
 import { z } from "zod";
-import { App, ScriptedApp, api, backend, becomes, connect, keysOf, meter, plain, shows, source, storedBytes, texts, until } from "./support.mjs";
+import { App, ScriptedApp, api, becomes, connect, keysOf, meter, plain, shows, source, storedBytes, texts, until } from "./support.mjs";
 
 const start = { type: "start" };
 const say = (delta, id = "t") => [{ type: "text-start", id }, { type: "text-delta", id, delta }, { type: "text-end", id }];
@@ -156,6 +156,7 @@ describe("replaced chunks", { concurrency: 2 }, () => {
     "transient chunks": times(500, (index) => ({ type: "data-progress", data: grown(index), transient: true })),
     "a large first value": [{ type: "data-draft", id: "d", data: grown(20_000) }, ...say("between", "b"), { type: "data-draft", id: "d", data: "short" }],
     "metadata that is cleared in between": times(500, (index) => ({ type: "message-metadata", messageMetadata: { text: grown(index), tool: index % 10 ? { index } : null } })),
+    "metadata whose object replaces a large value": [{ a: 1 }, grown(20_000), { b: 2 }].map((model) => ({ type: "message-metadata", messageMetadata: { model } })),
     "the metadata of start": [{ ...start, messageMetadata: { text: grown(20_000) } }, { type: "message-metadata", messageMetadata: { text: "short" } }],
     "repeated final results": [call, ...times(500, (index) => ({ type: "tool-output-available", toolCallId: "c", output: grown(index === 1 ? 20_000 : index) }))],
     "a tool call's input and metadata": [
@@ -249,14 +250,36 @@ describe("a large prompt", { concurrency: 2 }, () => {
     assert.deepEqual(await keysOf(room), ["ai/log/0", "ai/run", "ai/run/lease"]);
   });
 
-  test("one that is too large leaves the room as it was, and no device sees it", async (t) => {
+  const startWith = (length, own, room) => startRun(own, room, { messages: [{ id: "1", role: "user", parts: photo(length) }], lease_s: 3 });
+  const refuse = (...call) => assert.rejects(startWith(...call), { code: "too_large", message: /^the prompt / });
+  const readOnly = { getState: (query) => api.getState(query), commit: () => assert.fail("a commit") };
+
+  test("one that is too large is refused before any commit", async () => {
+    const room = "ann/small/empty";
+    const { bytes, limit_bytes } = await api.getState({ room, usage: true });
+    assert.deepEqual([bytes, limit_bytes], [0, 131_072]);
+    assert.deepEqual(Object.keys(await api.getState({ room })).sort(), ["entries", "more", "revision"]);
+    await refuse(300_000, readOnly, room);
+    await refuse(8_400_000, readOnly, "ann/empty");
+  });
+
+  test("it can take the space of the previous run, but not that of other keys", async () => {
+    const [room, input] = ["ann/medium/shared", source()];
+    await api.commit({ changes: [{ room, key: "notes", append: "x".repeat(100_000) }] });
+    input.close();
+    await (await startWith(400_000, api, room)).pipe(input.stream);
+    assert.equal((await api.getState({ room, prefix: "none", usage: true })).bytes, await storedBytes(room));
+    await refuse(425_000, readOnly, room);
+    await startWith(415_000, api, room);
+  });
+
+  test("one that is too large leaves the room as it was, also on a server of 0.4.0, and no device sees it", async (t) => {
     const app = Object.assign(new ScriptedApp(t), { room: "ann/small/prompt" });
     const device = await app.open();
     await ask(app, device, "question", ...say("answer"));
     const before = (await api.getState({ room: app.room })).entries;
-    const refuse = (length, own, options) => assert.rejects(startRun(own, app.room, { messages: [{ id: "1", role: "user", parts: photo(length) }], ...options }), { code: "too_large", message: /^the prompt / });
-    for (const length of [200_000, 1_000_000]) await refuse(length, api);
-    await refuse(5000, backend({ fetch: () => assert.fail("a request") }), { prompt_bytes: 4000 });
+    const older = { getState: (query) => api.getState({ ...query, usage: undefined }), commit: (...call) => api.commit(...call) };
+    for (const length of [200_000, 1_000_000]) for (const own of [api, older]) await refuse(length, own, app.room);
     assert.deepEqual((await api.getState({ room: app.room })).entries, before);
     await ask(app, device, "next", ...say("one"));
     await app.agree([device], ["question", "answer", "next", "one"]);

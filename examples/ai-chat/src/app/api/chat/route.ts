@@ -22,7 +22,7 @@ export const POST = signedIn(async (user, request) => {
   const named = messages.findIndex((message: { id: string }) => message.id === messageId);
   const prompt = await convertToModelMessages(named < 0 ? messages : messages.slice(0, named + 1), { ignoreIncompleteToolCalls: true });
 
-  const run = await startRun(api(), `chats/${user}/${id}`, { messages, messageId, trigger, prompt_bytes: 4_000_000 }).catch((error) => REFUSALS[error.code]?.() ?? Promise.reject(error));
+  const run = await startRun(api(), `chats/${user}/${id}`, { messages, messageId, trigger }).catch((error) => REFUSALS[error.code]?.() ?? Promise.reject(error));
   if (run instanceof Response) return run;
   await saveChat(user, id, messages);
   const { stream } = streamText({ model, tools, messages: prompt, stopWhen: isStepCount(5), abortSignal: run.signal });
