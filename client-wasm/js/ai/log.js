@@ -18,6 +18,10 @@ export class LogWriter {
   #open;
   /** @type {Map<string, { head: Chunk, half: string }>} For each part of the message, a trailing half of a character. */
   #halves = new Map();
+  /** @type {{ key: string, from: Position } | undefined} The deltas of a tool's input at the end of the log, without a numbered head. */
+  #input;
+  /** @type {Map<string, { from: Position, last: number }[]>} For each tool call, the long runs of deltas that end the part `last`. */
+  #inputs = new Map();
 
   /** @param {Parts} parts */
   constructor(parts) {
@@ -48,6 +52,7 @@ export class LogWriter {
    */
   addApart(chunk) {
     this.#release(partOf(chunk));
+    this.#endInput(chunk);
     this.#parts.open();
     const from = this.#parts.end;
     this.#record(chunk);
@@ -69,6 +74,33 @@ export class LogWriter {
     this.#parts.cut(from, this.#parts.end.part, "");
     this.#isNumbered = false;
     this.#open = undefined;
+    this.#input = undefined;
+  }
+
+  /**
+   * Returns the deltas of a tool's input that `Parts.cut` can remove, although other records follow them.
+   * @param {string} key
+   */
+  takeInput(key) {
+    const runs = this.#inputs.get(key) ?? [];
+    this.#inputs.delete(key);
+    return runs;
+  }
+
+  forgetInputs() {
+    this.#input = undefined;
+    this.#inputs.clear();
+  }
+
+  /** @param {Chunk} next */
+  #endInput(next) {
+    const input = this.#input;
+    this.#input = undefined;
+    if (!input || (partOf(next) === input.key && next.type !== "tool-input-delta")) return;
+    // Most inputs are not replaced by a shorter one, so the further part must cost only a small share of them.
+    if (!this.#parts.isWorthAPart(this.#parts.lengthSince(input.from) / 3)) return;
+    this.#parts.seal();
+    this.#inputs.set(input.key, [...this.takeInput(input.key), { from: input.from, last: this.#parts.end.part }]);
   }
 
   /** @param {string} part */
@@ -98,8 +130,13 @@ export class LogWriter {
   /** @param {Chunk} chunk */
   #record(chunk) {
     const json = toHead(chunk);
+    const getsNumber = this.#isNumbered && json.length <= SHORT_HEAD && !this.#heads.has(json);
+    const key = chunk.type === "tool-input-delta" ? partOf(chunk) : undefined;
+    if (getsNumber || key !== this.#input?.key) this.#endInput(chunk);
+    const before = this.#parts.end;
     this.#parts.append(MARK + ((this.#isNumbered ? this.#heads.get(json) : undefined) ?? json) + MARK);
-    if (this.#isNumbered && json.length <= SHORT_HEAD && !this.#heads.has(json)) this.#heads.set(json, this.#heads.size);
+    if (getsNumber) this.#heads.set(json, this.#heads.size);
+    if (key !== undefined) this.#input ??= { key, from: getsNumber ? this.#parts.end : before };
     this.#open = undefined;
   }
 }

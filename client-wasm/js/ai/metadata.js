@@ -49,6 +49,7 @@ export class MetadataFolder {
    * @param {Record<string, any>} earlier
    * @param {Record<string, any>} later
    * @param {string} parent
+   * @returns {boolean}
    */
   #mark(marks, earlier, later, parent) {
     let isNew = false;

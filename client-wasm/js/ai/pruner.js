@@ -16,10 +16,12 @@ export class Pruner {
   #log;
   /** @type {Map<string, Large[]>} By the key of their part of the message. */
   #records = new Map();
-  /** @type {{ record: Large, text: string }[]} */
+  /** @type {{ record: Omit<Large, "chunk">, text: string }[]} */
   #cuts = [];
   /** @type {{ key: string, dynamic: boolean, from: Position, end: Position } | undefined} The last deltas of the newest tool call. */
   #input;
+  /** @type {Map<string, boolean>} Whether each tool call with a streamed input is dynamic. */
+  #streamed = new Map();
 
   /**
    * @param {Parts} parts
@@ -55,12 +57,17 @@ export class Pruner {
 
   /**
    * Removes the deltas at the end of the log if the chunk replaces them with a much shorter input. Returns whether it did.
+   * Also plans the cuts of its earlier deltas.
    * @param {Chunk} chunk
    * @param {string} key
    */
   dropInput({ type, dynamic, input = "" }, key) {
+    if (!/^tool-input-(start|available|error)$/.test(type)) return false;
+    const runs = this.#log.takeInput(key);
+    if (this.#streamed.get(key) === Boolean(dynamic)) for (const run of runs) this.#cuts.push({ record: { ...run, length: 0 }, text: "" });
+    if (type === "tool-input-start") this.#streamed.set(key, Boolean(dynamic));
     const streamed = this.#input;
-    if (!/^tool-input-(start|available|error)$/.test(type) || streamed?.key !== key || streamed.dynamic !== Boolean(dynamic)) return false;
+    if (streamed?.key !== key || streamed.dynamic !== Boolean(dynamic)) return false;
     this.#input = undefined;
     const isWorthIt = isAt(streamed.end, this.#parts.end) && this.#parts.isWorthAPart(this.#parts.lengthSince(streamed.from) - JSON.stringify(input).length);
     if (isWorthIt) this.#log.rewind(streamed.from);
@@ -99,6 +106,8 @@ export class Pruner {
 
   /** A tool call's id names another part in the next step. */
   forgetTools() {
+    this.#log.forgetInputs();
+    this.#streamed.clear();
     this.#input = undefined;
     for (const [key, [{ chunk }]] of this.#records) if (chunk.type.startsWith("tool-")) this.forget(key);
   }

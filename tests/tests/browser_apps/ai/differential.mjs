@@ -191,7 +191,7 @@ test("readers that miss any writes, also those of 0.4.0, end with the AI SDK's m
 });
 
 test("streams that replace large values in unusual ways stay within three times the message plus 4 kB", async () => {
-  for (const seed of [24, 422, 605]) {
+  for (const seed of [24, 422, 605, 3553]) {
     const random = new Random(seed);
     assert.ok(await checkReaders(random, answer(random, "a", {}), `seed ${seed}`), `the size of seed ${seed}`);
   }

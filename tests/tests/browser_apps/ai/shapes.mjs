@@ -166,6 +166,11 @@ describe("replaced chunks", { concurrency: 2 }, () => {
       approval,
       { type: "tool-approval-response", approvalId: "p", approved: true, providerMetadata: {} },
     ],
+    "a tool's input between other chunks": [
+      { ...call, type: "tool-input-start" },
+      ...["a", "b"].flatMap((id) => [{ type: "tool-input-delta", toolCallId: "c", inputTextDelta: grown(2000) }, ...say("between", id)]),
+      call,
+    ],
     "a discarded step": [{ type: "start-step" }, ...say(grown(20_000)), call, approval, { type: "tool-approval-response", approvalId: "p", approved: true }, start, { type: "reset-step" }],
   };
   for (const [name, chunks] of Object.entries(cases)) {
