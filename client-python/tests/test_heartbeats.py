@@ -40,6 +40,23 @@ class Heartbeats(unittest.TestCase):
         idle.wait(100)
         self.assertEqual(idle.counted(), [[False] * 20, [True] * 4, [True] * 4])
 
+    def test_after_an_outage_standby_connections_open_later_unless_the_first_fails(self):
+        for fails in (False, True):
+            idle = Idle()
+            for url, link in list(idle.links.items()):
+                del idle.links[url]
+                idle.session.lost(idle.now, link, 1006, "")
+            while not idle.links:
+                idle.wait(0.05)
+            [(url, link)] = idle.links.items()
+            idle.pong(idle.welcome(int(url[-1])))
+            idle.wait(0.75)
+            self.assertEqual(list(idle.links.values()), [link])
+            if fails:
+                idle.session.lost(idle.now, link, 1006, "")
+            idle.wait(0.75 if fails else 2.5)
+            self.assertGreaterEqual(len(set(idle.links.values()) - {link}), 2)
+
     def test_released_servers_get_the_normal_heartbeat(self):
         idle = Idle(None)
         idle.wait(100)

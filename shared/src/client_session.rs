@@ -135,6 +135,8 @@ pub struct Session {
     renamed: u64,
     /// The earliest time to open another connection while no server has accepted the session.
     next_open: Instant,
+    /// After an outage, the time from which connections are opened beside a working primary.
+    standbys_at: Instant,
     /// The primary connection, which carries the requests.
     primary: Option<LinkId>,
     /// The node id and URL of the current or most recent primary server.
@@ -200,6 +202,7 @@ impl Session {
             last_link: 0,
             renamed: 0,
             next_open: now,
+            standbys_at: now,
             primary: None,
             primary_server: None,
             probes: Probes::default(),
@@ -437,8 +440,10 @@ impl Session {
         if self.is_done_closing() {
             return self.end(closed_by_application());
         }
-        self.open_probe();
-        self.open_links();
+        if self.standbys_wait_until().is_none_or(|at| at <= self.now) {
+            self.open_probe();
+            self.open_links();
+        }
         self.plan_probe();
         self.update_state();
         if let Some(failover) = failover {

@@ -20,6 +20,7 @@ LONGEST_LATE_S = 1.5
 """A request is repeated on another server after two round trips, within these bounds."""
 OPEN_S = 5.0
 """So long a link may take to open, and as long again to be welcomed."""
+STANDBY_DELAY_S = (1.0, 3.0)
 APART_S = 0.25
 """Until a server welcomes the client, links are opened so far apart: the first will mostly do."""
 SHORTEST_DELAY_S = 0.1
@@ -192,6 +193,8 @@ class Links:
         self._probes = Probes(random)
         self._last = 0
         self._next_open = 0.0
+        self._standbys_at: float | None = None
+        """From when further connections are opened beside a working one. `None` before the first `Welcome`."""
 
     def __len__(self) -> int:
         return len(self._all)
@@ -223,7 +226,9 @@ class Links:
 
     def open(self, now: float) -> list[Link]:
         """Opens what is due."""
-        opened = []
+        opened: list[Link] = []
+        if now < self._opens_from():
+            return opened
         connected = self._connected()
         while connected or self._next_open <= now:
             due = [it for it in self._servers.wanted(connected) if it.retry_at <= now]
@@ -237,6 +242,11 @@ class Links:
             if probe is not None and opening < MOST_OPENING:
                 opened.append(self._open(probe, now))
         return opened
+
+    def _opens_from(self) -> float:
+        """After an outage all clients return at once, so standby connections wait while the first one works."""
+        works = any(it.serves_well(it.heard_at) for it in self.ready())
+        return (self._standbys_at or -inf) if works else -inf
 
     def _open(self, server: Server, now: float) -> Link:
         server.link = self._last = self._last + 1
@@ -254,6 +264,10 @@ class Links:
         """A server has said who it is. Returns whether there is no other link to it."""
         is_first = all(it.server.node != node for it in self.ready() if it is not link)
         self._servers.welcomed(link.server, node, members)
+        if self._standbys_at is None:
+            self._standbys_at = -inf
+        elif self.ready() == [link]:
+            self._standbys_at = link.since + self._random.uniform(*STANDBY_DELAY_S)
         for late in self.ready():
             if is_first and late.is_late and late.give_up_at is not None:
                 # It was given more time only because there was no alternative.
@@ -332,4 +346,5 @@ class Links:
         retries = [it.retry_at for it in self._servers.wanted(connected) if opens]
         retry = min(retries, default=inf)
         links = min((it.deadline() for it in self._all.values()), default=inf)
-        return min(retry if connected else max(retry, self._next_open), links, self._probes.due if opens else inf)
+        opening = min(retry if connected else max(retry, self._next_open), self._probes.due if opens else inf)
+        return min(max(opening, self._opens_from()), links)

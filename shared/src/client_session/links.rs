@@ -75,7 +75,11 @@ impl Session {
         }
         let has_primary = self.primary.is_some();
         let at = self.servers.next_retry(has_primary).into_iter().chain(self.probes.due()).min()?;
-        Some(if has_primary { at } else { at.max(self.next_open) })
+        Some(at.max(if has_primary {
+            self.standbys_wait_until().unwrap_or(at)
+        } else {
+            self.next_open
+        }))
     }
 
     pub(super) fn link_ids(&self) -> Vec<LinkId> {

@@ -89,12 +89,16 @@ impl Session {
 
     /// Makes a connection the primary, and returns a failover event if it replaces a failed server.
     fn set_primary(&mut self, id: LinkId, failure: String) -> Option<Event> {
+        let is_only = self.ready_links().count() == 1;
         let link = self.links.get_mut(&id)?;
         let to = Arc::clone(&link.url);
         let ready = link.ready_mut()?;
         ready.had_chance = true;
         self.welcome = Some(Arc::clone(&ready.welcome));
-        self.primary = Some(id);
+        let is_return = self.primary.replace(id).is_none() && ready.since == self.now;
+        if is_return && is_only && self.primary_server.is_some() {
+            self.standbys_at = self.now + super::standby::delay(&mut self.random);
+        }
         self.in_flight.end_pauses();
         let (node, from) = self.primary_server.replace((ready.node, Arc::clone(&to)))?;
         // Switching to a better connection is not a failover.

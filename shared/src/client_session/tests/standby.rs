@@ -37,7 +37,7 @@ impl Idle {
             let Output::Send { link: LinkId(link), text } = output else { continue };
             let message: serde_json::Value = serde_json::from_str(&text).unwrap();
             if message["type"] == "Ping" {
-                self.pings[link as usize - 1].push(message["standby"].as_bool());
+                self.pings[(link as usize - 1) % 3].push(message["standby"].as_bool());
                 if !self.dead.contains(&link) {
                     self.rig.reply_to(link, message["id"].as_u64().unwrap(), "Pong", "{}");
                 }
@@ -159,4 +159,43 @@ fn a_throttled_tab_keeps_its_connections_and_their_roles() {
     }
     assert_eq!(idle.pings, [[Some(false); 10], [None; 10], [None; 10]]);
     assert_eq!(idle.open(), [1, 2, 3]);
+}
+
+/// A session that has lost all three connections and has just returned on a new one, which is also returned.
+fn returned(seed: u64) -> (Rig, u64) {
+    let mut rig = Rig::cluster_by(seed, 3);
+    (1..=3).for_each(|link| rig.lose(link, 1006));
+    rig.drain();
+    loop {
+        if let Some((link, _)) = rig.opened().pop() {
+            rig.open(link);
+            rig.join(link, 1);
+            return (rig, link);
+        }
+        rig.advance(10);
+    }
+}
+
+#[test]
+fn after_an_outage_standby_connections_open_later_and_spread_out() {
+    let waits = (0..20).map(|seed| {
+        let (rig, _) = returned(seed);
+        let mut idle = Idle { rig, dead: Vec::new(), pings: Default::default() };
+        let began = idle.rig.now_ms;
+        while idle.rig.session.links.iter().count() == 1 {
+            idle.advance(250);
+        }
+        idle.rig.now_ms - began
+    });
+    let waits: std::collections::BTreeSet<_> = waits.collect();
+    assert!(waits.len() > 3 && waits.iter().all(|it| (1000..=3000).contains(it)), "{waits:?}");
+}
+
+#[test]
+fn a_failure_ends_the_wait_for_standby_connections() {
+    let (mut rig, link) = returned(1);
+    assert_eq!(rig.opened(), []);
+    rig.lose(link, 1006);
+    rig.advance(300);
+    assert_ne!(rig.opened(), []);
 }
