@@ -44,6 +44,7 @@ impl Storage {
         let store = world.shard.context().archive.as_ref().unwrap();
         while let Some((id, task)) = self.archiver.poll(now_ms, &world.backend.state().database) {
             let reply = match task {
+                Task::Get(name) if !self.sizes.contains_key(&name) => Reply::Missing,
                 Task::Get(name) => {
                     self.traffic += self.sizes[&name];
                     Reply::Bytes(store.get(&name).await.unwrap().into())
