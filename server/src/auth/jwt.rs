@@ -33,7 +33,9 @@ impl Verifier {
         let fetched = self.remote.as_ref().and_then(|remote| remote.keys());
         let keys = || self.local.iter().chain(fetched.iter().flat_map(|set| &set.keys));
         let candidates = || keys().filter(|key| key.suits(&header)).take(MAX_ATTEMPTS);
-        if let Some(key) = candidates().find(|it| signature::is_valid(token, &it.key, header.alg))
+        if signature::is_plain(&header)
+            && let Some(key) =
+                candidates().find(|it| signature::is_valid(token, &it.key, header.alg))
             && let Some(claims) = signature::claims(token)
         {
             return Ok((claims, key.fingerprint));

@@ -6,11 +6,16 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::dangerous::insecure_decode_claims;
-use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, Header};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
+
+/// Whether the header uses no extension. The library decides which of those it supports (RFC 7515, section 4.1.11).
+pub(super) fn is_plain(header: &Header) -> bool {
+    header.crit.is_none() && matches!(header.extras.get::<Value>("b64"), Ok(None))
+}
 
 /// Whether ring finds that `key` has signed the JWT.
 pub(super) fn is_valid(token: &str, key: &DecodingKey, algorithm: Algorithm) -> bool {
@@ -38,7 +43,9 @@ pub(super) fn is_valid(token: &str, key: &DecodingKey, algorithm: Algorithm) -> 
 /// The claims of a token whose signature [`is_valid`], unless the library would refuse them as malformed.
 pub(super) fn claims(token: &str) -> Option<Map<String, Value>> {
     insecure_decode_claims::<Registered>(token).ok()?;
-    insecure_decode_claims(token).ok()
+    let claims: Map<String, Value> = insecure_decode_claims(token).ok()?;
+    let is_nested = claims.get("sub").is_some_and(|it| it.is_array() || it.is_object());
+    (!is_nested).then_some(claims)
 }
 
 /// The claims that must not appear twice.
@@ -65,7 +72,11 @@ mod tests {
     use super::*;
 
     fn sign(pair: &rcgen::KeyPair, claims: &str) -> String {
-        let [header, claims] = [r#"{"alg":"ES256"}"#, claims].map(|it| URL_SAFE_NO_PAD.encode(it));
+        sign_with(pair, r#"{"alg":"ES256"}"#, claims)
+    }
+
+    fn sign_with(pair: &rcgen::KeyPair, header: &str, claims: &str) -> String {
+        let [header, claims] = [header, claims].map(|it| URL_SAFE_NO_PAD.encode(it));
         let (message, key) =
             (format!("{header}.{claims}"), EncodingKey::from_ec_der(&pair.serialize_der()));
         format!("{message}.{}", crypto::sign(message.as_bytes(), &key, Algorithm::ES256).unwrap())
@@ -98,5 +109,23 @@ mod tests {
         assert!(!is_valid(&token, &DecodingKey::from_ec_der(&compressed), Algorithm::ES256));
         assert!(accepts(&compressed, &token));
         assert!(!accepts(point, &sign(&pair, r#"{"sub":"ann","sub":"bob"}"#)));
+        assert!(!accepts(point, &sign(&pair, r#"{"sub":["ann"]}"#)));
+    }
+
+    #[test]
+    fn unsupported_header_extensions_are_refused() {
+        let pair = rcgen::KeyPair::generate().unwrap();
+        for (extension, expected) in [
+            (r#""crit":["bound"],"bound":1"#, false),
+            (r#""crit":[]"#, false),
+            (r#""b64":false"#, false),
+            (r#""b64":"no""#, false),
+            (r#""crit":["b64"],"b64":true"#, true),
+            (r#""bound":1"#, true),
+        ] {
+            let header = format!(r#"{{"alg":"ES256",{extension}}}"#);
+            let token = sign_with(&pair, &header, r#"{"sub":"ann"}"#);
+            assert_eq!(accepts(pair.public_key_raw(), &token), expected, "{header}");
+        }
     }
 }
