@@ -85,7 +85,7 @@ impl Shard {
     }
 
     /// Verifies a token away from the node's thread, so that a reconnect storm does not delay replication.
-    async fn log_in_on_helper(
+    pub(super) async fn log_in_on_helper(
         &self,
         from: Arrival,
         token: Option<String>,
@@ -94,12 +94,13 @@ impl Shard {
         let _permit = self.verifiers.as_ref().expect("the caller has checked").acquire().await;
         loop {
             let (service, token) = (Arc::clone(&self.service), token.clone());
-            let access = self.context().access();
+            let changes = self.context().access_changes();
             let login =
                 spawn_blocking(move || service.try_log_in(from, token.as_deref(), is_known));
             let login = login.await.unwrap_or_else(|_| Err(error_texts::unexpected()));
-            // A reload checks only the grants that connections already have, so it would have missed this one.
-            if Arc::ptr_eq(&access, &self.context().access()) {
+            // A reload or a change of the fetched keys checks only the grants that connections already have, so it
+            // would have missed this one.
+            if !changes.has_changed().unwrap_or(false) {
                 return login;
             }
         }

@@ -10,6 +10,7 @@ use tokio::task::{LocalSet, yield_now};
 
 use super::*;
 use crate::runtime::clock;
+use crate::telemetry::requests::Transport;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const WRITE: &str = r#"{"type":"GetSequenceNumber","id":2}"#;
@@ -171,4 +172,33 @@ async fn only_the_shard_on_the_nodes_thread_leaves_public_key_checks_to_a_helper
         assert!(link.state().grant.is_some());
     })
     .await;
+}
+
+#[test]
+fn a_token_is_verified_again_if_the_keys_change_meanwhile() {
+    // A single helper thread runs its jobs in order.
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let occupy_helper = || {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            (release, tokio::task::spawn_blocking(move || released.recv().is_ok()))
+        };
+        let (_, other, link) = shard(true);
+        let first = Shard::new(Arc::clone(&other.service), 0, ChangeInterest::default());
+        let from = Transport::WebSocket.at(link.peer.ip());
+        let mut login = std::pin::pin!(first.log_in_on_helper(from, None, false));
+        let (release, _) = occupy_helper();
+        assert!(poll!(&mut login).is_pending());
+        drop(release);
+        let (release, after_verification) = occupy_helper();
+        drop(release);
+        after_verification.await.unwrap();
+
+        first.context().recheck_grants();
+        let (release, _) = occupy_helper();
+        assert!(poll!(&mut login).is_pending(), "the first result is outdated");
+        drop(release);
+        assert!(login.await.is_ok());
+    });
 }
