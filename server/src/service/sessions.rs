@@ -70,7 +70,8 @@ impl Sessions<'_> {
         if !state.has_sent_message {
             Some(CloseCode::Idle)
         } else if self.service.context.requires_token() && state.grant.is_none() {
-            Some(CloseCode::Unauthenticated)
+            // The delay of a check is the server's, and a client with a fixed token stops after `Unauthenticated`.
+            Some(if state.is_logging_in { CloseCode::TryLater } else { CloseCode::Unauthenticated })
         } else {
             None
         }

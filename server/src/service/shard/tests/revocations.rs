@@ -166,6 +166,7 @@ async fn only_the_shard_on_the_nodes_thread_leaves_public_key_checks_to_a_helper
         let link = first.links.open(link.peer, link.url_choice, protocol);
         first.handle_text(&link, &hello, 1);
         assert!(link.state().grant.is_none() && !link.state().may_read());
+        assert_eq!(first.sessions().handshake_pending(&link), Some(CloseCode::TryLater));
         while !link.state().may_read() {
             yield_now().await;
         }
