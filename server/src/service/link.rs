@@ -2,6 +2,7 @@
 //!
 //! A transport drains the queue, and the connection's [`Sink`] fills it with encoded output.
 
+mod order;
 mod outlet;
 mod sink;
 
@@ -385,8 +386,11 @@ impl State {
         }
     }
 
-    /// Removes the oldest queued message.
+    /// Removes the oldest queued message, unless it is still being compressed.
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
+        if self.awaits_part() {
+            return None;
+        }
         let Some(message) = self.out.pop_front() else {
             release_if_large(&mut self.out);
             release_if_large(&mut self.pending);

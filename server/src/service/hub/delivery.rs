@@ -200,7 +200,8 @@ impl Hub {
             let Some(mut response) = state.responses.pop_front() else { return };
             drop(state);
             let (held, deflates) = (response.held_bytes(), link.sink.deflates());
-            let encoded = (!response.is_large()).then(|| response.next_parts());
+            let is_large = response.is_large();
+            let encoded = (!is_large).then(|| response.next_parts());
             let is_quick = encoded.as_ref().is_some_and(|(texts, _)| {
                 !deflates || texts.iter().all(|text| text.len() < deflate::MIN_BYTES)
             });
@@ -216,6 +217,9 @@ impl Hub {
             let part = spawn_local(self.on_helper(finish));
             let mut state = link.state();
             state.part = Some((part, held));
+            if !is_large {
+                state.reserve_place();
+            }
             return state.wake();
         }
     }
@@ -245,16 +249,16 @@ impl Hub {
             state.catching_up.push_back(number);
         }
         drop(state);
-        for text in texts {
-            link.send(text);
-        }
+        link.send_in_place(texts);
     }
 
     /// Whether the connection has response parts or catch-up events for [`Hub::refill`] to queue now.
     pub(crate) fn has_more(&self, link: &Link) -> bool {
         let state = link.state();
         let has_responses = !state.responses.is_empty() && state.part.is_none();
-        !state.is_aborted() && (has_responses || !state.catching_up.is_empty())
+        !state.is_aborted()
+            && !state.awaits_part()
+            && (has_responses || !state.catching_up.is_empty())
     }
 
     /// Replays missed events to a subscription until the send queue fills, the work limit is reached, or it is

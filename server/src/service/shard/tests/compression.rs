@@ -1,0 +1,49 @@
+//! Tests of the responses that a helper thread compresses.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use serde_json::json;
+use tokio::task::LocalSet;
+
+use super::*;
+use crate::net::deflate::ZLIB_START;
+
+/// Opens a connection that accepts compression, and starts a lookup whose response has 2 kB.
+fn look_up(shard: &Shard) -> Rc<Link> {
+    let (address, protocol) =
+        ("127.0.0.1:1".parse().unwrap(), Rc::new(Native::new(shard.context())));
+    let link = shard.links.open(address, UrlChoice::at(address), Rc::<Native>::clone(&protocol));
+    protocol.receive(shard, &link, r#"{"type":"Hello","id":1,"deflate":true}"#, 1);
+    let names: Vec<_> = (0..20).map(|number| format!("{number:x>100}")).collect();
+    let lookup = json!({ "type": "GetUserAddress", "id": 2, "payload": { "usernames": names } });
+    link.send("earlier");
+    protocol.receive(shard, &link, &lookup.to_string(), 1);
+    link
+}
+
+async fn finish_part(shard: &Shard, link: &Link) {
+    poll_fn(|cx| {
+        shard.hub.poll_part(link, cx);
+        if link.state().part.is_some() { Poll::Pending } else { Poll::Ready(()) }
+    })
+    .await;
+}
+
+/// Takes the messages that can be sent now, and returns the first byte of each.
+fn drain(link: &Link) -> Vec<u8> {
+    std::iter::from_fn(|| link.state().pop()).map(|message| message[0]).collect()
+}
+
+#[tokio::test]
+async fn later_messages_do_not_overtake_a_response_that_is_being_compressed() {
+    let test = async {
+        let (_, shard, _) = shard(true);
+        let link = look_up(&shard);
+        link.send("later");
+        assert_eq!(drain(&link), b"e");
+        finish_part(&shard, &link).await;
+        assert_eq!(drain(&link), [ZLIB_START, b'l']);
+    };
+    LocalSet::new().run_until(test).await;
+}
