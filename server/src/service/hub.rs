@@ -53,6 +53,8 @@ pub(crate) struct Hub {
     subscribed: Cell<usize>,
     /// Limits how many large responses are encoded at once.
     large_responses: Rc<Semaphore>,
+    /// Limits how many other responses are compressed at once, so that they do not wait behind large ones.
+    small_responses: Rc<Semaphore>,
     subscriptions: RefCell<LiveSubscriptions>,
     /// Usernames with direct message subscriptions whose owning session may have changed.
     released: RefCell<Vec<Username>>,
@@ -109,6 +111,7 @@ impl Hub {
             interest,
             subscribed: Cell::new(0),
             large_responses: Rc::new(Semaphore::new(LARGE_RESPONSES)),
+            small_responses: Rc::new(Semaphore::new(SMALL_RESPONSES)),
             subscriptions: RefCell::default(),
             released: RefCell::default(),
             parked: RefCell::default(),
@@ -449,3 +452,5 @@ const INDEX_ENTRY_BYTES: usize = 400;
 const STATE_BYTES_PER_REQUEST: u64 = 4096;
 /// Maximum number of large responses that a shard encodes at the same time.
 const LARGE_RESPONSES: usize = 2;
+/// Maximum number of other responses that a shard compresses at the same time.
+const SMALL_RESPONSES: usize = 4;

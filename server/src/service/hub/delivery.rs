@@ -214,7 +214,7 @@ impl Hub {
                 self.send_part(link, finish());
                 continue;
             }
-            let part = spawn_local(self.on_helper(finish));
+            let part = spawn_local(self.on_helper(is_large, finish));
             let mut state = link.state();
             state.part = Some((part, held));
             if !is_large {
@@ -227,9 +227,11 @@ impl Hub {
     /// Encodes or compresses a response on a helper thread, so that this shard's other connections do not wait.
     pub(crate) fn on_helper<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
+        is_large: bool,
         work: F,
     ) -> impl Future<Output = T> + use<T, F> {
-        let permits = Rc::clone(&self.large_responses);
+        let permits =
+            Rc::clone(if is_large { &self.large_responses } else { &self.small_responses });
         async move {
             let _permit = permits.acquire().await;
             spawn_blocking(work).await.expect("encoding a response does not panic")

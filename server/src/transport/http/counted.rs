@@ -48,7 +48,9 @@ pub(super) async fn reply(api: &Api, reply: Reply, accepts_gzip: bool) -> Reply 
         return ApiError::from(Error::new(ErrorCode::Overloaded, message)).into_response();
     }
     if accepts_gzip {
-        let packed = api.run(|_, shard| shard.hub.on_helper(move || deflate::gzip(&bytes)));
+        let is_large = bytes.len() > PART_BYTES;
+        let packed =
+            api.run(|_, shard| shard.hub.on_helper(is_large, move || deflate::gzip(&bytes)));
         bytes = packed.await.into();
         head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         head.headers.append(VARY, HeaderValue::from_static("accept-encoding"));

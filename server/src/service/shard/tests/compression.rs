@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use serde_json::json;
-use tokio::task::LocalSet;
+use tokio::task::{LocalSet, spawn_local};
 
 use super::*;
 use crate::net::deflate::ZLIB_START;
@@ -46,4 +46,22 @@ async fn later_messages_do_not_overtake_a_response_that_is_being_compressed() {
         assert_eq!(drain(&link), [ZLIB_START, b'l']);
     };
     LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test]
+async fn a_small_response_does_not_wait_behind_large_ones() {
+    let test = async {
+        let (_, shard, _) = shard(true);
+        // These jobs end when their senders are dropped.
+        let _senders = [(); 8].map(|()| {
+            let (sender, receiver) = std::sync::mpsc::channel::<()>();
+            spawn_local(shard.hub.on_helper(true, move || receiver.recv().is_ok()));
+            sender
+        });
+        let link = look_up(&shard);
+        finish_part(&shard, &link).await;
+        assert_eq!(drain(&link), [b'e', ZLIB_START]);
+    };
+    let deadline = std::time::Duration::from_secs(60);
+    tokio::time::timeout(deadline, LocalSet::new().run_until(test)).await.unwrap();
 }
