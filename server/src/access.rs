@@ -80,6 +80,7 @@ impl Access {
             .chain(pusher::warnings(&self.pusher))
             .chain(rooms::warnings(&self.rooms))
             .chain(rooms::size_warnings(&self.rooms))
+            .chain(rooms::archive_warnings(&self.rooms))
             .collect()
     }
 

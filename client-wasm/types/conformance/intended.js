@@ -15,6 +15,9 @@ export const INTENDED = [
   ...["set", "append", "delete"].map((name) => `client SharedState.${name} result.value is not declared`),
   "ai RollcallChatTransport.sendMessages result cannot be null",
 
+  // The application passes this object in.
+  "ai FollowedVueChat has no object in samples.js",
+
   // wasm-bindgen adds this method outside the class.
   "client Watch.[Symbol.asyncIterator] result.[Symbol.dispose] is missing",
 

@@ -94,6 +94,21 @@ pub(crate) fn size_warnings(rules: &Rules) -> impl Iterator<Item = String> {
     })
 }
 
+/// Returns a warning for each rule that takes rooms out of a shorter prefix's archive and gives them no budget instead.
+pub(crate) fn archive_warnings(rules: &Rules) -> impl Iterator<Item = String> {
+    let unarchived = rules.iter().filter(|it| !it.is_archived() && it.message_bytes.is_none());
+    unarchived.filter_map(|rule| {
+        let prefix = rule.prefix.as_deref()?;
+        let encloses = |it: &&Rule| it.prefix.as_deref().is_some_and(|it| it != prefix && prefix.starts_with(it));
+        let outer = rules.iter().filter(encloses).max_by_key(|it| it.prefix.as_ref().map(String::len));
+        Some(format!(
+            "{} does not apply to new rooms below \"{prefix}\", because rules inherit nothing; repeat it and the \
+             retention limits in that rule, or give that rule its own message_bytes",
+            outer.filter(|it| it.is_archived())?.setting("archive_bytes")
+        ))
+    })
+}
+
 /// Whether a character is invisible, an accent apart from its letter, or a lookalike of an ASCII character.
 const fn is_deceptive(c: char) -> bool {
     matches!(c as u32, 0xAD | 0x300..=0x36F | 0x200B | 0x200E..=0x2015 | 0x2060 | 0xFEFF..=0xFF5E)
@@ -246,6 +261,26 @@ mod tests {
             let rule =
                 Rule { prefix, archive_bytes, state_bytes, room_state_bytes, ..Rule::default() };
             assert_eq!(size_warnings(&Rules::new(Rule::default(), vec![rule])).count(), count);
+        }
+    }
+
+    #[test]
+    fn a_longer_prefix_without_the_archive_gets_a_warning_unless_it_has_a_budget() {
+        let rule = |prefix: &str, archive_bytes, message_bytes| Rule {
+            prefix: Some(prefix.to_owned()),
+            archive_bytes,
+            message_bytes,
+            ..Rule::default()
+        };
+        let some = Some(1 << 20);
+        for (other, count) in [
+            (rule("chat/a/", None, None), 1),
+            (rule("chat/a/", some, None), 0),
+            (rule("chat/a/", None, some), 0),
+            (rule("docs/", None, None), 0),
+        ] {
+            let rules = Rules::new(Rule::default(), vec![rule("chat/", some, some), other]);
+            assert_eq!(archive_warnings(&rules).count(), count);
         }
     }
 

@@ -45,8 +45,8 @@ fn describe(
 ) -> Vec<ArchiveFault> {
     let lacking: Vec<_> = servers.iter().filter(|it| it.1 == Some(false)).map(|it| it.0).collect();
     let storage = if lacking.len() == servers.len() {
-        "No server can read the archive's current storage; repair it, or run `rollcall archive new-folder` \
-         if the storage or a disk was deliberately restored"
+        "No server can read the archive's current storage; check the storage, its location and its credentials, \
+         or run `rollcall archive new-folder` if the storage or a disk was deliberately restored"
             .to_owned()
     } else {
         let servers = health::capitalized(&lacking);
@@ -71,7 +71,8 @@ fn describe(
         ),
         (
             faults.is_shared,
-            "A copy of this cluster wrote to the same archive folder; run `rollcall archive verify`".to_owned(),
+            "A copy of this cluster wrote to the same archive folder, or the servers started on an older disk image; \
+             run `rollcall archive verify`".to_owned(),
         ),
         (lost > 0, format!("{lost} archived {objects} lost; run `rollcall archive verify`")),
     ];
