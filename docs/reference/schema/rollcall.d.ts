@@ -37,6 +37,8 @@ export type ClientMessage = {
   compact?: boolean;
   /** Allow the server to send `CompactState` arrays on this connection. */
   compact_state?: boolean;
+  /** Allow the server to send large responses as binary zlib streams on this connection. */
+  deflate?: boolean;
   id: number;
   origin?: string;
   /** Split large responses on this connection into parts of about this many bytes. */
