@@ -11,7 +11,6 @@ use rollcall_archive::{Error, Store, with_retries};
 use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, ObjectId, Recovery, Search, Source};
 use rollcall_replica::command::Called;
-use tokio::time::{sleep, timeout};
 
 use super::Service;
 use super::audit::{Auditor, Defect};
@@ -126,18 +125,10 @@ impl Recoverer<'_> {
         // A directory that was unmounted still accepts uploads (A1).
         let auditor = Auditor::new(self.service, &database);
         auditor.check_access(&database).await.map_err(|it| it.to_string())?;
-        let attempts = async {
-            loop {
-                match backend.calls().call(recovered.call.clone()).await {
-                    Ok(Called::Blocked(_)) => sleep(BLOCKED_PAUSE).await,
-                    result => return result,
-                }
-            }
-        };
-        match timeout(CALL_TIMEOUT, attempts).await {
-            Ok(Ok(Called::Done)) => Ok(Outcome::Recovered { items: recovered.items, is_older }),
-            Ok(Ok(_)) => Ok(Outcome::Changed),
-            _ => Err("the cluster did not confirm a recovered object".to_owned()),
+        match self.service.submit_step(recovered.call, CALL_TIMEOUT).await {
+            Some(Called::Done) => Ok(Outcome::Recovered { items: recovered.items, is_older }),
+            Some(_) => Ok(Outcome::Changed),
+            None => Err("the cluster did not confirm a recovered object".to_owned()),
         }
     }
 
@@ -158,6 +149,5 @@ fn unreachable(error: Error) -> String {
 
 /// The most objects that are read, or rebuilt, at once.
 pub(crate) const PARALLEL: usize = 8;
-/// An adoption is repeated after this pause, and for this long, while a partly loaded room is being removed.
-const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
+/// How long the cluster gets to confirm an adoption.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rollcall_replica::archive::{self, Archived};
-use rollcall_replica::command::Called;
+use rollcall_replica::command::{Call, Called};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -13,15 +13,21 @@ use crate::service::Service;
 impl Service {
     /// Drops a stub. Returns whether the cluster confirmed that in time.
     pub(crate) async fn discard_stub(&self, stub: &Archived) -> bool {
+        matches!(self.submit_step(stub.discard(), DISCARD_TIMEOUT).await, Some(Called::Done))
+    }
+
+    /// Submits a step, and repeats it while a partly loaded room is being removed. Returns `None` unless the cluster
+    /// confirms a result within `limit`.
+    pub(crate) async fn submit_step(&self, step: Call, limit: Duration) -> Option<Called> {
         let attempts = async {
             loop {
-                match self.backend.calls().call(stub.discard()).await {
-                    Ok(Called::Blocked(_)) => sleep(DISCARD_PAUSE).await,
-                    result => return matches!(result, Ok(Called::Done)),
+                match self.backend.calls().call(step.clone()).await {
+                    Ok(Called::Blocked(_)) => sleep(BLOCKED_PAUSE).await,
+                    result => return result.ok(),
                 }
             }
         };
-        timeout(DISCARD_TIMEOUT, attempts).await == Ok(true)
+        timeout(limit, attempts).await.ok().flatten()
     }
 }
 
@@ -57,8 +63,7 @@ async fn renew(calls: Calls, id: u64, mut ended: oneshot::Receiver<()>) {
     let _ = calls.call(archive::suspend_sweeps(id, 0)).await;
 }
 
-/// A discard is repeated after this pause, and for this long, while a partly loaded room is being removed.
-const DISCARD_PAUSE: Duration = Duration::from_millis(10);
+const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a suspension lasts without a renewal.
 const SUSPENSION_MS: u64 = 120_000;
