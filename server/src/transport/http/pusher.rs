@@ -122,10 +122,7 @@ impl<'a> AppRequest<'a> {
         let answer = match route {
             Route::Events => self.trigger(rest::trigger(app, &body)?).await?,
             Route::BatchEvents => self.trigger(rest::batch(app, &body)?).await?,
-            Route::Terminate(user) => {
-                Scope::CONNECTIONS.check(self.head, &body)?;
-                self.terminate(user).await?
-            }
+            Route::Terminate(user) => self.terminate(user, &body).await?,
             Route::Channel(name) => self.query(ChannelQuery::attributes(app, name, info)?).await?,
             Route::Users(name) => self.query(ChannelQuery::users(name)?).await?,
             Route::Channels => {
@@ -148,8 +145,9 @@ impl<'a> AppRequest<'a> {
         Ok(trigger.response(&self.app, &database))
     }
 
-    async fn terminate(&self, user: &str) -> Result<Value, Error> {
+    async fn terminate(&self, user: &str, body: &[u8]) -> Result<Value, Error> {
         let user = UserId::new(user).map_err(rest::invalid)?;
+        Scope::CONNECTIONS.check(self.head, body)?;
         self.end_sessions(user.sign_in_name(&self.app.id), None).await?;
         if !self.app.terminate_members {
             return Ok(json!({}));
