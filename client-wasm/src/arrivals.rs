@@ -8,7 +8,18 @@ use js_sys::Function;
 use wasm_bindgen::JsValue;
 
 use crate::host;
-use crate::socket::{NO_CLOSE_FRAME, SocketEvent};
+
+/// An event from a WebSocket.
+pub(crate) enum SocketEvent {
+    Opened,
+    Text(String),
+    Closed(u16),
+    /// An event that the session ignores: an error on an open socket, which is always followed by a close event.
+    Other,
+}
+
+/// The close code of a socket that could not be opened, or ended without a close frame.
+pub(crate) const NO_CLOSE_FRAME: u16 = 1006;
 
 /// An event, or the data of a binary message.
 pub(crate) type Arrival = Result<SocketEvent, JsValue>;

@@ -16,6 +16,7 @@ use rollcall_shared::wire::SUBPROTOCOL;
 use wasm_bindgen::{JsCast as _, JsValue};
 
 use crate::arrivals::Arrivals;
+pub(crate) use crate::arrivals::{NO_CLOSE_FRAME, SocketEvent};
 use crate::host::{self, Listener};
 
 /// A WebSocket that reports its events through a callback.
@@ -116,15 +117,6 @@ thread_local! {
     });
 }
 
-/// An event from a WebSocket.
-pub(crate) enum SocketEvent {
-    Opened,
-    Text(String),
-    Closed(u16),
-    /// An event that the session ignores: an error on an open socket, which is always followed by a close event.
-    Other,
-}
-
 impl Inner {
     /// Passes all pending socket events to the callback.
     fn read(&self, opening: &mut bool, on_event: &impl Fn(SocketEvent)) {
@@ -174,9 +166,6 @@ impl Inner {
         })
     }
 }
-
-/// The close code of a socket that could not be opened.
-pub(crate) const NO_CLOSE_FRAME: u16 = 1006;
 
 /// The DOM events of a WebSocket. An error on an open socket is always followed by `close`.
 const EVENTS: [&str; 4] = ["open", "message", "error", "close"];
