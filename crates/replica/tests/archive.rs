@@ -46,7 +46,9 @@ fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
         let commit = commit(&room, has_state, has_messages);
         let called = call(&mut directory, Call::Commit { commit, key: None });
         assert!(matches!(called, Called::Published { .. }), "{called:?}");
-        while let Some((id, task)) = archiver.poll(300 * number as u64, directory.database()) {
+        // The archiver makes its first claim only after a second.
+        let now_ms = 1000 + 300 * number as u64;
+        while let Some((id, task)) = archiver.poll(now_ms, directory.database()) {
             let reply = match task {
                 Task::Get(_) => Reply::Bytes(Folder::MARKER.into()),
                 Task::List(_) => Reply::Listed(Vec::new()),

@@ -183,6 +183,9 @@ export async function storedBytes(room) {
   return bytes;
 }
 
+// Compression would hide repeated and replaced text from `meter`, so the clients do not ask for it.
+delete globalThis.DecompressionStream;
+
 /** A proxy that counts the bytes which the server sends. */
 export async function meter(t) {
   const { hostname, port } = new URL(url);
