@@ -355,6 +355,10 @@ impl Head {
     }
 }
 
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
+
 /// How long loaded data stays in memory, so that the write that waits for it can be retried.
 const LOADED_MS: u64 = 10_000;
 /// The most items in one part of a load.

@@ -5,8 +5,7 @@
 use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::step::require;
-use super::{Archived, Key, ObjectId, Op, Stub};
+use super::{Archived, Key, ObjectId, Op, Stub, require};
 use crate::command::Call;
 use crate::directory::Database;
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::step::require;
-use super::{Folder, Head, ObjectId, Op};
+use super::{Folder, Head, ObjectId, Op, require};
 use crate::Format;
 use crate::command::Call;
 use crate::directory::Database;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::recovery::Adoption;
 use super::{
     Archived, Blocked, CLAIMS, FaultOp, Folder, Head, Holds, Items, Key, Kind, Object, ObjectId,
-    Obstacle, PART_ITEMS, ProofOp, RoomKey, Stub,
+    Obstacle, PART_ITEMS, ProofOp, RoomKey, Stub, require,
 };
 use crate::Format;
 use crate::command::{Call, Called};
@@ -342,10 +342,6 @@ impl Database {
         self.note_moved_state(&room, stub.bytes(), None);
         Some(Called::Done)
     }
-}
-
-pub(super) fn require(condition: bool) -> Option<()> {
-    condition.then_some(())
 }
 
 /// The most backups that can suspend sweeps at once.
