@@ -21,13 +21,18 @@ impl Service {
     pub(crate) async fn submit_step(&self, step: Call, limit: Duration) -> Option<Called> {
         let attempts = async {
             loop {
-                match self.backend.calls().call(step.clone()).await {
-                    Ok(Called::Blocked(_)) => sleep(BLOCKED_PAUSE).await,
-                    result => return result.ok(),
+                match self.submit_once(step.clone()).await {
+                    Some(Called::Blocked(_)) => sleep(BLOCKED_PAUSE).await,
+                    result => return result,
                 }
             }
         };
         timeout(limit, attempts).await.ok().flatten()
+    }
+
+    /// Submits a step. Returns `None` unless the cluster confirms a result.
+    pub(crate) async fn submit_once(&self, step: Call) -> Option<Called> {
+        self.backend.calls().call(step).await.ok()
     }
 }
 

@@ -4,6 +4,7 @@
 mod recover;
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -22,9 +23,9 @@ use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
-use crate::backend::Calls;
 use crate::net::reply::{Reply, json_text, text};
 use crate::runtime::clock;
+use crate::service::Service;
 use crate::service::audit::{Auditor, Defect, kind_name};
 use crate::service::ops::archive::Suspension;
 
@@ -76,17 +77,17 @@ pub(super) async fn verify(Operator(operator): Operator, exchange: Exchange) -> 
     if let Err(defect) = auditor.check_access(&database).await {
         return unavailable(&defect.to_string());
     }
-    let calls = service.backend.calls().clone();
+    let service = Arc::clone(service);
     download::start("application/x-ndjson", move |parts| async move {
         let _suspension = suspension;
-        report(&database, &auditor, &calls, &parts).await
+        report(&database, &auditor, &service, &parts).await
     })
 }
 
 async fn report(
     database: &Database,
     auditor: &Auditor,
-    calls: &Calls,
+    service: &Service,
     parts: &Parts,
 ) -> Result<(), Aborted> {
     let send = async |line: Value| parts.send(format!("{line}\n").into_bytes()).await;
@@ -104,7 +105,7 @@ async fn report(
         let Some(object) = object else {
             if let Some(call) = database.report_verification() {
                 // After a failure, the status still asks for a verification.
-                let _ = calls.call(call).await;
+                service.submit_once(call).await;
             }
             break json!({ "done": true, "checked": checked, "damaged": damaged });
         };

@@ -61,8 +61,8 @@ async fn abandon(service: &Service, is_forced: bool) -> Result<String, (StatusCo
             )));
         }
     }
-    match service.backend.calls().call(call).await {
-        Ok(Called::Done) => Ok(folder.to_string()),
+    match service.submit_once(call).await {
+        Some(Called::Done) => Ok(folder.to_string()),
         // A retry on the next server could leave the new folder too.
         _ => Err((
             StatusCode::CONFLICT,
