@@ -13,10 +13,9 @@ type Graph<'a> = BTreeMap<&'a Module, BTreeSet<&'a Module>>;
 
 #[test]
 fn imports_have_no_cycles() {
-    for (name, files) in &crates() {
-        let found = in_cycles(files);
-        assert!(found.is_empty(), "these modules of {name} import each other: {found:?}");
-    }
+    let cycles = crates().into_iter().map(|(name, files)| (name, in_cycles(&files)));
+    let found: BTreeMap<_, _> = cycles.filter(|(_, modules)| !modules.is_empty()).collect();
+    assert!(found.is_empty(), "these modules import each other: {found:?}");
 }
 
 #[test]

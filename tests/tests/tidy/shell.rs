@@ -50,11 +50,13 @@ fn each_layer_uses_only_its_own_libraries() {
 
 #[test]
 fn only_the_service_writes_to_the_backend() {
+    let mut found = Vec::new();
     for file in server_files() {
         let path = file.path.display().to_string();
-        let found = forbidden_writes(&path, &without_tests(&file.text));
-        assert!(found.is_empty(), "{path} uses {found:?}; submit writes through service/ops");
+        let writes = forbidden_writes(&path, &without_tests(&file.text));
+        found.extend(writes.iter().map(|write| format!("{path} uses {write}")));
     }
+    assert!(found.is_empty(), "{found:?}; submit writes through service/ops");
 }
 
 #[test]
