@@ -1,5 +1,7 @@
 //! The commands that run integration tests, on the built-in cluster and on gateways.
 
+use std::{fs, path::Path};
+
 use crate::dev::PACKAGES;
 use crate::process::Task;
 use crate::tools;
@@ -20,6 +22,11 @@ pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
         let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         variables.push(("RUST_TEST_THREADS", threads.to_string()));
     }
+    // Builds and browsers beside a suite can delay a sync for seconds, and a server then rightly refuses requests.
+    // The suites that run as root test disks and mounts, so they stay on the real one.
+    if !needs_root(name) && has_memory_directory() {
+        variables.push(("TMPDIR", MEMORY_DIRECTORY.to_owned()));
+    }
     let task = Task::words(&format!("cargo test {PACKAGES} --test {name}"));
     // Without root or sudo, run the test anyway: the system may permit what it needs, and otherwise the test
     // reports it.
@@ -33,6 +40,23 @@ pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
     runner.extend(variables.into_iter().map(|(name, value)| format!("{name}={value}")));
     task.arg("--config").arg(format!("target.'cfg(unix)'.runner={runner:?}"))
 }
+
+/// Whether temporary files can go to memory. A `TMPDIR` that the user has set takes precedence.
+fn has_memory_directory() -> bool {
+    std::env::var_os("TMPDIR").is_none()
+        && fs::read_to_string("/proc/mounts").is_ok_and(|mounts| can_hold_programs(&mounts))
+        && tools::free_megabytes(Path::new(MEMORY_DIRECTORY)) >= Some(MEMORY_DIRECTORY_MB)
+}
+
+/// Whether tests can install and run packages in [`MEMORY_DIRECTORY`]. Its last mount hides the earlier ones.
+fn can_hold_programs(mounts: &str) -> bool {
+    let mount = mounts.lines().rfind(|line| line.split(' ').nth(1) == Some(MEMORY_DIRECTORY));
+    let options = mount.and_then(|line| line.split(' ').nth(3));
+    options.is_some_and(|it| !it.split(',').any(|option| matches!(option, "ro" | "noexec")))
+}
+
+const MEMORY_DIRECTORY: &str = "/dev/shm";
+const MEMORY_DIRECTORY_MB: u64 = 6000;
 
 /// Reruns tests of client-visible behavior on gateways, with `store` as the log store. `filters` are passed to the
 /// test harness.
@@ -140,9 +164,16 @@ fn in_browser(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
-
     use super::*;
+
+    #[test]
+    fn only_a_writable_and_executable_mount_holds_test_files() {
+        let mount = |options| format!("tmpfs /dev/shm tmpfs {options} 0 0\n");
+        assert!(can_hold_programs(&mount("rw,nosuid")));
+        assert!(!can_hold_programs(&mount("ro,nosuid")));
+        assert!(!can_hold_programs(&(mount("rw") + &mount("rw,noexec"))));
+        assert!(!can_hold_programs("tmpfs /run tmpfs rw 0 0\n"));
+    }
 
     #[test]
     fn skipped_tests_exist() {
