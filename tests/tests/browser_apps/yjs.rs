@@ -59,7 +59,8 @@ async fn the_provider_compiles_and_loads_without_y_protocols() {
     let mut copy = Command::new("cp");
     copy.arg("-R").args(["yjs", "lib0"].map(|name| tools.join(name)));
     succeed(copy.arg(project.path().join("node_modules"))).await;
-    let flags = ["--strict", "--module", "nodenext", "--target", "es2022", "types.ts"];
+    let flags =
+        "--strict --skipDefaultLibCheck --module nodenext --target es2022 types.ts".split(' ');
     succeed(node(&project).arg(tools.join("typescript/bin/tsc")).args(flags)).await;
     succeed(node(&project).arg("types.js")).await;
 }

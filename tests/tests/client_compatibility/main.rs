@@ -200,7 +200,9 @@ async fn compile(project: &Path, release: &str, files: &[&str], flags: &[&str]) 
             .expect("writable");
     }
     let tsc = path("target/tools/javascript/node_modules/typescript/bin/tsc");
-    let options = "--strict --target es2022 --module nodenext --jsx react-jsx".split(' ');
+    let options =
+        "--strict --skipDefaultLibCheck --target es2022 --module nodenext --jsx react-jsx"
+            .split(' ');
     output(node(project).arg(tsc).args(options).args(flags).args(files)).await;
 }
 
