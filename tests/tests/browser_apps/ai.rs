@@ -122,8 +122,13 @@ async fn the_example_shows_the_same_private_conversation_on_every_device() {
     shows(phone, "#error", "An error occurred.").await;
     check_layout(phone, "ai-chat").await;
 
+    // Laying out 500 kB again for each chunk is slow, and the checks read only the DOM.
+    let hide = "const sheet = new CSSStyleSheet(); sheet.replaceSync('.text { display: none }'); \
+        document.adoptedStyleSheets = [sheet]";
+    laptop.value(hide).await;
     ask(laptop, &format!("A long, fast report{}", " please".repeat(3000))).await;
     phone.reload().await;
+    phone.value(hide).await;
     assert!(agree(&pages, 10, "ready").await == whole && whole.len() > 500_000);
     shows(phone, "li:last-child .tool", "salesReport: 234 kB").await;
     for page in pages {

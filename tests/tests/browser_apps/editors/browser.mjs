@@ -23,6 +23,15 @@ const EDITORS = {
   "quill.ts": { input: ".ql-editor", caret: ".ql-cursor" },
 };
 
+const DISABLED_FEATURES = [
+  // Chromium's own toolbar takes over half of the CPU time of each new window.
+  "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
+  "WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup,WebUIReloadButton",
+  // The flag replaces Playwright's, so repeat the features that use the network or disturb automation.
+  "AimEnabled,HttpsUpgrades,LensOverlay,MediaRouter,NetworkTimeServiceQuerying,OptimizationHints,PreconnectToSearch",
+  "AvoidCorsURLLoaderRestartOnRedirect,AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose,PaintHolding",
+];
+
 let browser, site;
 
 before(async () => {
@@ -38,12 +47,13 @@ before(async () => {
     alias: { "monaco-editor/esm/vs/editor/editor.api.js": "monaco-editor/editor/editor.api.js" },
     loader: { ".wasm": "copy", ".ttf": "dataurl" },
     bundle: true,
+    minifyWhitespace: true,
     format: "esm",
     outdir: "site",
   });
   site = await serve();
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
-  browser = await chromium.launch({ executablePath, timeout: TIMEOUT_MS });
+  browser = await chromium.launch({ executablePath, args: [`--disable-features=${DISABLED_FEATURES}`], timeout: TIMEOUT_MS });
 });
 
 after(async () => {
