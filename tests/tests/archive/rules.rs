@@ -163,6 +163,8 @@ async fn no_rule_of_the_manual_lowers_the_retention_of_another_by_a_default() {
                 wait_for_rule(&server, &room, applying).await;
                 assert!(history(&server, &room).await == before, "{text}");
             }
+            // The log is read apart from the responses. Waiting for this reload's line collects the earlier ones.
+            server.reload().await;
             for line in server.log()[logged..].lines().filter(|it| it.contains("rooms lowered")) {
                 let key = line.split("key=\"").nth(1).and_then(|it| it.split('"').next());
                 assert!(second.contains(key.expect(line)), "{line}");

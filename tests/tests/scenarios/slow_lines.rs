@@ -7,10 +7,10 @@ use std::{
 };
 
 use rollcall_tests::{
+    api::Events,
     cluster::Cluster,
     proxy::{Network, Proxy},
     slow_line::SlowLine,
-    wire::Client,
 };
 use serde_json::json;
 
@@ -167,18 +167,19 @@ async fn writes_in_flight_survive_an_expired_session(language: Language) {
     let options = json!({ "servers": [setup.url], "timeout_ms": 120_000 });
     let mut client = Driver::connect_with(language, options).await;
     client.join("room", json!({ "state": true, "read": "none" })).await;
-    let mut observer = Client::new(setup.cluster.server(1)).await;
-    observer.call("Subscribe", json!({ "room": "hall", "state": true })).await;
+    // Unlike a WebSocket, an event stream has no pings to answer while the test is busy.
+    let mut observer = Events::open(setup.cluster.server(1), "room=hall&state=true", "").await;
+    observer.expect("Subscribed").await;
     let increment = json!({ "handle": "room", "key": "count" });
     // The first write is applied and loses its response. The others are lost on their way to the servers.
     setup.proxies.iter().for_each(Proxy::block_from_target);
     let mut calls = vec![client.start("state_increment", increment.clone()).await];
-    while observer.push().await["type"] != "StateChanged" {}
+    while observer.event().await.expect("the stream is open").name != "StateChanged" {}
     setup.proxies.iter().for_each(Proxy::cut);
     for _ in 1..100 {
         calls.push(client.start("state_increment", increment.clone()).await);
     }
-    assert_eq!(observer.expect_push("UserDisconnected").await["reason"], "expired");
+    assert_eq!(observer.expect("UserDisconnected").await.data["reason"], "expired");
     setup.proxies.iter().for_each(Proxy::stall);
     setup.proxies.iter().for_each(Proxy::heal);
     for (call, value) in calls.into_iter().zip(1..) {
