@@ -336,7 +336,7 @@ impl Link {
 
     /// Queues a response that is encoded part by part as the socket drains.
     pub(crate) fn send_parts(&self, parts: impl Parts + 'static) {
-        self.state().responses.push_back(Box::new(parts));
+        self.state().push_response(Box::new(parts));
     }
 
     /// The time until the token expires, if it does.

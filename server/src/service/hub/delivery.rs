@@ -171,6 +171,9 @@ impl Hub {
             state.part = None;
             drop(state);
             self.send_part(link, encoded.expect("encoding does not panic"));
+            link.fill_places(|| {
+                self.send_next_parts(link);
+            });
         }
     }
 
@@ -192,36 +195,41 @@ impl Hub {
 
     /// Encodes and queues the next response parts while the connection's send queue is low.
     pub(crate) fn send_responses(&self, link: &Link) {
-        loop {
-            let mut state = link.state();
-            if !state.is_low() || state.is_aborted() || state.part.is_some() {
-                return;
-            }
-            let Some(mut response) = state.responses.pop_front() else { return };
-            drop(state);
-            let (held, deflates) = (response.held_bytes(), link.sink.deflates());
-            let is_large = response.is_large();
-            let encoded = (!is_large).then(|| response.next_parts());
-            let is_quick = encoded.as_ref().is_some_and(|(texts, _)| {
-                !deflates || texts.iter().all(|text| text.len() < deflate::MIN_BYTES)
-            });
-            let finish = move || {
-                let (texts, more) = encoded.unwrap_or_else(|| response.next_parts());
-                let pack = if deflates { deflate::message } else { String::into_bytes };
-                (response, texts.into_iter().map(pack).collect(), more)
-            };
-            if is_quick {
-                self.send_part(link, finish());
-                continue;
-            }
-            let part = spawn_local(self.on_helper(is_large, finish));
-            let mut state = link.state();
-            state.part = Some((part, held));
-            if !is_large {
-                state.reserve_place();
-            }
-            return state.wake();
+        while self.send_next_parts(link) {}
+    }
+
+    /// Starts on the next parts of the oldest response, if the connection can take them. Returns whether they are
+    /// already queued.
+    fn send_next_parts(&self, link: &Link) -> bool {
+        let mut state = link.state();
+        if !state.is_low() || state.is_aborted() || state.part.is_some() {
+            return false;
         }
+        let Some(mut response) = state.responses.pop_front() else { return false };
+        drop(state);
+        let (held, deflates) = (response.held_bytes(), link.sink.deflates());
+        let is_large = response.is_large();
+        let encoded = (!is_large).then(|| response.next_parts());
+        let is_quick = encoded.as_ref().is_some_and(|(texts, _)| {
+            !deflates || texts.iter().all(|text| text.len() < deflate::MIN_BYTES)
+        });
+        let finish = move || {
+            let (texts, more) = encoded.unwrap_or_else(|| response.next_parts());
+            let pack = if deflates { deflate::message } else { String::into_bytes };
+            (response, texts.into_iter().map(pack).collect(), more)
+        };
+        if is_quick {
+            self.send_part(link, finish());
+            return true;
+        }
+        let part = spawn_local(self.on_helper(is_large, finish));
+        let mut state = link.state();
+        state.part = Some((part, held));
+        if !is_large {
+            state.reserve_place();
+        }
+        state.wake();
+        false
     }
 
     /// Encodes or compresses a response on a helper thread, so that this shard's other connections do not wait.

@@ -11,19 +11,28 @@ use crate::net::deflate::ZLIB_START;
 
 /// Opens a connection that accepts compression, and starts a lookup whose response has 2 kB.
 fn look_up(shard: &Shard) -> Rc<Link> {
+    look_up_each(shard, &[20])
+}
+
+/// Starts a lookup for each number of usernames, and queues a message before each.
+fn look_up_each(shard: &Shard, counts: &[usize]) -> Rc<Link> {
     let (address, protocol) =
         ("127.0.0.1:1".parse().unwrap(), Rc::new(Native::new(shard.context())));
     let link = shard.links.open(address, UrlChoice::at(address), Rc::<Native>::clone(&protocol));
     protocol.receive(shard, &link, r#"{"type":"Hello","id":1,"deflate":true}"#, 1);
-    let names: Vec<_> = (0..20).map(|number| format!("{number:x>100}")).collect();
-    let lookup = json!({ "type": "GetUserAddress", "id": 2, "payload": { "usernames": names } });
-    link.send("earlier");
-    protocol.receive(shard, &link, &lookup.to_string(), 1);
+    for (count, id) in counts.iter().zip(2..) {
+        let names: Vec<_> = (0..*count).map(|number| format!("{number:x>100}")).collect();
+        let lookup =
+            json!({ "type": "GetUserAddress", "id": id, "payload": { "usernames": names } });
+        link.send("earlier");
+        protocol.receive(shard, &link, &lookup.to_string(), 1);
+    }
     link
 }
 
 async fn finish_part(shard: &Shard, link: &Link) {
     poll_fn(|cx| {
+        link.state().waker = Some(cx.waker().clone());
         shard.hub.poll_part(link, cx);
         if link.state().part.is_some() { Poll::Pending } else { Poll::Ready(()) }
     })
@@ -44,6 +53,18 @@ async fn later_messages_do_not_overtake_a_response_that_is_being_compressed() {
         assert_eq!(drain(&link), b"e");
         finish_part(&shard, &link).await;
         assert_eq!(drain(&link), [ZLIB_START, b'l']);
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test]
+async fn responses_keep_their_places_behind_one_that_is_being_compressed() {
+    let test = async {
+        let (_, shard, _) = shard(true);
+        let link = look_up_each(&shard, &[20, 1, 20]);
+        link.send("later");
+        finish_part(&shard, &link).await;
+        assert_eq!(drain(&link), [b'e', ZLIB_START, b'e', b'{', b'e', ZLIB_START, b'l']);
     };
     LocalSet::new().run_until(test).await;
 }
