@@ -5,7 +5,7 @@ import unittest
 from collections import deque
 
 from test_networks import ANN, connected
-from test_session import Play
+from test_session import Play, code
 
 PACKET, RECORD = 1460, 16 * 1024
 
@@ -57,6 +57,17 @@ class SlowUplink(unittest.TestCase):
         self.assertFalse(any(play.asked(link, "SendMessage") for link in others))
         play.wait(0.02)
         self.assertTrue(any(play.asked(link, "SendMessage") for link in others))
+
+    def test_an_upload_does_not_move_a_timeout_behind_that_of_a_later_call(self) -> None:
+        play, home, _ = connected()
+        call = send(play, 2000)
+        play.wait(0.9)
+        play.call("GetUserAddress", {"usernames": ["ann"]})
+        refusal = {"code": "rate_limited", "message": "", "retry": True, "retry_after_ms": 60_000}
+        play.answer(home, "GetUserAddress", "Error", refusal)
+        send(play, 2000)
+        play.wait(4.2)
+        self.assertEqual(code(play.done.get(call)), "timeout")
 
     def test_a_new_connection_takes_no_writes_during_an_upload(self) -> None:
         play = Play()

@@ -172,8 +172,9 @@ class Calls:
         for call, (before, work) in list(self._all.items()):
             is_waiting = work.asked_on == link if isinstance(work, Feed) else link in work.awaited_on
             if is_waiting or call in self._queue or call in self._superseded or call in self._batch_of:
-                del self._all[call]
-                self._all[call] = (max(before, deadline), work)
+                deadline = max(before, deadline)  # These calls keep their order.
+                self._all[call] = (deadline, work)
+        self._all = OrderedDict(sorted(self._all.items(), key=lambda it: it[1][0]))
 
     def take_overload(self, now: float, request: Request, error: RollcallError, after_s: float) -> float:
         """Returns the delay before a retry. None is made that would be unanswered at the call's deadline."""
