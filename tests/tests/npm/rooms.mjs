@@ -5,6 +5,8 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import process from "node:process";
 import { afterEach, test } from "node:test";
+import { deflateSync } from "node:zlib";
+import { inflater } from "../../../target/npm/rollcall-client/inflate.js";
 import { Rollcall } from "../../../target/npm/rollcall-client/node.js";
 import { join } from "../../../target/npm/rollcall-client/room.js";
 
@@ -254,4 +256,22 @@ test("an error has the server's reason, which decides the argument of join that 
   const client = await connect();
   await assert.rejects(client.join("é\u200b", { as: "é" }), { field: "room", reason: "invisible_in_room" });
   await assert.rejects(client.join("é", { as: "é\u200b" }), { field: "as", reason: "other" });
+});
+
+test("a compressed message inflates to at most 1 MiB", async () => {
+  const [inflate, text] = [inflater(), "名".repeat(349_525) + "x"];
+  assert.equal(await inflate(deflateSync(text)), text);
+  assert.equal(await inflate(deflateSync(`${text}x`)), undefined);
+});
+
+test("a damaged compressed message closes the connection, and the snapshot comes again", async () => {
+  const client = await connect();
+  const entries = [["text", "x".repeat(5000)]];
+  await setAll(client, "damaged", entries);
+  const socket = sockets.at(-1);
+  const joining = client.join("damaged", { as: "ann", state: true });
+  const closed = new Promise((resolve) => socket.addEventListener("close", resolve));
+  socket.dispatchEvent(new MessageEvent("message", { data: new Uint8Array([0x78, 0x9c, 0xff]).buffer }));
+  await closed;
+  assert.deepEqual((await joining).state.entries(), entries);
 });
