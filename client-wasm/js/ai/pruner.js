@@ -134,6 +134,8 @@ function supersede(earlier, later) {
   if (earlier.type === "start") return { ...earlier, messageMetadata: mergeMetadata(earlier.messageMetadata, later.messageMetadata) };
   const [own, others] = [TOOL_FIELDS.get(earlier.type) ?? {}, TOOL_FIELDS.get(later.type)];
   if (!others) return earlier;
+  // The result may be that of an earlier step's call, whose id a new call reuses.
+  if (later.type.startsWith("tool-input-") && !earlier.type.startsWith("tool-input-")) return undefined;
   // The AI SDK makes two parts of a static and a dynamic call.
   if (own === CALL && others === CALL && Boolean(earlier.dynamic) !== Boolean(later.dynamic)) return undefined;
   const replaced = Object.keys(own).filter((field) => own[field] === others[field] && (later[field] ?? null) !== null);

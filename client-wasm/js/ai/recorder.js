@@ -245,6 +245,7 @@ export class Recorder {
     const combined = combine(entry.chunk, chunk);
     if (combined) return combined;
     this.#write(toSettled(entry), key);
+    this.#pruner.replace(chunk, key);
     return chunk;
   }
 

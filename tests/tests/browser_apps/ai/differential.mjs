@@ -197,6 +197,13 @@ test("streams that replace large values in unusual ways stay within three times 
   }
 });
 
+test("a tool call that reuses the id of an earlier step's call leaves that one's result", async () => {
+  const [step, call] = [{ type: "start-step" }, { type: "tool-input-available", toolCallId: "c", toolName: "search", input: {} }];
+  const [short, long] = [1, 3000].map((length) => ({ type: "tool-output-available", toolCallId: "c", output: "x".repeat(length) }));
+  await checkReaders(new Random(1), [step, call, short, long, step, call, short], "a replaced result");
+  await checkReaders(new Random(1), [step, call, step, long, call, short], "a late result");
+});
+
 test("a reload gets all fields of the metadata at once, also if an object was cleared", async () => {
   const shapes = [{ a: 1 }, "x".repeat(5000), { b: 2 }, null, { c: 3 }];
   const recorder = new Recorder({ list: [] });
