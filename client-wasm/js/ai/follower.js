@@ -89,6 +89,11 @@ export class Follower {
   async prepare(feed, run, isOld, request) {
     this.undoLateResults();
     if (isOld && run?.isSaved && this.#load) return this.#showSaved(run, this.#load, request);
+    if (run?.isSaved && this.#load) {
+      // The run ended before the chat got to it, as during a sleep. It is streamed unless the database is known to differ.
+      const saved = await Promise.resolve(this.#load()).catch(() => undefined);
+      if (saved && !(await compare(run, () => saved)).isContained) return this.#showSaved(run, async () => saved, request);
+    }
     const isFinished = isOld && (run?.status === "done" || run?.status === "stopped");
     const whole = run && (await feed.loadPrompt(run, this.#messages(), request.abortSignal));
     if (run?.stub && !whole) {
@@ -143,12 +148,8 @@ export class Follower {
    * @param {Request} request
    */
   async #showSaved(run, load, request) {
-    const prompt = run.promptFrom(this.#messages());
-    const base = baseOf(prompt);
-    const answer = prompt || !baseOf(run.outline) ? await toMessage(run.chunks, base) : undefined;
-    const expected = [answer, answer && base === prompt?.message ? undefined : prompt?.message];
-    const has = (/** @type {UIMessage} */ message) => this.#messages().some((it) => it.id === message.id && isSame(it, message));
-    if (this.#hasGap || !prompt || !expected.every((message) => !message || has(message))) {
+    const { answer, isContained } = await compare(run, () => this.#messages());
+    if (this.#hasGap || !isContained) {
       this.#hasGap = false;
       const messages = await load();
       throwIfAborted(request.abortSignal);
@@ -189,6 +190,20 @@ export class Follower {
     this.setMessages((messages) => (current = messages));
     return current;
   }
+}
+
+/**
+ * Returns an ended run's answer, and whether the messages contain it and its prompt unchanged. It downloads no prompt.
+ * @param {SeenRun} run
+ * @param {() => UIMessage[]} messages
+ */
+async function compare(run, messages) {
+  const prompt = run.promptFrom(messages());
+  const base = baseOf(prompt);
+  const answer = prompt || !baseOf(run.outline) ? await toMessage(run.chunks, base) : undefined;
+  const expected = [answer, answer && base === prompt?.message ? undefined : prompt?.message];
+  const has = (/** @type {UIMessage} */ message) => messages().some((it) => it.id === message.id && isSame(it, message));
+  return { answer, isContained: prompt !== undefined && expected.every((message) => !message || has(message)) };
 }
 
 /**

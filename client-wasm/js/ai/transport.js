@@ -69,13 +69,16 @@ export class RollcallChatTransport {
       if (request.isOutdated) return undefined;
       const { chatId, abortSignal: signal } = options;
       const follower = this.#followers.get(chatId);
-      const unseen = follower?.shown?.next;
+      const before = follower?.shown;
+      const unseen = before?.next;
       if (follower) follower.shown = unseen ?? feed.latest;
       // A finished run is replayed too, because it may have ended after the page loaded its messages.
       const run = unseen ?? (feed.isStored ? feed.latest : undefined);
       // The route saves the prompt before the answer begins, so from then on `loadMessages` returns it.
       if (run) await feed.wait(() => run.status !== "active" || (follower ? run.chunks.length > 0 : run.outline), { signal });
       const isNeeded = (await follower?.prepare(feed, run, !unseen, request)) ?? true;
+      // The route may refuse the later message, and then the chat is still due this run.
+      if (run && request.isOutdated && follower?.shown === run && this.#read.get(chatId) !== run.id) follower.shown = before;
       if (!run || request.isOutdated) return undefined;
       this.#markRead(chatId, run);
       request.runId = run.id;

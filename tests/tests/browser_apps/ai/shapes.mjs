@@ -129,6 +129,28 @@ describe("the database", { concurrency: 4 }, () => {
     }
   });
 
+  test("a run that ended while an open page slept is streamed only if it is still there", async (t) => {
+    const app = new ScriptedApp(t);
+    const onFinish = t.mock.fn();
+    const [sender, sleeper] = [await app.open(), await app.open({ ...fromDatabase(app), follow: false, onFinish })];
+    const { chat, client, transport } = sleeper;
+    // Chats on one client share their subscription, so the sleeper has received what this one shows.
+    const witness = await app.open({ transport: { client } });
+    let [sleep, resumes] = [undefined, 0];
+    const resumeStream = async () => (await sleep?.promise, await chat.resumeStream(), resumes++);
+    t.after(transport.follow({ id: chat.id, setMessages: (change) => (chat.messages = change(chat.messages)), resumeStream }));
+    await until(() => resumes === 1);
+    for (const turn of [1, 2]) {
+      sleep = Promise.withResolvers();
+      await ask(app, sender, `q${turn}`, ...say(`a${turn}`));
+      await app.agree([witness], texts(app.saved));
+      app.saved = app.saved.slice(0, 2);
+      sleep.resolve();
+      await until(() => resumes > turn);
+      assert.deepEqual([texts(chat.messages), onFinish.mock.callCount()], [["q1", "a1"], 1]);
+    }
+  });
+
   test("a result of loadMessages that is no array is an error that names the option", async (t) => {
     const app = new ScriptedApp(t);
     await ask(app, await app.open(), "question", ...say("answer"));
@@ -204,7 +226,7 @@ describe("replaced chunks", { concurrency: 2 }, () => {
     await until(async () => (await keysOf(room)).some((key) => key.startsWith("ai/side/")));
     await api.commit({ changes: [{ room, key: "ai/run/lease", delete: true }] });
     assert.equal((await piped).status, "interrupted");
-    await startRun(api, room, { lease_s: 3 });
+    await startRun(api, room, { lease_s: 60 });
     assert.deepEqual(await keysOf(room), ["ai/log/0", "ai/run", "ai/run/lease"]);
   });
 });
@@ -251,11 +273,11 @@ describe("a large prompt", { concurrency: 2 }, () => {
     const dying = { getState: (query) => api.getState(query), commit: (...call) => (++commits > 2 ? Promise.reject(new Error("killed")) : api.commit(...call)) };
     await assert.rejects(startRun(dying, room, { messages: [{ id: "1", role: "user", parts: photo(1_000_000) }], lease_s: 60 }), /killed/);
     await api.commit({ changes: [{ room, key: "ai/run/lease", delete: true }] });
-    await startRun(api, room, { lease_s: 3 });
+    await startRun(api, room, { lease_s: 60 });
     assert.deepEqual(await keysOf(room), ["ai/log/0", "ai/run", "ai/run/lease"]);
   });
 
-  const startWith = (length, own, room) => startRun(own, room, { messages: [{ id: "1", role: "user", parts: photo(length) }], lease_s: 3 });
+  const startWith = (length, own, room) => startRun(own, room, { messages: [{ id: "1", role: "user", parts: photo(length) }], lease_s: 60 });
   const refuse = (...call) => assert.rejects(startWith(...call), { code: "too_large", message: /^the prompt / });
   const readOnly = { getState: (query) => api.getState(query), commit: () => assert.fail("a commit") };
 
@@ -314,6 +336,20 @@ describe("races", { concurrency: 4 }, () => {
       await app.agree([device, other], ["q1", "one two", "q2", "a2"]);
     });
   }
+
+  test("a device whose question is refused while it waits for another's first word shows that answer", async (t) => {
+    const app = new ScriptedApp(t);
+    const devices = [await app.open(), await app.open()];
+    await ask(app, devices[1], "q1", ...say("a1"));
+    await app.agree(devices, ["q1", "a1"]);
+    const resume = t.mock.method(devices[1].transport, "reconnectToStream");
+    devices[0].chat.sendMessage({ text: "q2" });
+    await until(() => resume.mock.callCount() > 0);
+    await devices[1].chat.sendMessage({ text: "refused" });
+    assert.equal(devices[1].chat.error.message, "conflict");
+    await app.answer(start, ...say("a2"));
+    await app.agree(devices, ["q1", "a1", "q2", "a2"]);
+  });
 
   test("devices that all run a client's tool continue the answer once, with one result and no error", async (t) => {
     const app = new ScriptedApp(t);
