@@ -16,6 +16,8 @@ export interface RunOptions<Message extends UIMessage = UIMessage> {
   ttl_s?: number | undefined;
   /** A producer that is silent for this many seconds counts as dead. At least 3; default 15. */
   lease_s?: number | undefined;
+  /** Whether transient data parts stay in the room, so that a reload receives them too. Default true. */
+  keepTransient?: boolean | undefined;
 }
 
 /** `interrupted` means that the producer lost its lease, or could not record the end. */

@@ -38,6 +38,7 @@ export class Recorder {
   /** The `start-step` chunks that wait for a change of the message, because a chat shows them only then. */
   #emptySteps = 0;
   #continued;
+  #keepsTransient;
   /** @type {Chunk | undefined} The first `start`, without its metadata. */
   #start;
   /** @type {Map<string, string>} The provider's metadata of each open text or reasoning part. */
@@ -54,8 +55,10 @@ export class Recorder {
   /**
    * @param {{ list: string[], record?: Chunk }} prompt The parts of a large prompt, or a small one's record.
    * @param {UIMessage} [continued]
+   * @param {boolean} [keepsTransient] Whether the log takes every transient chunk, whatever its size.
    */
-  constructor({ list, record }, continued) {
+  constructor({ list, record }, continued, keepsTransient = false) {
+    this.#keepsTransient = keepsTransient;
     this.#continued = continued;
     this.#folder.note(continued?.metadata);
     this.#parts = answerParts(list, 0);
@@ -105,7 +108,7 @@ export class Recorder {
     const { type } = chunk;
     if (type === "start-step") return void (this.#emptySteps += 1);
     if (type === "reset-step") return this.#reset();
-    if (type.startsWith("data-") && chunk.transient) return this.#update(chunk);
+    if (type.startsWith("data-") && chunk.transient) return this.#keepsTransient ? this.#log.add(chunk) : this.#update(chunk);
     if (!changesMessage(chunk)) return this.#addMarker(chunk);
     for (; this.#emptySteps > 0; this.#emptySteps--) {
       this.#log.add({ type: "start-step" });

@@ -23,7 +23,7 @@ import { Waiters } from "./wait.js";
  */
 export async function startRun(api, room, options) {
   /** @type {RunOptions} */
-  const { messages = [], ttl_s = 3600, lease_s = 15, messageId, trigger } = readStrictOptions("startRun", options, START_OPTIONS);
+  const { messages = [], ttl_s = 3600, lease_s = 15, keepTransient = true, messageId, trigger } = readStrictOptions("startRun", options, START_OPTIONS);
   for (const [field, seconds] of Object.entries({ ttl_s, lease_s })) {
     if (!Number.isSafeInteger(seconds) || seconds < SHORTEST_S) throw invalid(field, `must be an integer from ${SHORTEST_S}, got ${describe(seconds)}`);
   }
@@ -33,11 +33,12 @@ export async function startRun(api, room, options) {
   for (const [field, value] of Object.entries({ messageId, trigger })) {
     if (value !== undefined && typeof value !== "string") throw invalid(field, `must be the request's ${field}, got ${describe(value)}`);
   }
+  if (typeof keepTransient !== "boolean") throw invalid("keepTransient", `must be true or false, got ${describe(keepTransient)}`);
   const store = new RunStore(checkApi(api), toName("room", room), { ttl_s, lease_s });
   const { continued, isCertain } = findContinued(messages, { messageId, trigger });
   const earlier = continued === messages.at(-1) ? undefined : continued;
   const prompt = layOut({ message: messages.at(-1), after: messages.at(-2)?.id, earlier });
-  const recorder = new Recorder(prompt, continued);
+  const recorder = new Recorder(prompt, continued, keepTransient);
   await store.start(recorder.view(), prompt.stub).catch((error) => {
     if (codeOf(error) !== "too_large") throw error;
     throw Object.assign(error, { message: `the prompt does not fit into the room; send large files by URL: ${error.message}` });
@@ -246,7 +247,7 @@ function refused(error) {
   return failed(error, codeOf(error) === "too_large" ? "The answer or its prompt is too large to store." : HIDDEN_ERROR);
 }
 
-const START_OPTIONS = ["messages", "messageId", "trigger", "ttl_s", "lease_s"];
+const START_OPTIONS = ["messages", "messageId", "trigger", "ttl_s", "lease_s", "keepTransient"];
 const BATCH_MS = 50;
 /** While the model is silent, each renewal also looks for a stop. */
 const RENEW_MS = 1000;

@@ -81,7 +81,8 @@ const content = (messages) => plain(messages.map(({ role, metadata, parts }) => 
 
 async function converse(t, seed, { producer, pages, isUsual }) {
   const random = new Random(seed);
-  const app = new ScriptedApp(t, { producer, passesRequest: !producer });
+  const keepTransient = seed % 3 !== 0;
+  const app = new ScriptedApp(t, { producer, passesRequest: !producer, options: !producer && { keepTransient } });
   const reference = new Reference();
   const transient = [];
   const loading = () => random.maybe({ loadMessages: async () => structuredClone(app.saved) });
@@ -123,7 +124,7 @@ async function converse(t, seed, { producer, pages, isUsual }) {
     const expected = [end.status === "failed" ? "error" : "ready", normalize(app.saved)];
     for (const [index, { chat }] of all.entries()) await becomes(() => [chat.status, normalize(chat.messages)], expected, `device ${index} in turn ${turn}`);
     for (const device of new Set([sender, ...reloads])) if (!devices.includes(device)) await device.close();
-    if (!producer) await checkSize(app, action, body);
+    if (!producer) await checkSize(app, action, body, keepTransient ? pieces.flat().filter((chunk) => chunk.transient) : []);
   }
 }
 
@@ -137,9 +138,9 @@ async function preview({ messages }, { prepare, continued }) {
 
 const bytes = (value) => Buffer.byteLength(JSON.stringify(JSON.stringify(value).replaceAll("\x7f", "\\u007f")));
 
-async function checkSize(app, { continued }, chunks) {
+async function checkSize(app, { continued }, chunks, kept) {
   const resets = chunks.filter(({ type }) => type === "reset-step").length;
-  const limit = bytes(app.prompt) + 3 * bytes(app.saved.at(continued ?? -1)) + 4000 + 700 * resets;
+  const limit = bytes(app.prompt) + bytes(kept) + 3 * bytes(app.saved.at(continued ?? -1)) + 4000 + 700 * resets;
   const stored = await storedBytes(app.room);
   assert.ok(stored <= limit, `${stored} bytes, and the limit is ${limit}`);
 }

@@ -395,7 +395,7 @@ describe("failures", { concurrency: 4 }, () => {
 
   test("mistakes are named", async (t) => {
     const room = "ann/mistakes";
-    for (const [field, options] of [["ttl", { ttl: 5 }], ["ttl_s", { ttl_s: 0 }], ["lease_s", { lease_s: "9" }], ["messages", { messages: [{ role: "user", content: "x" }] }]]) {
+    for (const [field, options] of [["ttl", { ttl: 5 }], ["ttl_s", { ttl_s: 0 }], ["lease_s", { lease_s: "9" }], ["keepTransient", { keepTransient: "no" }], ["messages", { messages: [{ role: "user", content: "x" }] }]]) {
       await assert.rejects(startRun(api, room, options), { code: "invalid_argument", field });
     }
     await assert.rejects(startRun({ secret }, room), { field: "api" });

@@ -197,7 +197,7 @@ describe("replaced chunks", { concurrency: 2 }, () => {
   };
   for (const [name, chunks] of Object.entries(cases)) {
     test(`${name}: storage and a reload cost at most three times the message`, async (t) => {
-      const app = new ScriptedApp(t);
+      const app = new ScriptedApp(t, { options: chunks[0].transient && { keepTransient: false } });
       const onData = t.mock.fn();
       const [sender, old] = [await app.open({ onData }), await app.open({ library: released })];
       sender.chat.sendMessage({ text: "question" });
@@ -218,6 +218,20 @@ describe("replaced chunks", { concurrency: 2 }, () => {
       if (chunks[0].transient) assert.deepEqual(onData.mock.calls.map(({ arguments: [part] }) => part), chunks);
     });
   }
+
+  test("by default, a page of 0.4.0 and a reload receive every transient chunk", async (t) => {
+    const app = new ScriptedApp(t);
+    const chunks = times(200, (index) => ({ type: "data-draft", data: `word ${index}`, transient: true }));
+    const [old, reloaded] = [[], []];
+    (await app.open({ library: released, onData: (part) => old.push(part) })).chat.sendMessage({ text: "question" });
+    const { input, result } = await app.run();
+    input.add(start, ...chunks, ...say("answer"));
+    await becomes(() => old, chunks, "the page of 0.4.0");
+    await app.open({ onData: (part) => reloaded.push(part) });
+    await becomes(() => reloaded, chunks, "the reload");
+    input.close();
+    await result;
+  });
 
   test("the next run deletes the side log of an interrupted one", async () => {
     const [room, input] = ["ann/leftovers", source()];

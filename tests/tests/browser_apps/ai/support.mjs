@@ -142,12 +142,12 @@ export class App {
 export class ScriptedApp extends App {
   #started = [];
 
-  constructor(t, { producer = current, passesRequest = false, onEnd = (end) => (this.saved = plain(end.messages)) } = {}) {
+  constructor(t, { producer = current, passesRequest = false, options, onEnd = (end) => (this.saved = plain(end.messages)) } = {}) {
     super(t);
     this.fetch = async (address, { method, body }) => {
       if (method === "DELETE") return Response.json(await producer.stopRun(api, this.room, new URL(address, "http://127.0.0.1").searchParams.get("runId")));
       const { messages, messageId, trigger } = JSON.parse(body);
-      const run = await producer.startRun(api, this.room, { messages, lease_s: 60, ...(passesRequest && { messageId, trigger }) }).catch((error) => error);
+      const run = await producer.startRun(api, this.room, { messages, lease_s: 60, ...options, ...(passesRequest && { messageId, trigger }) }).catch((error) => error);
       if (run instanceof Error) return new Response(run.code, { status: 409 });
       this.saved = messages;
       this.prompt = [messages.at(-1), messages.slice(0, -1).find(({ id }) => id === messageId)];
