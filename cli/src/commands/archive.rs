@@ -201,7 +201,7 @@ fn conclude_recovery(summary: &Value, has_tried_older: bool, is_json: bool) -> R
     }
     let older = if has_tried_older { "" } else { "try --older, " };
     Err(refused(&format!(
-        "{damaged} not recovered; restore them in the storage, {older}or run `rollcall archive discard ROOM`"
+        "{damaged} not recovered; {older}restore a version in the storage, or give up with `rollcall archive discard ROOM`"
     )))
 }
 

@@ -24,7 +24,8 @@ impl Store {
         let Some(path) = self.location().and_then(Location::as_directory) else {
             return self.bucket()?.warning.clone();
         };
-        let advice = mistake(&path.to_string_lossy())?;
+        let file = || path.is_file().then(|| "a file has that name, so choose another".to_owned());
+        let advice = mistake(&path.to_string_lossy()).or_else(file)?;
         Some(format!("archive is the local directory {}; {advice}", absolute(path)))
     }
 }

@@ -60,7 +60,7 @@ const fn fix(cause: HoldCause) -> &'static str {
         HoldCause::Defaults => "write these keys into the rule, with these or other values",
         HoldCause::TooLarge => "raise the rule's message_bytes, or write archive_bytes into it",
         HoldCause::Removed => {
-            "give a shorter prefix an archive with at least these limits, or restore the rule and turn its archive off before you remove it"
+            "give a shorter prefix an archive with at least these limits, or restore the rule and, before you remove it, lower its limits to that prefix's or turn its archive off"
         }
     }
 }

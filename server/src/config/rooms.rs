@@ -102,8 +102,8 @@ pub(crate) fn archive_warnings(rules: &Rules) -> impl Iterator<Item = String> {
         let encloses = |it: &&Rule| it.prefix.as_deref().is_some_and(|it| it != prefix && prefix.starts_with(it));
         let outer = rules.iter().filter(encloses).max_by_key(|it| it.prefix.as_ref().map(String::len));
         Some(format!(
-            "{} does not apply to new rooms below \"{prefix}\", because rules inherit nothing; repeat it and the \
-             retention limits in that rule, or give that rule its own message_bytes",
+            "{} does not apply below \"{prefix}\" unless that prefix already has history, because rules inherit \
+             nothing; repeat it and the retention limits in that rule, or give that rule its own message_bytes",
             outer.filter(|it| it.is_archived())?.setting("archive_bytes")
         ))
     })

@@ -74,7 +74,7 @@ fn describe(
             "A copy of this cluster wrote to the same archive folder, or the servers started on an older disk image; \
              run `rollcall archive verify`".to_owned(),
         ),
-        (lost > 0, format!("{lost} archived {objects} lost; run `rollcall archive verify`")),
+        (lost > 0, format!("{lost} archived {objects} lost; run `rollcall archive verify`, then `recover`")),
     ];
     let present = CODES.into_iter().zip(messages).filter(|(_, (is_present, _))| *is_present);
     present.map(|(code, (_, message))| ArchiveFault::new(code.to_owned(), message)).collect()

@@ -60,6 +60,7 @@ async fn check_config_prints_the_resolved_location_and_warns_about_a_likely_mist
         ("~/archive", "~ is not expanded"),
         ("s3//b/p", "a bucket is written as s3://bucket/path"),
         ("arn:aws:s3:::b", "an ARN"),
+        ("rules.toml", "a file has that name"),
         ("objects", ""),
     ] {
         let Finished { stdout, stderr, .. } =

@@ -21,7 +21,7 @@ pub(crate) fn refusal(name: &str, place: &str) -> Error {
     let name = &name[..name.floor_char_boundary(QUOTED_BYTES)];
     let message = format!(
         "{name:?} in the {place} would be ignored, so the request could affect more than intended; \
-         request not applied, correct or remove it"
+         request not applied, correct it"
     );
     Error::in_field(name, message)
 }

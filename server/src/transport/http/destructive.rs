@@ -67,7 +67,7 @@ impl Scope {
             };
             if is_refused {
                 let mut error = refusal(&name, "body");
-                error.message += "; this route reads only the query";
+                error.message += "; this route reads only the query, so put parameters there";
                 return Err(error);
             }
         }
