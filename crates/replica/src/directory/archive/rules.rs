@@ -149,11 +149,12 @@ impl Database {
         // In this order, the enclosing rule of each prefix is already decided.
         let mut rules = Vec::new();
         for prefix in prefixes(self.rules(), wanted) {
-            let parent = enclosing(rules.iter(), prefix).filter(|it| it.is_archived());
+            let parent = archived_parent(rules.iter(), prefix);
+            let successor = enclosing(rules.iter(), prefix).next().filter(|it| it.is_archived());
             let rule = match exactly(wanted, prefix) {
                 Some(new) => Some(self.holding(prefix, new, parent, wanted)),
                 None => exactly(self.rules(), prefix)
-                    .filter(|old| !parent.is_some_and(|it| retains_as_much(it, old)))
+                    .filter(|old| !successor.is_some_and(|it| retains_as_much(it, old)))
                     .filter(|old| self.has_objects(old))
                     .cloned(),
             };
@@ -170,7 +171,8 @@ impl Database {
         let held = logged.iter().filter_map(|rule| {
             let prefix = rule.prefix.clone()?;
             let new = exactly(&wanted, &prefix);
-            let parent = enclosing(logged.iter(), &prefix).filter(|_| inherits(&logged, rule));
+            let parent =
+                archived_parent(logged.iter(), &prefix).filter(|_| inherits(&logged, rule));
             let cause = match new {
                 None => HoldCause::Removed,
                 Some(new) if new == rule => return None,
@@ -189,7 +191,7 @@ impl Database {
         held.collect()
     }
 
-    /// The configured rule `new`, with the values that its rooms must not lose. `parent` is its enclosing rule, if
+    /// The configured rule `new`, with the values that its rooms must not lose. `parent` is the nearest enclosing rule
     /// that has an archive.
     fn holding(
         &self,
@@ -209,10 +211,9 @@ impl Database {
         for limit in Limit::ALL.into_iter().filter(|it| wanted.omits(new, *it)) {
             let follows_top =
                 limit.of(old) == limit.of(self.rules().top()) && !wanted.omits(wanted.top(), limit);
-            // A limit that came from the enclosing rule outlasts the archive, which is turned off in that rule.
+            // A limit that came from an enclosing rule outlasts the archive, which is turned off in that rule.
             let is_inherited = !is_added
-                && enclosing(self.rules().iter(), prefix)
-                    .is_some_and(|it| limit.of(it) == limit.of(old));
+                && enclosing(self.rules().iter(), prefix).any(|it| limit.of(it) == limit.of(old));
             if !follows_top && (old.is_archived() || self.archive_used(old) > 0 || is_inherited) {
                 limit.raise(&mut rule, old);
             }
@@ -244,7 +245,7 @@ impl Database {
     fn has_objects(&self, rule: &Rule) -> bool {
         let rules = self.rules();
         let is_heir = |it: &&Rule| {
-            let parent = enclosing(rules.iter(), it.prefix.as_deref().unwrap_or_default());
+            let parent = archived_parent(rules.iter(), it.prefix.as_deref().unwrap_or_default());
             parent == Some(rule) && inherits(rules, it)
         };
         self.archive_used(rule) > 0 || rules.iter().filter(is_heir).any(|it| self.has_objects(it))
@@ -294,7 +295,7 @@ fn inherited_bytes(parent: &Rule) -> Option<usize> {
 }
 
 fn inherits(rules: &Rules, rule: &Rule) -> bool {
-    let parent = enclosing(rules.iter(), rule.prefix.as_deref().unwrap_or_default());
+    let parent = archived_parent(rules.iter(), rule.prefix.as_deref().unwrap_or_default());
     rule.is_archived() && parent.and_then(inherited_bytes) == rule.archive_bytes
 }
 
@@ -306,12 +307,22 @@ fn exactly<'a>(rules: &'a Rules, prefix: &str) -> Option<&'a Rule> {
     rules.iter().find(|it| it.prefix.as_deref() == Some(prefix))
 }
 
-/// The rule among the sorted `rules` that would select the rooms of `prefix` without a rule of their own.
-fn enclosing<'a>(
-    mut rules: impl DoubleEndedIterator<Item = &'a Rule>,
+/// The rule from which `prefix` can inherit an archive. A rule in between may lack one, because it has no history.
+fn archived_parent<'a>(
+    rules: impl DoubleEndedIterator<Item = &'a Rule>,
     prefix: &str,
 ) -> Option<&'a Rule> {
-    rules.rfind(|it| it.prefix.as_deref().is_some_and(|it| it != prefix && prefix.starts_with(it)))
+    enclosing(rules, prefix).find(|it| it.is_archived())
+}
+
+/// The rules among the sorted `rules` whose prefixes are shorter parts of `prefix`, the longest first.
+fn enclosing<'a>(
+    rules: impl DoubleEndedIterator<Item = &'a Rule>,
+    prefix: &str,
+) -> impl Iterator<Item = &'a Rule> {
+    rules.rev().filter(move |it| {
+        it.prefix.as_deref().is_some_and(|it| it != prefix && prefix.starts_with(it))
+    })
 }
 
 /// A rule's retention limits by configuration key. `None` is no limit.

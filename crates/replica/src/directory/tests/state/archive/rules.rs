@@ -89,6 +89,21 @@ fn a_longer_prefix_without_history_applies_as_written() {
 }
 
 #[test]
+fn a_rule_without_history_in_between_does_not_end_the_inheritance() {
+    let nested = [rule("d/a/"), rule("d/a")];
+    let with = |parent, count| [&[parent], &nested[..count]].concat();
+    for added_first in [1, 2] {
+        let mut rig = filled(long());
+        rig.lead(&with(long(), added_first));
+        assert_eq!(rig.lead(&with(long(), 2)), [HoldCause::Defaults]);
+        assert_eq!(rig.retention(), (YEAR_MS, 8 << 20, true));
+        let off = Rule { archive_bytes: None, message_bytes: Some(100_000), ..long() };
+        rig.lead(&with(off, 2));
+        assert_eq!(rig.retention(), (YEAR_MS, 8 << 20, false));
+    }
+}
+
+#[test]
 fn messages_that_are_still_in_memory_are_held_too() {
     let roomy = Rule { message_bytes: Some(1 << 30), ..long() };
     let mut rig = filled(roomy.clone());
