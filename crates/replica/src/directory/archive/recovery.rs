@@ -128,11 +128,20 @@ impl Search {
     pub fn sources(&self, lost: &Archived, are_older: bool) -> Vec<Source> {
         let found = self.found.get(&(lost.room.clone(), lost.kind)).into_iter().flatten();
         // The stub's own object is listed if it is corrupt.
-        let is_source =
-            |it: &&Source| it.id != lost.id() && (it.age < self.age(lost.id())) == are_older;
+        let is_source = |it: &&Source| it.id != lost.id() && self.is_older(it, lost) == are_older;
         let mut sources: Vec<_> = found.filter(is_source).copied().collect();
         sources.sort_unstable_by(|a, b| b.cmp(a));
         sources
+    }
+
+    /// Within one round, state is older if it lacks the stub's last change and was stored before it. Neither suffices:
+    /// a deletion leaves no revision, and the storage has its own clock, which may count whole seconds or report 0.
+    fn is_older(&self, source: &Source, lost: &Archived) -> bool {
+        let age = self.age(lost.id());
+        let precedes_last_change = lost.kind == Kind::State
+            && source.revision < lost.stub.spans[0].last
+            && (1..=lost.stub.latest_ms.saturating_sub(1000)).contains(&source.modified_ms);
+        source.age < age || source.age == age && precedes_last_change
     }
 
     fn age(&self, id: ObjectId) -> Age {

@@ -138,3 +138,29 @@ fn an_older_object_is_used_only_on_request() {
     let (has, is_truncated) = rig.revisions();
     assert!(is_truncated && has[..5] == had[..5] && has.len() < 40, "{has:?}");
 }
+
+#[test]
+fn earlier_state_of_the_same_round_counts_as_older() {
+    let mut rig = Rig::new(archived(2000));
+    assert_eq!(rig.commit(changing([sized("d/a:x", 1700)])), None);
+    rig.run(2);
+    let stub = |rig: &Rig| rig.app.database().archived().next().unwrap();
+    let (earlier, stored_ms) = (rig.objects[&stub(&rig).id().to_string()].clone(), rig.app.now_ms);
+    rig.run(5);
+    rig.load("d/a");
+    assert_eq!(rig.commit(changing([sized("d/a:x", 1750)])), None);
+    rig.run(60);
+    let lost = stub(&rig);
+    let id = ObjectId { number: lost.id().number ^ 1, ..lost.id() };
+    for (bytes, modified_ms, is_older) in [
+        (&earlier, stored_ms, true),
+        // A later deletion also leaves only earlier revisions.
+        (&earlier, rig.app.now_ms, false),
+        // The storage's clock is behind.
+        (&rig.objects[&lost.id().to_string()], stored_ms, false),
+    ] {
+        let mut search = Search::new(rig.app.database(), [&lost], true);
+        search.note(id, modified_ms, bytes);
+        assert_eq!(search.sources(&lost, is_older).len(), 1, "{modified_ms} {is_older}");
+    }
+}
