@@ -28,7 +28,7 @@ export class UpdateLog {
   #removed = new Map();
   /** @type {number[]} Revisions of this log's commits. No other writer has them, so their last digits make short ids. */
   #unusedIds = [];
-  /** Halved after a timeout, so that a slow connection makes progress. */
+  /** Halved after a timeout or a lost lock, so that a slow connection makes progress. */
   #partsPerCommit = MAX_PARTS_PER_COMMIT;
 
   /** @param {SharedState<any>} state */
@@ -198,6 +198,9 @@ export class UpdateLog {
         written.push(...batch.flatMap((change, index) => ("set" in change ? [{ key: change.key, revision: revisions[index + 1] }] : [])));
       }
     } catch (error) {
+      const { code, field } = /** @type {{ code?: string, field?: string }} */ (error);
+      const hasLostLock = revision > 0 && code === "conflict" && field === "conditions[0]";
+      if (hasLostLock) this.#partsPerCommit = Math.ceil(this.#partsPerCommit / 2);
       // If this release fails too, the lock expires.
       if (this.#state.get(LOCK) === holder) await this.#state.delete(LOCK, { ifRevision: this.#state.revision(LOCK) }).catch(() => {});
       throw error;
@@ -358,8 +361,8 @@ export const EMPTY_UPDATE = [0, 0];
 /** Follows the empty update in `VERSIONS`, where Yjs ignores it. */
 const IMPLIED = 1;
 const PART_KEY = /^(yjs\/(?:sub\/[^/]*\/)?)(\w+)\/(\d+)\/([1-9]\d*)$/;
-/** A frozen tab keeps its session, so the lock also needs a time limit. */
-export const LOCK_TTL_S = 15;
+/** A frozen tab keeps its session, so the lock also needs a time limit. It outlasts the upload of a full commit at 4 kB/s. */
+export const LOCK_TTL_S = 45;
 /** As Base64, a part fits the default `data_bytes`. */
 export const PART_BYTES = 12_000;
 /** Together, these three keep a commit below 256 KiB, also with the longest room name and keys. */

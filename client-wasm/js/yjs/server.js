@@ -259,5 +259,5 @@ function checkCallback(field, value) {
 }
 
 /** Outlasts the lock of a writer that has died. */
-const PATIENCE_S = 4 * LOCK_TTL_S;
+const PATIENCE_S = LOCK_TTL_S + 15;
 const MAX_PAUSE_MS = 1000;

@@ -92,8 +92,7 @@ export class RemoteState {
     const room = this.#room;
     const result = await this.#api.commit({
       conditions: conditions.map((condition) => ({ ...condition, room })),
-      // HTTP has no session for an entry to end with. The lock also has a time limit.
-      changes: changes.map((change) => ({ ...Object.fromEntries(Object.entries(change).filter(([name]) => name !== "ephemeral")), room })),
+      changes: changes.map((change) => ({ ...("ephemeral" in change ? { key: change.key, set: change.set, ttl_s: LOCK_TTL_S } : change), room })),
     });
     for (const [at, { key, set: value }] of changes.entries()) {
       if (value === undefined) this.#entries.delete(key);
@@ -158,5 +157,7 @@ function updateOf(key) {
   return part ? part.prefix + part.id : "";
 }
 
+/** HTTP has no session for the lock to end with, so its time limit is shorter than an editor's. */
+const LOCK_TTL_S = 15;
 const MAX_LISTINGS = 20;
 const PAGE_ENTRIES = 1000;

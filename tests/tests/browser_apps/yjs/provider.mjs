@@ -83,6 +83,27 @@ describe("YjsProvider", { concurrency: true }, () => {
     assert.deepEqual(ann.errors, []);
   });
 
+  for (const [bytesPerS, attempts] of [[4000, 1], [1000, 3]]) {
+    test(`saves an edit of several commits at ${bytesPerS} bytes/s in attempt ${attempts}`, async (t) => {
+      const ann = await open(t, `uplink${bytesPerS}`, "ann");
+      const holders = new Set();
+      let lifetimeS = Infinity;
+      // Instead of taking the time, end the lock wherever an upload would outlast it.
+      intercept(ann, (_, { conditions, changes: [lock, ...parts] }) => {
+        if (lock.key !== "yjs/lock" || parts.length === 0) return undefined;
+        const uploadS = parts.reduce((sum, { set }) => sum + ((set?.length ?? 0) * 4) / 3, 0) / bytesPerS;
+        const isLate = conditions[0].revision > 0 && uploadS > lifetimeS;
+        if (lock.set) holders.add(lock.set);
+        lifetimeS = lock.ttl_s;
+        return isLate && ann.room.state.delete("yjs/lock");
+      });
+      ann.text.insert(0, "a".repeat(200_000));
+      await until(() => ann.provider.saved || holders.size > attempts);
+      assert.equal(holders.size, attempts);
+      assert.equal((await open(t, `uplink${bytesPerS}`)).text.length, 200_000);
+    });
+  }
+
   test("reports a full room, and saves once the edit is undone", async (t) => {
     const ann = await open(t, "small/full", "ann");
     const undo = new Y.UndoManager(ann.text);
