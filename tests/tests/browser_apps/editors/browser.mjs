@@ -224,7 +224,14 @@ async function showRoom(page, id, farewell) {
 class Line {
   isUp = true;
   #sockets = [];
-  route = (page) => page.routeWebSocket(server, (socket) => (this.isUp ? this.#sockets.push(socket, socket.connectToServer()) : socket.close()));
+  route = (page) => page.routeWebSocket(server, (socket) => (this.isUp ? this.#connect(socket) : socket.close()));
+
+  #connect(socket) {
+    const upstream = socket.connectToServer();
+    this.#sockets.push(socket, upstream);
+    // Playwright would forward a message that crosses the cut to the closed socket, and the page would log that.
+    socket.onMessage((message) => this.#sockets.includes(socket) && upstream.send(message));
+  }
 
   cut() {
     this.isUp = false;
