@@ -25,7 +25,8 @@ impl Issuer {
     pub(crate) fn sign(&self, subject: &str) -> String {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let claims = serde_json::json!({
-            "sub": subject, "iat": now, "exp": now + 3600, "rollcall": { "rooms": ["*"] },
+            "sub": subject, "iat": now, "exp": now + 3600,
+            "rollcall": { "register": ["*/{sub}"], "watch": ["*"] },
         });
         let parts =
             [r#"{"alg":"ES256"}"#, &claims.to_string()].map(|it| URL_SAFE_NO_PAD.encode(it));
