@@ -134,13 +134,12 @@ impl Search {
         sources
     }
 
-    /// Within one round, state is older if it lacks the stub's last change and was stored before it. Neither suffices:
-    /// a deletion leaves no revision, and the storage has its own clock, which may count whole seconds or report 0.
+    /// Within one round, state counts as older if it lacks the stub's last revision. It may be newer, because a deletion
+    /// leaves no revision, but the storage's clock cannot prove that.
     fn is_older(&self, source: &Source, lost: &Archived) -> bool {
         let age = self.age(lost.id());
-        let precedes_last_change = lost.kind == Kind::State
-            && source.revision < lost.stub.spans[0].last
-            && (1..=lost.stub.latest_ms.saturating_sub(1000)).contains(&source.modified_ms);
+        let precedes_last_change =
+            lost.kind == Kind::State && source.revision < lost.stub.spans[0].last;
         source.age < age || source.age == age && precedes_last_change
     }
 

@@ -154,8 +154,8 @@ fn earlier_state_of_the_same_round_counts_as_older() {
     let id = ObjectId { number: lost.id().number ^ 1, ..lost.id() };
     for (bytes, modified_ms, is_older) in [
         (&earlier, stored_ms, true),
-        // A later deletion also leaves only earlier revisions.
-        (&earlier, rig.app.now_ms, false),
+        // The folder was copied later.
+        (&earlier, rig.app.now_ms, true),
         // The storage's clock is behind.
         (&rig.objects[&lost.id().to_string()], stored_ms, false),
     ] {
