@@ -90,9 +90,9 @@ export class Follower {
     this.undoLateResults();
     if (isOld && run?.isSaved && this.#load) return this.#showSaved(run, this.#load, request);
     if (run?.isSaved && this.#load) {
-      // The run ended before the chat got to it, as during a sleep. It is streamed unless the database is known to differ.
-      const saved = await Promise.resolve(this.#load()).catch(() => undefined);
-      if (saved && !(await compare(run, () => saved)).isContained) return this.#showSaved(run, async () => saved, request);
+      // The run ended before the chat got to it, as during a sleep. It is streamed only if the database still has it.
+      const saved = await this.#load();
+      if (!(await compare(run, () => saved)).isContained) return this.#showSaved(run, async () => saved, request);
     }
     const isFinished = isOld && (run?.status === "done" || run?.status === "stopped");
     const whole = run && (await feed.loadPrompt(run, this.#messages(), request.abortSignal));

@@ -163,9 +163,9 @@ async function toMessage(chunks) {
 }
 
 /** Records a stream in random batches, and compares readers that miss writes with the AI SDK. Returns whether it meets the bound. */
-async function checkReaders(random, given, name) {
+async function checkReaders(random, given, name, keepsTransient = false) {
   const chunks = new Opening("id", {}).apply(plain(given));
-  const [recorder, waiting, views] = [new Recorder({ list: [] }), structuredClone(chunks), []];
+  const [recorder, waiting, views] = [new Recorder({ list: [] }, undefined, keepsTransient), structuredClone(chunks), []];
   for (let batch = []; batch.length + waiting.length > 0 || recorder.hasCuts; views.push(recorder.view())) recorder.take(batch.length > 0 ? batch : (batch = waiting.splice(0, 1 + random.below(8))));
   const expected = await toMessage(chunks);
   for (const rate of [1, 4, 1000]) {
@@ -186,7 +186,7 @@ async function checkReaders(random, given, name) {
 test("readers that miss any writes, also those of 0.4.0, end with the AI SDK's message", async () => {
   for (let seed = 10 * first; seed < 10 * (last + 1); seed++) {
     const random = new Random(seed);
-    const isSmall = await checkReaders(random, seed % 5 === 0 ? metadataOnly(random) : cutShort(random, answer(random, "a", {})), `seed ${seed}`);
+    const isSmall = await checkReaders(random, seed % 5 === 0 ? metadataOnly(random) : cutShort(random, answer(random, "a", {})), `seed ${seed}`, seed % 2 === 1);
     if (seed % 5 === 0) assert.ok(isSmall, `the size of seed ${seed}`);
   }
 });
