@@ -1,7 +1,8 @@
 //! Keeps a response's place in the send queue while a helper thread compresses it.
 //!
 //! Otherwise an event could overtake it, and a client would get a page that lists a message after that message's
-//! deletion. An empty message marks the place. The responses that wait for that helper keep their places too.
+//! deletion. An empty message marks the place. The responses that wait for that helper keep their places too,
+//! while the queue is low.
 
 use bytes::Bytes;
 
