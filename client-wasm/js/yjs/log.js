@@ -30,6 +30,8 @@ export class UpdateLog {
   #unusedIds = [];
   /** Halved after a timeout or a lost lock, so that a slow connection makes progress. */
   #partsPerCommit = MAX_PARTS_PER_COMMIT;
+  /** @type {string[]} The lock values of the last failed writes. A commit that timed out can still take the lock. */
+  #abandoned = [];
 
   /** @param {SharedState<any>} state */
   constructor(state) {
@@ -71,6 +73,7 @@ export class UpdateLog {
    * @param {unknown} value `undefined` for a deletion.
    */
   record(key, value) {
+    if (key === LOCK) void this.#releaseAbandoned();
     const part = parseKey(key);
     if (!part) return undefined;
     const { prefix, id, count } = part;
@@ -201,10 +204,17 @@ export class UpdateLog {
       const { code, field } = /** @type {{ code?: string, field?: string }} */ (error);
       const hasLostLock = revision > 0 && code === "conflict" && field === "conditions[0]";
       if (hasLostLock) this.#partsPerCommit = Math.ceil(this.#partsPerCommit / 2);
-      // If this release fails too, the lock expires.
-      if (this.#state.get(LOCK) === holder) await this.#state.delete(LOCK, { ifRevision: this.#state.revision(LOCK) }).catch(() => {});
+      // Attempts that found the lock taken must not displace the one that holds it.
+      if (revision > 0 || code !== "conflict") this.#abandoned = [...this.#abandoned, holder].slice(-MAX_ABANDONED);
+      await this.#releaseAbandoned();
       throw error;
     }
+  }
+
+  /** If the release fails, the lock expires. */
+  async #releaseAbandoned() {
+    if (!this.#abandoned.some((holder) => holder === this.#state.get(LOCK))) return;
+    await this.#state.delete(LOCK, { ifRevision: this.#state.revision(LOCK) }).catch(() => {});
   }
 
   /**
@@ -372,6 +382,7 @@ const MAX_SETS_PER_COMMIT = 50;
 /** More than the default `room_state_bytes` holds. */
 const MAX_CHECKED_PARTS = 600;
 const MAX_UNUSED_IDS = 8;
+const MAX_ABANDONED = 8;
 /** Five digits repeat only after 60 million revisions, and an id that is still stored is skipped. */
 const SHORT_ID_DIGITS = 5;
 /** Enough for any safe integer. */

@@ -104,6 +104,22 @@ describe("YjsProvider", { concurrency: true }, () => {
     });
   }
 
+  test("releases the lock that a commit takes after its timeout", async (t) => {
+    const ann = await open(t, "late", "ann");
+    const commit = ann.room.state.commit.bind(ann.room.state);
+    let late;
+    intercept(ann, (_, { changes: [lock] }) => {
+      if (lock.key !== "yjs/lock" || late) return undefined;
+      // Without a lifetime, only the provider can end this lock.
+      late = commit({ changes: [{ key: lock.key, set: lock.set }] });
+      return Promise.reject(Object.assign(new Error("no response"), { code: "timeout" }));
+    });
+    ann.text.insert(0, "a".repeat(200_000));
+    await until(() => ann.provider.saved);
+    await late;
+    assert.equal((await open(t, "late")).text.length, 200_000);
+  });
+
   test("reports a full room, and saves once the edit is undone", async (t) => {
     const ann = await open(t, "small/full", "ann");
     const undo = new Y.UndoManager(ann.text);
