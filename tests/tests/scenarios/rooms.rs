@@ -110,6 +110,10 @@ async fn members_are_current_without_iterating(language: Language) {
     // Cause more events than a client buffers for its iterator.
     for i in 0..=1100 {
         bob.call("ConnectUser", json!({ "username": "hall/eve", "meta": { "i": i } })).await;
+        // Let a slow client keep up, so that the final wait does not cover all events.
+        if i % 50 == 0 {
+            client.node().await;
+        }
     }
     bob.unregister("hall/bob").await;
     let expected = json!({ "ann": null, "eve": { "i": 1100 } });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rollcall_tests::api::JSON;
 use rollcall_tests::http::Connection;
 use rollcall_tests::process::{cpu_time_by_thread, sleeps};
-use rollcall_tests::server::Server;
+use rollcall_tests::server::{LONG_TIMEOUT_FLAGS, Server};
 use rollcall_tests::tls;
 use rollcall_tests::wire::Client;
 use serde_json::json;
@@ -102,7 +102,8 @@ async fn tls_handshakes_run_off_the_node_thread() {
 #[tokio::test]
 async fn large_responses_are_encoded_off_the_node_thread() {
     const USERS: u16 = 2_000;
-    let server = Server::with(&["--threads=2"]);
+    // Each client is silent while the other works.
+    let server = Server::with(&[&["--threads=2"], LONG_TIMEOUT_FLAGS].concat());
     // The first clients to connect are served on the thread that also runs consensus (the node thread).
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     for n in 0..USERS {

@@ -45,7 +45,8 @@ Object.assign(globalThis, {
 
   paste(count) {
     const clipboardData = new DataTransfer();
-    clipboardData.setData("text/plain", `${"#".repeat(100)}\n`.repeat(count / 100));
+    // A hidden editor keeps every line in the DOM and visits each at every keystroke, so the lines are few.
+    clipboardData.setData("text/plain", `${"#".repeat(10_000)}\n`.repeat(count / 10_000));
     example.view.contentDOM.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true, cancelable: true }));
   },
 
