@@ -1,6 +1,8 @@
 //! Tests of `unordered_transient`: messages with `store: false` that bypass the log.
 
-use std::time::{Duration, UNIX_EPOCH};
+mod revocation;
+
+use std::time::Duration;
 
 use rollcall_tests::{
     api::{Events, JSON, publish, send},
@@ -11,10 +13,10 @@ use rollcall_tests::{
     server::{Server, new_directory},
     tokens::{Issuer, now},
     webhooks::{HEALTHY, Receiver, caught_up},
-    wire::{Client, eventually, failed, log_in, revision},
+    wire::{Client, eventually, failed, revision},
 };
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const FLAG: &str = "--unordered-transient";
 
@@ -248,48 +250,6 @@ async fn permissions_and_revocations_apply() {
     }
     ann.expect_close(4100).await;
     publish(&server, &bearer, &message).await.expect(401);
-}
-
-#[tokio::test]
-async fn a_peer_drops_a_message_that_arrives_after_its_senders_revocation() {
-    const SECRET: &str = "0123456789abcdef0123456789abcdef";
-    let folder = new_directory();
-    let [secret, auth] = ["secret", "auth.toml"].map(|it| folder.path().join(it));
-    std::fs::write(&secret, SECRET).unwrap();
-    std::fs::write(&auth, format!("[auth]\nsecret_file = {secret:?}\ndefault_rights = 'none'"))
-        .unwrap();
-    let cluster = Cluster::with(3, &[FLAG, &format!("--auth={}", auth.display())]).await;
-    let token = |subject: &str| {
-        let rights = json!({ "rooms": ["a"], "publish": ["a"], "revoke": true });
-        let claims =
-            json!({ "sub": subject, "iat": now(), "exp": now() + 600, "rollcall": rights });
-        Issuer::with_secret("k1", SECRET.as_bytes()).sign(&claims)
-    };
-    let bearer = |subject: &str| format!("Authorization: Bearer {}\r\n", token(subject));
-    let followers = cluster.others(cluster.leader().await);
-    let [from, to] = [0, 1].map(|it| cluster.server(followers[it]));
-    let mut listener = log_in(to, &token("app")).await;
-    listener.call("Subscribe", json!({ "room": "a", "messages": 0 })).await;
-    let mut attempt = 0;
-    // A message can also be lost because the subscription is new, or because the cut connection is closed.
-    eventually("a message is dropped as revoked", async || {
-        attempt += 1;
-        let subject = format!("ann{attempt}");
-        // A revocation takes effect at the next full second. Start shortly before it, because a longer cut closes the
-        // connection.
-        let millis = UNIX_EPOCH.elapsed().unwrap().subsec_millis();
-        sleep(Duration::from_millis(u64::from((1850 - millis) % 1000))).await;
-        cluster.cut(&followers[..1], &followers[1..]);
-        publish(from, &bearer(&subject), &json!({ "room": "a", "data": 1, "store": false })).await;
-        let body = json!({ "sub": subject }).to_string();
-        send(to, "POST /v1/revocations", &(bearer("app") + JSON), &body).await;
-        cluster.heal();
-        listener.call("Ping", json!({})).await;
-        let count =
-            Metrics::of(to).await.value(r#"rollcall_unordered_dropped_total{reason="revoked"}"#);
-        if count > 0.0 { Ok(()) } else { Err("none was".to_owned()) }
-    })
-    .await;
 }
 
 #[tokio::test]
