@@ -1,10 +1,11 @@
 //! TLS for clients on the server's single port.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc};
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rollcall_client::{Client, Roots};
 use rollcall_tests::{
+    TEST_TIMEOUT,
     http::{Response, exchange, get, request},
     server::{Server, new_directory},
 };
@@ -50,35 +51,32 @@ impl Certificate {
     }
 
     async fn connect(&self, server: &Server) -> Result<Client, rollcall_client::Error> {
-        self.connect_within(server, rollcall_tests::TEST_TIMEOUT).await
-    }
-
-    async fn connect_within(
-        &self,
-        server: &Server,
-        timeout: Duration,
-    ) -> Result<Client, rollcall_client::Error> {
         let url = server.url().replace("ws://", "wss://");
         let roots = Roots::of_file(&self.file("cert.pem"));
 
-        Client::builder().servers([url]).roots(roots).timeout(timeout).connect().await
+        Client::builder().servers([url]).roots(roots).timeout(TEST_TIMEOUT).connect().await
     }
 }
 
 #[tokio::test]
 async fn rust_client_connects_only_to_a_trusted_certificate() {
     let certificate = Certificate::new();
-    let server = certificate.server();
+    let server = certificate.server_with(&["--log", "debug"]);
     let client = certificate.connect(&server).await.expect("the certificate is trusted");
     client.get_sequence_number().await.expect("a number");
     let members = client.welcome().expect("the client received Welcome").members;
     assert!(members[0].url.starts_with("wss://"), "{members:?}");
-    // The client keeps trying until its timeout.
-    let stranger = Certificate::new()
-        .connect_within(&server, Duration::from_secs(3))
-        .await
-        .expect_err("the certificate is untrusted");
-    assert!(stranger.message.contains("is not trusted"), "{stranger}");
+    drop(client);
+
+    // The client keeps trying until its timeout. Once it has rejected the certificate, a paused clock skips the rest.
+    let skip_timeout = async {
+        server.wait_for_log("TLS handshake with a client failed: received fatal alert").await;
+        tokio::time::pause();
+    };
+    let other = Certificate::new();
+    let (result, ()) = tokio::join!(other.connect(&server), skip_timeout);
+    let error = result.expect_err("the certificate is untrusted");
+    assert!(error.message.contains("is not trusted"), "{error}");
 }
 
 #[tokio::test]
