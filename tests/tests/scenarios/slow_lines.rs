@@ -132,11 +132,12 @@ async fn rate_limited_sends_keep_their_order(language: Language) {
     }
 }
 
-/// The upload takes longer than the timeout, and than three heartbeats.
+/// The upload takes at least 10 s, which is longer than the timeout and than three heartbeats. The timeout also limits
+/// connecting, so it must leave time for a busy machine.
 async fn uploads(language: Language, count: usize, bytes: usize) {
-    let line = SlowLine::new(Duration::from_millis(100), 16_000);
-    let setup = Setup::with(line, &["--heartbeat-ms=1000"]).await;
-    let options = json!({ "servers": [setup.url], "timeout_ms": 3000 });
+    let line = SlowLine::new(Duration::from_millis(100), 6000);
+    let setup = Setup::with(line, &["--heartbeat-ms=2700"]).await;
+    let options = json!({ "servers": [setup.url], "timeout_ms": 8000 });
     let mut client = Driver::connect_with(language, options).await;
     // A commit of several entries can exceed the limit on one value.
     let set = |key| json!({ "room": "hall", "key": format!("{key}"), "set": "x".repeat(3000) });
@@ -154,9 +155,9 @@ async fn uploads(language: Language, count: usize, bytes: usize) {
 
 async fn a_subscription_beyond_the_limit_is_overloaded(language: Language) {
     let line = SlowLine::new(Duration::from_millis(100), 1_000_000);
-    let setup = Setup::with(line, &["--link-subscriptions=1"]).await;
-    let options = json!({ "servers": [setup.url], "timeout_ms": 3000 });
-    let mut client = Driver::connect_with(language, options).await;
+    // The limit is per connection, so in a cluster the client would sooner or later subscribe on another server.
+    let setup = Setup::of_size(1, line, &["--link-subscriptions=1"]).await;
+    let mut client = Driver::connect(language, &setup.url).await;
     client.call("listen", json!({ "handle": "first", "room": "a" })).await;
     client.fails("listen", json!({ "handle": "second", "room": "b" }), "overloaded").await;
 }
@@ -188,12 +189,12 @@ async fn writes_in_flight_survive_an_expired_session(language: Language) {
     assert_eq!(client.call("state_increment", increment).await["value"], 101);
 }
 
-/// Three servers whose advertised URLs all go through one slow network link.
+/// Servers, three by default, whose advertised URLs all go through one slow network link.
 struct Setup {
     cluster: Cluster,
     line: SlowLine,
     url: String,
-    proxies: [Proxy; 3],
+    proxies: Vec<Proxy>,
     _network: Network,
 }
 
@@ -203,12 +204,16 @@ impl Setup {
     }
 
     async fn with(line: SlowLine, flags: &[&str]) -> Self {
+        Self::of_size(3, line, flags).await
+    }
+
+    async fn of_size(size: u64, line: SlowLine, flags: &[&str]) -> Self {
         // The proxies provide addresses to advertise before the servers have started.
         let network = Network::new();
-        let proxies = [(); 3].map(|()| network.open());
+        let proxies: Vec<_> = (0..size).map(|_| network.open()).collect();
         let urls = proxies.iter().map(|proxy| format!("ws://{}/ws", line.open(proxy.address())));
         let urls: BTreeMap<_, _> = (1..).zip(urls).collect();
-        let cluster = Cluster::advertised(3, &urls, flags).await;
+        let cluster = Cluster::advertised(size, &urls, flags).await;
         for (proxy, place) in proxies.iter().zip(cluster.endpoints()) {
             proxy.set_target(place.address);
         }
