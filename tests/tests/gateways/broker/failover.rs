@@ -67,21 +67,24 @@ async fn messages_between_two_servers_survive_the_move_of_their_sender_or_receiv
         directions.push((sender, slow, fast, Sent::now(to).await));
     }
 
-    let cut_at = Instant::now();
     route.cut();
     for (sender, (room, _), ..) in &mut directions {
         publish(sender, room, json!("overtaken")).await;
     }
+    let before_move = Instant::now();
     servers[first].enter_lame_duck_mode();
     for (sender, _, (room, listener), _) in &mut directions {
         probe(sender, listener, room).await;
     }
     route.heal();
-    // Messages that were held for longer may be dropped, and also miss the old connection, which no metric counts.
-    if cut_at.elapsed() <= MAX_AGE {
-        for (_, (_, listener), _, sent) in &mut directions {
-            sent.arrives(listener, json!("overtaken")).await;
-        }
+    // However long the route held it, the message of the gateway that moved arrives or is counted as late.
+    let (_, (_, listener), _, sent) = &mut directions[0];
+    sent.arrives(listener, json!("overtaken")).await;
+    // The route has now delivered what it held. The other message needs the old connection, which closes after the
+    // overlap. No metric counts a message that misses it.
+    if before_move.elapsed() < OVERLAP {
+        let (_, (_, listener), _, sent) = &mut directions[1];
+        sent.arrives(listener, json!("overtaken")).await;
     }
 }
 
@@ -148,4 +151,6 @@ async fn current(gateway: &Server, names: &[String; 2]) -> usize {
 
 /// A gateway drops an unordered message that took longer than this.
 const MAX_AGE: Duration = Duration::from_secs(2);
+/// A gateway keeps the subscriptions of its old connection for this long after a move.
+const OVERLAP: Duration = Duration::from_secs(3);
 const EXPIRED: &str = r#"rollcall_unordered_dropped_total{reason="expired"}"#;
