@@ -1,6 +1,7 @@
 //! Tests the native driver's I/O against a scripted server on loopback. Protocol logic is tested with the session
 //! in `shared`.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use futures::{SinkExt as _, StreamExt as _};
@@ -13,23 +14,32 @@ use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 
-/// A scripted WebSocket server on its own port.
-struct Server(TcpListener);
+/// A scripted WebSocket server on its own port. Tokio's clock stands still while it exists, because the script expects
+/// none of the requests that a client sends once a response is 250 ms late.
+struct Server {
+    listener: TcpListener,
+    _stopped_clock: mpsc::Sender<()>,
+}
 
 /// The server's end of a client connection.
 struct Link(WebSocketStream<TcpStream>);
 
 impl Server {
     async fn new() -> Self {
-        Self(TcpListener::bind(("127.0.0.1", 0)).await.unwrap())
+        // A paused clock skips ahead unless a blocking task runs. This one ends in time for a stuck test to fail.
+        let (sender, receiver) = mpsc::channel();
+        tokio::time::pause();
+        tokio::task::spawn_blocking(move || receiver.recv_timeout(TIMEOUT));
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        Self { listener, _stopped_clock: sender }
     }
 
     fn url(&self) -> String {
-        format!("ws://{}/ws", self.0.local_addr().unwrap())
+        format!("ws://{}/ws", self.listener.local_addr().unwrap())
     }
 
     async fn accept(&self) -> Link {
-        let (tcp, _) = with_timeout(self.0.accept()).await.unwrap();
+        let (tcp, _) = with_timeout(self.listener.accept()).await.unwrap();
         #[expect(clippy::result_large_err, reason = "the signature is tungstenite's")]
         let choose = |request: &Request, mut response: Response| {
             let offered = request.headers().get("sec-websocket-protocol").unwrap();
@@ -90,10 +100,10 @@ impl Link {
 }
 
 async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(10), work)
-        .await
-        .expect("the operation finishes within 10 s")
+    tokio::time::timeout(TIMEOUT, work).await.expect("the operation finishes in time")
 }
+
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connects a client, and returns it with the server's end of the connection.
 async fn connected(server: &Server) -> (Client, Link) {
@@ -132,6 +142,8 @@ async fn calls_succeed_and_close_unregisters_the_user() {
             Some(Ok(Message::Close(Some(frame)))) => assert_eq!(u16::from(frame.code), 1000),
             other => panic!("{other:?}"),
         }
+        // The client waits for the end of the closing handshake.
+        drop(link);
     };
     let calls = async {
         let registered =
@@ -152,21 +164,24 @@ async fn lost_connection_reconnects_and_emits_state_events() {
     let server = Server::new().await;
     let (client, link) = connected(&server).await;
     let mut events = client.events();
+    let mut expect_state = async |expected| loop {
+        if let Event::State { state, retry_in, .. } = with_timeout(events.next()).await.unwrap() {
+            assert_eq!((state, retry_in.is_some()), (expected, expected == State::Disconnected));
+            break retry_in;
+        }
+    };
     link.close(4002).await;
+    let retry_in = expect_state(State::Disconnected).await.unwrap();
+    // Tokio rounds a timer up to a whole millisecond.
+    tokio::time::advance(retry_in + Duration::from_millis(1)).await;
     let mut link = server.welcome().await;
     let (pong, ()) = tokio::join!(client.ping(), async {
         let request = link.request("Ping").await;
         link.reply(&request, "Pong", json!({})).await;
     });
     pong.unwrap();
-    let mut states = Vec::new();
-    while states.len() < 3 {
-        if let Event::State { state, retry_in, .. } = with_timeout(events.next()).await.unwrap() {
-            assert_eq!(retry_in.is_some(), state == State::Disconnected);
-            states.push(state);
-        }
-    }
-    assert_eq!(states, [State::Disconnected, State::Connecting, State::Connected]);
+    expect_state(State::Connecting).await;
+    expect_state(State::Connected).await;
 }
 
 #[tokio::test]
@@ -181,18 +196,22 @@ async fn a_final_close_code_ends_the_client() {
     assert!(with_timeout(events.next()).await.is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn connecting_to_a_closed_port_fails_as_unreachable() {
     // A socket that is bound but does not listen refuses connections, and keeps other tests off its port.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("ws://{}/ws", closed.local_addr().unwrap());
-    let builder = || Client::builder().servers([url.clone()]).timeout(Duration::from_millis(300));
-    let error = with_timeout(builder().connect()).await.unwrap_err();
+    // The paused clock skips the delays between attempts. It can skip one attempt's refusal too, but not a hundred.
+    let timeout = Duration::from_secs(600);
+    let builder = || Client::builder().servers([url.clone()]).timeout(timeout);
+    let connecting = tokio::time::timeout(timeout + TIMEOUT, builder().connect());
+    let error = connecting.await.unwrap().unwrap_err();
     assert_eq!(error.code.as_str(), "unreachable");
     assert!(error.message.contains(&url), "{error}");
     let client = with_timeout(builder().lazy(true).connect()).await.unwrap();
-    assert_eq!(with_timeout(client.ping()).await.unwrap_err().code.as_str(), "unreachable");
+    let pong = tokio::time::timeout(timeout + TIMEOUT, client.ping()).await.unwrap();
+    assert_eq!(pong.unwrap_err().code.as_str(), "unreachable");
 }
 
 #[tokio::test]
