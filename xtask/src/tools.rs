@@ -298,17 +298,38 @@ pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -
     if is_installed && Task::words(&format!("{python} --version")).succeeds(root) {
         return Ok(python);
     }
-    // Debian ships `venv` without `ensurepip`, which it needs to install packages.
-    let can_make = || Task::words("python3 -c").arg("import ensurepip, venv").succeeds(root);
-    let requirement = "the tests need `python3` with the module `venv`";
-    ensure_installed(workspace, requirement, can_make, "python3 python3-venv")?;
-    Task::words("python3 -m venv --clear").arg(dir.display().to_string()).run(root)?;
+    let pip = shared_pip(workspace)?;
+    Task::words("python3 -m venv --clear --without-pip")
+        .arg(dir.display().to_string())
+        .run(root)?;
+    std::fs::write(Path::new(&site_packages(workspace, &python)?).join("pip.pth"), pip)?;
     Task::new(&python)
         .args("-m pip install --quiet --no-compile --disable-pip-version-check".split(' '))
         .args(packages.iter().copied())
         .run(root)?;
     std::fs::write(list, wanted)?;
     Ok(python)
+}
+
+/// Returns the directory from which all virtual environments import pip, because installing it takes seconds.
+fn shared_pip(workspace: &Workspace) -> Result<String> {
+    let root = &workspace.root;
+    let dir = root.join("target/tools/pip");
+    let python = dir.join("bin/python").display().to_string();
+    if !Task::new(&python).args(["-c", "import pip.__main__"]).succeeds(root) {
+        // Debian ships `venv` without `ensurepip`, which it needs to install packages.
+        let can_make = || Task::words("python3 -c").arg("import ensurepip, venv").succeeds(root);
+        let requirement = "the tests need `python3` with the module `venv`";
+        ensure_installed(workspace, requirement, can_make, "python3 python3-venv")?;
+        Task::words("python3 -m venv --clear").arg(dir.display().to_string()).run(root)?;
+    }
+    site_packages(workspace, &python)
+}
+
+/// The directory with the packages of an interpreter's virtual environment.
+fn site_packages(workspace: &Workspace, python: &str) -> Result<String> {
+    let script = "import sysconfig; print(sysconfig.get_path('purelib'), end='')";
+    Task::new(python).args(["-c", script]).output(&workspace.root)
 }
 
 /// Ensures that `programs` are on the `PATH`, installing Debian `packages` if not. `needed_by` names what needs them,
@@ -418,6 +439,8 @@ pub(crate) fn package_for_debian(workspace: &Workspace, profile: &str, dir: &Pat
         .task(workspace)?
         .args("--quiet --no-build --strip --locked --package rollcall-cli --output".split(' '))
         .args([&dir.display().to_string(), "--profile", profile])
+        // Only a package that is shipped needs the best compression.
+        .args((profile != "release").then_some("--fast"))
         .run(&workspace.root)
 }
 
