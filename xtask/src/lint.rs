@@ -1,4 +1,4 @@
-//! Lints Python and JavaScript files, and type-checks those that are not tests.
+//! Lints Rust, Python and JavaScript files, and type-checks the scripts that are not tests.
 //!
 //! The rules and the list of exempt files are in `xtask/lint`.
 
@@ -10,6 +10,16 @@ use crate::example::{Example, PYTHON_PATH};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{javascript, tools};
+
+/// Makes a cargo command compile the workspace's crates with Clippy and deny warnings, as `cargo clippy` does for
+/// `cargo check`. The command then shares compiled crates with a build, or with `cargo doc`.
+pub(crate) fn with_clippy(cargo: Task) -> Task {
+    cargo
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        .env("CLIPPY_ARGS", "-Dwarnings")
+        // In a one-off run, writing the incremental cache takes more time than it saves.
+        .env("CARGO_INCREMENTAL", "0")
+}
 
 pub(crate) fn python(workspace: &Workspace) -> Result {
     let (python, files) = (tools::python(workspace)?, files(workspace, "*.py")?);

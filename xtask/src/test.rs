@@ -66,7 +66,8 @@ impl Test {
 
     /// The requested steps and their prerequisites, in order.
     fn select(&self, workspace: &Workspace) -> Result<Vec<Step>> {
-        let steps = plan::plan(workspace, if self.shipped { "release" } else { "release-test" });
+        let profile = if self.shipped { "release" } else { "release-test" };
+        let steps = plan::plan(workspace, profile, self.all && self.filter.is_none());
         let is_requested = |step: &Step| match &self.filter {
             Some(filter) => step.name.contains(filter),
             None => self.all || step.group == self.group.or(Some(Group::Quick)),
@@ -155,6 +156,19 @@ mod tests {
     }
 
     #[test]
+    fn suites_wait_for_the_optimized_build_only_among_all_steps() {
+        let waits = |steps: &[Step], name: &str| {
+            let step = steps.iter().find(|step| step.name == format!("test {name}")).unwrap();
+            step.needs.contains(&"optimized build")
+        };
+        let (all, workspace) = (all(), workspace());
+        for name in integration::ON_OPTIMIZED {
+            let alone = Test { filter: Some(format!("test {name}")), ..Test::default() };
+            assert!(waits(&all, name) && !waits(&alone.select(&workspace).unwrap(), name));
+        }
+    }
+
+    #[test]
     fn the_quick_tests_need_only_compilers() {
         let mut steps = Test::default().select(&workspace()).unwrap();
         assert!(names(&steps).contains(&"test wire"));
@@ -164,7 +178,7 @@ mod tests {
 
     #[test]
     fn continuous_integration_runs_every_step() {
-        assert_eq!(all().len(), plan::plan(&workspace(), "release").len());
+        assert_eq!(all().len(), plan::plan(&workspace(), "release", true).len());
         assert!(include_str!("../../.ci/run").contains("cargo xtask test --all\n"));
         let groups = format!("group: {:?}", Group::value_variants()).to_lowercase();
         assert!(include_str!("../../.github/workflows/test.yml").contains(&groups), "{groups}");

@@ -14,9 +14,27 @@ pub(super) fn cargo(workspace: &Workspace, line: &str) -> Task {
         .env("ROLLCALL_BIN", workspace.binary("debug").display().to_string())
 }
 
+/// A build of the server that integration tests run against.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Server {
+    /// The directory of the binary within the target directory.
+    pub(super) directory: &'static str,
+    /// The step that builds the binary.
+    pub(super) step: &'static str,
+}
+
+impl Server {
+    pub(super) const UNOPTIMIZED: Self = Self { directory: "debug", step: "build" };
+
+    pub(super) const fn optimized(profile: &'static str) -> Self {
+        Self { directory: profile, step: "optimized build" }
+    }
+}
+
 /// Runs the integration tests called `name`, of whichever packages have one.
-pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
-    let mut variables = vec![("ROLLCALL_BIN", workspace.binary("debug").display().to_string())];
+pub(super) fn integration_test(workspace: &Workspace, name: &str, server: Server) -> Task {
+    let binary = workspace.binary(server.directory);
+    let mut variables = vec![("ROLLCALL_BIN", binary.display().to_string())];
     // Oversubscribe the cores, because tests mostly wait for servers. Browser tests already saturate the CPUs.
     if !in_browser(name) {
         let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from);
@@ -62,6 +80,7 @@ const MEMORY_DIRECTORY_MB: u64 = 6000;
 /// test harness.
 pub(super) fn on_gateways(
     workspace: &Workspace,
+    server: Server,
     store: &str,
     tests: &[&str],
     filters: &[&str],
@@ -70,7 +89,7 @@ pub(super) fn on_gateways(
     let runner = [runner.as_str(), store];
     let (first, others) = tests.split_first().expect("some are named");
     let others = others.iter().flat_map(|test| ["--test", test]);
-    let test = integration_test(workspace, first).args(others);
+    let test = integration_test(workspace, first, server).args(others);
     let test = test.arg("--config").arg(format!("target.'cfg(unix)'.runner={runner:?}")).arg("--");
     test.args(filters.iter().copied())
 }
@@ -79,6 +98,10 @@ pub(super) fn on_gateways(
 pub(super) fn skip_args(names: impl IntoIterator<Item = &'static str>) -> Vec<&'static str> {
     names.into_iter().flat_map(|name| ["--skip", name]).collect()
 }
+
+/// The suites whose servers use much CPU time. `--all` runs them on the optimized build, which it compiles anyway.
+pub(super) const ON_OPTIMIZED: [&str; 6] =
+    ["archive", "browser_apps", "clients", "gateways", "python", "scenarios"];
 
 /// The `wire` and `clients` tests that are skipped on gateways, each with its reason. `docs/internals/gateways.md`
 /// describes how gateways differ.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::integration::{
-    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, cargo, integration_test,
-    on_gateways, skip_args,
+    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_OPTIMIZED, ON_RELEASE_ONLY, Server, cargo,
+    integration_test, on_gateways, skip_args,
 };
 use super::step::Group::{self, Browser, Clients, Lint, Package, Quick, Search, Storage};
 use super::step::{Lane, Step, call, task};
@@ -19,20 +19,24 @@ use crate::{
 const WITH_BENCH: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --no-default-features --features faults,test-support";
 
-/// All steps of `cargo xtask test`, in order. `profile` is the cargo profile of the packages.
-pub(super) fn plan(workspace: &Workspace, profile: &'static str) -> Vec<Step> {
+/// All steps of `cargo xtask test`, in order. `profile` is the cargo profile of the packages. Other steps share that
+/// build only if `is_all`, because compiling it takes longer than it saves in any one suite.
+pub(super) fn plan(workspace: &Workspace, profile: &'static str, is_all: bool) -> Vec<Step> {
+    let optimized = Server::optimized(profile);
+    let shared = if is_all { optimized } else { Server::UNOPTIMIZED };
     let mut steps = installations();
     steps.extend(searches().map(|step| step.on(Lane::Search)));
-    steps.extend(builds().map(|step| step.on(Lane::Build)));
+    steps.extend(builds(profile).map(|step| step.on(Lane::Build)));
     steps.extend(client_packages().map(|step| step.on(Lane::Tools)));
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
     steps.push(
-        call(Package, "dist", &["make", "web", "systemd", "flit"], dist)
+        call(Package, "dist", &[optimized.step, "systemd", "flit"], dist)
             .on(Lane::Package)
             .installing("cargo-deb (in target/tools)"),
     );
     steps.extend(checks(workspace));
-    steps.extend(suites(workspace, profile).into_iter().map(|step| step.on(Lane::Suites)));
+    steps
+        .extend(suites(workspace, optimized, shared).into_iter().map(|step| step.on(Lane::Suites)));
     steps
 }
 
@@ -115,25 +119,24 @@ fn searches() -> [Step; 3] {
     ]
 }
 
-fn builds() -> [Step; 11] {
-    // Disable incremental compilation: in a one-off run, writing its cache takes more time than it saves.
-    let once = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
-    let clippy = |what: &str| once(&format!("clippy {what} --all-targets -- -D warnings"));
+fn builds(profile: &'static str) -> [Step; 11] {
+    let linted = |line: &str| lint::with_clippy(Task::words(&format!("cargo {line}")));
     let bench_units = format!("cargo test {WITH_BENCH} --bin figures --bin compare");
     let doc_tests = |it: &Workspace| cargo(it, "test --doc").run(&it.root);
+    let optimized = move |it: &Workspace| dev::build_optimized(it, profile);
     [
         call(Quick, "web", &["wasm target"], web::run),
-        task(Lint, "xtask", &[], Task::words("cargo test --locked --package xtask")),
-        task(Lint, "clippy xtask", &[], clippy("--locked --package xtask")),
+        task(Lint, "xtask tests and clippy", &[], linted("test --locked --package xtask")),
         call(Lint, "xtask on Windows", &[], cross::xtask_on_windows)
             .installing("the Windows target (rustup); Zig from PyPI (in target/tools)"),
         // This includes the hooks for planted faults. The step `macos` covers the code without them.
-        task(Lint, "clippy", &["make"], clippy(WITH_BENCH)),
+        task(Lint, "clippy", &["make"], linted(&format!("check {WITH_BENCH} --all-targets"))),
         call(Lint, "macos", &[], cross::macos)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
-        task(Lint, "docs", &["make"], docs(once(&format!("doc {WITH_BENCH}")))),
+        task(Lint, "docs", &["make"], docs(linted(&format!("doc {WITH_BENCH}")))),
         call(Clients, "doc tests", &["make", "web"], doc_tests),
         task(Lint, "bench units", &["make", "web"], Task::words(&bench_units)),
+        call(Package, "optimized build", &["make", "web"], optimized),
         call(Quick, "build simulator", &[], |it| cargo(it, "build --bin simulate").run(&it.root)),
         Step { group: None, ..call(Quick, "build", &["make", "web"], dev::build) },
     ]
@@ -155,7 +158,7 @@ fn client_packages() -> [Step; 5] {
 }
 
 fn checks(workspace: &Workspace) -> [Step; 11] {
-    let wasm = web::cargo("clippy --package rollcall-shared").args(["--", "-D", "warnings"]);
+    let wasm = |command| lint::with_clippy(web::cargo(command));
     let simulate = workspace.binary("debug").with_file_name("simulate").display().to_string();
     let simulate = Task::new(simulate).args(["--seeds", "100"]);
     [
@@ -170,8 +173,8 @@ fn checks(workspace: &Workspace) -> [Step; 11] {
         call(Lint, "lint javascript", &["javascript", "web", "npm"], lint::javascript),
         task(Quick, "short simulation", &["build simulator"], simulate),
         // These two lock the browser client's build directory, so they follow the steps that read it.
-        task(Lint, "clippy wasm", &["wasm target"], wasm),
-        task(Lint, "docs wasm", &["wasm target"], docs(web::cargo("doc"))),
+        task(Lint, "clippy wasm", &["wasm target"], wasm("check --package rollcall-shared")),
+        task(Lint, "docs wasm", &["wasm target"], docs(wasm("doc"))),
     ]
 }
 
@@ -216,18 +219,21 @@ const WAITING: &[(&str, Group, &[&str])] = &[
 ];
 
 /// The suites, from the busiest to the one that waits most. Those in the middle start last.
-fn suites(workspace: &Workspace, profile: &'static str) -> Vec<Step> {
-    let listed = |list: &[(&str, Group, &[&'static str])]| -> Vec<Step> {
-        list.iter().map(|(name, group, needs)| integration(name, *group, needs)).collect()
+fn suites(workspace: &Workspace, optimized: Server, shared: Server) -> Vec<Step> {
+    let server = |name| if ON_OPTIMIZED.contains(&name) { shared } else { Server::UNOPTIMIZED };
+    let listed = |list: &[(&'static str, Group, &[&'static str])]| -> Vec<Step> {
+        list.iter()
+            .map(|&(name, group, needs)| integration(name, group, needs, server(name)))
+            .collect()
     };
     let is_listed = |name: &str| BUSY.iter().chain(WAITING).any(|it| it.0 == name);
     let quick = workspace.tests.iter().filter(|name| !is_listed(name) && *name != "packages");
     let mut steps = listed(BUSY);
     steps.extend(units(workspace));
-    steps.extend(with_gateways(workspace));
+    steps.extend(with_gateways(workspace, shared));
     steps.push(call(Clients, "dev smoke", &["build"], smoke::run));
-    steps.extend(on_packages(workspace, profile));
-    steps.extend(quick.map(|name| integration(name, Quick, &[])));
+    steps.extend(on_packages(workspace, optimized, shared == optimized));
+    steps.extend(quick.map(|name| integration(name, Quick, &[], Server::UNOPTIMIZED)));
     steps.extend(listed(WAITING));
     steps
 }
@@ -244,55 +250,61 @@ fn units(workspace: &Workspace) -> [Step; 2] {
     ]
 }
 
-fn integration(name: &str, group: Group, needs: &[&'static str]) -> Step {
+fn integration(name: &str, group: Group, needs: &[&'static str], server: Server) -> Step {
     let (target, needs_s3) = (name.to_owned(), needs.contains(&"seaweedfs"));
-    call(group, &format!("test {name}"), &[&["build"], needs].concat(), move |workspace| {
+    let needs = [&["build", server.step], needs].concat();
+    call(group, &format!("test {name}"), &needs, move |workspace| {
         let s3 = (needs_s3 && !tools::has_seaweedfs(workspace)).then_some("s3::");
         let memory = ON_RELEASE_ONLY.into_iter().filter(|_| target == "wire");
         let skipped = skip_args(memory.chain(s3));
-        integration_test(workspace, &target).arg("--").args(skipped).run(&workspace.root)
+        integration_test(workspace, &target, server).arg("--").args(skipped).run(&workspace.root)
     })
     .with_targets(&format!("--test={name}"))
 }
 
 /// The tests of the optimized build. It is the only one with jemalloc, on which the memory limits of `wire` depend.
-fn on_packages(workspace: &Workspace, profile: &str) -> [Step; 2] {
-    let binary = workspace.binary(profile).display().to_string();
-    let wire = integration_test(workspace, "wire").env("ROLLCALL_BIN", binary);
+/// If the gateways run on that build, only the `wire` tests that they skip remain.
+fn on_packages(workspace: &Workspace, server: Server, is_on_gateways: bool) -> [Step; 2] {
+    let filters = not_on_gateways().filter(|_| is_on_gateways);
+    let wire = integration_test(workspace, "wire", server).arg("--").args(filters);
     let packages = workspace.root.join(dist::check::PACKAGES).display().to_string();
-    let packages = integration_test(workspace, "packages").env("ROLLCALL_PACKAGES", packages);
+    let packages = integration_test(workspace, "packages", Server::UNOPTIMIZED)
+        .env("ROLLCALL_PACKAGES", packages);
     let needs = ["build", "dist", "chromium", "javascript", "pipx", "virtualenv"];
     [
-        task(Package, "wire on release", &["build", "dist"], wire).with_targets("--test=wire"),
+        task(Package, "wire on release", &["build", server.step], wire).with_targets("--test=wire"),
         task(Package, "test packages", &needs, packages).with_targets("--test=packages"),
     ]
 }
 
+fn not_on_gateways() -> impl Iterator<Item = &'static str> {
+    NOT_ON_GATEWAYS.map(|(name, _)| name).into_iter().chain(ON_RELEASE_ONLY)
+}
+
 /// The steps that rerun the tests of client-visible behavior on gateways.
-fn with_gateways(workspace: &Workspace) -> [Step; 3] {
-    let not_on_gateways =
-        skip_args(NOT_ON_GATEWAYS.map(|(name, _)| name).into_iter().chain(ON_RELEASE_ONLY));
+fn with_gateways(workspace: &Workspace, server: Server) -> [Step; 3] {
+    let not_on_gateways = skip_args(not_on_gateways());
     let not_on_postgres = [&not_on_gateways[..], &skip_args(ON_ETCD_ONLY)].concat();
     [
         task(
             Storage,
             "on gateways",
-            &["build", "etcd"],
-            on_gateways(workspace, "etcd", &["wire", "clients"], &not_on_gateways),
+            &["build", server.step, "etcd"],
+            on_gateways(workspace, server, "etcd", &["wire", "clients"], &not_on_gateways),
         )
         .with_targets("--test=wire --test=clients"),
         task(
             Browser,
             "pages on gateways",
             &["build", "etcd", "chromium", "packaged"],
-            on_gateways(workspace, "etcd", &["end_to_end"], &IN_BROWSERS),
+            on_gateways(workspace, Server::UNOPTIMIZED, "etcd", &["end_to_end"], &IN_BROWSERS),
         )
         .with_targets("--test=end_to_end"),
         task(
             Storage,
             "on gateways to PostgreSQL",
-            &["build", "postgresql"],
-            on_gateways(workspace, "postgres", &["wire", "clients"], &not_on_postgres),
+            &["build", server.step, "postgresql"],
+            on_gateways(workspace, server, "postgres", &["wire", "clients"], &not_on_postgres),
         )
         .with_targets("--test=wire --test=clients"),
     ]

@@ -42,13 +42,13 @@ pub(super) enum Group {
 pub(super) enum Lane {
     /// Installs tools and packages. Package managers cannot run beside each other.
     Tools,
-    /// Compiles in the `dev` profile. These steps hold cargo's lock, which a suite needs to start, so `build` is last.
+    /// Compiles and lints. Most of these steps hold cargo's lock, which a suite needs to start, so `build` is last.
     Build,
     /// Tests that start servers, two at a time.
     Suites,
     /// Tests and linters that need only CPU.
     Checks,
-    /// The optimized build, and the tests of it.
+    /// Packs the optimized build.
     Package,
     /// The simulator and the model checker.
     Search,
