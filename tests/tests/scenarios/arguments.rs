@@ -9,7 +9,7 @@ use crate::{
     launch::Language,
 };
 
-scenarios!(
+scenarios!(on every build:
     join_errors_name_the_argument,
     direct_message_is_never_broadcast,
     value_that_json_destroys_is_refused,

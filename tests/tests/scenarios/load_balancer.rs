@@ -18,13 +18,16 @@ scenarios!(
     drain = survives_drain(Balancer),
     kill = survives(Fault::Kill, Balancer),
     freeze = survives(Fault::Stop, Balancer),
+);
+// In Hermes, these would reach the same code as the three above: a request to move, a closed socket and a silent one.
+scenarios!(on [served, python, rust]:
     partition = survives(Fault::Cut, Balancer),
     restart = survives(Fault::Restart, Balancer),
     drain_with_internal_urls = survives_drain(Unreachable),
     kill_with_internal_urls = survives(Fault::Kill, Unreachable),
     freeze_with_internal_urls = survives(Fault::Stop, Unreachable),
 );
-scenarios!(failover_is_reported);
+scenarios!(on every build: failover_is_reported);
 
 async fn survives(language: Language, fault: Fault, advertise: Advertise) {
     let mut setup = Setup::start(language, advertise).await;

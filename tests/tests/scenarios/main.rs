@@ -1,13 +1,17 @@
 //! Everyday situations, each run against the JavaScript, Python and Rust clients.
 //!
 //! A scenario controls its client through a driver program; [`driver`] describes the protocol.
-//! The filters `::python` and `::rust` select one client. The JavaScript client runs in every form that is shipped:
-//! `::javascript` is the npm tarball on Node.js, `::hermes` the same tarball through Metro, and `::served` and
-//! `::standalone` are the files that a server serves.
+//! The filters `::python` and `::rust` select one client. The JavaScript client runs as `::served`, the minified file
+//! that a server serves, and as `::hermes`, the npm tarball through Metro. `::standalone` is the same bundle, and
+//! `::javascript` the same tarball on Node.js, each with another loader, so only some scenarios run on them too.
 
 /// Declares one test per client for each `async fn(Language)`, or for each `name = function(arguments)`.
-/// The prefix `on [javascript, rust]:` restricts them to those clients; `javascript` must come first.
+/// The prefix `on [served, rust]:` restricts them to those clients, and `on every build:` adds the other two forms of
+/// the JavaScript client.
 macro_rules! scenarios {
+    (on every build: $($scenarios:tt)+) => {
+        scenarios!(on [served, hermes, standalone, javascript, python, rust]: $($scenarios)+);
+    };
     (on $clients:tt: $($name:ident),+ $(,)?) => { scenarios!(on $clients: $($name = $name()),+); };
     (on $clients:tt: $($name:ident = $function:ident $arguments:tt),+ $(,)?) => {$(
         mod $name {
@@ -16,9 +20,6 @@ macro_rules! scenarios {
             scenarios!(@each $clients $function $arguments);
         }
     )+};
-    (@each [javascript $(, $client:ident)*] $function:ident $arguments:tt) => {
-        scenarios!(@each [served, standalone, hermes, javascript $(, $client)*] $function $arguments);
-    };
     (@each [$($client:ident),+] $function:ident $arguments:tt) => {$(
         #[tokio::test]
         async fn $client() {
@@ -28,7 +29,7 @@ macro_rules! scenarios {
     (@call $client:ident $function:ident($($argument:expr),*)) => {
         $function(Language::named(stringify!($client)), $($argument),*)
     };
-    ($($scenarios:tt)+) => { scenarios!(on [javascript, python, rust]: $($scenarios)+); };
+    ($($scenarios:tt)+) => { scenarios!(on [served, hermes, python, rust]: $($scenarios)+); };
 }
 
 mod arguments;

@@ -16,7 +16,7 @@ use crate::{
     relay::{self, Frame},
 };
 
-scenarios!(on [served, standalone, javascript, python, rust]:
+scenarios!(on [served, python, rust]:
     dragging_stays_within_the_default_limits = drags(5, 200));
 // Hermes needs milliseconds of CPU time for each call, so it drags one shape.
 scenarios!(on [hermes]: dragging_one_shape_stays_within_the_default_limits = drags(1, 500));

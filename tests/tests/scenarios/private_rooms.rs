@@ -33,7 +33,7 @@ scenarios!(
     a_partial_feed_keeps_its_other_rooms = lose_rooms("iterate"),
     a_partial_feed_keeps_its_other_rooms_for_handlers = lose_rooms("on"),
 );
-scenarios!(on [javascript, python]: another_users_token_clears_the_state);
+scenarios!(on [served, hermes, python]: another_users_token_clears_the_state);
 
 async fn a_grant_costs_one_token(language: Language) {
     let app = App::start(1).await;

@@ -10,7 +10,7 @@ use crate::{
     reading::position,
 };
 
-scenarios!(
+scenarios!(on every build:
     published_messages_differ_from_those_of_members,
     publishes_arrive_once_and_in_order_across_a_failover,
     transient_messages_are_dropped_instead_of_queued,

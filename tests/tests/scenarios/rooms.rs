@@ -19,7 +19,7 @@ scenarios!(
     handle_changes_nothing_after_leave,
     members_are_current_without_iterating,
 );
-scenarios!(
+scenarios!(on every build:
     iterator_receives_all_events = receives_all_events("iterate"),
     handlers_receive_all_events = receives_all_events("on"),
 );

@@ -12,7 +12,7 @@ use crate::{
     launch::Language,
 };
 
-scenarios!(
+scenarios!(on every build:
     a_member_reads_follows_and_writes,
     a_conflict_names_its_cause_and_applies_nothing,
     a_commit_spans_rooms_without_a_subscription,
