@@ -88,6 +88,10 @@ struct Progress {
     /// When each writer last received an acknowledgement.
     written: BTreeMap<usize, Instant>,
     longest_gap: Duration,
+    /// When the test last began or finished waiting for progress. Its next fault usually follows soon.
+    attended: Option<Instant>,
+    /// Whether the test measures `longest_gap`, which longer pauses would distort.
+    measures_gaps: bool,
     stage: Stage,
 }
 
@@ -148,6 +152,7 @@ impl Witness {
             if waiting.is_empty() { Ok(()) } else { Err(format!("{waiting:?} wait")) }
         })
         .await;
+        self.shared.progress().attended = Some(Instant::now());
     }
 
     /// The workload's statistics so far.
@@ -176,6 +181,7 @@ impl Witness {
     pub fn reset_longest_gap(&self) {
         let mut progress = self.shared.progress();
         progress.longest_gap = Duration::ZERO;
+        progress.measures_gaps = true;
     }
 
     /// Stops the workload, and checks that each of `servers` and each subscriber has every acknowledged write.
@@ -217,6 +223,7 @@ impl Witness {
         let mut progress = self.shared.progress();
         progress.phase += 1;
         progress.revision = revision;
+        progress.attended = Some(Instant::now());
         progress.phase
     }
 
@@ -272,6 +279,14 @@ impl Shared {
         let progress = self.progress();
         (progress.stage == Stage::Working).then_some(progress.phase)
     }
+
+    /// The pause between a client's rounds. It is longer while the test waits out a timeout, where a full load would
+    /// only repeat the same steps.
+    fn pace(&self) -> Duration {
+        let Progress { attended, measures_gaps, .. } = *self.progress();
+        let is_idle = attended.is_some_and(|at| at.elapsed() > BUSY_TIME);
+        if is_idle && !measures_gaps { IDLE_PACE } else { PACE }
+    }
 }
 
 impl Progress {
@@ -298,4 +313,10 @@ fn from(endpoints: &[ServerEndpoint], first: usize) -> Vec<ServerEndpoint> {
 }
 
 const WRITERS: usize = 3;
+/// The shortest pause between a client's rounds. Without it, the clients would take the CPU time that the servers need
+/// for heartbeats.
+const PACE: Duration = Duration::from_millis(4);
+const IDLE_PACE: Duration = Duration::from_millis(50);
+/// How long the workload keeps [`PACE`] after the test has begun or finished waiting for progress.
+const BUSY_TIME: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);

@@ -3,7 +3,7 @@
 //! Each reports requests to the consistency checker before sending them, and responses on arrival. A client exits
 //! when it detects a violation.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -76,7 +76,7 @@ pub(super) async fn write(
         }
 
         shared.progress().serve(Worker::Writer(number), phase);
-        sleep(PACE).await;
+        sleep(shared.pace()).await;
     }
     Ok(client)
 }
@@ -150,7 +150,7 @@ pub(super) async fn read(shared: Arc<Shared>, endpoint: ServerEndpoint) -> Verdi
                 sleep(PAUSE).await;
             }
         }
-        sleep(PACE).await;
+        sleep(shared.pace()).await;
     }
     Ok(())
 }
@@ -322,9 +322,6 @@ fn expect(kind: &str, reply: &Value) -> Verdict {
 const PREFIX: &str = "witness-";
 /// A writer switches servers after this many loop iterations, even without a failure.
 const ROUNDS_AT_A_SERVER: u64 = 40;
-/// A writer sends one message per this many loop iterations. Each iteration takes longer than [`PACE`], so the
+/// A writer sends one message per this many loop iterations. Each iteration takes longer than [`super::PACE`], so the
 /// writer stays below the session's rate limit.
 const ROUNDS_A_MESSAGE: u64 = 6;
-/// The pause between a client's rounds. Without it, the clients would take the CPU time that the servers need for
-/// heartbeats.
-const PACE: Duration = Duration::from_millis(4);
