@@ -119,7 +119,7 @@ impl Browser {
         script: &str,
         check: impl Fn(&Value) -> Result<T, String>,
     ) -> T {
-        let deadline = Instant::now() + self.timeout;
+        let began = Instant::now();
         loop {
             // Scripts can fail while a page is loading, so retry on errors.
             let found = match timeout(self.timeout, self.client.execute(script, vec![])).await {
@@ -129,10 +129,10 @@ impl Browser {
             };
             match found {
                 Ok(found) => return found,
-                Err(why) if Instant::now() >= deadline => {
+                Err(why) if began.elapsed() >= self.timeout => {
                     self.fail(&format!("{what} did not come in {:?}: {why}", self.timeout)).await
                 }
-                Err(_) => sleep(POLL).await,
+                Err(_) => sleep((began.elapsed() / 8).clamp(POLL, 4 * POLL)).await,
             }
         }
     }
@@ -280,7 +280,7 @@ fn screenshot_dir() -> PathBuf {
 /// The default limit on each command and wait. Pages need much CPU time, which other suites compete for.
 const DEFAULT_TIMEOUT: Duration = TEST_TIMEOUT.saturating_mul(2);
 
-/// The interval at which a page is polled.
+/// The shortest interval at which a page is polled. A poll takes milliseconds of CPU time, so a long wait polls less often.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The timeout for each step of collecting diagnostics from a failed page.

@@ -14,7 +14,7 @@ use crate::{
     roaming::{ServerEndpoint, request_once},
     server::{LONG_TIMEOUT_FLAGS, Server, StorageMode, free_port, log_flag},
     slow_line::SlowLine,
-    wire::{Client, eventually},
+    wire::{Client, settles},
 };
 
 /// Servers 1 to n, in memory by default. Dropping the cluster kills them.
@@ -127,7 +127,7 @@ impl Cluster {
         server.listens().await;
         // Check that a server waiting to join can be restarted after copying the log.
         let place = ServerEndpoint { id, address: server.address() };
-        eventually("the new server copies", async || {
+        settles("the new server copies", async || {
             let reply = request_once(place, "GetStatus", &json!({})).await.ok_or("no status")?;
             let commit = reply["payload"]["commit"].as_u64();
             if commit > Some(0) { Ok(()) } else { Err(reply.to_string()) }
@@ -222,7 +222,7 @@ impl Cluster {
 
     /// Waits until server `id` reports that it is ready.
     pub async fn wait_ready_of(&self, id: u64) {
-        eventually("the server is ready", async || match self.is_ready(id).await {
+        settles("the server is ready", async || match self.is_ready(id).await {
             true => Ok(()),
             false => Err(format!("server {id} is not: {:?}", self.status(id).await)),
         })
@@ -303,7 +303,7 @@ impl Cluster {
 
     /// Waits until the servers in `ids` agree that one of them is the leader, and returns its id.
     pub async fn leader_among(&self, ids: &[u64]) -> u64 {
-        eventually("the servers agree on a leader", async || {
+        settles("the servers agree on a leader", async || {
             let mut states = Vec::new();
             for id in ids {
                 states
@@ -329,7 +329,7 @@ impl Cluster {
     /// Waits until a server is a voter and knows a leader. Does not wait for it to catch up, which can take long on
     /// a busy machine.
     pub async fn wait_voting(&self, id: u64) {
-        eventually("the server takes part", async || {
+        settles("the server takes part", async || {
             let state = self.status(id).await.ok_or_else(|| format!("server {id} is silent"))?;
             let has_role = state["role"] == "follower" || state["role"] == "leader";
             if has_role && state["leader"].is_u64() { Ok(()) } else { Err(state.to_string()) }
@@ -465,7 +465,7 @@ impl Cluster {
             self.redirect(from, to, line.open(self.address(to)));
         }
         self.stall(one, other);
-        eventually("the servers use the slow line", async || {
+        settles("the servers use the slow line", async || {
             (line.downloaded() > 0).then_some(()).ok_or_else(|| self.log(one))
         })
         .await;

@@ -15,7 +15,7 @@ use crate::{
     foreign::Process,
     http::fetch,
     server::{free_port, new_directory},
-    wire::eventually,
+    wire::settles,
 };
 
 /// The name of the etcd executable.
@@ -139,7 +139,7 @@ impl Etcd {
 
     /// Waits for a leader and returns its index.
     pub async fn leader(&self) -> usize {
-        eventually("etcd has a leader", async || {
+        settles("etcd has a leader", async || {
             for member in (0..self.members.len()).filter(|member| self.running[*member]) {
                 let status = self.request(member, "maintenance/status", &json!({})).await;
                 if status["leader"].is_string() && status["leader"] == status["header"]["member_id"]

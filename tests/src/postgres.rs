@@ -14,7 +14,7 @@ use crate::{
     etcd::{CERTIFICATE, KEY},
     foreign::Process,
     server::{free_port, new_directory},
-    wire::eventually,
+    wire::settles,
 };
 
 /// A PostgreSQL server with an empty database. Dropping it kills the server.
@@ -125,7 +125,7 @@ impl Postgres {
 
     /// Waits until a query returns this single value.
     async fn returns(&self, query: &str, expected: &str) {
-        eventually(query, async || match self.execute(query) {
+        settles(query, async || match self.execute(query) {
             found if found.trim() == expected => Ok(()),
             found => Err(found),
         })
@@ -146,7 +146,7 @@ impl Postgres {
     async fn accepts_logins(&self) {
         self.0.listens().await;
         let port = self.0.address().port().to_string();
-        eventually("PostgreSQL is ready", async || {
+        settles("PostgreSQL is ready", async || {
             let mut probe = program("pg_isready");
             probe.args(["-h", "127.0.0.1", "-p", &port, "-U", "rollcall"]).current_dir("/");
             let output = probe.output().expect("PostgreSQL is installed");

@@ -12,7 +12,7 @@ use rollcall_archive::Store;
 use crate::{
     foreign::Process,
     server::{VARIABLE_FLAG, free_port},
-    wire::eventually,
+    wire::settles,
 };
 
 /// A SeaweedFS server with one bucket. Dropping it kills the server.
@@ -76,7 +76,7 @@ impl Seaweed {
         self.process.listens().await;
         let store = self.store();
         let put = async || store.put("ready", "yes".into()).await.map_err(|it| it.to_string());
-        eventually("SeaweedFS stores an object", put).await;
+        settles("SeaweedFS stores an object", put).await;
         store.delete("ready").await.expect("SeaweedFS deletes an object");
     }
 }

@@ -427,19 +427,31 @@ pub async fn log_in(server: &Server, token: &str) -> Client {
 }
 
 /// Polls `check` until it succeeds, and panics on timeout. For conditions that have no event to await.
-pub async fn eventually<T: Debug>(
+pub async fn eventually<T: Debug>(what: &str, check: impl AsyncFnMut() -> Result<T, String>) -> T {
+    poll(what, POLL, check).await
+}
+
+/// Like [`eventually`], for a costly check of a condition that lasts once it holds. The pauses grow with the wait.
+pub async fn settles<T: Debug>(what: &str, check: impl AsyncFnMut() -> Result<T, String>) -> T {
+    poll(what, 10 * POLL, check).await
+}
+
+async fn poll<T>(
     what: &str,
+    longest_pause: Duration,
     mut check: impl AsyncFnMut() -> Result<T, String>,
 ) -> T {
-    let deadline = Instant::now() + TEST_TIMEOUT;
+    let began = Instant::now();
     loop {
         match check().await {
             Ok(value) => return value,
-            Err(why) => assert!(Instant::now() < deadline, "{what}: {why}"),
+            Err(why) => assert!(began.elapsed() < TEST_TIMEOUT, "{what}: {why}"),
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::sleep((began.elapsed() / 4).clamp(POLL, longest_pause)).await;
     }
 }
+
+const POLL: Duration = Duration::from_millis(10);
 
 /// A push has no request id. Errors about unparsable requests have none either, so exclude them.
 fn is_push(message: &Value) -> bool {
