@@ -27,6 +27,32 @@ async fn wait_until_all_report(cluster: &Cluster, id: u64, field: &str, value: V
     }
 }
 
+fn reconnected(id: u64, peer: u64) -> String {
+    format!("server {id}  INFO rollcall_server::backend::cluster::peers: server {peer} reconnected")
+}
+
+/// Waits until server `id` has logged the loss of a killed peer and then its reconnect. A stall may have caused
+/// `earlier` reconnects before the kill, each after a loss of its own.
+async fn wait_for_logged_reconnect(cluster: &Cluster, id: u64, peer: u64, earlier: usize) {
+    // On a busy machine, the heartbeat can time out before the proxy passes the close on.
+    let killed = [
+        format!("lost the connection to server {peer}"),
+        format!("closed the connection to server {peer}: heartbeat timed out"),
+    ];
+    let any_loss =
+        [format!("the connection to server {peer}:"), format!("server {peer} is unreachable")];
+    let has = |text: &str, phrases: &[String]| phrases.iter().any(|it| text.contains(it));
+    eventually("the loss and the reconnect are logged in order", async || {
+        let log = cluster.log(id);
+        let mut before_reconnects: Vec<_> = log.split(&reconnected(id, peer)).collect();
+        before_reconnects.pop();
+        let is_logged = before_reconnects.iter().all(|it| has(it, &any_loss))
+            && before_reconnects.iter().skip(earlier).any(|it| has(it, &killed));
+        if is_logged { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn all_servers_report_the_same_cluster_status() {
     let mut cluster = Cluster::start(3).await;
@@ -66,6 +92,8 @@ async fn all_servers_report_the_same_cluster_status() {
 
     let leader = cluster.leader().await;
     let before = cluster.expect_status(leader).await["epoch"].as_u64();
+    let count = |id| (id, cluster.log(id).matches(&reconnected(id, leader)).count());
+    let reconnects: Vec<_> = cluster.others(leader).into_iter().map(count).collect();
     cluster.kill9(leader);
     wait_until_all_report(&cluster, leader, "state", json!("down")).await;
     let next = cluster.leader().await;
@@ -76,20 +104,8 @@ async fn all_servers_report_the_same_cluster_status() {
     cluster.restart(leader).await;
     cluster.wait_admitted(leader).await;
     wait_until_all_report(&cluster, leader, "state", json!("up")).await;
-    for id in cluster.others(leader) {
-        let lost = format!("lost the connection to server {leader}");
-
-        let back = format!(
-            "server {id}  INFO rollcall_server::backend::cluster::peers: server {leader} reconnected"
-        );
-        eventually("the loss and the reconnect are logged in order", async || {
-            let log = cluster.log(id);
-            let is_logged = log
-                .split_once(&lost)
-                .is_some_and(|(before, after)| after.contains(&back) && !before.contains(&back));
-            if is_logged { Ok(()) } else { Err(log) }
-        })
-        .await;
+    for (id, earlier) in reconnects {
+        wait_for_logged_reconnect(&cluster, id, leader, earlier).await;
     }
     assert_eq!(cluster.expect_status(leader).await["cluster"], cluster_ids[0]);
 }
