@@ -16,7 +16,8 @@ use crate::{
 #[tokio::test]
 async fn editors_converge_through_an_outage_a_large_paste_and_a_killed_leader() {
     let mut app = Example::start("editor").await;
-    let (ann, bob, carl) = join!(open(&app, "Ann"), open(&app, "Bob"), open(&app, "Carl"));
+    let (ann, bob, carl) = join!(open(&app, "Ann"), open(&app, "Bob"), open(&app, "Guest"));
+    carl.fill("#name", "Carl").await;
     let pages = [&ann, &bob, &carl];
     for page in pages {
         page.wait_equal("the editors", PEOPLE, "Ann,Bob,Carl").await;
@@ -73,9 +74,10 @@ async fn open(app: &Example, name: &str) -> Browser {
     let page = Browser::open(&format!("editor-{name}"), "about:blank").await;
     let page = page.with_timeout(Duration::from_secs(120));
     page.run_before_pages(include_str!("yjs/page.js")).await;
+    // The binding does not redraw a caret for a new name, so the name must be set before another page sees the caret.
+    page.run_before_pages(&format!("sessionStorage.name = '{name}'")).await;
     page.goto(&app.url).await;
     shows(&page, "#status", "Saved").await;
-    page.fill("#name", name).await;
     page
 }
 
