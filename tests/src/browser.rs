@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use url::{ParseError, Url};
 
 use crate::TEST_TIMEOUT;
-use process::{Driver, Kind};
+use process::Driver;
 
 /// A Chromium instance with a temporary profile.
 #[derive(Debug)]
@@ -42,18 +42,18 @@ pub struct Browser {
 impl Browser {
     /// Starts a browser and opens a page. `name` identifies it in failure messages and screenshots.
     pub async fn open(name: &str, url: &str) -> Self {
-        Self::start(name, url, Kind::Light).await
+        Self::start(name, url, &[]).await
     }
 
-    /// Starts the full Chromium with a normal user's settings: timer throttling in hidden pages and the back/forward
-    /// cache stay enabled.
+    /// Starts a browser with a normal user's settings: timer throttling in hidden pages and the back/forward cache
+    /// stay enabled.
     pub async fn open_with_user_defaults(name: &str, url: &str) -> Self {
-        Self::start(name, url, Kind::Full).await
+        Self::start(name, url, &process::BACKGROUND_SWITCHES).await
     }
 
-    async fn start(name: &str, url: &str, kind: Kind) -> Self {
+    async fn start(name: &str, url: &str, without: &[&str]) -> Self {
         let driver = Driver::start();
-        let capabilities = driver.capabilities(kind);
+        let capabilities = driver.capabilities(without);
         let Value::Object(capabilities) = capabilities else {
             unreachable!("the capabilities are an object")
         };

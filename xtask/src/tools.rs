@@ -94,17 +94,10 @@ pub(crate) fn rust_target(workspace: &Workspace, target: &str) -> Result {
     }
 }
 
-/// Ensures that Chromium and its WebDriver are on the `PATH`, and the headless shell that matches Debian's Chromium.
+/// Ensures that Chromium and its WebDriver are on the `PATH`.
 pub(crate) fn chromium(workspace: &Workspace) -> Result {
     let programs = ["chromium", "chromedriver"];
-    ensure_on_path(workspace, "the browser tests", &programs, "chromium chromium-driver")?;
-    let shell = "chromium-headless-shell";
-    if Path::new("/usr/lib/chromium/chromium").is_file()
-        && let Err(error) = ensure_on_path(workspace, "a quicker browser start", &[shell], shell)
-    {
-        eprintln!("note: all browser tests use the full Chromium: {error}");
-    }
-    Ok(())
+    ensure_on_path(workspace, "the browser tests", &programs, "chromium chromium-driver")
 }
 
 /// Ensures that a C compiler and `make`, which build the server's allocator, are on the `PATH`.

@@ -23,15 +23,6 @@ pub(super) const HOW_TO_INSTALL: &str = "the browser tests need `chromium` and `
     the PATH: run `cargo xtask test`, which installs them on Debian, or \
     `apt-get install chromium chromium-driver`";
 
-/// The browser that a test needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Chromium's headless shell, if it is installed. It has the same engine, but no user interface to start and draw.
-    Light,
-    /// The full Chromium, which throttles, freezes and caches pages as a user's does.
-    Full,
-}
-
 /// A chromedriver process and its descendants.
 #[derive(Debug)]
 pub(super) struct Driver {
@@ -91,19 +82,13 @@ impl Driver {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// The capabilities for a new WebDriver session.
-    pub(super) fn capabilities(&self, kind: Kind) -> Value {
-        let (name, binary) = match on_path("chromium-headless-shell") {
-            Some(shell) if kind == Kind::Light => ("chrome-headless-shell", Some(shell)),
-            _ => ("chrome", on_path("chromium")),
-        };
-        let without = if kind == Kind::Full { &BACKGROUND_SWITCHES[..] } else { &[] };
+    /// The capabilities for a new WebDriver session. `without` lists default switches that chromedriver must omit.
+    pub(super) fn capabilities(&self, without: &[&str]) -> Value {
         let profile = format!("--user-data-dir={}", self.folder.path().join("profile").display());
         let arguments: Vec<&str> = FLAGS.iter().copied().chain([profile.as_str()]).collect();
         json!({
-            "browserName": name,
             "goog:chromeOptions": {
-                "binary": binary.unwrap_or_else(|| panic!("chromium is missing; {HOW_TO_INSTALL}")),
+                "binary": chromium(),
                 "args": arguments,
                 "excludeSwitches": without,
                 // Start on a blank page instead of rendering the new-tab page.
@@ -146,9 +131,14 @@ fn port_of(line: &str) -> Option<u16> {
     line.split_once("started successfully on port ")?.1.trim_end_matches('.').parse().ok()
 }
 
-fn on_path(program: &str) -> Option<PathBuf> {
+/// Finds the Chromium executable on the `PATH`.
+fn chromium() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
+    let found = std::env::split_paths(&path).map(|folder| folder.join("chromium"));
+    found
+        .into_iter()
+        .find(|file| file.is_file())
+        .unwrap_or_else(|| panic!("chromium is missing; {HOW_TO_INSTALL}"))
 }
 
 /// The process ids of all current descendants of `root`.
@@ -184,7 +174,7 @@ const STARTS: usize = 5;
 
 /// Switches that chromedriver passes by default to disable background throttling and the back/forward cache. If
 /// they are omitted, even a headless Chromium behaves like a user's browser.
-const BACKGROUND_SWITCHES: [&str; 4] = [
+pub(super) const BACKGROUND_SWITCHES: [&str; 4] = [
     "disable-background-timer-throttling",
     "disable-renderer-backgrounding",
     "disable-backgrounding-occluded-windows",

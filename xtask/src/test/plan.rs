@@ -61,12 +61,7 @@ fn installations() -> Vec<Step> {
     vec![
         install("make", "gcc, make (apt-get, as root)", &[], tools::make),
         install("wasm target", "the wasm32 target (rustup)", &[], tools::wasm_target),
-        install(
-            "chromium",
-            "chromium, chromium-driver, chromium-headless-shell (apt-get, as root)",
-            &[],
-            tools::chromium,
-        ),
+        install("chromium", "chromium, chromium-driver (apt-get, as root)", &[], tools::chromium),
         install("curl", "curl (apt-get, as root)", &[], tools::curl),
         install("node", "nodejs, npm (apt-get, as root)", &[], tools::node),
         install("strace", "strace, util-linux, mount (apt-get, as root)", &[], tools::strace),
