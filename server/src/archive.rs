@@ -17,7 +17,7 @@ use std::sync::Arc;
 use rollcall_replica::archive::RoomKey;
 
 pub(crate) use fetcher::{Fetcher, Held, Progress};
-pub(crate) use ledger::Party;
+pub(crate) use ledger::{Party, Settled};
 pub(crate) use loads::Loads;
 pub(crate) use storage::Storage;
 

@@ -2,10 +2,12 @@
 //! `View`, and asks its driver for storage operations and log calls. It keeps nothing that a successor needs, and an
 //! outdated one is harmless.
 //!
-//! `plan` chooses the jobs, `job` takes one room through its stages, `sweep` deletes unreferenced objects, and `claim`
-//! proves that the storage is current.
+//! `plan` chooses the rooms, `history` the segments of one room, and `draft` builds their successors. `job` takes a room
+//! through its stages, `sweep` deletes unreferenced objects, and `claim` proves that the storage is current.
 
 mod claim;
+mod draft;
+mod history;
 mod job;
 mod plan;
 mod recent;
@@ -46,6 +48,8 @@ pub struct Archiver {
     jobs: BTreeMap<Key, Job>,
     /// The rooms whose last job failed, and when they may be tried again.
     resting: BTreeMap<Key, u64>,
+    /// The objects that were missing or corrupt, and when they may be read again.
+    damaged: BTreeMap<ObjectId, u64>,
     planner: Planner,
     sweeper: Sweeper,
     tasks: VecDeque<(TaskId, Task)>,
@@ -131,6 +135,8 @@ enum Owner {
     /// A call whose result does not matter, because a later one corrects it.
     Report,
     Job(Key),
+    /// A job's read of this object.
+    Fetch(Archived),
     Sweep,
     Closure,
     Delete(ObjectId),
@@ -152,6 +158,7 @@ impl Archiver {
             claimer: Claimer::default(),
             jobs: BTreeMap::new(),
             resting: BTreeMap::new(),
+            damaged: BTreeMap::new(),
             planner: Planner::default(),
             sweeper: Sweeper::default(),
             tasks: VecDeque::new(),
@@ -217,6 +224,7 @@ impl Archiver {
             (Owner::Closure, Reply::Bytes(_)) => self.handle_closure(),
             (Owner::Resign | Owner::Report | Owner::Closure, _) => {}
             (Owner::Job(key), reply) => self.advance(key, reply),
+            (Owner::Fetch(archived), reply) => self.handle_fetched(archived, reply),
             (Owner::Sweep, reply) => self.advance_sweep(reply),
             (Owner::Delete(id), reply) => self.handle_deleted(id, &reply),
         }

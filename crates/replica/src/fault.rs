@@ -189,11 +189,33 @@ pub enum Fault {
     ClaimWithoutMajority,
     /// Injected bug: a term deletes before a running original must have stored a claim.
     CopyDeletesEarly,
+    /// Injected bug: reads skip a room's second segment.
+    SegmentSkipped,
+    /// Injected bug: reads of a segment ignore its patches.
+    PatchIgnored,
+    /// Injected bug: a rewrite drops a patch that changed during its upload.
+    FoldDropsNewerPatch,
+    /// Injected bug: a flush ignores that a copied message was deleted during its upload.
+    FlushRevivesDeleted,
+    /// Injected bug: a message is lifted from a segment that has since been replaced.
+    StaleLiftAccepted,
+    /// Injected bug: the patch of an evicted message stays.
+    PatchOutlivesEviction,
+    /// Injected bug: a segment is dropped once its oldest message has expired.
+    DroppedEarly,
+    /// Injected bug: a flush rewrites all of the room's segments.
+    MergesEverything,
+    /// Injected bug: a flush absorbs no open segment.
+    NeverMerges,
+    /// Injected bug: a segment keeps expired messages until all of them have expired.
+    ExpiredNeverCut,
+    /// Injected bug: no scan folds a patch into its segment.
+    PatchNeverFolded,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 85] = [
+    pub const ALL: [Self; 96] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -279,6 +301,17 @@ impl Fault {
         Self::AdoptsBeyondRange,
         Self::ClaimWithoutMajority,
         Self::CopyDeletesEarly,
+        Self::SegmentSkipped,
+        Self::PatchIgnored,
+        Self::FoldDropsNewerPatch,
+        Self::FlushRevivesDeleted,
+        Self::StaleLiftAccepted,
+        Self::PatchOutlivesEviction,
+        Self::DroppedEarly,
+        Self::MergesEverything,
+        Self::NeverMerges,
+        Self::ExpiredNeverCut,
+        Self::PatchNeverFolded,
     ];
 }
 

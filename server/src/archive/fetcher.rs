@@ -185,7 +185,7 @@ impl Held {
         drop(Self { fetcher: Arc::clone(&self.fetcher), party: self.party.clone(), objects });
     }
 
-    pub(super) fn objects(&self) -> &[Arc<Object>] {
+    pub(crate) fn objects(&self) -> &[Arc<Object>] {
         &self.objects
     }
 }

@@ -146,8 +146,15 @@ fn rule(
     let [message_age_ms, state_age_ms] = ["message_age_s", "state_age_s"].map(|key| {
         reader.value(table, key, |it| quantity(it, Retention, 1..=MAX_AGE_S)).map(|it| it * 1000)
     });
-    let (room_message_bytes, message_bytes) =
-        budget(reader, table, ("room_message_bytes", "message_bytes"), top.message_bytes);
+    let (room_message_bytes, message_bytes) = if table.contains_key("archive_bytes") {
+        // Only the newest messages of such a room are in memory.
+        [("room_message_bytes", MAX_ARCHIVED_ROOM_BYTES), ("message_bytes", MAX_BUDGET_BYTES)]
+            .map(|(key, max)| reader.value(table, key, |it| quantity(it, Bytes, 0..=max)))
+            .map(|bytes| bytes.map(|it| it as usize))
+            .into()
+    } else {
+        budget(reader, table, ("room_message_bytes", "message_bytes"), top.message_bytes)
+    };
     let (room_state_bytes, state_bytes) =
         budget(reader, table, ("room_state_bytes", "state_bytes"), top.state_bytes);
     let data_bytes =
@@ -222,6 +229,8 @@ fn word<T: Copy>(value: &DeValue<'_>, words: [(&str, T); 3]) -> Result<T, String
     found.map(|it| it.1).ok_or_else(|| format!("must be {first:?}, {second:?} or {third:?}"))
 }
 
+/// The largest `room_message_bytes` of a rule with an archive. A step copies the room's list of segments.
+const MAX_ARCHIVED_ROOM_BYTES: u64 = 16 << 30;
 /// Text that suggests a wildcard, a placeholder, a list or an empty segment. A prefix has none of these.
 const PATTERNS: [&str; 12] = ["*", ".*", ".+", "{", "${", "<", "[", "(", "/:", "//", "/,", "/|"];
 const SEND: [(&str, MembersSend); 3] =

@@ -1,4 +1,5 @@
-//! Lets a request wait for archived data: for objects to read, for rooms to be loaded, or for space in a budget.
+//! Lets a request wait for archived data: for objects to read, for rooms or messages to be loaded, or for
+//! space in a budget.
 //!
 //! The wait is short, because a client takes a long one for a failed server. The work continues for the retry.
 
@@ -6,8 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use rollcall_replica::archive::{Archived, Blocked, Kind, Obstacle, RoomKey};
-use rollcall_replica::{Database, Format};
+use rollcall_replica::Format;
+use rollcall_replica::archive::{Archived, Blocked, Footprint, Kind, Obstacle, RoomKey};
+use rollcall_replica::command::Called;
+use rollcall_shared::id::Revision;
 use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 use tokio::time::{sleep, timeout_at};
 
@@ -67,16 +70,26 @@ impl Waiter {
         timeout_at(self.deadline.into(), work).await.ok()
     }
 
-    /// Waits until a blocked write is worth submitting again. `needed` returns the objects that it needs in a state.
-    pub(super) async fn unblock(
+    /// Waits until a blocked write is worth submitting again.
+    pub(super) async fn unblock<'a>(
         &self,
         service: &Service,
         blocked: &Blocked,
-        needed: impl FnOnce(&Database) -> Vec<Archived>,
+        write: impl Into<Footprint<'a>> + Copy,
     ) -> Result<(), Error> {
-        let needed =
-            (blocked.by == Obstacle::Stub).then(|| needed(&service.backend.state().database));
-        if let Some(needed) = &needed
+        let (mut blocked, mut needed, mut message) = (blocked.clone(), None, None);
+        if blocked.by == Obstacle::Stub {
+            let database = &service.backend.state().database;
+            message = database.needed_message(write);
+            needed = message.is_none().then(|| database.archived_for(write));
+        }
+        if let Some((segment, revision)) = message {
+            match self.lift(service, segment, revision).await? {
+                Some(Called::Done) => return Ok(()),
+                Some(Called::Blocked(full)) => blocked = full,
+                _ => {}
+            }
+        } else if let Some(needed) = &needed
             && self.load(service, needed).await?
         {
             return Ok(());
@@ -86,7 +99,28 @@ impl Waiter {
         if blocked.by.is_temporary() && self.within(sleep(pause)).await.is_some() {
             return Ok(());
         }
-        Err(needed.map_or_else(|| refusal(service, blocked), |it| not_loaded(service, &it)))
+        Err(needed.map_or_else(|| refusal(service, &blocked), |it| not_loaded(service, &it)))
+    }
+
+    /// Copies one archived message into memory. Returns `None` if the log gives no result.
+    async fn lift(
+        &self,
+        service: &Service,
+        segment: Archived,
+        revision: Revision,
+    ) -> Result<Option<Called>, Error> {
+        let held = self.fetch(service, std::slice::from_ref(&segment)).await?;
+        let call = segment.lift(&held.objects()[0], revision);
+        let is_first = !service.backend.state().database.needs_fold(&segment);
+        let fold = if is_first { segment.size() as usize / FOLDED_PER_BYTE } else { 0 };
+        let cost =
+            fold + (held.objects()[0].message_bytes(revision) * PATCH_COST).max(MIN_LIFT_COST);
+        limits::charge_load(service, &self.payer, cost)?;
+        let called = self.within(service.submit_once(call)).await.ok_or_else(not_yet)?;
+        if called != Some(Called::Done) {
+            service.quotas.refund_load(&self.payer, cost);
+        }
+        Ok(called)
     }
 
     /// Returns false if the objects cannot be loaded just now. There are none if another load has just ended.
@@ -211,9 +245,8 @@ fn not_loaded(service: &Service, needed: &[Archived]) -> Error {
 fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
     // An object may be deleted once its stub has been replaced.
     let is_current = |room: &RoomKey| {
-        let (Some(name), state) = (room.name(), service.backend.state()) else { return true };
-        let current: Vec<_> = state.database.archived_room(&name).map(|it| it.id()).collect();
-        needed.iter().all(|it| it.room != *room || current.contains(&it.id()))
+        let database = &service.backend.state().database;
+        needed.iter().all(|it| it.room != *room || database.names(it))
     };
     match failure {
         Failure::Damaged(room) if is_current(&room) => {
@@ -253,6 +286,11 @@ fn overloaded(reason: &str, cause: &str, wait_ms: u64) -> Error {
 const WEBSOCKET_WAIT: Duration = Duration::from_millis(150);
 /// Just under the 3 s after which an HTTP read reports `no_quorum`.
 const HTTP_WAIT: Duration = Duration::from_millis(2900);
+/// The stored bytes of a segment whose rewrite one byte of the allowance for loads pays for.
+const FOLDED_PER_BYTE: usize = 4;
+/// What each byte of a lifted message costs, so that one user cannot fill the part of a budget that patches may take.
+const PATCH_COST: usize = 4;
+const MIN_LIFT_COST: usize = 4096;
 const RETRY_AFTER_MS: u64 = 100;
 /// The first pause of a write that found its budget full.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::archive::Archived;
-use rollcall_replica::{ClientInput, Database, ReadId, StoredMessage};
+use rollcall_replica::{ClientInput, Database, ReadId};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::wire::{
     Error, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
@@ -171,10 +171,11 @@ impl Reads {
                 .begin_from(database.revision(), SubscribeRequest { link, ticket, subscribe });
         }
         let read = Read { link, ticket, query };
-        let Some(archived) = read.query.archived(database) else {
+        let needed = read.query.archived(database);
+        if needed.is_empty() {
             return read.respond(&self.service, database, hub);
-        };
-        let (waiter, needed) = (Waiter::new(&read.link, ticket.started), [archived]);
+        }
+        let waiter = Waiter::new(&read.link, ticket.started);
         match waiter.try_fetch(&self.service, &needed) {
             Ok(Progress::Ready(held)) => {
                 return read.respond(&self.service, &held.attach_to(database), hub);
@@ -259,26 +260,23 @@ impl Read {
 }
 
 impl Query {
-    /// The object that a valid page needs in this state.
-    fn archived(&self, database: &Database) -> Option<Archived> {
+    /// The objects that a valid page needs in this state.
+    fn archived(&self, database: &Database) -> Vec<Archived> {
         match self {
-            _ if !database.uses_archive() => None,
+            _ if !database.uses_archive() => Vec::new(),
             Self::State(page) if page.keys().is_ok() && page_size(page.limit).is_ok() => {
-                database.archived_state(&page.room)
+                database.archived_state(&page.room).into_iter().collect()
             }
             Self::Messages(GetMessages { target, before, after, limit, .. }) => {
-                let limit = page_size(*limit).ok()?;
-                let Some(after) = after else {
-                    return database.archived_for_page(target, *before, limit);
-                };
-                let is_public = |it: &StoredMessage| it.message.to.is_none();
-                database
-                    .messages()
-                    .archived_for(target, None, *after, usize::MAX, is_public)
-                    .0
-                    .pop()
+                match (page_size(*limit), *after) {
+                    (Ok(limit), None) => database.archived_for_page(target, *before, limit),
+                    (Ok(limit), Some(after)) => {
+                        database.archived_for_page_after(target, after, limit)
+                    }
+                    (Err(_), _) => Vec::new(),
+                }
             }
-            _ => None,
+            _ => Vec::new(),
         }
     }
 

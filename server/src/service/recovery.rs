@@ -112,7 +112,7 @@ impl Recoverer<'_> {
         let backend = &self.service.backend;
         let mut recovery = Recovery::new(&backend.state().database, lost.clone());
         for source in sources {
-            if !recovery.is_complete() {
+            if recovery.wants(source) {
                 recovery.add(source, &self.read(source.id).await?);
             }
         }

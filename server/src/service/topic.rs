@@ -152,7 +152,7 @@ impl Topic {
         found
     }
 
-    /// The objects that can affect [`Topic::newest`], and whether there are too many to list.
+    /// The further segments that can affect [`Topic::newest`], and whether there are too many to list.
     pub(crate) fn archived(
         &self,
         messages: &Messages,

@@ -1,26 +1,25 @@
-//! Takes one room through the stages of archiving, pruning, copying or loading it.
+//! Takes one room through the stages of archiving, rewriting, copying or loading it.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use rollcall_shared::id::{Revision, RoomName};
 
+use super::draft::Draft;
+use super::history::History;
 use super::{Archiver, Notice, Owner, RETRY_MS, Reply, Task};
-use crate::StoredMessage;
-use crate::archive::{
-    Archived, Holds, Key, Kind, Movable, Object, ObjectId, Op, Rewrite, RoomKey, Stub, Timelines,
-    View, encode_messages,
-};
+use crate::archive::{Archived, Holds, Key, Kind, Movable, ObjectId, Op, RoomKey, Segments, View};
 use crate::command::{Call, Called};
 use crate::fault::{Fault, planted};
 
-/// The archiver's work on one stub.
+/// The archiver's work on a room's state or messages.
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) kind: JobKind,
     stage: Stage,
-    /// The object that the stub named when the job began.
-    began_with: Option<ObjectId>,
+    /// The position of the first stub that the job changes or adds, and the object that was there when it began.
+    began_with: (usize, Option<ObjectId>),
+    /// How long the room is left alone if an object is damaged.
+    damaged_ms: u64,
     /// The approximate memory that the job needs.
     pub(super) bytes: usize,
 }
@@ -30,8 +29,8 @@ pub(super) struct Job {
 pub(super) enum JobKind {
     /// Moves state or messages out of memory, which frees this many bytes of their budget.
     Archive { freed: usize },
-    /// Rewrites an object without the messages that are evicted or beyond a retention limit.
-    Prune,
+    /// Rewrites or drops segments, to apply the retention limits or patches.
+    Rewrite,
     /// Brings an object back into memory. It adds no bytes to the budget if an earlier load has reserved them.
     Load { added: usize },
     /// Copies an object of an earlier incarnation into the current folder.
@@ -44,9 +43,9 @@ enum Stage {
     Holding(Revision),
     /// The hold applies, and until this time the published state may not show that yet.
     Held(Revision, u64),
-    Fetching(Archived, Purpose),
-    /// The call follows once the object is durable (A1).
-    Uploading(Call),
+    Fetching(Purpose),
+    /// The call follows once this many further objects are durable (A1).
+    Uploading(Call, usize),
     /// The storage is proven current again, because a directory that was unmounted still accepts uploads.
     Confirming(Call),
     /// These calls follow the one in flight.
@@ -60,16 +59,7 @@ enum Stage {
 enum Purpose {
     Load,
     Copy,
-    Merge(Box<Merge>),
-}
-
-/// A rewrite that still lacks its new object.
-#[derive(Debug)]
-struct Merge {
-    rewrite: Rewrite,
-    copied: Timelines,
-    /// The bytes of public and direct messages that stay in memory.
-    staying: [usize; 2],
+    Rewrite(Box<Draft>),
 }
 
 impl JobKind {
@@ -84,22 +74,33 @@ impl Archiver {
         let (key, kind) =
             ((RoomKey::from(name), Kind::State), JobKind::Archive { freed: room.bytes });
         if self.needs_hold(view, &key) {
-            return self.hold(key, room.bytes, Revision(0));
+            return self.hold(view, key, room.bytes, Revision(0));
         }
         let id = self.next_id();
         let (bytes, stub) = view.encode_state(id, name, room);
-        let stage = self.upload(&key, id, bytes, Op::State(key.0.clone(), stub).into());
-        self.jobs.insert(key, Job { kind, stage, began_with: None, bytes: room.bytes });
+        let stage = self.upload(&key, vec![(id, bytes)], Op::State(key.0.clone(), stub).into());
+        self.begin(view, key, kind, (0, room.bytes), stage);
     }
 
-    /// Moves a room's oldest messages, up to the revision `through`, into its object.
+    /// Flushes a room's oldest messages, up to the revision `through`. A visit follows, to apply the room's limits.
     pub(super) fn archive_messages(&mut self, view: View<'_>, room: RoomKey, through: Revision) {
-        let moved = view.oldest_messages(&room, through);
-        let (freed, key) = (moved.iter().map(|it| it.bytes()).sum(), (room, Kind::Messages));
-        if self.needs_hold(view, &key) {
-            return self.hold(key, freed, through);
+        let (key, history) = ((room.clone(), Kind::Messages), self.history(view, &room));
+        let moved = history.flushed(through);
+        let freed = moved.iter().map(|it| it.bytes()).sum();
+        if moved.is_empty() {
+            return;
+        } else if self.needs_hold(view, &key) {
+            return self.hold(view, key, freed, through);
         }
-        self.rewrite_messages(view, JobKind::Archive { freed }, key.0, &moved);
+        let folded = self.planner.visits.get(&room).and_then(|it| it.folded);
+        let mut visit = history.visit(self.now_ms, folded);
+        let draft = history.flush(&moved, &mut visit);
+        self.planner.add_visit(room, visit);
+        self.rewrite(view, key, JobKind::Archive { freed }, draft);
+    }
+
+    pub(super) const fn history<'a>(&'a self, view: View<'a>, room: &'a RoomKey) -> History<'a> {
+        History { view, room, damaged: &self.damaged }
     }
 
     fn needs_hold(&self, view: View<'_>, key: &Key) -> bool {
@@ -108,10 +109,9 @@ impl Archiver {
             && !view.head().holds.contains(&key.0, key.1)
     }
 
-    fn hold(&mut self, key: Key, freed: usize, through: Revision) {
+    fn hold(&mut self, view: View<'_>, key: Key, freed: usize, through: Revision) {
         self.start(Owner::Job(key.clone()), Task::Call(Op::Hold(key.0.clone(), key.1).into()));
-        let (kind, stage) = (JobKind::Archive { freed }, Stage::Holding(through));
-        self.jobs.insert(key, Job { kind, stage, began_with: None, bytes: freed });
+        self.begin(view, key, JobKind::Archive { freed }, (0, freed), Stage::Holding(through));
     }
 
     /// Starts the uploads of the rooms whose hold `view` shows. Their data in `view` is final.
@@ -137,82 +137,77 @@ impl Archiver {
         }
     }
 
-    pub(super) fn prune(&mut self, view: View<'_>, room: RoomKey) {
-        self.rewrite_messages(view, JobKind::Prune, room, &[]);
+    pub(super) fn rewrite(&mut self, view: View<'_>, key: Key, kind: JobKind, draft: Draft) {
+        let extent = (draft.position, draft.bytes());
+        draft.missing().for_each(|archived| self.fetch(archived));
+        let stage = self.continue_draft(&key, Box::new(draft));
+        self.begin(view, key, kind, extent, stage);
     }
 
-    /// Merges the messages `moved` into a room's object, and applies the retention limits.
-    fn rewrite_messages(
+    pub(super) fn load(&mut self, view: View<'_>, archived: &Archived) {
+        let added = if archived.stub.loaded.is_none() { archived.bytes() } else { 0 };
+        self.begin_with_fetch(view, archived, Purpose::Load, JobKind::Load { added });
+    }
+
+    pub(super) fn copy(&mut self, view: View<'_>, archived: &Archived) {
+        self.begin_with_fetch(view, archived, Purpose::Copy, JobKind::Copy);
+    }
+
+    fn begin_with_fetch(
         &mut self,
         view: View<'_>,
+        archived: &Archived,
+        purpose: Purpose,
         kind: JobKind,
-        room: RoomKey,
-        moved: &[&Arc<StoredMessage>],
     ) {
-        let rule = view.rule_of(&room);
-        let (mut copied, mut staying) = (Timelines::default(), view.message_bytes(&room));
-        for stored in moved {
-            copied[usize::from(stored.is_direct())].push(Arc::clone(stored));
-            staying[usize::from(stored.is_direct())] -= stored.bytes();
+        self.fetch(archived);
+        let extent = (archived.position, archived.bytes());
+        self.begin(view, archived.key(), kind, extent, Stage::Fetching(purpose));
+    }
+
+    fn begin(
+        &mut self,
+        view: View<'_>,
+        key: Key,
+        kind: JobKind,
+        (position, bytes): (usize, usize),
+        stage: Stage,
+    ) {
+        let began_with = (position, view.stub_at(&key, position).map(|it| it.id()));
+        // The next job can do without a damaged segment.
+        let has_segments = key.1 == Kind::Messages && view.format() >= Segments::SINCE;
+        let damaged_ms = if has_segments { RETRY_MS } else { DAMAGED_MS };
+        self.jobs.insert(key, Job { kind, stage, began_with, damaged_ms, bytes });
+    }
+
+    /// Handles the reply to a job's read.
+    pub(super) fn handle_fetched(&mut self, archived: Archived, reply: Reply) {
+        let key = archived.key();
+        let bytes = match reply {
+            Reply::Bytes(bytes) => Some(bytes),
+            Reply::Missing => None,
+            failure => return self.advance(key, failure),
+        };
+        let Some(job) = self.jobs.remove(&key) else { return };
+        let Stage::Fetching(purpose) = job.stage else { return };
+        if let Some(stage) = bytes.and_then(|bytes| self.use_fetched(&archived, purpose, bytes)) {
+            self.jobs.insert(key, Job { stage, ..job });
+            return;
         }
-        let key = (room.clone(), Kind::Messages);
-        let previous = view.stub(&key);
-        let rewrite = Rewrite {
-            room,
-            previous: previous.as_ref().map(|it| Stub::clone(&it.stub)),
-            through: moved.last().map_or(Revision(0), |it| it.message.revision),
-            copied: moved.len(),
-            as_of: view.revision(),
-            limits: (rule.message_age_ms, rule.room_message_bytes),
-            evicted: [None; 2],
-            stub: None,
-        };
-        let bytes = moved.iter().map(|it| it.bytes()).sum::<usize>()
-            + previous.as_ref().map_or(0, Archived::bytes);
-        let began_with = previous.as_ref().map(Archived::id);
-        let mut merge = Box::new(Merge { rewrite, copied, staying });
-        let stage = match previous {
-            Some(it) if it.stub.latest_ms.saturating_add(rule.message_age_ms) >= self.now_ms => {
-                self.fetch(it, Purpose::Merge(merge))
-            }
-            expired => {
-                let ranges = |it: &Stub| {
-                    it.spans.map(|span| (span.items > 0).then_some((it.first, span.last)))
-                };
-                merge.rewrite.evicted = expired.map_or([None; 2], |it| ranges(&it.stub));
-                self.merge(*merge, None)
-            }
-        };
-        self.jobs.insert(key, Job { kind, stage, began_with, bytes });
+        self.damaged.insert(archived.id(), self.after(DAMAGED_MS));
+        self.notify(Notice::Damaged(archived));
+        self.abort(key, job.damaged_ms);
     }
 
-    pub(super) fn load(&mut self, archived: Archived) {
-        let added = if archived.stub.loaded.is_none() { archived.bytes() } else { 0 };
-        self.begin_with_fetch(archived, Purpose::Load, JobKind::Load { added });
-    }
-
-    pub(super) fn copy(&mut self, archived: Archived) {
-        self.begin_with_fetch(archived, Purpose::Copy, JobKind::Copy);
-    }
-
-    fn begin_with_fetch(&mut self, archived: Archived, purpose: Purpose, kind: JobKind) {
-        let (key, began_with, bytes) = (archived.key(), Some(archived.id()), archived.bytes());
-        let stage = self.fetch(archived, purpose);
-        self.jobs.insert(key, Job { kind, stage, began_with, bytes });
-    }
-
-    /// Handles the reply to a job's task.
+    /// Handles the reply to any other task of a job.
     pub(super) fn advance(&mut self, key: Key, reply: Reply) {
         let Some(job) = self.jobs.remove(&key) else { return };
         let stage = match (job.stage, reply) {
-            (Stage::Fetching(archived, purpose), Reply::Bytes(bytes)) => {
-                self.use_fetched(&archived, purpose, bytes).ok_or_else(|| self.damaged(archived))
-            }
-            (Stage::Fetching(archived, _), Reply::Missing) => Err(self.damaged(archived)),
-            (Stage::Uploading(call), Reply::Done) => {
+            (Stage::Uploading(call, 1), Reply::Done) => {
                 self.start(Owner::Job(key.clone()), Task::Get(self.proof()));
                 Ok(Stage::Confirming(call))
             }
+            (Stage::Uploading(call, count), Reply::Done) => Ok(Stage::Uploading(call, count - 1)),
             (Stage::Confirming(call), Reply::Bytes(_)) => Ok(self.submit(&key, [call].into())),
             (Stage::Holding(through), Reply::Called(Called::Done)) => {
                 Ok(Stage::Held(through, self.after(SETTLE_MS)))
@@ -237,15 +232,26 @@ impl Archiver {
         };
         match stage {
             Ok(stage) => _ = self.jobs.insert(key, Job { stage, ..job }),
-            Err(delay_ms) => _ = self.resting.insert(key, self.after(delay_ms)),
+            Err(delay_ms) => self.abort(key, delay_ms),
         }
+    }
+
+    /// Leaves a room alone after its job has failed. The job's other replies must not reach the room's next job.
+    fn abort(&mut self, key: Key, delay_ms: u64) {
+        self.owners.retain(|_, owner| match owner {
+            Owner::Job(other) => *other != key,
+            Owner::Fetch(archived) => archived.key() != key,
+            _ => true,
+        });
+        self.resting.insert(key, self.after(delay_ms));
     }
 
     /// Ends the jobs whose result `view` shows.
     pub(super) fn settle(&mut self, view: View<'_>) {
         self.jobs.retain(|key, job| match job.stage {
             Stage::Settling(until_ms) => {
-                self.now_ms < until_ms && view.stub(key).map(|it| it.id()) == job.began_with
+                let (position, id) = job.began_with;
+                self.now_ms < until_ms && view.stub_at(key, position).map(|it| it.id()) == id
             }
             Stage::Held(_, until_ms) => {
                 self.now_ms < until_ms || view.head().holds.contains(&key.0, key.1)
@@ -271,64 +277,44 @@ impl Archiver {
                 archived.check(&bytes).ok()?;
                 let to = self.next_id();
                 let call = Op::Move { key: key.clone(), from: archived.id(), to }.into();
-                self.upload(&key, to, bytes, call)
+                self.upload(&key, vec![(to, bytes)], call)
             }
-            Purpose::Merge(merge) => self.merge(*merge, Some(&*archived.decode(&bytes).ok()?)),
+            Purpose::Rewrite(mut draft) => {
+                draft.add(&archived.decode(&bytes).ok()?);
+                self.continue_draft(&key, draft)
+            }
         })
     }
 
-    fn merge(&mut self, merge: Merge, previous: Option<&Object>) -> Stage {
-        let Merge { mut rewrite, copied: mut timelines, staying } = merge;
-        let (age_ms, room_bytes) = rewrite.limits;
-        for (at, timeline) in timelines.iter_mut().enumerate() {
-            if let Some((object, stub)) = previous.zip(rewrite.previous.as_ref()) {
-                timeline
-                    .splice(..0, object.timelines[at].iter().take(stub.spans[at].items).cloned());
-            }
-            let mut bytes = staying[at] + timeline.iter().map(|it| it.bytes()).sum::<usize>();
-            let evicted = timeline.iter().take_while(|stored| {
-                let is_over = bytes > room_bytes;
-                bytes -= stored.bytes();
-                is_over || stored.message.sent_at_ms.saturating_add(age_ms) < self.now_ms
-            });
-            let count = evicted.count();
-            for revision in timeline.drain(..count).map(|it| it.message.revision) {
-                rewrite.evicted[at].get_or_insert((revision, revision)).1 = revision;
-            }
+    fn continue_draft(&mut self, key: &Key, draft: Box<Draft>) -> Stage {
+        if draft.missing().next().is_some() {
+            return Stage::Fetching(Purpose::Rewrite(draft));
         }
-        let key = (rewrite.room.clone(), Kind::Messages);
-        if timelines.iter().all(Vec::is_empty) {
-            return self.submit(&key, [Op::Messages(Box::new(rewrite)).into()].into());
+        match draft.finish(|| self.next_id()) {
+            (objects, call) if objects.is_empty() => self.submit(key, [call].into()),
+            (objects, call) => self.upload(key, objects, call),
         }
-        let id = self.next_id();
-        let (bytes, stub) = encode_messages(id, &key.0, &timelines);
-        rewrite.stub = Some(stub);
-        self.upload(&key, id, bytes, Op::Messages(Box::new(rewrite)).into())
     }
 
-    fn fetch(&mut self, archived: Archived, purpose: Purpose) -> Stage {
-        self.start(Owner::Job(archived.key()), Task::Get(archived.id().to_string()));
-        Stage::Fetching(archived, purpose)
+    fn fetch(&mut self, archived: &Archived) {
+        self.start(Owner::Fetch(archived.clone()), Task::Get(archived.id().to_string()));
     }
 
-    fn upload(&mut self, key: &Key, id: ObjectId, bytes: Vec<u8>, call: Call) -> Stage {
-        self.start(Owner::Job(key.clone()), Task::Put(id.to_string(), bytes));
+    fn upload(&mut self, key: &Key, objects: Vec<(ObjectId, Vec<u8>)>, call: Call) -> Stage {
+        let count = objects.len();
+        for (id, bytes) in objects {
+            self.start(Owner::Job(key.clone()), Task::Put(id.to_string(), bytes));
+        }
         if planted(Fault::StubBeforeUpload) {
             self.start(Owner::Job(key.clone()), Task::Call(call.clone()));
         }
-        Stage::Uploading(call)
+        Stage::Uploading(call, count)
     }
 
     fn submit(&mut self, key: &Key, mut calls: VecDeque<Call>) -> Stage {
         let Some(call) = calls.pop_front() else { return Stage::Settling(self.after(SETTLE_MS)) };
         self.start(Owner::Job(key.clone()), Task::Call(call));
         Stage::Submitting(calls)
-    }
-
-    /// Reports a damaged object, and returns how long its room is left alone.
-    fn damaged(&mut self, archived: Archived) -> u64 {
-        self.notify(Notice::Damaged(archived));
-        DAMAGED_MS
     }
 }
 

@@ -2,13 +2,15 @@
 //! maintain no index for them.
 
 use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Bound::{Excluded, Unbounded};
 
-use rollcall_shared::id::RoomName;
+use rollcall_shared::id::{Revision, RoomName};
 
-use super::Archiver;
+use super::history::Visit;
 use super::job::JobKind;
 use super::recent::Recent;
-use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, RoomKey, View};
+use super::{Archiver, Owner, Task};
+use crate::archive::{Archived, Fill, Folder, Key, Kind, Movable, Op, RoomKey, Stub, View};
 use crate::fault::{Fault, planted};
 use crate::{Rule, Rules};
 
@@ -22,6 +24,10 @@ pub(super) struct Planner {
     /// The running scan of all stubs, with the last one that it visited.
     scan: Option<Option<Key>>,
     scanned_at_ms: Option<u64>,
+    /// The rooms whose segments may need a further job.
+    pub(super) visits: BTreeMap<RoomKey, Visit>,
+    /// The room whose visit last had a job, so that the rooms take turns.
+    visited: Option<RoomKey>,
     /// The rules and the folder that the last scan started with.
     rules: Rules,
     folder: Option<Folder>,
@@ -48,6 +54,15 @@ struct Candidates {
 /// archived first.
 type Rank = (bool, bool, u64);
 
+impl Planner {
+    /// Beyond the limit, a room waits for the next scan.
+    pub(super) fn add_visit(&mut self, room: RoomKey, visit: Visit) {
+        if self.visits.len() < VISITS || self.visits.contains_key(&room) {
+            self.visits.insert(room, visit);
+        }
+    }
+}
+
 impl Archiver {
     pub(super) fn plan(&mut self, view: View<'_>) {
         if self.now_ms >= self.planner.next_check_ms {
@@ -56,7 +71,9 @@ impl Archiver {
             self.planner.next_overdue_ms.retain(|_, at_ms| self.now_ms < *at_ms);
             self.planner.expired.expire(self.now_ms);
             self.planner.contention.expire(self.now_ms);
+            self.damaged.retain(|_, until_ms| self.now_ms < *until_ms);
             self.finish_abandoned_loads(view);
+            self.visit_crowded(view);
         }
         self.upload_held(view);
         // Take one room of each budget in turn, so that a busy budget does not delay the others.
@@ -67,9 +84,11 @@ impl Archiver {
         budgets.rotate_left(first);
         self.load_expiring(view);
         self.scan(view);
+        self.continue_visits(view, |visit| visit.has_turn);
         while !budgets.is_empty() {
             budgets.retain(|(rule, kind)| self.relieve(view, rule, *kind).is_some());
         }
+        self.continue_visits(view, |_| true);
     }
 
     /// Starts archiving one room, if the budget is over three quarters full.
@@ -140,8 +159,9 @@ impl Archiver {
             let (key, progress) = (archived.key(), archived.stub.loaded);
             let is_abandoned =
                 before.get(&key) == Some(&progress) && !planted(Fault::LoadAbandoned);
-            if is_abandoned && self.is_free(&key) && self.may_start_chore(TAKEOVER_CHORES) {
-                self.load(archived);
+            let is_ready = self.is_free(&key) && !self.damaged.contains_key(&archived.id());
+            if is_abandoned && is_ready && self.may_start_chore(TAKEOVER_CHORES) {
+                self.load(view, &archived);
             }
             self.planner.loads.insert(key, progress);
         }
@@ -162,13 +182,13 @@ impl Archiver {
             let Some(archived) = archived.filter(|_| self.is_free(&key)) else { continue };
             if self.admit_expiring(view, &archived, next.0 < self.now_ms) {
                 self.planner.expired.insert(key, self.now_ms);
-                self.load(archived);
+                self.load(view, &archived);
             }
         }
         self.planner.expiring = last;
     }
 
-    /// Visits the next stubs, to expire their messages, load them after the archive was turned off, or copy them.
+    /// Visits the next stubs, to apply limits and patches, load them after the archive was turned off, or copy them.
     fn scan(&mut self, view: View<'_>) {
         let planner = &mut self.planner;
         let period_ms = self.period_ms / 2;
@@ -183,32 +203,89 @@ impl Archiver {
             planner.candidates.clear();
         }
         let Some(mut last) = planner.scan.take() else { return };
-        let mut stubs = view.stubs(last.as_ref());
+        let mut keys = view.keys(last.clone());
         for _ in 0..SCANNED_AT_ONCE {
             if !self.may_start_chore(CHORES) {
                 break;
             }
-            let Some(archived) = stubs.next() else { return };
-            last = Some(archived.key());
-            self.maintain(view, archived);
+            let Some(key) = keys.next() else { return };
+            if key.1 == Kind::Messages {
+                let visit = self.history(view, &key.0).visit(self.now_ms, Some(Revision(0)));
+                self.planner.visits.insert(key.0.clone(), visit);
+                self.continue_visit(view, &key.0);
+            } else if let Some(archived) = view.stub(&key).filter(|it| !it.is_loading())
+                && self.is_free(&key)
+            {
+                self.relocate(view, Some(archived.clone()), Some(archived));
+            }
+            last = Some(key);
         }
         self.planner.scan = Some(last);
     }
 
-    fn maintain(&mut self, view: View<'_>, archived: Archived) {
-        let (rule, stub) = (view.rule_of(&archived.room), &archived.stub);
-        if !self.is_free(&archived.key()) || stub.loaded.is_some() {
+    /// Folds patches before the next scan, where they leave little space for further ones.
+    fn visit_crowded(&mut self, view: View<'_>) {
+        for room in view.crowded_by_patches() {
+            if self.planner.visits.get(room).is_none_or(|it| it.folded.is_none()) {
+                let visit = self.history(view, room).visit(self.now_ms, Some(Revision(0)));
+                self.planner.add_visit(room.clone(), visit);
+            }
+        }
+    }
+
+    fn continue_visits(&mut self, view: View<'_>, is_due: impl Fn(&Visit) -> bool) {
+        let Planner { visits, visited, .. } = &self.planner;
+        if visits.is_empty() || !self.may_start_chore(CHORES) {
             return;
         }
-        let has_expired = stub.earliest_ms.saturating_add(rule.message_age_ms) < self.now_ms;
-        let is_too_large = stub.spans.iter().any(|span| span.bytes > rule.room_message_bytes);
-        if archived.kind == Kind::Messages && (has_expired || is_too_large || stub.has_evicted) {
-            self.prune(view, archived.room);
-        } else if !rule.is_archived() && self.fill_after(view, &archived).excess() == 0 {
-            self.load(archived);
-        } else if self.place.is_some_and(|(folder, _)| folder != stub.id.folder) {
-            self.copy(archived);
+        let later = visits.range((visited.as_ref().map_or(Unbounded, Excluded), Unbounded));
+        let rooms = later.chain(visits).take(visits.len().min(VISITED_AT_ONCE));
+        for room in rooms.filter(|it| is_due(it.1)).map(|it| it.0.clone()).collect::<Vec<_>>() {
+            if self.may_start_chore(CHORES) {
+                self.continue_visit(view, &room);
+                self.planner.visited = Some(room);
+            }
         }
+    }
+
+    /// Starts the next job of a room's visit once the room is free, or else ends the visit.
+    fn continue_visit(&mut self, view: View<'_>, room: &RoomKey) {
+        let key = (room.clone(), Kind::Messages);
+        if !self.is_free(&key) {
+            return;
+        }
+        let Some(mut visit) = self.planner.visits.remove(room) else { return };
+        let Some(newest) = view.stub(&key).filter(|it| !it.is_loading()) else { return };
+        let history = self.history(view, room);
+        if let Some(draft) = history.next_rewrite(&mut visit) {
+            self.rewrite(view, key.clone(), JobKind::Rewrite, draft);
+        } else if visit.folded.is_some() {
+            let foreign = history.find(|stub| self.is_in_old_folder(stub));
+            let newest = Some(newest).filter(|it| history.is_readable(&it.stub));
+            self.relocate(view, newest, foreign.and_then(|it| view.stub_at(&key, it)));
+            if view.has_abandoned_patch(room, self.now_ms) {
+                self.start(Owner::Report, Task::Call(Op::DropLifted(room.clone()).into()));
+            }
+        }
+        if self.jobs.contains_key(&key) {
+            self.planner.visits.insert(room.clone(), visit.yielding());
+        }
+    }
+
+    /// Loads a room's `newest` object if its archive was turned off, or else copies one of an old folder.
+    fn relocate(&mut self, view: View<'_>, newest: Option<Archived>, other: Option<Archived>) {
+        let is_wanted = |it: &Archived| {
+            !view.rule_of(&it.room).is_archived() && self.fill_after(view, it).excess() == 0
+        };
+        if let Some(archived) = newest.filter(is_wanted) {
+            self.load(view, &archived);
+        } else if let Some(archived) = other.filter(|it| self.is_in_old_folder(&it.stub)) {
+            self.copy(view, &archived);
+        }
+    }
+
+    fn is_in_old_folder(&self, stub: &Stub) -> bool {
+        self.place.is_some_and(|(folder, _)| folder != stub.id.folder)
     }
 
     /// Whether expiring state may be loaded now. Where the archiver can make space, it leaves some for the loads of
@@ -252,7 +329,7 @@ impl Archiver {
         jobs.fold((0, 0), |sum, (_, job)| match job.kind {
             JobKind::Archive { freed } => (sum.0 + freed, sum.1),
             JobKind::Load { added } => (sum.0, sum.1 + added),
-            JobKind::Prune | JobKind::Copy => sum,
+            JobKind::Rewrite | JobKind::Copy => sum,
         })
     }
 
@@ -284,7 +361,7 @@ impl Archiver {
 
 /// The most rooms that are being archived at once.
 const ARCHIVING_JOBS: usize = 32;
-/// The most rooms that are being loaded, copied or pruned at once.
+/// The most rooms that are being loaded, copied or rewritten at once.
 const CHORES: usize = 16;
 /// The higher limit on chores for taking over an abandoned load, for which writes may be waiting.
 const TAKEOVER_CHORES: usize = 64;
@@ -296,6 +373,10 @@ const CANDIDATES: usize = 4096;
 const RANKED_PER_MS: usize = 200;
 /// The most stubs that one poll visits.
 const SCANNED_AT_ONCE: usize = 4096;
+/// The most rooms that wait for a visit after a flush or for their patches.
+const VISITS: usize = 16_384;
+/// The most visits that one poll continues.
+const VISITED_AT_ONCE: usize = 256;
 /// How long a load may stall before the archiver takes it over.
 const CHECK_MS: u64 = 1000;
 /// State in which something expires within this time is archived last, because it must soon be loaded again.

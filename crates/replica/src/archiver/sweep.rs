@@ -166,7 +166,7 @@ impl Archiver {
         listed.sort_unstable();
         listed.dedup();
         let mut is_named = vec![false; listed.len()];
-        for at in view.stubs(None).filter_map(|it| listed.binary_search(&it.id()).ok()) {
+        for at in view.stubs().filter_map(|it| listed.binary_search(&it.id()).ok()) {
             is_named[at] = true;
         }
         let deletes = self.sweeper.noted.is_some() && self.sweeper.has_outwaited;

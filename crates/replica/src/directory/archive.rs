@@ -10,6 +10,7 @@ mod object;
 mod proof;
 mod recovery;
 mod rules;
+mod segments;
 mod step;
 mod stub;
 mod view;
@@ -35,11 +36,12 @@ pub use faults::Faults;
 pub(crate) use holds::Holds;
 use object::Items;
 pub use object::{Corrupt, Object};
-pub(crate) use object::{Timelines, encode_messages};
+pub(crate) use object::{Overlay, Timelines, encode_messages};
 pub use proof::Probe;
 pub(crate) use proof::{Proof, ProofOp};
 pub use recovery::{Recovered, Recovery, Search, Source};
 pub use rules::{ConfiguredRules, HeldRule, HoldCause, Limit, Lowered};
+pub(crate) use segments::{Lift, Replacement, Segments};
 pub(crate) use step::{Op, Rewrite};
 pub use step::{Step, suspend_sweeps};
 pub(super) use stub::Totals;
@@ -126,7 +128,7 @@ impl Database {
     /// Whether a full budget would refuse the first part of this object's load.
     #[must_use]
     pub fn blocks_load(&self, archived: &Archived) -> bool {
-        let current = self.stub(&archived.key()).filter(|it| it.id() == archived.id());
+        let current = self.named(&archived.key(), archived.id());
         current.is_some_and(|it| !it.is_loading() && !self.has_space_for(&it))
     }
 
@@ -146,44 +148,94 @@ impl Database {
         }
     }
 
-    /// Every stub, in the order of the rooms.
+    /// Every stub, in the order of the rooms, and each room's segments oldest first.
     pub fn archived(&self) -> impl Iterator<Item = Archived> {
         self.archived_after(None)
     }
 
+    /// The stubs after the one with this key and position.
     pub(super) fn archived_after(
         &self,
-        after: Option<&Key>,
+        after: Option<(Key, usize)>,
     ) -> impl Iterator<Item = Archived> + use<'_> {
-        let start = after.map_or(Unbounded, |(room, _)| Included(room.history()));
-        let rooms = self.has_stubs().then(|| self.messages().stubbed_rooms(start));
-        let after = after.cloned();
-        let stubs = rooms.into_iter().flatten().flat_map(|room| self.stubs_of(room));
-        stubs.filter(move |it| after.as_ref().is_none_or(|after| it.key() > *after))
+        let rooms = self.stubbed_rooms(after.as_ref().map(|it| &it.0));
+        rooms.flat_map(move |room| self.stubs_of(room, after.as_ref()))
+    }
+
+    /// The rooms that have a stub, from that of `first` on.
+    fn stubbed_rooms(&self, first: Option<&Key>) -> impl Iterator<Item = RoomKey> + use<'_> {
+        let start = first.map_or(Unbounded, |(room, _)| Included(room.history()));
+        self.has_stubs().then(|| self.messages().stubbed_rooms(start)).into_iter().flatten()
     }
 
     /// The stubs of one room.
     pub fn archived_room(&self, room: &RoomName) -> impl Iterator<Item = Archived> + use<'_> {
-        self.stubs_of(room.into())
+        self.stubs_of(room.into(), None)
     }
 
-    fn stubs_of(&self, room: RoomKey) -> impl Iterator<Item = Archived> {
-        let kinds = [Kind::State, Kind::Messages].into_iter();
-        kinds.filter_map(move |kind| self.stub(&(room.clone(), kind)))
-    }
-
-    fn stub(&self, (room, kind): &Key) -> Option<Archived> {
-        let stub = match kind {
-            Kind::State => self.state().stub(room.as_str()),
-            Kind::Messages => self.messages().stub(room.history()),
+    fn stubs_of(
+        &self,
+        room: RoomKey,
+        after: Option<&(Key, usize)>,
+    ) -> impl Iterator<Item = Archived> + use<'_> {
+        let (has_state, start) = match after.filter(|it| it.0.0 == room) {
+            None => (true, 0),
+            Some(((_, Kind::State), _)) => (false, 0),
+            Some((_, position)) => (false, position.saturating_add(1)),
         };
-        Some(Archived::new(room.clone(), *kind, stub?))
+        let state = self.stub(&(room.clone(), Kind::State)).filter(|_| has_state);
+        let segments = self.messages().segments(room.history()).iter().enumerate().skip(start);
+        state.into_iter().chain(segments.map(move |(position, stub)| Archived {
+            position,
+            ..Archived::new(room.clone(), Kind::Messages, stub)
+        }))
+    }
+
+    /// A room's state stub, or its newest segment.
+    fn stub(&self, key: &Key) -> Option<Archived> {
+        self.stub_at(key, self.stubs(key).len().checked_sub(1)?)
+    }
+
+    /// The stub that names this object.
+    fn named(&self, key: &Key, id: ObjectId) -> Option<Archived> {
+        self.stub_at(key, self.stubs(key).iter().rposition(|it| it.id == id)?)
+    }
+
+    fn stub_at(&self, key: &Key, position: usize) -> Option<Archived> {
+        let stub = self.stubs(key).get(position)?;
+        Some(Archived { position, ..Archived::new(key.0.clone(), key.1, stub) })
+    }
+
+    fn stubs(&self, (room, kind): &Key) -> &[Arc<Stub>] {
+        match kind {
+            Kind::State => self.state().stub(room.as_str()).map_or(&[], std::slice::from_ref),
+            Kind::Messages => self.messages().segments(room.history()),
+        }
+    }
+
+    /// Whether a stub still names this object.
+    #[must_use]
+    pub fn names(&self, archived: &Archived) -> bool {
+        self.named(&archived.key(), archived.id()).is_some()
     }
 
     /// The bytes of a room's state and messages that are archived.
     #[must_use]
     pub fn archived_bytes(&self, room: &RoomName) -> usize {
-        self.archived_room(room).map(|it| it.bytes()).sum()
+        let room = room.into();
+        self.archived_state_bytes(&room) + self.archived_message_bytes(&room)
+    }
+
+    /// The number of archived messages that have a patch in memory.
+    #[must_use]
+    pub fn patch_count(&self) -> usize {
+        self.messages().patch_count()
+    }
+
+    /// Whether this segment must already be rewritten for an edit or deletion.
+    #[must_use]
+    pub fn needs_fold(&self, segment: &Archived) -> bool {
+        self.messages().needs_fold(segment.room.history(), &segment.stub)
     }
 
     /// The object that a read of a room's state needs. Without it, the room reads as empty.
@@ -195,41 +247,49 @@ impl Database {
         Some(Archived::new(room.into(), Kind::State, stub))
     }
 
-    /// The object that [`Database::messages_page`] needs, unless memory holds the whole page.
+    /// The segments that [`Database::messages_page`] needs.
     #[must_use]
     pub fn archived_for_page<'a>(
         &self,
         scope: impl Into<Scope<'a>>,
         before: Option<Revision>,
         limit: usize,
-    ) -> Option<Archived> {
-        let Scope::Room(room) = scope.into() else { return None };
-        let archived = self.stub(&(room.into(), Kind::Messages))?;
-        let is_needed = archived.stub.has_public_before(before)
-            && self.messages().page(room, before).nth(limit).is_none();
-        is_needed.then_some(archived)
+    ) -> Vec<Archived> {
+        self.messages().archived_page(scope.into(), before, limit)
     }
 
-    /// The object that may hold the message with this revision.
+    /// The segments that [`Database::messages_page_after`] needs.
+    #[must_use]
+    pub fn archived_for_page_after<'a>(
+        &self,
+        scope: impl Into<Scope<'a>>,
+        after: Revision,
+        limit: usize,
+    ) -> Vec<Archived> {
+        self.messages().archived_page_after(scope.into(), after, limit)
+    }
+
+    /// The segment that may hold the message with this revision, unless that has a patch.
     #[must_use]
     pub fn archived_message(&self, room: &RoomName, revision: Revision) -> Option<Archived> {
-        let archived = self.stub(&(room.into(), Kind::Messages))?;
-        let Stub { first, spans: [public, _], .. } = *archived.stub;
-        (first..=public.last).contains(&revision).then_some(archived).filter(|_| public.items > 0)
+        let (room, messages) = (RoomKey::from(room), self.messages());
+        let position = messages.segments(room.history()).covering(revision)?;
+        let is_patched = messages.patched(room.history(), revision).is_some();
+        self.stub_at(&(room, Kind::Messages), position).filter(|_| !is_patched)
     }
 
     /// Makes the reads of this clone include a fetched object. Returns false if no stub names the object.
     pub fn attach(&mut self, object: &Arc<Object>) -> bool {
-        let is_named = self.stub(object.key()).is_some_and(|it| it.id() == object.id());
-        match object.key().1 {
-            Kind::State if is_named => self.state_mut().0.attach(object),
-            Kind::Messages if is_named => self.change_messages(|it| it.attach(object)),
-            _ => {}
+        let Some(archived) = self.named(object.key(), object.id()) else { return false };
+        match archived.kind {
+            Kind::State => self.state_mut().0.attach(object),
+            Kind::Messages => self.change_messages(|it| it.attach(object, &archived.stub)),
         }
-        is_named
+        true
     }
 
-    /// The calls that load the rest of `object` into memory, in order. There are none if no stub names it.
+    /// The calls that load the rest of `object` into memory, in order. There are none unless it is a room's state or
+    /// newest segment.
     pub fn load_calls(&self, object: &Arc<Object>) -> impl Iterator<Item = Call> + Send + use<> {
         self.load_calls_of(object, PART_ITEMS)
     }
@@ -246,18 +306,21 @@ impl Database {
     }
 
     /// Adds a stub from a snapshot. Returns whether it is valid.
-    pub(super) fn restore_stub(&mut self, key: &Key, stub: Stub) -> bool {
-        let is_valid = !stub.is_empty() && (key.1 == Kind::Messages || key.0.name().is_some());
+    pub(super) fn restore_stub(&mut self, key: &Key, position: usize, stub: Stub) -> bool {
+        let is_valid = !stub.is_empty()
+            && position == self.stubs(key).len()
+            && (key.1 == Kind::Messages || position == 0 && key.0.name().is_some());
         if is_valid {
-            self.set_stub(key, stub);
+            self.set_stub(key, position, stub);
         }
         is_valid
     }
 
-    /// Adds or replaces a stub. A room's first state stub hides its entries.
-    fn set_stub(&mut self, (room, kind): &Key, stub: Stub) {
-        if *kind == Kind::Messages {
-            return self.change_messages(|it| it.set_stub(room.history(), Some(stub)));
+    /// Replaces the stub at `position`, or adds the next one. A room's first state stub hides its entries.
+    fn set_stub(&mut self, key: &Key, position: usize, stub: Stub) {
+        let (room, range) = (&key.0, position..self.stubs(key).len().min(position + 1));
+        if key.1 == Kind::Messages {
+            return self.change_messages(|it| it.splice_stubs(room.history(), range, [stub]));
         }
         let name = room.name().expect("a room with state has a name");
         let before = self.archived_state_bytes(room);
@@ -279,7 +342,7 @@ impl Directory {
     pub fn into_folder(mut self, folder: Folder) -> Self {
         for archived in self.database.clone().archived() {
             let id = archived.id().in_folder(folder);
-            self.database.set_stub(&archived.key(), archived.stub.copied_to(id));
+            self.database.set_stub(&archived.key(), archived.position, archived.stub.copied_to(id));
         }
         let head = Arc::make_mut(&mut self.database.archive.head);
         head.leave_folder();

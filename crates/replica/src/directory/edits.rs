@@ -68,9 +68,8 @@ impl Directory {
         deleted: Revision,
         effects: &mut Vec<Effect>,
     ) -> Option<Revision> {
-        let stored =
-            self.database.change_messages(|it| it.delete(Scope::from(&target), deleted))?;
-        let revision = self.revision().next();
+        let (scope, revision) = (Scope::from(&target), self.revision().next());
+        let stored = self.database.change_messages(|it| it.delete(scope, deleted, revision))?;
         self.database.set_revision(revision);
         let event = Event::Deleted(MessageDeleted::new(target, deleted, revision));
         self.emit(Change { revision, event, ..stored.into() }, effects);

@@ -3,7 +3,9 @@
 //! A *room* is the set of usernames that are equal up to their last `/`. Retention is limited by size per room,
 //! total size and age. Each direct message records who may receive it.
 
+mod attached;
 mod index;
+mod patches;
 mod records;
 mod retention;
 mod scope;
@@ -25,7 +27,10 @@ use super::pages::count_visit;
 use crate::Since;
 use crate::command::{MessageOptions, Principal, Publication};
 use crate::ranking::Ranking;
+use attached::Attached;
 use index::Index;
+use patches::Patches;
+pub(super) use patches::{Patch, PatchId};
 use records::{Floors, Timeline};
 #[cfg(test)]
 pub(super) use records::{IDLE_RECORDS, MAX_TRACKED_EVICTIONS};
@@ -112,6 +117,8 @@ pub struct Messages {
     /// Whether the username prefix for Pusher channels has been reserved.
     has_reserved: bool,
     stubs: Stubs,
+    patches: Patches,
+    attached: Attached,
 }
 
 type Rooms = Tree<Room>;
@@ -244,12 +251,15 @@ impl Messages {
         scope.named(&self.rooms, None).next().map(Room::public)
     }
 
-    /// The number of messages in a room's history, and the send time of its newest message, even a direct one.
-    pub(super) fn summary(&self, room: &Room) -> (usize, Option<u64>) {
+    /// The number of messages in a room's history. Also their size and the send time of the newest, both including
+    /// direct messages.
+    pub(super) fn summary(&self, room: &Room) -> (usize, usize, Option<u64>) {
         let newest = room.public().revisions.newest().max(room.direct().revisions.newest());
         let newest_ms = newest.map(|it| self.listed(it).message.sent_at_ms);
-        let archived_ms = room.stub.as_ref().map(|stub| stub.latest_ms);
-        (room.public().revisions.len() + room.span(false).items, newest_ms.max(archived_ms))
+        let archived_ms = room.segments.last().map(|stub| stub.latest_ms);
+        let (items, bytes) = self.patched_totals(&room.key, None);
+        let bytes = room.bytes() + bytes + room.span(true).bytes;
+        (room.public().revisions.len() + items, bytes, newest_ms.max(archived_ms))
     }
 
     /// The revisions of the messages after `since`, grouped by history. It covers the rooms that `scope` selects
@@ -284,14 +294,10 @@ impl Messages {
         before: Option<Revision>,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
         let scope = scope.into();
-        let (timeline, archived) = (self.timeline(scope).into_iter(), self.attached_page(scope));
-        let end =
-            archived.partition_point(|it| before.is_none_or(|before| it.message.revision < before));
+        let timeline = self.timeline(scope).into_iter();
         let revisions = timeline.flat_map(move |it| it.revisions.before(before).rev());
-        revisions
-            .inspect(count_visit)
-            .map(|it| self.listed(it.0))
-            .chain(archived[..end].iter().rev())
+        let in_memory = revisions.inspect(count_visit).map(|it| self.listed(it.0));
+        in_memory.chain(self.attached_before(scope, before))
     }
 
     /// The history of one room or token subject above revision `after`, oldest first, without direct messages.
@@ -301,23 +307,22 @@ impl Messages {
         after: Revision,
     ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, S> {
         let scope = scope.into();
-        let (timeline, archived) = (self.timeline(scope).into_iter(), self.attached_page(scope));
-        let first = archived.partition_point(|it| it.message.revision <= after);
-        let revisions = timeline.flat_map(move |it| it.revisions.after(after));
-        archived[first..].iter().chain(revisions.inspect(count_visit).map(|it| self.listed(it.0)))
+        let timeline = self.timeline(scope).filter(|_| !self.has_unread_after(scope, after));
+        let revisions = timeline.into_iter().flat_map(move |it| it.revisions.after(after));
+        let in_memory = revisions.inspect(count_visit).map(|it| self.listed(it.0));
+        self.attached_after(scope, after).chain(in_memory)
     }
 
-    /// The message with this revision, if it appears in the history pages of the room or user ([`Messages::page`]).
+    /// The public message of a room or user with this revision, if it is in memory or has a patch.
     pub fn find<'f>(
         &self,
         scope: impl Into<Scope<'f>>,
         revision: Revision,
     ) -> Option<&Arc<StoredMessage>> {
-        let scope = scope.into();
-        let archived = self.attached_page(scope);
-        match archived.binary_search_by_key(&revision, |it| it.message.revision) {
-            Ok(at) => Some(&archived[at]),
-            Err(_) => self.timeline(scope)?.revisions.get(revision).map(|()| self.listed(revision)),
+        let room = scope.into().named(&self.rooms, None).next()?;
+        match room.public().revisions.get(revision) {
+            Some(()) => Some(self.listed(revision)),
+            None => self.patched(&room.key, revision)?,
         }
     }
 

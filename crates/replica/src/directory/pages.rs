@@ -20,7 +20,10 @@ impl Database {
         let newest = self.messages().page(scope, before).map(|stored| stored.message.clone());
         let (mut messages, more) = take_page(newest, limit);
         messages.reverse();
-        let is_truncated = !more && self.messages().is_truncated_before(scope, before);
+        let (history, first) = (self.messages(), messages.first().map(|it| it.revision));
+        let more = more || first.is_some() && history.has_unread_before(scope, first);
+        let is_truncated = !more && history.is_truncated_before(scope, before)
+            || first.is_some_and(|first| history.spans_gap(scope, first, before));
         wire::Messages::new(messages, more).truncated(is_truncated.then_some(true))
     }
 
@@ -34,6 +37,9 @@ impl Database {
     ) -> wire::Messages {
         let oldest = self.messages().page_after(scope, after).map(|stored| stored.message.clone());
         let (messages, more) = take_page(oldest, limit);
+        let is_unread =
+            |last: &wire::Message| self.messages().has_unread_after(scope, last.revision);
+        let more = more || messages.last().is_some_and(is_unread);
         let is_truncated = self.messages().is_truncated(scope, after);
         wire::Messages::new(messages, more).truncated(is_truncated.then_some(true))
     }

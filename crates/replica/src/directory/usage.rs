@@ -35,8 +35,7 @@ impl Database {
 
     fn usage(&self, record: &Room) -> Option<wire::Room> {
         let room = RoomName::of(&Username::reserved(&record.key).ok()?)?;
-        let (messages, last_message_ms) = self.messages().summary(record);
-        let bytes = record.bytes() + record.span(false).bytes + record.span(true).bytes;
+        let (messages, bytes, last_message_ms) = self.messages().summary(record);
         let usage = wire::RoomUsage::new(messages as u64, bytes as u64, record.last_revision())
             .last_message_ms(last_message_ms)
             .archived_bytes(Some(self.archived_bytes(&room) as u64).filter(|it| *it > 0))

@@ -43,7 +43,7 @@ pub(super) fn allow(
         return Err(if rule.prefix.is_some() { refusal.message(message) } else { refusal });
     }
     let is_missing = || state.database.messages().find(room, revision).is_none();
-    // The sender of an archived message is known only after its room is loaded.
+    // The sender of an archived message is known only once the message is in memory.
     let is_member = || {
         let mut members = state.database.members(room, None).take(SEARCHED_MEMBERS);
         state.database.archived_message(room, revision).is_some()
@@ -84,7 +84,7 @@ pub(in crate::service) fn is_ahead(service: &Service, link: &Link, request: &Req
 }
 
 /// Looks up the sender of a member's edited or deleted message again, if it was not found at admission. Returns the
-/// message's room if it must be loaded first: the log would store a refusal for a write without its author.
+/// message's room if it is archived: the log would store a refusal for a write without its author.
 pub(in crate::service) fn complete(
     service: &Service,
     grant: Option<&Grant>,

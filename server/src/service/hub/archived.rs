@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use rollcall_replica::Database;
-use rollcall_replica::archive::Archived;
+use rollcall_replica::archive::{Archived, Kind, ObjectId};
 use rollcall_shared::id::Revision;
 use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::task::{spawn_local, yield_now};
 
 use super::{Hub, SubscribeRequest, Waiting, message_count};
-use crate::archive::{Held, Progress};
+use crate::archive::{Held, Progress, Settled};
 use crate::service::archived::Waiter;
 use crate::service::topic::{Topic, size_of_filter};
 
@@ -23,6 +23,22 @@ pub(super) struct Fetched {
     pub(super) is_cut: bool,
 }
 
+enum Gathered {
+    All(Fetched),
+    /// Ask again once this completes.
+    Pending(Settled),
+}
+
+/// The distinct objects of a snapshot, within the memory that one request may hold.
+struct Needed {
+    objects: Vec<Archived>,
+    seen: HashSet<ObjectId>,
+    bytes: usize,
+    limit: usize,
+    /// Whether a segment was left out for lack of memory.
+    is_full: bool,
+}
+
 impl Hub {
     /// Returns the request with the objects that it needs in the shard's state. Otherwise the request has failed, or
     /// begins again once a fetch or its wait has ended.
@@ -32,16 +48,9 @@ impl Hub {
     ) -> Option<(SubscribeRequest, Fetched)> {
         let SubscribeRequest { link, ticket, .. } = &request;
         let waiter = Waiter::new(link, ticket.started);
-        let progress = self.needed(&request).and_then(|(needed, is_cut)| {
-            let progress = (!needed.is_empty()).then(|| waiter.try_fetch(&self.service, &needed));
-            Ok((progress.transpose()?, is_cut))
-        });
-        let settled = match progress {
-            Ok((None, is_cut)) => return Some((request, Fetched { held: None, is_cut })),
-            Ok((Some(Progress::Ready(held)), is_cut)) => {
-                return Some((request, Fetched { held: Some(held), is_cut }));
-            }
-            Ok((Some(Progress::Pending(settled)), _)) => settled,
+        let settled = match self.gather(&request, &waiter) {
+            Ok(Gathered::All(fetched)) => return Some((request, fetched)),
+            Ok(Gathered::Pending(settled)) => settled,
             Err(error) => {
                 self.service.respond(link, *ticket, Err(error));
                 return None;
@@ -71,47 +80,68 @@ impl Hub {
         None
     }
 
-    /// The distinct objects of a snapshot, and whether it needs more.
-    fn needed(
+    /// Fetches a snapshot's objects in rounds, because only the content of the newest segments shows whether older ones
+    /// are needed.
+    fn gather(
         &self,
         SubscribeRequest { link, subscribe, .. }: &SubscribeRequest,
-    ) -> Result<(Vec<Archived>, bool), Error> {
+        waiter: &Waiter,
+    ) -> Result<Gathered, Error> {
         let (applied, topic) = (self.applied.borrow(), Topic::from(subscribe.clone()));
         if topic.resumes_from(subscribe.since, &applied).is_some() {
-            return Ok((Vec::new(), false));
+            return Ok(Gathered::All(Fetched::default()));
         }
-        let database: &Database = &applied.database;
+        let mut needed = self.needed_state(&topic, &applied.database)?;
+        let since = subscribe.since.map(|since| (since, usize::MAX));
+        let is_replaced = subscribe.since.is_none() || link.sink.replaces_state();
+        let newest = is_replaced.then(|| (Revision(0), message_count(subscribe)));
+        let mut held: Option<Held> = None;
+        loop {
+            let attached = held.as_ref().map(|held| held.attach_to(&applied.database));
+            let (messages, mut is_cut) =
+                (attached.as_ref().unwrap_or(&applied.database).messages(), false);
+            for (after, max) in since.into_iter().chain(newest).filter(|_| topic.wants_messages()) {
+                let (segments, has_more) =
+                    topic.archived(messages, after, max, |it| self.receives(link, &topic, it));
+                is_cut |= has_more;
+                segments.into_iter().for_each(|segment| needed.add(segment));
+            }
+            if needed.objects.len() == held.as_ref().map_or(0, |held| held.objects().len()) {
+                return Ok(Gathered::All(Fetched { held, is_cut: is_cut || needed.is_full }));
+            }
+            match waiter.try_fetch(&self.service, &needed.objects)? {
+                Progress::Ready(all) => held = Some(all),
+                Progress::Pending(settled) => return Ok(Gathered::Pending(settled)),
+            }
+        }
+    }
+
+    fn needed_state(&self, topic: &Topic, database: &Database) -> Result<Needed, Error> {
         let rooms = topic.filter.rooms().iter().filter(|_| topic.state);
-        let mut needed: Vec<_> = rooms.filter_map(|room| database.archived_state(room)).collect();
+        let objects: Vec<_> = rooms.filter_map(|room| database.archived_state(room)).collect();
         let limit = self.service.archive.fetcher.request_limit();
-        let mut bytes: usize = needed.iter().map(Archived::bytes).sum();
-        if needed.len() > 1 && bytes > limit {
+        let bytes = objects.iter().map(Archived::bytes).sum();
+        if objects.len() > 1 && bytes > limit {
             self.service.context.metrics.limited("buffer_bytes");
             let message = "the archived state of these rooms exceeds half of `buffer_bytes`; subscribe to fewer at a time";
             return Err(Error::in_field("rooms", message).code(ErrorCode::TooLarge));
         }
-        let since = subscribe.since.map(|since| (since, usize::MAX));
-        let is_replaced = subscribe.since.is_none() || link.sink.replaces_state();
-        let newest = is_replaced.then(|| (Revision(0), message_count(subscribe)));
-        let (mut seen, mut is_cut) = (HashSet::new(), false);
-        for (after, max) in since.into_iter().chain(newest).filter(|_| topic.wants_messages()) {
-            let (objects, has_more) = topic
-                .archived(database.messages(), after, max, |it| self.receives(link, &topic, it));
-            is_cut |= has_more;
-            for object in objects.into_iter().filter(|it| seen.insert(it.id())) {
-                bytes += object.bytes();
-                if bytes <= limit || is_only_room(&needed, &object) {
-                    needed.push(object);
-                } else {
-                    is_cut = true;
-                }
-            }
-        }
-        Ok((needed, is_cut))
+        Ok(Needed { objects, seen: HashSet::new(), bytes, limit, is_full: false })
     }
 }
 
-/// Whether `object` has the messages of the only room so far. One room is readable whatever its size.
-fn is_only_room(needed: &[Archived], object: &Archived) -> bool {
-    needed.iter().all(|it| it.room == object.room)
+impl Needed {
+    /// Adds the next segment if it fits. One room's state and newest segment are readable whatever their size.
+    fn add(&mut self, segment: Archived) {
+        if !self.seen.insert(segment.id()) {
+            return;
+        }
+        self.bytes += segment.bytes();
+        let is_own_state = |it: &Archived| it.kind == Kind::State && it.room == segment.room;
+        if self.bytes <= self.limit || self.objects.iter().all(is_own_state) {
+            self.objects.push(segment);
+        } else {
+            self.is_full = true;
+        }
+    }
 }

@@ -205,7 +205,7 @@ impl Caller {
                 (Called::Revoked, _) => return Err(login::refusal(Cause::Revoked)),
                 (Called::Blocked(blocked), Some(kept)) => {
                     let waiter = self.check(shard, |link| Waiter::new(link, started));
-                    waiter.unblock(&shard.service, &blocked, |it| it.archived_for(&kept)).await?;
+                    waiter.unblock(&shard.service, &blocked, &kept).await?;
                     call = kept;
                 }
                 (Called::Blocked(blocked), None) => {

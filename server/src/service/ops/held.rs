@@ -110,8 +110,7 @@ impl Shard {
         let payer = limits::payer(link, write.cost().member.as_ref());
         let waiter = Waiter::new(link, ticket.started).paid_by(payer);
         self.spawn(link, async move |shard, link| {
-            let result =
-                waiter.unblock(&shard.service, &blocked, |it| it.archived_for(&write)).await;
+            let result = waiter.unblock(&shard.service, &blocked, &write).await;
             let mut state = link.state();
             let is_waiting = |it: &Pending| {
                 it.ticket.id == ticket.id
@@ -153,8 +152,8 @@ impl Shard {
             }
         }
         kept.stage = Stage::Submitted;
-        kept.needs_load = kept.is_stored
-            && !self.service.backend.state().database.archived_for(&kept.write).is_empty();
+        kept.needs_load =
+            kept.is_stored && self.service.backend.state().database.needs_archived(&kept.write);
         let (write, needs_load) = (kept.write.clone(), kept.needs_load);
         drop(state);
         self.send_write(link, ticket, write);

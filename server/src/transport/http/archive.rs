@@ -143,15 +143,27 @@ pub(super) async fn discard(
         return Ok(unavailable(&defect.to_string()));
     }
     let (mut lost, stubs) = (Vec::new(), stubs_of(database, room.clone()).await);
-    for stub in &stubs {
-        match auditor.read(stub).await {
-            Ok(_) => {}
-            Err(defect @ Defect::Unreachable(_)) => return Ok(unavailable(&defect.to_string())),
-            Err(defect) => lost.push((stub, defect)),
+    // A long history cannot be read within a request, so a read or a verification must have found its losses.
+    let is_long = stubs.len() > CHECKED_STUBS;
+    let checked: Vec<_> = stubs.iter().filter(|stub| !is_long || stub.is_lost()).collect();
+    for stubs in checked.chunks(CHECKED_AT_ONCE) {
+        let reads = join_all(stubs.iter().map(|stub| auditor.read(stub))).await;
+        for (stub, read) in stubs.iter().zip(reads) {
+            match read {
+                Ok(_) => {}
+                Err(defect @ Defect::Unreachable(_)) => {
+                    return Ok(unavailable(&defect.to_string()));
+                }
+                Err(defect) => lost.push((stub, defect)),
+            }
         }
     }
     if lost.is_empty() {
-        let cause = if stubs.is_empty() { "is not archived" } else { "has no damaged object" };
+        let cause = match stubs.len() {
+            0 => "is not archived",
+            _ if is_long => "has no object that `rollcall archive verify` has found damaged",
+            _ => "has no damaged object",
+        };
         let message = format!("room {room:?} {cause}; nothing was discarded\n");
         return Ok(text(StatusCode::CONFLICT, message));
     }
@@ -189,3 +201,6 @@ fn unavailable(cause: &str) -> Reply {
 }
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The most stubs of a room whose objects a discard reads itself.
+const CHECKED_STUBS: usize = 64;
+const CHECKED_AT_ONCE: usize = 8;

@@ -98,7 +98,8 @@ fn share_obstacle(
     }
 }
 
-/// Checks the bytes that new or edited messages add to one budget. Format 7 has the same rule.
+/// Checks the bytes that new or edited messages add to one budget. Format 7 has the same rule, and needs no room
+/// in memory.
 pub(in crate::directory) const fn admit_messages(demand: MessageDemand) -> Result<(), Obstacle> {
     let MessageDemand { fill: Fill { used, limit }, archive, added, needed } = demand;
     // The archiver cannot move the window, so more than a quarter of the budget might never fit beside it, and then

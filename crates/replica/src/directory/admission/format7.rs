@@ -1,4 +1,4 @@
-//! How a log in format 7 shares a `state_bytes` budget with `archive_bytes` among its users.
+//! How a log in format 7 shares a budget with `archive_bytes` among its users.
 //!
 //! The archiver can move every room without an ephemeral entry, so one limit is enough: on the bytes that a subject
 //! *keeps* in memory. Those are the rooms that it pins and the rooms of its commit, after the commit and without the
@@ -69,4 +69,10 @@ fn pin_obstacle(
     // Waiting helps only while the archiver is making space.
     let obstacle = if fill.excess() > 0 { Obstacle::StateShare } else { Obstacle::Pins };
     (fill.used > fill.limit / 2 && kept()? > allowed).then_some(obstacle)
+}
+
+/// Whether another archived message may get a patch, given what patches take of its `message_bytes`. The window takes
+/// half, so the limit leaves the archiver something to move before the budget is full.
+pub(in crate::directory) const fn admit_patch(patches: Fill) -> Result<(), Obstacle> {
+    if patches.used > patches.limit / 4 { Err(Obstacle::MessageBudget) } else { Ok(()) }
 }

@@ -78,7 +78,7 @@ impl Database {
     #[must_use]
     pub fn report_loss(&self, archived: &Archived, is_lost: bool) -> Option<Call> {
         let (key, id) = (archived.key(), archived.id());
-        let current = self.stub(&key).filter(|it| it.id() == id && self.has_proofs())?;
+        let current = self.named(&key, id).filter(|_| self.has_proofs())?;
         (current.stub.is_lost != is_lost).then(|| FaultOp::Lost { key, id, is_lost }.into())
     }
 
@@ -99,8 +99,12 @@ impl Database {
             }
             FaultOp::Verified => self.head_mut().faults.is_shared = false,
             FaultOp::Lost { ref key, id, is_lost } => {
-                let archived = self.stub(key).filter(|it| it.id() == id)?;
-                self.set_stub(key, Stub { is_lost, ..Stub::clone(&archived.stub) });
+                let archived = self.named(key, id)?;
+                self.set_stub(
+                    key,
+                    archived.position,
+                    Stub { is_lost, ..Stub::clone(&archived.stub) },
+                );
             }
             FaultOp::Resign(node) => {
                 require(self.archive_faults().allows_resigning(at_ms))?;

@@ -1,5 +1,6 @@
 //! The encoding of objects. Everything here takes time in proportion to an object's size, so it runs outside the log.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -25,6 +26,9 @@ pub struct Object {
 }
 
 pub(crate) type Timelines = [Vec<Arc<StoredMessage>>; 2];
+
+/// The messages that replace those of an object with the same revision. `None` removes one.
+pub(crate) type Overlay = BTreeMap<Revision, Option<Arc<StoredMessage>>>;
 
 /// The content of an object or of a part of it, as it is stored. Messages are newest first in each timeline, which is
 /// the order of loading (A5).
@@ -113,6 +117,30 @@ impl Object {
         self.entries.len() + self.timelines[0].len() + self.timelines[1].len()
     }
 
+    /// This segment without the messages that were evicted or loaded, and with its patches.
+    pub(crate) fn retained(self: &Arc<Self>, stub: &Stub, overlay: &Overlay) -> Arc<Self> {
+        if overlay.is_empty() && stub.items() == self.len() {
+            return Arc::clone(self);
+        }
+        let mut timelines = [0, 1]
+            .map(|at| self.timelines[at].iter().take(stub.spans[at].items).cloned().collect());
+        patch(&mut timelines[0], overlay);
+        Arc::new(Self { key: self.key.clone(), entries: Vec::new(), timelines, ..**self })
+    }
+
+    /// The size of the public message with this revision, or 0 if there is none.
+    #[must_use]
+    pub fn message_bytes(&self, revision: Revision) -> usize {
+        self.message(revision).map_or(0, StoredMessage::bytes)
+    }
+
+    /// The public message with this revision.
+    pub(super) fn message(&self, revision: Revision) -> Option<&StoredMessage> {
+        let at =
+            self.timelines[0].binary_search_by_key(&revision, |it| it.message.revision).ok()?;
+        Some(&self.timelines[0][at])
+    }
+
     /// Up to `most` items from position `from` on that fit into one log entry.
     pub(super) fn part(&self, from: usize, most: usize) -> Items {
         fn take<T: Serialize>(items: impl Iterator<Item = T>) -> Vec<T> {
@@ -140,6 +168,12 @@ impl Items {
             Self::Messages(messages) => messages.len(),
         }
     }
+}
+
+fn patch(messages: &mut Vec<Arc<StoredMessage>>, overlay: &Overlay) {
+    let patched =
+        |it: Arc<StoredMessage>| overlay.get(&it.message.revision).cloned().unwrap_or(Some(it));
+    *messages = messages.drain(..).filter_map(patched).collect();
 }
 
 /// Encodes a room's messages, and returns the object with its stub.
@@ -177,6 +211,7 @@ pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> (Vec<u8>, S
         loaded: None,
         has_evicted: false,
         is_lost: false,
+        is_open: false,
     };
     (bytes, stub)
 }

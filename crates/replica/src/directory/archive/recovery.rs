@@ -12,8 +12,8 @@ use rollcall_shared::id::{Revision, StateKey};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Archived, Folder, Items, Key, Kind, Object, ObjectId, Op, RoomKey, Span, Stub, encode_messages,
-    object,
+    Archived, Folder, Items, Key, Kind, Object, ObjectId, Op, Overlay, RoomKey, Span, Stub,
+    encode_messages, object,
 };
 use crate::Format;
 use crate::command::{Call, Called};
@@ -42,6 +42,8 @@ pub struct Source {
     revision: Revision,
     /// The object's name.
     pub id: ObjectId,
+    /// The first and last revision of its public and of its direct messages.
+    ranges: [Option<(Revision, Revision)>; 2],
 }
 
 /// The content that has been found for one stub.
@@ -50,6 +52,10 @@ pub struct Recovery {
     lost: Archived,
     /// The revision of the cluster. It has yet to issue the later ones, for other changes.
     ceiling: Revision,
+    /// The last direct message of the room's earlier segments.
+    earlier_direct: Revision,
+    /// The patches of the lost segment, which are newer than the object was.
+    overlay: Overlay,
     state: Option<(Object, u64)>,
     timelines: [BTreeMap<Revision, Arc<StoredMessage>>; 2],
     /// The revisions that each source spans. An older source has nothing to add there but deleted messages.
@@ -76,6 +82,8 @@ pub(crate) struct Adoption {
     spans: [Span; 2],
     /// The public and direct revisions among which messages were not found.
     gaps: [Option<(Revision, Revision)>; 2],
+    /// The revision at which the patches were read.
+    as_of: Revision,
     new: Stub,
 }
 
@@ -120,7 +128,10 @@ impl Search {
         let messages = messages.map(|it| it.edit_revision.unwrap_or(it.revision));
         let entries = object.entries.iter().map(|it| it.1.revision());
         let revision = messages.chain(entries).max().unwrap_or_default();
-        sources.push(Source { age, modified_ms, revision, id });
+        let ranges = object.timelines.each_ref().map(|timeline| {
+            Some((timeline.first()?.message.revision, timeline.last()?.message.revision))
+        });
+        sources.push(Source { age, modified_ms, revision, id, ranges });
     }
 
     /// The sources of a stub, newest first: those that were written after its object, or else before it.
@@ -154,13 +165,26 @@ impl Recovery {
     #[must_use]
     pub fn new(database: &Database, lost: Archived) -> Self {
         let (state, timelines, covered) = Default::default();
-        Self { lost, ceiling: database.revision(), state, timelines, covered }
+        let (key, messages) = (lost.room.history(), database.messages());
+        let (mut earlier_direct, mut overlay) = (Revision(0), Overlay::new());
+        if lost.kind == Kind::Messages {
+            let earlier = messages.segments(key).iter().take_while(|it| it.id != lost.id());
+            earlier_direct = earlier.map(|it| it.spans[1].last).max().unwrap_or_default();
+            overlay = messages.overlay(key, &lost.stub);
+        }
+        let ceiling = database.revision();
+        Self { lost, ceiling, earlier_direct, overlay, state, timelines, covered }
     }
 
-    /// Whether no further source can add anything.
+    /// Whether this source can add anything. Most segments of a room cannot.
     #[must_use]
-    pub fn is_complete(&self) -> bool {
-        self.state.is_some() || self.lost.kind == Kind::Messages && self.gaps() == [None; 2]
+    pub fn wants(&self, source: &Source) -> bool {
+        if self.lost.kind == Kind::State {
+            return self.state.is_none();
+        }
+        source.ranges.iter().zip(self.gaps()).any(|(has, lacks)| {
+            has.zip(lacks).is_some_and(|(has, lacks)| has.0 <= lacks.1 && lacks.0 <= has.1)
+        })
     }
 
     /// Adds the next source, in the order of [`Search::sources`].
@@ -195,6 +219,8 @@ impl Recovery {
         let (bytes, new, gaps) = if let Some((object, modified_ms)) = &self.state {
             let (bytes, stub) = self.encode_state(id, object, *modified_ms);
             (bytes, stub, [None; 2])
+        } else if self.timelines.iter().all(BTreeMap::is_empty) {
+            return None;
         } else {
             let timelines = [0, 1].map(|at| self.messages(at));
             let (bytes, stub) = encode_messages(id, &self.lost.room, &timelines);
@@ -202,14 +228,16 @@ impl Recovery {
         };
         let items = new.spans[0].items + new.spans[1].items;
         let (key, missing, spans) = (self.lost.key(), self.lost.id(), self.lost.stub.spans);
-        let call = Op::Adopt(Box::new(Adoption { key, missing, spans, gaps, new })).into();
+        let adoption = Adoption { key, missing, spans, gaps, as_of: self.ceiling, new };
+        let call = Op::Adopt(Box::new(adoption)).into();
         (items > 0).then_some(Recovered { bytes, items, call })
     }
 
     /// The revisions of the stub's public or direct messages. An evicted timeline has the last revision 0.
     fn range(&self, at: usize) -> RangeInclusive<Revision> {
         let stub = &self.lost.stub;
-        (if at == 0 { stub.first } else { Revision(0) }).max(Revision(1))..=stub.spans[at].last
+        (if at == 0 { stub.first } else { self.earlier_direct.next() }).max(Revision(1))
+            ..=stub.spans[at].last
     }
 
     /// Each timeline's range up to the last revision that no source spans, if messages are lacking.
@@ -225,7 +253,11 @@ impl Recovery {
     }
 
     fn messages(&self, at: usize) -> Vec<Arc<StoredMessage>> {
-        let mut messages: Vec<_> = self.timelines[at].values().cloned().collect();
+        let found =
+            self.timelines[at].iter().map(|(revision, it)| (*revision, Some(Arc::clone(it))));
+        let patches = self.overlay.clone().into_iter().filter(|_| at == 0);
+        let mut messages: Vec<_> =
+            found.chain(patches).collect::<Overlay>().into_values().flatten().collect();
         for stored in messages.iter_mut().filter(|it| it.message.edit_revision > Some(self.ceiling))
         {
             Arc::make_mut(stored).message.edit_revision = Some(self.lost.stub.spans[at].last);
@@ -264,23 +296,22 @@ impl Database {
     }
 
     /// Applies [`Op::Adopt`]. Returns `None` if it is outdated.
-    pub(super) fn adopt(&mut self, adoption: &Adoption) -> Option<Called> {
-        let Adoption { key, missing, spans, gaps, new } = adoption;
-        let lost = self.stub(key).filter(|it| (it.id(), it.stub.spans) == (*missing, *spans))?;
+    pub(super) fn adopt(&mut self, adoption: &Adoption, at_ms: u64) -> Option<Called> {
+        let Adoption { key, missing, spans, gaps, as_of, new } = adoption;
+        let lost = self.named(key, *missing).filter(|it| it.stub.spans == *spans)?;
         if !self.archive.head.accepts(new.id) {
             return None;
         }
+        if key.1 == Kind::Messages {
+            self.change_messages(|messages| {
+                messages.record_losses(key.0.history(), *gaps);
+                messages.drop_folded(key.0.history(), &lost.stub, *as_of, at_ms);
+            });
         // The members' holdings and a partial load describe the lost state.
-        if key.1 == Kind::State
-            && let blocked @ Called::Blocked(_) = self.discard(lost)?
-        {
+        } else if let blocked @ Called::Blocked(_) = self.discard(lost.clone())? {
             return Some(blocked);
         }
-        for (is_direct, gap) in [false, true].into_iter().zip(gaps) {
-            let Some((first, last)) = *gap else { continue };
-            self.change_messages(|it| _ = it.record_loss(key.0.history(), is_direct, first, last));
-        }
-        self.set_stub(key, new.clone());
+        self.set_stub(key, lost.position, new.clone());
         Some(Called::Done)
     }
 }

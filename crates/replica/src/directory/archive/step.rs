@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 
 use super::recovery::Adoption;
 use super::{
-    Archived, Blocked, CLAIMS, FaultOp, Folder, Head, Holds, Items, Key, Kind, Object, ObjectId,
-    Obstacle, PART_ITEMS, ProofOp, RoomKey, Stub, require,
+    Archived, Blocked, CLAIMS, FaultOp, Folder, Head, Holds, Items, Key, Kind, Lift, Object,
+    ObjectId, Obstacle, PART_ITEMS, ProofOp, Replacement, RoomKey, Segments, Stub, require,
 };
 use crate::Format;
 use crate::command::{Call, Called};
+use crate::directory::admission::format7;
 use crate::directory::messages::StatePlace;
-use crate::directory::{Change, Database, Directory, Edges, Effect, Event};
+use crate::directory::{Change, Database, Directory, Edges, Effect, Event, MessageItem};
 use crate::fault::{Fault, planted};
 use crate::format::OnlySince;
 
@@ -37,6 +38,7 @@ pub(crate) enum Op {
     },
     /// Replaces a room's state by a stub, whose last revision is that of the room's last state change.
     State(RoomKey, Stub),
+    /// Only in format 6.
     Messages(Box<Rewrite>),
     /// Delivers an object's items from position `from` on.
     Load {
@@ -69,9 +71,13 @@ pub(crate) enum Op {
     Adopt(#[serde(with = "OnlySince::<7>")] Box<Adoption>),
     Proof(#[serde(with = "OnlySince::<7>")] ProofOp),
     Fault(#[serde(with = "OnlySince::<7>")] FaultOp),
+    Segments(#[serde(with = "OnlySince::<7>")] Box<Replacement>),
+    Lift(#[serde(with = "OnlySince::<7>")] Box<Lift>),
+    /// Removes a room's patches that no write has changed.
+    DropLifted(#[serde(with = "OnlySince::<7>")] RoomKey),
 }
 
-/// Replaces a room's message stub and its oldest messages in memory by a new stub.
+/// Replaces a room's only message stub and its oldest messages in memory by a new stub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Rewrite {
     pub(crate) room: RoomKey,
@@ -102,6 +108,13 @@ impl Archived {
         Op::Discard(self.key(), self.id()).into()
     }
 
+    /// The call that copies the message with this revision from this segment's `object` into memory.
+    #[must_use]
+    pub fn lift(&self, object: &Object, revision: Revision) -> Call {
+        let (room, message) = (self.room.clone(), object.message(revision).map(MessageItem::new));
+        Op::Lift(Box::new(Lift { room, segment: self.id(), revision, message })).into()
+    }
+
     /// The calls that load the rest of this stub's `object` into memory, in order.
     pub(crate) fn load_calls(&self, object: Arc<Object>) -> impl Iterator<Item = Call> {
         load_calls(object, Some(self.stub.loaded.unwrap_or(0)), PART_ITEMS)
@@ -120,20 +133,27 @@ impl Step {
             Op::Hold(..) => Holds::SINCE,
             Op::Adopt(_) => super::Search::SINCE,
             Op::Proof(_) | Op::Fault(_) => super::proof::SINCE,
+            Op::Segments(_) | Op::Lift(_) | Op::DropLifted(_) => Segments::SINCE,
             _ => super::SINCE,
         }
     }
 
     /// Whether the step carries a part of an object, and so is as large as a client's write.
     pub(crate) fn is_load(&self) -> bool {
-        matches!(*self.0, Op::Load { .. })
+        matches!(*self.0, Op::Load { .. } | Op::Lift(_))
     }
 
     /// Whether the step carries or removes messages or state values.
     pub(crate) fn needs_erasure(&self) -> bool {
         matches!(
             *self.0,
-            Op::State(..) | Op::Messages(_) | Op::Load { .. } | Op::Discard(..) | Op::Adopt(_)
+            Op::State(..)
+                | Op::Messages(_)
+                | Op::Load { .. }
+                | Op::Discard(..)
+                | Op::Adopt(_)
+                | Op::Segments(_)
+                | Op::Lift(_)
         )
     }
 }
@@ -228,9 +248,20 @@ impl Database {
                 self.end_hold(room, Kind::State);
             }
             Op::Messages(rewrite) => {
+                require(self.format() < Segments::SINCE)?;
                 require(rewrite.stub.as_ref().is_none_or(|it| head.accepts(it.id)))?;
                 require(self.change_messages(|it| it.rewrite(rewrite)))?;
                 self.end_hold(&rewrite.room, Kind::Messages);
+            }
+            Op::Segments(step) => {
+                require(step.new.iter().all(|it| head.accepts(it.id)))?;
+                let revision = self.revision();
+                self.change_messages(|it| it.replace_segments(step, revision, at_ms))?;
+                self.end_hold(&step.room, Kind::Messages);
+            }
+            Op::Lift(lift) => return self.lift(lift, at_ms),
+            Op::DropLifted(room) => {
+                self.change_messages(|it| it.drop_abandoned(room.history(), at_ms));
             }
             Op::Hold(room, kind) => self.hold(room, *kind, at_ms)?,
             Op::Load { key, id, from, items, is_last } => {
@@ -240,14 +271,11 @@ impl Database {
                 return self.load_part(&archived, *from, items, *is_last, at_ms);
             }
             Op::Move { key, from, to } => {
-                let archived = self.stub(key).filter(|it| it.id() == *from && head.accepts(*to))?;
-                self.set_stub(key, archived.stub.copied_to(*to));
+                let archived = self.named(key, *from).filter(|_| head.accepts(*to))?;
+                self.set_stub(key, archived.position, archived.stub.copied_to(*to));
             }
-            Op::Discard(key, id) => {
-                let archived = self.stub(key).filter(|it| it.id() == *id)?;
-                return self.discard(archived);
-            }
-            Op::Adopt(adoption) => return self.adopt(adoption),
+            Op::Discard(key, id) => return self.discard(self.named(key, *id)?),
+            Op::Adopt(adoption) => return self.adopt(adoption, at_ms),
         }
         Some(Called::Done)
     }
@@ -283,9 +311,24 @@ impl Database {
         let (span, changed) = (stub.spans[0], self.messages().last_state_change(room.history()));
         require(self.state().holds_exactly(&name, span) && stub.loaded.is_none())?;
         require(changed == span.last || planted(Fault::StaleCopyArchived))?;
-        self.set_stub(&(room.clone(), Kind::State), stub.clone());
+        self.set_stub(&(room.clone(), Kind::State), 0, stub.clone());
         self.state_mut().0.remove_hidden(&name);
         Some(())
+    }
+
+    fn lift(&mut self, lift: &Lift, at_ms: u64) -> Option<Called> {
+        let (key, messages) = (lift.room.history(), self.messages());
+        if messages.patched(key, lift.revision).is_some() {
+            return Some(Called::Done);
+        }
+        let segments = messages.segments(key);
+        let current = segments[segments.covering(lift.revision)?].id;
+        require(current == lift.segment || planted(Fault::StaleLiftAccepted))?;
+        if let Err(by) = format7::admit_patch(messages.patch_fill(key)) {
+            return Some(Called::Blocked(Blocked { room: lift.room.clone(), by }));
+        }
+        self.change_messages(|it| it.lift(lift, at_ms));
+        Some(Called::Done)
     }
 
     fn load_part(
@@ -324,15 +367,18 @@ impl Database {
             }
             _ => return None,
         }
-        if self.stub(&key).is_none() {
+        if self.stub(&key).is_none_or(|it| !it.is_loading()) {
             self.archive.note_load(key, at_ms);
         }
         Some(Called::Done)
     }
 
-    pub(super) fn discard(&mut self, Archived { room, kind, stub }: Archived) -> Option<Called> {
+    pub(super) fn discard(
+        &mut self,
+        Archived { room, kind, position, stub }: Archived,
+    ) -> Option<Called> {
         if kind == Kind::Messages {
-            self.change_messages(|it| it.evict_archived(room.history(), [true; 2]));
+            self.change_messages(|it| it.discard(room.history(), position));
             return Some(Called::Done);
         }
         let (name, (state, rules)) = (room.name()?, self.state_mut());

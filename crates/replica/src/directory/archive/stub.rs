@@ -33,7 +33,7 @@ pub struct ObjectId {
 pub enum Kind {
     /// The whole state of a room.
     State,
-    /// The older messages of a room, including direct ones.
+    /// A segment of a room's older messages, including direct ones.
     Messages,
 }
 
@@ -43,7 +43,7 @@ pub enum Kind {
 #[serde(from = "String", into = "String")]
 pub struct RoomKey(SmolStr);
 
-/// Identifies a stub.
+/// Identifies a room's state stub, or its list of segments.
 pub(crate) type Key = (RoomKey, Kind);
 
 /// The replicated description of an object.
@@ -68,6 +68,9 @@ pub(crate) struct Stub {
     /// Whether the object was missing or corrupt at its last read.
     #[serde(with = "Since::<7>")]
     pub(crate) is_lost: bool,
+    /// Whether a later flush may absorb this segment.
+    #[serde(with = "Since::<7>")]
+    pub(crate) is_open: bool,
 }
 
 /// The totals of some items of an object.
@@ -87,6 +90,8 @@ pub struct Archived {
     pub room: RoomKey,
     /// What the object holds.
     pub kind: Kind,
+    /// The position among the room's segments, in the state that returned this. 0 for state.
+    pub(crate) position: usize,
     pub(crate) stub: Arc<Stub>,
 }
 
@@ -214,11 +219,11 @@ impl Stub {
         Self { id, is_lost: false, ..self.clone() }
     }
 
-    pub(in crate::directory) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.spans[0].bytes + self.spans[1].bytes
     }
 
-    const fn items(&self) -> usize {
+    pub(crate) const fn items(&self) -> usize {
         self.spans[0].items + self.spans[1].items
     }
 
@@ -226,15 +231,20 @@ impl Stub {
         self.items() == 0
     }
 
-    /// Whether the object holds a public message below revision `before`.
-    pub(in crate::directory) fn has_public_before(&self, before: Option<Revision>) -> bool {
-        self.spans[0].items > 0 && before.is_none_or(|before| self.first < before)
+    /// Whether a public message with this revision would be in the object.
+    pub(super) fn covers(&self, revision: Revision) -> bool {
+        (self.first..=self.spans[0].last).contains(&revision) && self.spans[0].items > 0
+    }
+
+    /// The first and last revision of the public and of the direct messages. Only the last is exact for the direct ones.
+    pub(crate) fn ranges(&self) -> [Option<(Revision, Revision)>; 2] {
+        self.spans.map(|span| (span.items > 0).then_some((self.first, span.last)))
     }
 }
 
 impl Archived {
     pub(in crate::directory) fn new(room: RoomKey, kind: Kind, stub: &Arc<Stub>) -> Self {
-        Self { room, kind, stub: Arc::clone(stub) }
+        Self { room, kind, position: 0, stub: Arc::clone(stub) }
     }
 
     pub(crate) fn key(&self) -> Key {
@@ -269,6 +279,12 @@ impl Archived {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.stub.is_lost
+    }
+
+    /// Whether this is a segment that a later flush may absorb.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.stub.is_open
     }
 
     /// Whether the log has delivered a part of the object.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use rollcall_shared::id::{Revision, RoomName};
 
 use super::{
-    Archived, Fill, Head, Items, Key, Kind, Movable, ObjectId, REMOVED_AT_ONCE, RoomKey, Span,
-    Stub, object,
+    Archived, Fill, Head, Items, Key, Kind, Movable, ObjectId, Overlay, REMOVED_AT_ONCE, RoomKey,
+    Segments, Span, Stub, object,
 };
 use crate::Format;
 use crate::directory::{Database, Rule, Rules, StoredMessage};
@@ -54,13 +54,52 @@ impl<'a> View<'a> {
         self.0.fill(rule, kind)
     }
 
+    /// A room's state stub, or its newest segment.
     pub(crate) fn stub(self, key: &Key) -> Option<Archived> {
         self.0.stub(key)
     }
 
-    /// The stubs after `after`, or all of them, in the order of the rooms.
-    pub(crate) fn stubs(self, after: Option<&Key>) -> impl Iterator<Item = Archived> + use<'a> {
-        self.0.archived_after(after)
+    pub(crate) fn stub_at(self, key: &Key, position: usize) -> Option<Archived> {
+        self.0.stub_at(key, position)
+    }
+
+    pub(crate) fn stubs(self) -> impl Iterator<Item = Archived> {
+        self.0.archived()
+    }
+
+    /// The keys after `after` that have a stub, in order.
+    pub(crate) fn keys(self, after: Option<Key>) -> impl Iterator<Item = Key> {
+        let rooms = self.0.stubbed_rooms(after.as_ref());
+        let keys = rooms.flat_map(|room| [(room.clone(), Kind::State), (room, Kind::Messages)]);
+        keys.filter(move |key| Some(key) > after.as_ref() && !self.0.stubs(key).is_empty())
+    }
+
+    pub(crate) fn segments(self, room: &RoomKey) -> &'a Segments {
+        self.0.messages().segments(room.history())
+    }
+
+    pub(crate) fn overlay(self, room: &RoomKey, segment: &Stub) -> Overlay {
+        self.0.messages().overlay(room.history(), segment)
+    }
+
+    /// The bytes of the public and direct messages in a segment, or in all of the room's, with their patches.
+    pub(crate) fn patched_bytes(self, room: &RoomKey, segment: Option<&Stub>) -> [usize; 2] {
+        let spans = segment.map_or_else(|| self.segments(room).spans(), |it| it.spans);
+        [self.0.messages().patched_totals(room.history(), segment).1, spans[1].bytes]
+    }
+
+    /// The room's oldest patch after `revision` that differs from its segment.
+    pub(crate) fn next_changed_patch(self, room: &RoomKey, revision: Revision) -> Option<Revision> {
+        self.0.messages().next_changed_patch(room.history(), revision)
+    }
+
+    pub(crate) fn has_abandoned_patch(self, room: &RoomKey, now_ms: u64) -> bool {
+        self.0.messages().has_abandoned_patch(room.history(), now_ms)
+    }
+
+    /// The rooms whose patches should be folded now, to make space for further ones.
+    pub(crate) fn crowded_by_patches(self) -> impl Iterator<Item = &'a RoomKey> {
+        self.0.messages().crowded_by_patches()
     }
 
     /// The stubs whose load has started.

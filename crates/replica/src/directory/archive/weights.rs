@@ -99,8 +99,8 @@ impl Database {
         self.state().stub(room.as_str()).map_or(0, |it| it.bytes())
     }
 
-    fn archived_message_bytes(&self, room: &RoomKey) -> usize {
-        self.messages.stub(room.history()).map_or(0, |it| it.bytes())
+    pub(super) fn archived_message_bytes(&self, room: &RoomKey) -> usize {
+        self.messages.segments(room.history()).bytes()
     }
 }
 

@@ -9,7 +9,7 @@ use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::meta::Data;
 use serde::{Deserialize, Serialize};
 
-use super::{Archived, Kind, RoomKey};
+use super::{Archived, Kind, RoomKey, Segments};
 use crate::command::{Call, Commit, Publication, Write};
 use crate::directory::admission::{
     self, Fill, Growth, Load, LoadBudget, MessageDemand, format6, format7,
@@ -89,8 +89,24 @@ impl Database {
             return Vec::new();
         }
         let Footprint { commit, changed, .. } = write.into();
+        let changed = changed.filter(|_| self.format() < Segments::SINCE);
         let message = changed.and_then(|(room, revision, _)| self.archived_message(room, revision));
         commit.into_iter().flat_map(|it| self.archived_for_commit(it)).chain(message).collect()
+    }
+
+    /// The segment and revision of a message that must be [lifted](Archived::lift) before a write can apply.
+    pub fn needed_message<'a>(
+        &self,
+        write: impl Into<Footprint<'a>>,
+    ) -> Option<(Archived, Revision)> {
+        let (room, revision, _) =
+            write.into().changed.filter(|_| self.format() >= Segments::SINCE)?;
+        Some((self.archived_message(room, revision)?, revision))
+    }
+
+    /// Whether a write needs a load or a lift.
+    pub fn needs_archived<'a>(&self, write: impl Into<Footprint<'a>> + Copy) -> bool {
+        !self.archived_for(write).is_empty() || self.needed_message(write).is_some()
     }
 
     fn archived_for_commit(&self, commit: &Commit) -> impl Iterator<Item = Archived> {
@@ -182,7 +198,8 @@ impl Database {
             });
             let key = room.prefix();
             let [public, direct] = self.messages().timeline_bytes(key.as_str());
-            self.check_message_space(key.as_str(), added, public + direct)?;
+            let needed = if self.format() < Segments::SINCE { public + direct } else { 0 };
+            self.check_message_space(key.as_str(), added, needed)?;
         }
         let mut budgets: Vec<(&Rule, &str, usize)> = Vec::new();
         let is_member = write.sent.is_some() || write.commit.is_some_and(|it| it.subject.is_some());
@@ -204,7 +221,7 @@ impl Database {
     fn is_closed_to_members(&self, key: &str, rule: &Rule) -> bool {
         self.archive_fill(rule).is_some_and(|archive| !admission::admits_new_room(archive))
             && !self.messages().has_in_memory(key)
-            && self.stubs_of(RoomKey::new(key)).next().is_none()
+            && self.stubs_of(RoomKey::new(key), None).next().is_none()
     }
 
     /// `needed` is the bytes that must be in memory for the write.

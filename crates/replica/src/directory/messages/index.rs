@@ -10,6 +10,7 @@ use rollcall_shared::id::Revision;
 use smallvec::{SmallVec, smallvec};
 
 use super::StoredMessage;
+use crate::directory::admission::Fill;
 use crate::directory::{Rule, Rules};
 use crate::fault::{Fault, planted};
 use crate::ranking::Ranking;
@@ -50,6 +51,8 @@ pub(super) struct Budget {
     owner: Option<Arc<str>>,
     pub(super) limit: usize,
     pub(super) bytes: usize,
+    /// The size of the patches, which is not part of `bytes`. Only the archiver removes them to make space.
+    pub(super) patch_bytes: usize,
     /// False if the archiver makes space instead.
     pub(super) evicts: bool,
     window_bytes: usize,
@@ -207,6 +210,10 @@ impl Index {
 }
 
 impl Budget {
+    pub(super) const fn patch_fill(&self) -> Fill {
+        Fill { used: self.patch_bytes, limit: self.limit }
+    }
+
     /// Accounts for a message whose size changed from `bytes.0` to `bytes.1`, which is 0 if it was removed. `oldest` is
     /// the oldest revision in the message's room history before and after the change. Returns whether the window (the
     /// newest data, up to half of the byte limit) may have to move.

@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use super::scope::AFTER_SUBJECTS;
 use super::tree::{Date, Dated};
 use super::{Messages, Scope, StoredMessage};
-use crate::directory::archive::Stub;
+use crate::directory::archive::Segments;
 use crate::directory::{Change, ChangeKind, Event};
 use crate::fault::{Fault, planted};
 use crate::series::Series;
@@ -29,8 +29,7 @@ pub(crate) struct Room {
     /// The revision of the room's last evicted message, not counting direct messages, or 0.
     pub(super) evicted: Revision,
     pub(super) marks: Marks,
-    /// The stub of the room's archived messages.
-    pub(super) stub: Option<Arc<Stub>>,
+    pub(super) segments: Segments,
     /// Lets one walk over the records find the stubs of both kinds, in the order in which snapshots store them.
     pub(super) has_state_stub: bool,
 }
@@ -98,12 +97,20 @@ impl Room {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.bytes() == 0 && self.stub.is_none() && !self.marks.has_members && !self.marks.has_state
+        self.bytes() == 0
+            && self.segments.is_empty()
+            && !self.marks.has_members
+            && !self.marks.has_state
     }
 
     /// The revision of the room's last change of this kind, or 0.
     pub(crate) const fn last_change(&self, kind: ChangeKind) -> Revision {
         self.marks.changes[kind as usize]
+    }
+
+    /// The revision up to which the room may have lost a public or direct message.
+    pub(super) fn last_loss(&self) -> Revision {
+        self.evicted.max(self.marks.direct_evicted).max(self.marks.unknown)
     }
 
     /// The revision of the room's last stored message or change.
@@ -121,7 +128,7 @@ impl Dated for Room {
         match date {
             Date::Message => self.public().revisions.newest().unwrap_or_default(),
             Date::Archived => self.span(false).last,
-            Date::Stubbed => Revision(u64::from(self.stub.is_some() || self.has_state_stub)),
+            Date::Stubbed => Revision(u64::from(!self.segments.is_empty() || self.has_state_stub)),
             Date::Evicted => self.evicted,
             Date::InUse => Revision(u64::from(!self.is_idle())),
             Date::Change(kind) => self.last_change(kind),
@@ -181,12 +188,14 @@ impl Messages {
         count: usize,
     ) -> bool {
         let scope = scope.into();
-        let attached =
-            |room: &Room| if self.is_attached(room) { room.span(false).items } else { 0 };
-        let is_short = |room: &Room| room.public().revisions.len() + attached(room) < count;
+        let is_short = |room: &Room| match count.saturating_sub(room.public().revisions.len()) {
+            0 => false,
+            rest => !(self.is_attached(room) && self.has_archived(room, rest)),
+        };
+        let is_unread = |room: &Room| !self.is_attached(room) && is_short(room);
         let is_evicted =
             || self.last_lost > after && self.covered(scope, Date::Evicted, after).any(is_short);
-        count > 0 && (is_evicted() || self.unread(scope, None, after).any(is_short))
+        count > 0 && (is_evicted() || self.unread(scope, None, after).any(is_unread))
     }
 
     /// Whether eviction or expiry removed a message before revision `before` from a room or user history that `scope`
@@ -198,11 +207,9 @@ impl Messages {
         before: Option<Revision>,
     ) -> bool {
         let scope = scope.into();
-        let mut unread =
-            self.unread(scope, None, Revision(0)).filter_map(|room| room.stub.as_ref());
         self.covered(scope, Date::Evicted, Revision(0))
             .any(|room| before.is_none_or(|it| room.marks.first_evicted < it))
-            || unread.any(|stub| stub.has_public_before(before))
+            || self.has_unread_before(scope, before)
     }
 
     /// Whether every change after revision `since` in the rooms that `scope` selects is reflected in their records.
@@ -290,7 +297,7 @@ impl Messages {
     }
 
     /// Records that a room's public or direct messages from revision `first` to `last` were evicted.
-    pub(in crate::directory) fn record_loss(
+    pub(super) fn record_loss(
         &mut self,
         key: &str,
         is_direct: bool,

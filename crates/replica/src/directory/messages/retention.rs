@@ -57,7 +57,9 @@ impl Messages {
     /// Replaces the retained message that has the same revision, room and recipient. Growth may evict other messages.
     pub fn replace(&mut self, stored: Arc<StoredMessage>) {
         let revision = stored.message.revision;
-        let Some(before) = self.index.get(revision).map(|it| it.bytes()) else { return };
+        let Some(before) = self.index.get(revision).map(|it| it.bytes()) else {
+            return self.replace_archived(stored);
+        };
         let (_, budget) =
             self.swap(revision, Some(Arc::clone(&stored))).expect("the message exists");
         if self.is_fair && !self.can_retain(&stored) {
@@ -69,6 +71,16 @@ impl Messages {
         }
     }
 
+    /// Replaces a patched message. The archiver applies the room's limit to its growth.
+    fn replace_archived(&mut self, stored: Arc<StoredMessage>) {
+        let Message { revision, edit_revision, .. } = stored.message;
+        let (key, fits) = (stored.history_key().into_owned(), self.can_retain(&stored));
+        let changed = edit_revision.unwrap_or(revision);
+        if self.change_patch(&key, revision, fits.then_some(stored), changed).is_some() && !fits {
+            self.record_losses(&key, [Some((revision, revision)), None]);
+        }
+    }
+
     /// Whether the message `stored` by itself fits its room's byte limit and the shared byte limit. If not, evicting
     /// other messages for it is pointless.
     fn can_retain(&self, stored: &StoredMessage) -> bool {
@@ -76,15 +88,18 @@ impl Messages {
         stored.bytes() <= self.rules.largest_retained(rule).0
     }
 
-    /// Deletes a message that [`Messages::page`] lists. Unlike an eviction, a deletion is not reported as a gap in
-    /// the history.
+    /// Deletes a message that [`Messages::find`] returns, at the revision `deletion`. Unlike an eviction, a deletion is
+    /// not reported as a gap in the history.
     pub(crate) fn delete<'f>(
         &mut self,
         scope: impl Into<Scope<'f>>,
         revision: Revision,
+        deletion: Revision,
     ) -> Option<Arc<StoredMessage>> {
-        self.find(scope, revision)?;
-        let (stored, _) = self.swap(revision, None)?;
+        let stored = Arc::clone(self.find(scope, revision)?);
+        if self.swap(revision, None).is_none() {
+            return self.change_patch(&stored.history_key(), revision, None, deletion);
+        }
         self.update_idle(&stored.history_key());
         Some(stored)
     }
@@ -99,10 +114,12 @@ impl Messages {
 
     /// Switches to `rules` and takes the first step of applying them to the retained messages.
     pub(crate) fn set_rules(&mut self, rules: Rules) {
-        if self.index.budgets.is_empty() || !self.rules.retains_like(&rules) {
-            self.index.reset(&rules);
-        }
+        let is_different = self.index.budgets.is_empty() || !self.rules.retains_like(&rules);
         (self.bounds, self.rules) = (rules.top().message_bounds(), rules);
+        if is_different {
+            self.index.reset(&self.rules);
+            self.count_patches();
+        }
         self.trim(0);
     }
 
@@ -377,7 +394,7 @@ impl Messages {
         let (stored, _) = self.swap(revision, None).expect("only retained messages are evicted");
         // A history has no holes, so the older archived messages go too, unless this one was only too large.
         if self.has_stubs() && self.can_retain(&stored) {
-            self.evict_archived(&stored.history_key(), [!stored.is_direct(), stored.is_direct()]);
+            self.evict_archived(&stored.history_key(), stored.is_direct());
         }
         self.record_eviction(&stored);
         stored.bytes()

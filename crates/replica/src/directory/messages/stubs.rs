@@ -1,17 +1,19 @@
-//! Archived messages. In each timeline, they are older than all messages in memory, so a stub's last revision divides
+//! The stubs of archived messages, and the steps that move messages between memory and segments.
+//!
+//! In each timeline, archived messages are older than all in memory, so the last revision of the newest stub divides
 //! the history: a load lowers it part by part, and readers see the same history throughout.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
-use rollcall_shared::id::{Revision, Username};
+use imbl::OrdSet;
+use rollcall_shared::id::Revision;
 use smol_str::SmolStr;
 
 use super::tree::{Date, Dated as _};
-use super::{Messages, Room, Scope, StoredMessage};
+use super::{Messages, Room, StoredMessage};
 use crate::directory::archive::{
-    Archived, Fill, Kind, Object, REMOVED_AT_ONCE, Rewrite, RoomKey, Span, Stub, Totals,
+    Fill, REMOVED_AT_ONCE, Replacement, Rewrite, RoomKey, Segments, Span, Stub, Totals,
 };
 use crate::directory::{ChangeKind, MessageItem, Rule, count_visit};
 use crate::fault::{Fault, planted};
@@ -23,8 +25,6 @@ pub(super) struct Stubs {
     /// The rooms whose stubs the running change has resized, with their bytes before and after. Otherwise empty.
     resized: Vec<(RoomKey, usize, usize)>,
     loading: OrdSet<RoomKey>,
-    /// The fetched objects that a reader added to its clone.
-    attached: OrdMap<SmolStr, Arc<Object>>,
 }
 
 /// Where a room's state is.
@@ -37,138 +37,17 @@ pub(in crate::directory) enum StatePlace {
 impl Room {
     /// The archived public or direct messages.
     pub(in crate::directory) fn span(&self, is_direct: bool) -> Span {
-        self.stub.as_ref().map_or_else(Span::default, |it| it.spans[usize::from(is_direct)])
+        self.segments.spans()[usize::from(is_direct)]
     }
 }
 
 impl Messages {
-    /// The objects that [`Messages::newest`] needs for the same arguments, those with the newest messages first. The
-    /// flag tells whether some were left out, because there are more than 256.
-    pub fn archived_for<'f>(
-        &self,
-        filter: impl Into<Scope<'f>>,
-        inbox: Option<&Username>,
-        since: Revision,
-        most: usize,
-        accepts: impl Fn(&StoredMessage) -> bool,
-    ) -> (Vec<Archived>, bool) {
-        let scope = filter.into();
-        if most == 0 || self.archived_after(scope, inbox, since, most).next().is_none() {
-            return (Vec::new(), false);
-        }
-        let in_memory =
-            (most < usize::MAX).then(|| self.newest(scope, inbox, since, most, accepts));
-        let since =
-            in_memory.filter(|it| it.len() == most).map_or(since, |it| it[0].message.revision);
-        let mut found: Vec<Archived> = Vec::new();
-        for room in self.archived_after(scope, inbox, since, most) {
-            let Some(stub) = &room.stub else { continue };
-            if found.iter().any(|it| Arc::ptr_eq(&it.stub, stub)) {
-                continue;
-            }
-            // A set of rooms is limited when it is subscribed, and must be complete.
-            if found.len() == READ_OBJECTS && !matches!(scope, Scope::Rooms(_)) {
-                return (found, true);
-            }
-            found.push(Archived::new(RoomKey::new(&room.key), Kind::Messages, stub));
-        }
-        (found, false)
-    }
-
-    /// The rooms with an archived message after `since` that a subscription reads: the room of `inbox`, then the
-    /// others, newest first, as far as the `most` newest messages reach. A room may be listed twice.
-    fn archived_after<'a>(
-        &'a self,
-        scope: Scope<'a>,
-        inbox: Option<&'a Username>,
-        since: Revision,
-        mut most: usize,
-    ) -> impl Iterator<Item = &'a Room> {
-        let rooms = self.has_stubs().then(|| {
-            let inbox = Scope::Usernames(&[]).named(&self.rooms, inbox);
-            let named = scope.named(&self.rooms, None).filter(|it| it.span(false).last > since);
-            let mut named: Vec<_> = named.collect();
-            named.sort_by_key(|room| std::cmp::Reverse(room.span(false).last));
-            let nested = scope.nested(&self.rooms, Date::Archived, since, false);
-            // Each has a message at its date, unless a load has made that an upper bound.
-            let nested = nested.take_while(move |room| {
-                let is_exact = room.stub.as_ref().is_some_and(|it| it.loaded.is_none());
-                most.checked_sub(usize::from(is_exact)).map(|rest| most = rest).is_some()
-            });
-            inbox.filter(move |room| room.span(true).last > since).chain(named).chain(nested)
-        });
-        rooms.into_iter().flatten()
-    }
-
-    /// The rooms of [`Messages::archived_after`] whose objects are not attached, so that a read lacks their messages.
-    pub(super) fn unread<'a>(
-        &'a self,
-        scope: Scope<'a>,
-        inbox: Option<&'a Username>,
-        since: Revision,
-    ) -> impl Iterator<Item = &'a Room> {
-        let rooms = self.archived_after(scope, inbox, since, usize::MAX);
-        rooms.filter(|room| !self.is_attached(room) && !planted(Fault::ArchivedGapUnreported))
-    }
-
-    pub(super) fn is_attached(&self, room: &Room) -> bool {
-        self.stubs.attached.contains_key(&room.key)
-    }
-
-    pub(in crate::directory) fn attach(&mut self, object: &Arc<Object>) {
-        self.stubs.attached.insert(object.key().0.history().into(), Arc::clone(object));
-    }
-
-    /// The public or direct messages that only the room's attached object holds, oldest first.
-    fn attached(&self, key: &str, is_direct: bool) -> &[Arc<StoredMessage>] {
-        let Some(object) = self.stubs.attached.get(key) else { return &[] };
-        let items = self.rooms.get(key).map_or(0, |room| room.span(is_direct).items);
-        object.timelines[usize::from(is_direct)].get(..items).unwrap_or_default()
-    }
-
-    /// The attached public messages of the one room that `scope` selects.
-    pub(super) fn attached_page(&self, scope: Scope<'_>) -> &[Arc<StoredMessage>] {
-        let object =
-            (!self.stubs.attached.is_empty()).then(|| scope.select(&self.stubs.attached).next());
-        object.flatten().map_or(&[], |it| self.attached(it.key().0.history(), false))
-    }
-
-    /// Adds the attached messages to `found`, the result of [`Messages::newest`] in memory.
-    pub(super) fn add_attached(
-        &self,
-        found: &mut Vec<Arc<StoredMessage>>,
-        (scope, inbox): (Scope<'_>, Option<&Username>),
-        (since, most): (Revision, usize),
-        accepts: impl Fn(&&Arc<StoredMessage>) -> bool,
-    ) {
-        if self.stubs.attached.is_empty() {
-            return;
-        }
-        let public = scope.select(&self.stubs.attached);
-        let public = public.map(|it| self.attached(it.key().0.history(), false));
-        let direct = inbox.map(|name| self.attached(super::room_of(name.as_str()), true));
-        let mut timelines: Vec<_> = public.chain(direct).collect();
-        let mut older = Vec::new();
-        let last = |timeline: &[Arc<StoredMessage>]| Some(timeline.last()?.message.revision);
-        while older.len() < most
-            && let Some(timeline) = timelines.iter_mut().max_by_key(|it| last(it))
-            && let Some((stored, rest)) = timeline.split_last()
-            && stored.message.revision > since
-        {
-            older.extend(Some(stored).filter(&accepts).cloned());
-            *timeline = rest;
-        }
-        found.extend(older);
-        found.sort_by_key(|stored| stored.message.revision);
-        found.drain(..found.len().saturating_sub(most));
-    }
-
     pub(in crate::directory) const fn has_stubs(&self) -> bool {
         self.stubs.totals.objects > 0
     }
 
-    pub(in crate::directory) fn stub(&self, key: &str) -> Option<&Arc<Stub>> {
-        self.rooms.get(key)?.stub.as_ref()
+    pub(in crate::directory) fn segments(&self, key: &str) -> &Segments {
+        self.rooms.get(key).map_or(&Segments::None, |room| &room.segments)
     }
 
     /// The rooms from `start` on that have a stub of either kind.
@@ -208,8 +87,8 @@ impl Messages {
         let Some(budget) = self.index.budgets.get(at) else { return Fill::default() };
         let keys = self.loading().map(RoomKey::history);
         let keys = keys.filter(|key| self.index.budget_of(self.rules.of_history(key)) == at);
-        let reserved: usize = keys.filter_map(|key| Some(self.stub(key)?.bytes())).sum();
-        Fill { used: budget.bytes + reserved, limit: budget.limit }
+        let reserved: usize = keys.filter_map(|key| Some(self.segments(key).last()?.bytes())).sum();
+        Fill { used: budget.bytes + budget.patch_bytes + reserved, limit: budget.limit }
     }
 
     /// The rooms under `rule` that have messages outside the window, those with the most first, and the newest revision
@@ -245,13 +124,13 @@ impl Messages {
         self.rooms.get(key).map_or([0; 2], |room| [room.public().bytes, room.direct().bytes])
     }
 
-    /// Applies a rewrite, unless the data that it copied or the previous stub has changed (A2).
+    /// Applies a rewrite of format 6, unless the data that it copied or the previous stub has changed (A2).
     pub(in crate::directory) fn rewrite(&mut self, rewrite: &Rewrite) -> bool {
         let Rewrite { room, previous, through, copied, as_of, limits, evicted, stub } = rewrite;
         let (key, rule) = (room.history(), self.rules.of_history(room.history()));
         let moved = self.oldest(key, *through, REMOVED_AT_ONCE + 1);
         let is_edited = moved.iter().any(|it| it.message.edit_revision > Some(*as_of));
-        let is_current = self.stub(key).map(Arc::as_ref) == previous.as_ref()
+        let is_current = self.segments(key).last().map(Arc::as_ref) == previous.as_ref()
             && (previous.is_some() || *copied > 0)
             && (rule.is_archived() || *copied == 0)
             && *limits == (rule.message_age_ms, rule.room_message_bytes)
@@ -262,16 +141,77 @@ impl Messages {
         }
         let moved: Vec<_> = moved.iter().map(|it| it.message.revision).collect();
         moved.into_iter().for_each(|revision| _ = self.swap(revision, None));
-        for (is_direct, range) in [false, true].into_iter().zip(evicted) {
-            range
-                .iter()
-                .for_each(|(first, last)| _ = self.record_loss(key, is_direct, *first, *last));
-        }
-        self.set_stub(key, stub.clone());
+        self.record_losses(key, *evicted);
+        self.splice_stubs(key, 0..self.segments(key).len(), stub.clone());
         true
     }
 
-    /// Moves the newest archived messages of a room into memory. `stub` has the load's new progress.
+    /// Applies a replacement at `revision`, unless its segments have changed, or a copied message was evicted (A2).
+    pub(in crate::directory) fn replace_segments(
+        &mut self,
+        step: &Replacement,
+        revision: Revision,
+        at_ms: u64,
+    ) -> Option<()> {
+        let (key, range) = (step.room.history(), self.replaced_range(step)?);
+        let mut late = Vec::new();
+        for &(copied, bytes) in &step.copied {
+            let stored = self.swap(copied, None).map(|it| it.0);
+            let is_changed = stored.as_ref().map_or(!planted(Fault::FlushRevivesDeleted), |it| {
+                it.message.edit_revision > Some(step.as_of)
+            });
+            late.extend(is_changed.then_some((copied, stored, bytes)));
+        }
+        self.record_losses(key, step.evicted);
+        step.old.iter().for_each(|old| self.drop_folded(key, old, step.as_of, at_ms));
+        self.splice_stubs(key, range, step.new.iter().cloned());
+        for (copied, stored, bytes) in late {
+            if self.segments(key).covering(copied).is_some() {
+                self.add_late_patch((step.room.clone(), copied), stored, revision, bytes);
+            }
+        }
+        Some(())
+    }
+
+    /// The positions of the segments that a replacement removes, if it is current.
+    fn replaced_range(&self, step: &Replacement) -> Option<Range<usize>> {
+        let key = step.room.history();
+        let (room, rule) = (self.rooms.get(key)?, self.rules.of_history(key));
+        let segments = &room.segments;
+        let start = step.old.first().map_or(Some(segments.len()), |it| segments.position(it.id))?;
+        let range = start..start + step.old.len();
+        let is_current = segments.get(range.clone())?.iter().map(Arc::as_ref).eq(&step.old)
+            && step.limits == (rule.message_age_ms, rule.room_message_bytes);
+        let Some(&(through, _)) = step.copied.last() else { return is_current.then_some(range) };
+        let is_copied = |it: &&Arc<StoredMessage>| {
+            step.copied.binary_search_by_key(&it.message.revision, |it| it.0).is_ok()
+        };
+        // Any other copied message that memory lacks was deleted.
+        let mut maybe_evicted = step.copied.iter().take_while(|it| it.0 <= room.last_loss());
+        let can_append = rule.is_archived()
+            && range.end == segments.len()
+            && segments.last().map(|it| (it.id, it.loaded)) == step.newest.map(|id| (id, None))
+            && self.oldest(key, through, REMOVED_AT_ONCE + 1).iter().all(is_copied)
+            && maybe_evicted.all(|it| self.get(it.0).is_some());
+        (is_current && can_append).then_some(range)
+    }
+
+    /// Records the first and last public and direct revision among which a room has lost messages.
+    pub(in crate::directory) fn record_losses(
+        &mut self,
+        key: &str,
+        ranges: [Option<(Revision, Revision)>; 2],
+    ) {
+        for (is_direct, range) in [false, true].into_iter().zip(ranges) {
+            let Some((first, last)) = range else { continue };
+            // Older segments may remain, and their last page must report the gap.
+            let segments = self.segments(key);
+            let oldest = segments.get(segments.first_after(false, Revision(0)));
+            self.record_loss(key, is_direct, oldest.map_or(first, |it| it.first.min(first)), last);
+        }
+    }
+
+    /// Moves the newest archived messages of a room into memory. `stub` is the newest, with the load's progress.
     pub(in crate::directory) fn load(&mut self, key: &str, mut stub: Stub, items: &[MessageItem]) {
         for stored in items.iter().cloned().map(MessageItem::into_stored) {
             let (span, revision) =
@@ -286,38 +226,56 @@ impl Messages {
                 0 => Span::default(),
                 items => Span { items, bytes, last },
             };
-            self.insert_oldest(Arc::new(stored));
+            let patched = self.patched(key, revision).map(Option::<&_>::cloned);
+            if let Some(stored) = patched.unwrap_or_else(|| Some(Arc::new(stored))) {
+                self.insert_oldest(stored);
+            }
         }
-        self.set_stub(key, Some(stub));
+        let count = self.segments(key).len();
+        self.splice_stubs(key, count - 1..count, [stub]);
     }
 
-    /// Evicts a room's archived public or direct messages, as selected.
-    pub(in crate::directory) fn evict_archived(&mut self, key: &str, timelines: [bool; 2]) {
-        let Some(mut stub) = self.stub(key).map(|it| Stub::clone(it)) else { return };
-        let is_due = |at: &usize| timelines[*at] && stub.spans[*at].items > 0;
-        let due: Vec<_> = (0..2).filter(is_due).collect();
-        for &at in &due {
-            let span = std::mem::take(&mut stub.spans[at]);
-            self.record_loss(key, at == 1, stub.first, span.last);
-        }
-        if !due.is_empty() {
-            self.set_stub(key, Some(Stub { has_evicted: true, ..stub }));
-        }
+    /// Evicts all of a room's archived public or direct messages.
+    pub(super) fn evict_archived(&mut self, key: &str, is_direct: bool) {
+        let (segments, at) = (self.segments(key).clone(), usize::from(is_direct));
+        let start = segments.first_after(is_direct, Revision(0));
+        let Some(oldest) = segments.get(start) else { return };
+        self.record_loss(key, is_direct, oldest.first, segments.spans()[at].last);
+        let rests = segments[start..].iter().map(|stub| {
+            let mut stub = Stub::clone(stub);
+            stub.has_evicted |= std::mem::take(&mut stub.spans[at]).items > 0;
+            stub
+        });
+        self.splice_stubs(key, start..segments.len(), rests);
     }
 
-    /// Sets a room's message stub. One without messages is dropped.
-    pub(in crate::directory) fn set_stub(&mut self, key: &str, stub: Option<Stub>) {
-        let (stub, room) = (stub.filter(|it| !it.is_empty()), RoomKey::new(key));
-        let old = self.stub(key).cloned();
-        self.stubs.totals.replace(old.as_deref(), stub.as_ref());
-        if stub.as_ref().is_some_and(|it| it.loaded.is_some()) {
+    /// Removes one segment, and records its messages as evicted.
+    pub(in crate::directory) fn discard(&mut self, key: &str, position: usize) {
+        self.record_losses(key, self.segments(key)[position].ranges());
+        self.splice_stubs(key, position..position + 1, None);
+    }
+
+    /// Replaces some of a room's stubs. Stubs without messages are dropped, as are the patches that no stub covers.
+    pub(in crate::directory) fn splice_stubs(
+        &mut self,
+        key: &str,
+        range: Range<usize>,
+        new: impl IntoIterator<Item = Stub>,
+    ) {
+        let new: Vec<_> = new.into_iter().filter(|it| !it.is_empty()).map(Arc::new).collect();
+        let (before, room, mut old) = (self.segments(key).bytes(), RoomKey::new(key), Vec::new());
+        self.update_record(key, |record| old = record.segments.splice(range, &new));
+        new.iter().for_each(|stub| self.stubs.totals.replace(None, Some(stub)));
+        for stub in &old {
+            self.stubs.totals.replace(Some(stub), None);
+            self.drop_uncovered(key, stub);
+        }
+        if self.segments(key).last().is_some_and(|it| it.loaded.is_some()) {
             self.stubs.loading.insert(room.clone());
         } else {
             self.stubs.loading.remove(&room);
         }
-        let [before, after] = [old.as_deref(), stub.as_ref()].map(|it| it.map_or(0, Stub::bytes));
-        self.stubs.resized.push((room, before, after));
-        self.update_record(key, |room| room.stub = stub.map(Arc::new));
+        self.stubs.resized.push((room, before, self.segments(key).bytes()));
     }
 
     /// The stubs that were set since the last call, in order: each room with its archived bytes before and after.
@@ -341,6 +299,3 @@ impl Messages {
         }
     }
 }
-
-/// The most objects that one subscription reads.
-const READ_OBJECTS: usize = 256;

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use rollcall_shared::id::{Prefix, Revision, RoomName, Subject};
 use serde::{Deserialize, Serialize};
 
-use super::{BadPiece, Builder};
-use crate::Directory;
+use super::{BadPiece, Builder, MessageItem};
 use crate::command::{CallId, Called, EntryId};
 use crate::consensus::ids::Index;
 use crate::directory::archive::{self, Head, RoomKey, Stub};
 use crate::directory::call_results::Origin;
 use crate::directory::keys::{Key, KeyRecord};
+use crate::directory::messages::{Patch, PatchId};
 use crate::directory::revocations::Revocation;
 use crate::directory::state::{Holding, StoredEntry, Transition};
 use crate::format::OnlySince;
 use crate::webhooks::{Endpoint, EventTypes, Progress, Recorded};
+use crate::{Directory, Since};
 
 /// A snapshot record created by writes outside a session. The variant order is part of the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,9 +41,15 @@ pub(super) enum Record {
     StateHolding(#[serde(with = "OnlySince::<6>")] Holding, usize),
     /// The archive's folder and counters, and the first room that the totals per rule do not include.
     Archive(#[serde(with = "OnlySince::<6>")] Arc<Head>, Option<RoomKey>),
-    Stub(#[serde(with = "OnlySince::<6>")] archive::Key, Arc<Stub>),
+    /// A stub, and its position among the room's segments.
+    Stub(
+        #[serde(with = "OnlySince::<6>")] archive::Key,
+        Arc<Stub>,
+        #[serde(with = "Since::<7>")] usize,
+    ),
     /// When an object was loaded, in Unix milliseconds.
     Loaded(#[serde(with = "OnlySince::<6>")] archive::Key, u64),
+    Patch(#[serde(with = "OnlySince::<7>")] PatchId, Box<Patch<MessageItem>>),
 }
 
 /// The position of a record in a snapshot.
@@ -64,8 +71,9 @@ pub(super) enum RecordPlace {
     StateRoom(#[serde(with = "OnlySince::<5>")] RoomName),
     StateHolding(#[serde(with = "OnlySince::<6>")] Holding),
     Archive,
-    Stub(#[serde(with = "OnlySince::<6>")] archive::Key),
+    Stub(#[serde(with = "OnlySince::<6>")] archive::Key, #[serde(with = "Since::<7>")] usize),
     Loaded(#[serde(with = "OnlySince::<6>")] archive::Key),
+    Patch(#[serde(with = "OnlySince::<7>")] PatchId),
 }
 
 impl Record {
@@ -84,7 +92,8 @@ impl Record {
             Self::StateRoom(room, _) => RecordPlace::StateRoom(room.clone()),
             Self::StateHolding(holding, _) => RecordPlace::StateHolding(holding.clone()),
             Self::Archive(..) => RecordPlace::Archive,
-            Self::Stub(key, _) => RecordPlace::Stub(key.clone()),
+            Self::Stub(key, _, position) => RecordPlace::Stub(key.clone(), *position),
+            Self::Patch(id, _) => RecordPlace::Patch(id.clone()),
             Self::Loaded(key, _) => RecordPlace::Loaded(key.clone()),
             Self::Queued(name, _, recorded) => {
                 RecordPlace::Webhook(name.clone(), recorded.revision)
@@ -157,15 +166,21 @@ impl Directory {
         let uncounted = archive.weights.uncounted_from();
         let has_head = *place < RecordPlace::Archive && *archive.head != Head::default();
         let head = has_head.then(|| Record::Archive(Arc::clone(&archive.head), uncounted.cloned()));
-        let (stubs, loads) = match place {
-            RecordPlace::Stub(key) => (Some(Some(key)), None),
-            RecordPlace::Loaded(key) => (None, Some(key)),
-            _ => (Some(None), None),
+        let (stubs, loads, patches) = match place {
+            RecordPlace::Stub(key, position) => {
+                (Some(Some((key.clone(), *position))), Some(None), None)
+            }
+            RecordPlace::Loaded(key) => (None, Some(Some(key)), None),
+            RecordPlace::Patch(id) => (None, None, Some(id)),
+            _ => (Some(None), Some(None), None),
         };
         let stubs = stubs.into_iter().flat_map(|after| self.database.archived_after(after));
-        head.into_iter().chain(stubs.map(|it| Record::Stub(it.key(), it.stub))).chain(
-            archive.loads_after(loads).map(|(key, at_ms)| Record::Loaded(key.clone(), *at_ms)),
-        )
+        let loads = loads.into_iter().flat_map(|after| archive.loads_after(after));
+        let patches = self.database.messages().stored_patches(patches);
+        head.into_iter()
+            .chain(stubs.map(|it| Record::Stub(it.key(), it.stub, it.position)))
+            .chain(loads.map(|(key, at_ms)| Record::Loaded(key.clone(), *at_ms)))
+            .chain(patches.map(|(id, patch)| Record::Patch(id, Box::new(patch))))
     }
 
     fn state_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
@@ -236,12 +251,17 @@ impl Builder {
                 database.archive.head = head;
                 database.archive.weights = archive::Weights::counting_until(uncounted);
             }
-            Record::Stub(key, stub) => {
-                if !database.restore_stub(&key, Arc::unwrap_or_clone(stub)) {
+            Record::Stub(key, stub, position) => {
+                if !database.restore_stub(&key, position, Arc::unwrap_or_clone(stub)) {
                     return Err(BadPiece::Order);
                 }
                 if key.1 == archive::Kind::State {
                     self.awaiting_stubs.remove(&key.0);
+                }
+            }
+            Record::Patch(id, patch) => {
+                if !database.change_messages(|it| it.restore_patch(id, *patch)) {
+                    return Err(BadPiece::Order);
                 }
             }
             Record::Loaded(key, at_ms) => database.archive.insert_load(key, at_ms),

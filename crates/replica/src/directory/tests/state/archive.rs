@@ -6,12 +6,13 @@ mod fairness;
 mod recovery;
 mod rules;
 mod safeguards;
+mod segments;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::archive::{Blocked, Corrupt, Kind, ObjectId, Obstacle};
+use crate::archive::{Archived, Blocked, Corrupt, Kind, Object, ObjectId, Obstacle};
 use crate::archiver::{Archiver, Notice, Reply, Task};
 use crate::command::Publication;
 use crate::directory::archive::REMOVED_AT_ONCE;
@@ -82,12 +83,15 @@ impl Rig {
         result
     }
 
-    /// The calls that load all objects of a room.
+    fn fetch(&self, archived: &Archived) -> Arc<Object> {
+        archived.decode(&self.objects[&archived.id().to_string()]).unwrap()
+    }
+
+    /// The calls that load a room's state and its newest segment.
     fn load_calls(&self, name: &str) -> Vec<Call> {
         let database = self.app.database();
         let stubs = database.archived_room(&name.parse().unwrap());
-        let objects = stubs.map(|it| it.decode(&self.objects[&it.id().to_string()]).unwrap());
-        objects.flat_map(|it| database.load_calls(&it)).collect()
+        stubs.flat_map(|it| database.load_calls(&self.fetch(&it))).collect()
     }
 
     fn load(&mut self, name: &str) {
@@ -255,10 +259,14 @@ fn a_long_history_is_archived_in_bounded_steps() {
         rig.app.call(Call::Publish { messages: messages.clone(), key: None });
     }
     rig.run(1);
-    let archived = rig.app.database().archived().next().unwrap();
-    assert!(archived.items() > REMOVED_AT_ONCE && archived.kind == Kind::Messages);
-    assert_eq!(archived.items() + rig.app.database().messages().len(), 20_000);
-    rig.load("d/a");
+    let archived: usize = rig.app.database().archived().map(|it| it.items()).sum();
+    assert!(archived > REMOVED_AT_ONCE);
+    assert_eq!(archived + rig.app.database().messages().len(), 20_000);
+    rig.app.apply(&Command::Rules(Rules::new(
+        Rule::default(),
+        vec![Rule { archive_bytes: None, room_message_bytes: 1 << 30, ..self::archived(32 << 20) }],
+    )));
+    rig.run(5);
     assert_eq!((rig.app.database().messages().len(), rig.most_visits), (20_000, REMOVED_AT_ONCE));
 }
 

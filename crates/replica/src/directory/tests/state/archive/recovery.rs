@@ -3,7 +3,7 @@
 use rollcall_shared::id::{Revision, RoomName};
 
 use super::*;
-use crate::archive::{Archived, Recovery, Search};
+use crate::archive::{Recovery, Search};
 use crate::directory::{Bounds, Directory};
 
 impl Rig {

@@ -1,0 +1,210 @@
+//! Decides which of a room's segments are rewritten: by a flush from memory, to apply the retention limits, or to fold
+//! patches. `draft` builds the result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rollcall_shared::id::Revision;
+
+use super::draft::{Draft, Excess, Layout, PIECES, closing_bytes, is_oversized};
+use crate::StoredMessage;
+use crate::archive::{ObjectId, RoomKey, Segments, Stub, View};
+use crate::fault::{Fault, planted};
+
+/// One room's segments in a published state.
+#[derive(Clone, Copy)]
+pub(super) struct History<'a> {
+    pub(super) view: View<'a>,
+    pub(super) room: &'a RoomKey,
+    /// The objects that the archiver has just failed to read.
+    pub(super) damaged: &'a BTreeMap<ObjectId, u64>,
+}
+
+/// A series of jobs that brings a room within its limits. It measures them at its start, so that it ends although
+/// messages keep arriving and expiring.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Visit {
+    at_ms: u64,
+    /// The bytes of the public and direct messages in memory.
+    in_memory: [usize; 2],
+    /// The number of archived messages before each timeline's last cut. A cut that evicts none is not repeated.
+    items_at_cut: [usize; 2],
+    /// The revision up to which patches have been folded. `None` if the visit only applies the limits.
+    pub(super) folded: Option<Revision>,
+    /// Whether the next job goes before a flush of the room. They take turns, so that neither starves.
+    pub(super) has_turn: bool,
+}
+
+impl Visit {
+    /// This visit after it has started a job.
+    pub(super) const fn yielding(self) -> Self {
+        Self { has_turn: false, ..self }
+    }
+}
+
+impl<'a> History<'a> {
+    /// Starts a visit at `at_ms`, in Unix milliseconds.
+    pub(super) fn visit(self, at_ms: u64, folded: Option<Revision>) -> Visit {
+        let in_memory = self.view.message_bytes(self.room);
+        Visit { at_ms, in_memory, items_at_cut: [usize::MAX; 2], folded, has_turn: true }
+    }
+
+    /// The room's oldest messages in memory up to the revision `through`, as many as one flush takes.
+    pub(super) fn flushed(self, through: Revision) -> Vec<&'a Arc<StoredMessage>> {
+        let mut moved = self.view.oldest_messages(self.room, through);
+        let (most, mut bytes) = (self.closing_bytes() * PIECES / 2, 0);
+        let fitting = moved.iter().take_while(|stored| {
+            bytes += stored.bytes();
+            bytes <= most || !self.has_segments()
+        });
+        moved.truncate(fitting.count().max(1));
+        moved
+    }
+
+    /// Moves messages out of memory, as the first job of `visit`.
+    pub(super) fn flush(self, moved: &[&Arc<StoredMessage>], visit: &mut Visit) -> Draft {
+        let (segments, excess) = (self.segments(), self.excess(visit));
+        let is_open = |stub: &Stub| stub.is_open && self.is_readable(stub);
+        let open = segments.iter().rev().take_while(|it| is_open(it)).count();
+        let bytes = moved.iter().map(|it| it.bytes()).sum();
+        let absorbed = if !self.has_segments() || planted(Fault::MergesEverything) {
+            segments.len()
+        } else if planted(Fault::NeverMerges) {
+            0
+        } else {
+            // Folds change sizes, so the size classes alone do not bound the number.
+            let smaller = absorbed(&segments[segments.len() - open..], bytes, |_| true);
+            smaller.max((open + 1).saturating_sub(OPEN_SEGMENTS))
+        };
+        for stored in moved {
+            visit.in_memory[usize::from(stored.is_direct())] -= stored.bytes();
+        }
+        let range = segments.len() - absorbed..segments.len();
+        Draft::new(self.view, self.room, (range, moved), excess, Layout::Flush)
+    }
+
+    /// The next rewrite of a visit.
+    pub(super) fn next_rewrite(self, visit: &mut Visit) -> Option<Draft> {
+        let excess = self.excess(visit);
+        let oldest = [false, true].map(|it| self.segments().first_after(it, Revision(0)));
+        let (range, layout) = (oldest.iter())
+            .find_map(|start| self.dropped(*start, oldest, excess))
+            .or_else(|| (0..2).find_map(|at| self.cut(at, oldest[at], excess[at], visit)))
+            .or_else(|| self.fold(visit.folded.as_mut()?))?;
+        Some(Draft::new(self.view, self.room, (range, &[]), excess, layout))
+    }
+
+    /// The position of the oldest readable segment that `is_due` accepts.
+    pub(super) fn find(self, is_due: impl Fn(&Stub) -> bool) -> Option<usize> {
+        self.segments().iter().position(|stub| is_due(stub) && self.is_readable(stub))
+    }
+
+    pub(super) fn is_readable(self, stub: &Stub) -> bool {
+        !stub.is_lost && !self.damaged.contains_key(&stub.id)
+    }
+
+    /// The segments from `start` on whose messages are all beyond a limit. `oldest` has the first segment of each timeline.
+    fn dropped(self, start: usize, oldest: [usize; 2], mut excess: [Excess; 2]) -> Option<Choice> {
+        let is_beyond = |stub: &&Arc<Stub>| {
+            let sent_ms =
+                if planted(Fault::DroppedEarly) { stub.earliest_ms } else { stub.latest_ms };
+            let bytes = self.view.patched_bytes(self.room, Some(stub));
+            (0..2).filter(|at| stub.spans[*at].items > 0).all(|at| {
+                let over = excess[at].bytes;
+                excess[at].bytes = over.saturating_sub(bytes[at]);
+                oldest[at] >= start && (sent_ms < excess[at].before_ms || bytes[at].max(1) <= over)
+            })
+        };
+        let count = self.segments()[start..].iter().take(PIECES).take_while(is_beyond).count();
+        (count > 0).then_some((start..start + count, Layout::Drop))
+    }
+
+    /// Cuts the first segment of the timeline `at`, if a part of it is beyond a limit.
+    fn cut(self, at: usize, position: usize, excess: Excess, visit: &mut Visit) -> Option<Choice> {
+        let stub = self.segments().get(position).filter(|it| self.is_readable(it))?;
+        let has_expired = stub.earliest_ms < excess.before_ms && !planted(Fault::ExpiredNeverCut);
+        let items = self.segments().spans().iter().map(|it| it.items).sum();
+        let is_due = (has_expired || excess.bytes > 0) && items < visit.items_at_cut[at];
+        is_due.then(|| {
+            visit.items_at_cut[at] = items;
+            self.with_rests(at, position)
+        })
+    }
+
+    /// Cuts the timeline `at` of a segment. What remains of the other timeline absorbs the earlier such rests, as a
+    /// flush does, or each segment would leave a tiny one behind.
+    fn with_rests(self, at: usize, position: usize) -> Choice {
+        let (earlier, rest) =
+            (&self.segments()[..position], self.segments()[position].spans[1 - at]);
+        let is_rest = |stub: &Stub| {
+            stub.spans[at].items == 0
+                && stub.bytes() < self.closing_bytes()
+                && self.is_readable(stub)
+        };
+        let absorbed = absorbed(earlier, rest.bytes, is_rest).min(PIECES - 1);
+        (position - absorbed..position + 1, Layout::Cut { is_direct: at == 1 })
+    }
+
+    /// Rewrites a segment that has evicted messages, is too large, or has a patch after the revision `folded`.
+    fn fold(self, folded: &mut Revision) -> Option<Choice> {
+        let segments = self.segments();
+        if let Some(position) = self.find(|stub| stub.has_evicted) {
+            return Some(
+                self.with_rests(usize::from(segments[position].spans[0].items > 0), position),
+            );
+        }
+        while !planted(Fault::PatchNeverFolded)
+            && let Some(patch) = self.view.next_changed_patch(self.room, *folded)
+            && let Some(position) = segments.covering(patch)
+        {
+            *folded = segments[position].spans[0].last;
+            if self.is_readable(&segments[position]) {
+                return Some((position..position + 1, Layout::Fold));
+            }
+        }
+        let closing_bytes = Some(self.closing_bytes()).filter(|_| self.has_segments())?;
+        let position = self.find(|it| it.items() > 1 && is_oversized(it.bytes(), closing_bytes))?;
+        Some((position..position + 1, Layout::Fold))
+    }
+
+    fn excess(self, visit: &Visit) -> [Excess; 2] {
+        let (rule, archived) =
+            (self.view.rule_of(self.room), self.view.patched_bytes(self.room, None));
+        // Messages may have been deleted or flushed since the visit began.
+        let in_memory = self.view.message_bytes(self.room);
+        [0, 1].map(|at| Excess {
+            bytes: (archived[at] + in_memory[at].min(visit.in_memory[at]))
+                .saturating_sub(rule.room_message_bytes),
+            before_ms: visit.at_ms.saturating_sub(rule.message_age_ms),
+        })
+    }
+
+    fn segments(self) -> &'a Segments {
+        self.view.segments(self.room)
+    }
+
+    fn has_segments(self) -> bool {
+        self.view.format() >= Segments::SINCE
+    }
+
+    fn closing_bytes(self) -> usize {
+        closing_bytes(self.view.rule_of(self.room))
+    }
+}
+
+/// The positions of the segments to rewrite, and the layout of the result.
+type Choice = (std::ops::Range<usize>, Layout);
+
+/// How many of the newest `segments` join `bytes` of newer messages. Each does while its size class is at most that
+/// of the bytes gathered so far, so a message is rewritten about once per doubling.
+fn absorbed(segments: &[Arc<Stub>], mut bytes: usize, may_join: impl Fn(&Stub) -> bool) -> usize {
+    let joining = segments.iter().rev().take_while(|stub| {
+        let is_smaller = stub.bytes().checked_ilog2() <= bytes.checked_ilog2();
+        bytes += stub.bytes();
+        is_smaller && may_join(stub)
+    });
+    joining.count()
+}
+
+/// The most open segments of a room.
+const OPEN_SEGMENTS: usize = 12;

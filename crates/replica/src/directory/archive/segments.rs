@@ -1,0 +1,152 @@
+//! The list of a room's message objects, and the steps that change it. Each object is an immutable *segment* of the
+//! room's history. A log in format 6 has at most one per room.
+//!
+//! The order of fields in the steps is part of the stored format.
+
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+
+use rollcall_shared::id::Revision;
+use serde::{Deserialize, Serialize};
+
+use super::stub::{ObjectId, RoomKey, Span, Stub};
+use crate::Format;
+use crate::directory::MessageItem;
+
+/// The stubs of a room's messages, oldest first. In each timeline, a segment's messages precede those of the next one.
+/// Cloning copies one pointer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Segments {
+    #[default]
+    None,
+    /// Most rooms have one segment, which needs no list.
+    One(Arc<Stub>),
+    Many(Arc<List>),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct List {
+    stubs: Vec<Arc<Stub>>,
+    spans: [Span; 2],
+}
+
+/// Replaces adjacent segments, and the room's oldest messages in memory, by new segments.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    pub(crate) room: RoomKey,
+    pub(crate) old: Vec<Stub>,
+    /// The room's newest segment, which the copied messages follow.
+    pub(crate) newest: Option<ObjectId>,
+    /// The revision and size of each message that was copied from memory, oldest first.
+    pub(crate) copied: Vec<(Revision, usize)>,
+    /// The revision at which the messages and patches were read.
+    pub(crate) as_of: Revision,
+    /// The `message_age_ms` and `room_message_bytes` that were applied.
+    pub(crate) limits: (u64, usize),
+    /// The first and last public and direct message that those limits evicted.
+    pub(crate) evicted: [Option<(Revision, Revision)>; 2],
+    pub(crate) new: Vec<Stub>,
+}
+
+/// Copies one message of a segment into memory, so that a write can change it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Lift {
+    pub(crate) room: RoomKey,
+    pub(crate) segment: ObjectId,
+    pub(crate) revision: Revision,
+    /// `None` if the segment has no public message with that revision.
+    pub(crate) message: Option<MessageItem>,
+}
+
+impl Segments {
+    /// The first log format in which a room can have several segments, and patches.
+    pub(crate) const SINCE: Format = Format(7);
+
+    /// The totals of the public and of the direct messages, without patches.
+    pub(crate) fn spans(&self) -> [Span; 2] {
+        match self {
+            Self::None => Default::default(),
+            Self::One(stub) => stub.spans,
+            Self::Many(list) => list.spans,
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.spans().iter().map(|span| span.bytes).sum()
+    }
+
+    /// The search starts at the newest segment, which is the most often read and replaced.
+    pub(crate) fn position(&self, id: ObjectId) -> Option<usize> {
+        self.iter().rposition(|stub| stub.id == id)
+    }
+
+    /// The position of the oldest segment that has a public or direct message after `revision`, or else the length.
+    pub(crate) fn first_after(&self, is_direct: bool, revision: Revision) -> usize {
+        let span = |at: usize| self[at].spans[usize::from(is_direct)];
+        let (mut found, mut rest) = (self.len(), 0..self.len());
+        if self.spans()[usize::from(is_direct)].last <= revision {
+            return found;
+        }
+        // A binary search that steps over the segments without such messages.
+        while !rest.is_empty() {
+            let middle = rest.start.midpoint(rest.end);
+            match (middle..rest.end).find(|at| span(*at).items > 0) {
+                Some(at) if span(at).last <= revision => rest.start = at + 1,
+                holder => (found, rest.end) = (holder.unwrap_or(found), middle),
+            }
+        }
+        found
+    }
+
+    /// The position of the segment that may hold the public message with this revision.
+    pub(crate) fn covering(&self, revision: Revision) -> Option<usize> {
+        let at = self.first_after(false, Revision(revision.0.checked_sub(1)?));
+        self.get(at)?.covers(revision).then_some(at)
+    }
+
+    /// Replaces the stubs in `range`, and returns them.
+    pub(in crate::directory) fn splice(
+        &mut self,
+        range: Range<usize>,
+        new: &[Arc<Stub>],
+    ) -> Vec<Arc<Stub>> {
+        let mut list = match std::mem::take(self) {
+            Self::Many(list) => Arc::unwrap_or_clone(list),
+            few => List { stubs: few.to_vec(), spans: few.spans() },
+        };
+        let old: Vec<_> = list.stubs.splice(range, new.iter().cloned()).collect();
+        for (at, total) in list.spans.iter_mut().enumerate() {
+            let (mut was_last, last) = (false, total.last);
+            for span in old.iter().map(|it| it.spans[at]).filter(|it| it.items > 0) {
+                (total.items, total.bytes) = (total.items - span.items, total.bytes - span.bytes);
+                was_last |= span.last == last;
+            }
+            for span in new.iter().map(|it| it.spans[at]) {
+                (total.items, total.bytes) = (total.items + span.items, total.bytes + span.bytes);
+                total.last = total.last.max(span.last);
+            }
+            if was_last {
+                let newest = list.stubs.iter().map(|it| it.spans[at]).rfind(|it| it.items > 0);
+                total.last = newest.unwrap_or_default().last;
+            }
+        }
+        *self = match &list.stubs[..] {
+            [] => Self::None,
+            [only] => Self::One(Arc::clone(only)),
+            _ => Self::Many(Arc::new(list)),
+        };
+        old
+    }
+}
+
+impl Deref for Segments {
+    type Target = [Arc<Stub>];
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::None => &[],
+            Self::One(stub) => std::slice::from_ref(stub),
+            Self::Many(list) => &list.stubs,
+        }
+    }
+}

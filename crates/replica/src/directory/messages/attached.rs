@@ -1,0 +1,356 @@
+//! Reads of archived messages: which segments a read needs, and their messages once the reader has attached them.
+//!
+//! A read stops at the first segment that is not attached, so its result never has an unreported hole.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use rollcall_shared::id::{Revision, Username};
+use smol_str::SmolStr;
+
+use super::tree::Date;
+use super::{Messages, Room, Scope, StoredMessage};
+use crate::directory::archive::{Archived, Kind, Object, ObjectId, RoomKey, Stub};
+use crate::fault::{Fault, planted};
+
+/// The fetched segments that a reader has added to its clone, with their patches applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Attached {
+    objects: OrdMap<ObjectId, Arc<Object>>,
+    /// The key of each room that has any.
+    rooms: OrdMap<SmolStr, SmolStr>,
+}
+
+/// A segment that retains messages of the timeline that is being read.
+#[derive(Clone, Copy)]
+struct Holder<'a> {
+    room: &'a Room,
+    position: usize,
+    /// The number of those messages.
+    items: usize,
+    /// The messages, oldest first, if the segment is attached.
+    messages: Option<&'a [Arc<StoredMessage>]>,
+}
+
+impl<'a> Holder<'a> {
+    fn stub(self) -> &'a Arc<Stub> {
+        &self.room.segments[self.position]
+    }
+
+    const fn is_unread(self) -> bool {
+        self.messages.is_none()
+    }
+
+    fn archived(self) -> Archived {
+        let room = RoomKey::new(&self.room.key);
+        Archived { position: self.position, ..Archived::new(room, Kind::Messages, self.stub()) }
+    }
+}
+
+impl Messages {
+    /// The segments that [`Messages::newest`] still needs for the same arguments, the newest of each room first. Only
+    /// their content shows whether they are enough, so attach them and ask again until there are none. The flag tells
+    /// whether rooms were left out, because there are more than 256.
+    pub fn archived_for<'f>(
+        &self,
+        filter: impl Into<Scope<'f>>,
+        inbox: Option<&Username>,
+        since: Revision,
+        most: usize,
+        accepts: impl Fn(&StoredMessage) -> bool,
+    ) -> (Vec<Archived>, bool) {
+        let scope = filter.into();
+        if most == 0 || self.lacking(scope, inbox, since).next().is_none() {
+            return (Vec::new(), false);
+        }
+        let found = (most < usize::MAX).then(|| self.newest(scope, inbox, since, most, accepts));
+        let found = found.unwrap_or_default();
+        let since = if found.len() == most { found[0].message.revision } else { since };
+        let (mut needed, mut is_cut) = (Vec::new(), false);
+        // Each room has at least one message. Doubling bounds the repetitions if the reader accepts few.
+        let mut rooms = most.max(self.attached.rooms.len());
+        for (count, room) in self.archived_after(scope, since).enumerate() {
+            let further = self.further(room, false, since, &found, most);
+            // A set of rooms is limited when it is subscribed, and must be complete.
+            is_cut =
+                !further.is_empty() && count >= READ_ROOMS && !matches!(scope, Scope::Rooms(_));
+            if is_cut || rooms == 0 {
+                break;
+            }
+            rooms -= usize::from(!further.is_empty());
+            needed.extend(further);
+        }
+        // Direct messages may be spread over many segments, most of which the public ones make irrelevant.
+        if needed.is_empty() {
+            let inbox = self.inbox_room(inbox).into_iter();
+            needed.extend(inbox.flat_map(|room| self.further(room, true, since, &found, most)));
+        }
+        (needed, is_cut)
+    }
+
+    /// The next segments of one timeline that can complete `found` to `most` messages.
+    fn further(
+        &self,
+        room: &Room,
+        is_direct: bool,
+        since: Revision,
+        found: &[Arc<StoredMessage>],
+        most: usize,
+    ) -> Vec<Archived> {
+        let (mut holders, mut read) = (self.after_in(room, is_direct, since).rev().peekable(), 0);
+        while let Some(holder) = holders.next_if(|it| !it.is_unread()) {
+            read += holder.items;
+        }
+        let Some(next) = holders.peek() else { return Vec::new() };
+        let last = next.stub().spans[usize::from(is_direct)].last;
+        let newer = found.len() - found.partition_point(|it| it.message.revision <= last);
+        let needed = enough(holders, (most - newer).max(read), |_| true);
+        needed.filter(|it| it.is_unread()).map(Holder::archived).collect()
+    }
+
+    /// The segments of the newest `limit` messages of a room below the revision `before`.
+    pub(in crate::directory) fn archived_page(
+        &self,
+        scope: Scope<'_>,
+        before: Option<Revision>,
+        limit: usize,
+    ) -> Vec<Archived> {
+        let Some(room) = self.paged_room(scope) else { return Vec::new() };
+        let in_memory = room.public().revisions.before(before).rev().take(limit).count();
+        let is_whole = |stub: &Stub| before.is_none_or(|it| stub.spans[0].last < it);
+        let holders = enough(self.before_in(room, before).rev(), limit - in_memory, is_whole);
+        holders.take(PAGE_SEGMENTS).map(Holder::archived).collect()
+    }
+
+    /// The segments of the oldest `limit` messages of a room above the revision `after`.
+    pub(in crate::directory) fn archived_page_after(
+        &self,
+        scope: Scope<'_>,
+        after: Revision,
+        limit: usize,
+    ) -> Vec<Archived> {
+        let Some(room) = self.paged_room(scope) else { return Vec::new() };
+        let holders = enough(self.after_in(room, false, after), limit, |stub| stub.first > after);
+        holders.take(PAGE_SEGMENTS).map(Holder::archived).collect()
+    }
+
+    pub(in crate::directory) fn attach(&mut self, object: &Arc<Object>, stub: &Stub) {
+        let key = object.key().0.history();
+        let mut overlay = self.overlay(key, stub);
+        overlay.retain(|_, _| !planted(Fault::PatchIgnored));
+        self.attached.objects.insert(stub.id, object.retained(stub, &overlay));
+        self.attached.rooms.insert(key.into(), key.into());
+    }
+
+    /// A room's attached public messages below the revision `before`, newest first.
+    pub(super) fn attached_before(
+        &self,
+        scope: Scope<'_>,
+        before: Option<Revision>,
+    ) -> impl Iterator<Item = &Arc<StoredMessage>> + use<'_> {
+        let holders = self.paged_room(scope).into_iter();
+        let holders = holders.flat_map(move |room| self.before_in(room, before).rev());
+        holders.map_while(|it| it.messages).flat_map(move |messages| {
+            let is_before =
+                |it: &Arc<StoredMessage>| before.is_none_or(|end| it.message.revision < end);
+            messages[..messages.partition_point(is_before)].iter().rev()
+        })
+    }
+
+    /// A room's attached public messages above the revision `after`, oldest first.
+    pub(super) fn attached_after(
+        &self,
+        scope: Scope<'_>,
+        after: Revision,
+    ) -> impl Iterator<Item = &Arc<StoredMessage>> + use<'_> {
+        let holders = self.paged_room(scope).into_iter();
+        let holders = holders.flat_map(move |room| self.after_in(room, false, after));
+        holders.map_while(|it| it.messages).flat_map(move |messages| {
+            &messages[messages.partition_point(|it| it.message.revision <= after)..]
+        })
+    }
+
+    /// Whether a room has a public message below the revision `before` in a segment that is not attached.
+    pub(in crate::directory) fn has_unread_before(
+        &self,
+        scope: Scope<'_>,
+        before: Option<Revision>,
+    ) -> bool {
+        self.paged_room(scope).is_some_and(|it| self.before_in(it, before).any(Holder::is_unread))
+    }
+
+    /// Whether a room has a public message above the revision `after` in a segment that is not attached.
+    pub(in crate::directory) fn has_unread_after(&self, scope: Scope<'_>, after: Revision) -> bool {
+        self.paged_room(scope).is_some_and(|room| self.lacks(room, false, after))
+    }
+
+    /// Whether a page with the revisions from `first` to below `before` spans the room's last lost segment.
+    pub(in crate::directory) fn spans_gap(
+        &self,
+        scope: Scope<'_>,
+        first: Revision,
+        before: Option<Revision>,
+    ) -> bool {
+        self.paged_room(scope)
+            .is_some_and(|room| first < room.evicted && before.is_none_or(|it| room.evicted < it))
+    }
+
+    /// Adds the attached messages to `found`, the result of [`Messages::newest`] in memory.
+    pub(super) fn add_attached(
+        &self,
+        found: &mut Vec<Arc<StoredMessage>>,
+        (scope, inbox): (Scope<'_>, Option<&Username>),
+        (since, most): (Revision, usize),
+        accepts: impl Fn(&&Arc<StoredMessage>) -> bool,
+    ) {
+        if self.attached.rooms.is_empty() {
+            return;
+        }
+        let public = scope.select(&self.attached.rooms).map(|key| (&self.rooms[&**key], false));
+        let timelines = public.chain(self.inbox_room(inbox).map(|room| (room, true)));
+        let timelines = timelines.map(|(room, is_direct)| {
+            let holders = self.after_in(room, is_direct, since).rev();
+            holders.map_while(|it| it.messages).flat_map(|it| it.iter().rev()).peekable()
+        });
+        let (mut timelines, mut older) = (timelines.collect::<Vec<_>>(), Vec::new());
+        while older.len() < most
+            && let heads =
+                timelines.iter_mut().filter_map(|it| Some((it.peek()?.message.revision, it)))
+            && let Some((_, timeline)) = heads.max_by_key(|it| it.0).filter(|it| it.0 > since)
+        {
+            older.extend(timeline.next().filter(&accepts).cloned());
+        }
+        found.extend(older);
+        found.sort_by_key(|stored| stored.message.revision);
+        found.drain(..found.len().saturating_sub(most));
+    }
+
+    /// The rooms of a subscription with a message after `since` in a segment that is not attached.
+    pub(super) fn unread<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        inbox: Option<&'a Username>,
+        since: Revision,
+    ) -> impl Iterator<Item = &'a Room> {
+        self.lacking(scope, inbox, since).filter(|_| !planted(Fault::ArchivedGapUnreported))
+    }
+
+    pub(super) fn is_attached(&self, room: &Room) -> bool {
+        self.attached.rooms.contains_key(&room.key)
+    }
+
+    /// Whether the segments after the room's last eviction have at least `count` public messages.
+    pub(super) fn has_archived(&self, room: &Room, count: usize) -> bool {
+        let mut rest = count;
+        count <= room.span(false).items
+            && self.after_in(room, false, room.evicted).rev().any(|holder| {
+                rest = rest.saturating_sub(holder.items);
+                rest == 0
+            })
+    }
+
+    fn lacking<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        inbox: Option<&'a Username>,
+        since: Revision,
+    ) -> impl Iterator<Item = &'a Room> {
+        let rooms = self.has_stubs().then(|| {
+            let inbox = self.inbox_room(inbox).filter(|room| self.lacks(room, true, since));
+            let public = self.archived_after(scope, since);
+            inbox.into_iter().chain(public.filter(move |room| self.lacks(room, false, since)))
+        });
+        rooms.into_iter().flatten()
+    }
+
+    fn lacks(&self, room: &Room, is_direct: bool, since: Revision) -> bool {
+        self.after_in(room, is_direct, since).any(Holder::is_unread)
+    }
+
+    /// The rooms of a subscription with an archived public message after `since`, newest first.
+    fn archived_after<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        since: Revision,
+    ) -> impl Iterator<Item = &'a Room> {
+        let named = scope.named(&self.rooms, None);
+        let named = named.filter(|room| room.span(false).last > since && !scope.nests(&room.key));
+        let mut named: Vec<_> = named.collect();
+        named.sort_by_key(|room| Reverse(room.span(false).last));
+        named.into_iter().chain(scope.nested(&self.rooms, Date::Archived, since, false))
+    }
+
+    fn inbox_room(&self, inbox: Option<&Username>) -> Option<&Room> {
+        Scope::Usernames(&[]).named(&self.rooms, inbox).next()
+    }
+
+    /// The one room that a page reads, if it has segments.
+    fn paged_room(&self, scope: Scope<'_>) -> Option<&Room> {
+        let room = self.has_stubs().then(|| scope.named(&self.rooms, None).next());
+        room.flatten().filter(|room| !room.segments.is_empty())
+    }
+
+    fn after_in<'a>(
+        &'a self,
+        room: &'a Room,
+        is_direct: bool,
+        after: Revision,
+    ) -> impl DoubleEndedIterator<Item = Holder<'a>> {
+        let first = room.segments.first_after(is_direct, after);
+        self.holders(room, is_direct, first..room.segments.len())
+    }
+
+    fn before_in<'a>(
+        &'a self,
+        room: &'a Room,
+        before: Option<Revision>,
+    ) -> impl DoubleEndedIterator<Item = Holder<'a>> {
+        let end = before.map_or(room.segments.len(), |before| {
+            let at = room.segments.first_after(false, before);
+            at + usize::from(at < room.segments.len())
+        });
+        let holders = self.holders(room, false, 0..end);
+        holders.filter(move |it| before.is_none_or(|before| it.stub().first < before))
+    }
+
+    fn holders<'a>(
+        &'a self,
+        room: &'a Room,
+        is_direct: bool,
+        positions: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = Holder<'a>> {
+        positions.filter_map(move |position| {
+            let stub = &room.segments[position];
+            let items = match is_direct {
+                _ if position == 1 && planted(Fault::SegmentSkipped) => 0,
+                true => stub.spans[1].items,
+                false => self.patched_totals(&room.key, Some(stub)).0,
+            };
+            (items > 0).then(|| {
+                let object = self.attached.objects.get(&stub.id);
+                let messages = object.map(|it| &it.timelines[usize::from(is_direct)][..]);
+                Holder { room, position, items, messages }
+            })
+        })
+    }
+}
+
+/// The first of `holders` that together have `wanted` messages. A segment counts only if the read covers all of it.
+fn enough<'a>(
+    holders: impl Iterator<Item = Holder<'a>>,
+    mut wanted: usize,
+    is_whole: impl Fn(&Stub) -> bool,
+) -> impl Iterator<Item = Holder<'a>> {
+    holders.take_while(move |holder| {
+        let items = if is_whole(holder.stub()) { holder.items } else { 0 };
+        let rest = wanted.saturating_sub(items);
+        std::mem::replace(&mut wanted, rest) > 0
+    })
+}
+
+/// The most rooms whose public segments one subscription reads.
+const READ_ROOMS: usize = 256;
+/// The most segments that one page reads.
+const PAGE_SEGMENTS: usize = 16;
