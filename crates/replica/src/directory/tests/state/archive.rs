@@ -115,7 +115,9 @@ impl Rig {
     }
 
     fn archived(&self) -> Vec<String> {
-        self.app.database().archived().map(|it| it.room.to_string()).collect()
+        let mut keys: Vec<_> = self.app.database().archived().map(|it| it.key()).collect();
+        keys.dedup();
+        keys.iter().map(|it| it.0.to_string()).collect()
     }
 
     /// A rig whose only room, `d/a`, has archived state.

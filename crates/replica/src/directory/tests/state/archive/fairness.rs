@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::archive::Op;
-use crate::command::Edit;
 
 impl Rig {
     /// Commits as a member, and returns the archive's reason for refusing it.
@@ -144,16 +143,15 @@ fn staggered_lifetimes_do_not_keep_a_room_in_memory() {
 }
 
 #[test]
-fn edits_do_not_keep_messages_in_memory() {
-    let mut rig = Rig::new(archived(4000));
-    let first = rig.app.database().revision().next();
-    while matches!(rig.publish("d/a/eve"), Called::Published { .. }) {}
+fn evictions_do_not_keep_messages_in_memory() {
+    let mut rig = Rig::new(Rule { room_message_bytes: 3400, ..archived(4000) });
+    (0..8).for_each(|_| _ = rig.publish("d/a/eve"));
     let mut results = Vec::new();
     rig.during_uploads(3, |rig| {
-        let (room, data) = ("d/a".parse().unwrap(), Data::trusted("2"));
-        let edit = Edit { room, revision: first, data, is_base64: false, lock: None };
-        results.push(matches!(rig.app.call(Call::Edit(edit)), Called::Blocked(it) if it.by == Obstacle::Held));
+        results
+            .push(matches!(rig.publish("d/a/eve"), Called::Blocked(it) if it.by == Obstacle::Held));
     });
+    results.dedup();
     assert_eq!((results, rig.is_archived("d/a")), (vec![false, true], true));
     assert!(matches!(rig.publish("d/a/eve"), Called::Published { .. }));
 }

@@ -20,35 +20,43 @@ impl Rig {
         self.run(90);
     }
 
-    /// The only stub, whose object must be missing.
-    fn lost(&self) -> Archived {
-        let lost = self.app.database().archived().next().unwrap();
-        assert!(!self.objects.contains_key(&lost.id().to_string()));
-        lost
+    fn lost(&self) -> Vec<Archived> {
+        let is_lost = |it: &Archived| !self.objects.contains_key(&it.id().to_string());
+        self.app.database().archived().filter(is_lost).collect()
     }
 
-    /// Uploads the replacement of the lost object, and returns its call.
-    fn rebuild(&mut self, older: bool) -> Option<Call> {
-        let (database, lost) = (self.app.database(), self.lost());
-        let mut search = Search::new(database, [&lost], older);
+    /// Uploads the replacement of a lost object, and returns its call.
+    fn rebuild(&mut self, lost: &Archived, older: bool) -> Option<Call> {
+        let database = self.app.database();
+        let mut search = Search::new(database, [lost], older);
         for (name, bytes) in &self.objects {
             let id = ObjectId::parse(name).filter(|id| search.folders().contains(&id.folder));
             id.filter(|id| search.wants(*id)).into_iter().for_each(|id| search.note(id, 0, bytes));
         }
         let mut recovery = Recovery::new(database, lost.clone());
-        for source in search.sources(&lost, older) {
-            recovery.add(&source, &self.objects[&source.id.to_string()]);
+        for source in search.sources(lost, older) {
+            if recovery.wants(&source) {
+                recovery.add(&source, &self.objects[&source.id.to_string()]);
+            }
         }
-        let id = database.new_object_id(self.app.now_ms).unwrap();
+        let id = database.new_object_id(self.app.now_ms + self.objects.len() as u64).unwrap();
         let recovered = recovery.finish(id)?;
         self.objects.insert(id.to_string(), recovered.bytes);
         Some(recovered.call)
     }
 
-    fn recover(&mut self, older: bool) {
-        let call = self.rebuild(older).unwrap();
-        assert_eq!(self.app.call(call.clone()), Called::Done);
-        assert_eq!(self.app.call(call), Called::Conflict);
+    /// Recovers the lost objects, and returns the number that had no source and were discarded.
+    fn recover(&mut self, older: bool) -> usize {
+        let (lost, mut discarded) = (self.lost(), 0);
+        assert!(!lost.is_empty());
+        for lost in &lost {
+            let call = self.rebuild(lost, older);
+            discarded += usize::from(call.is_none());
+            let call = call.unwrap_or_else(|| lost.discard());
+            assert_eq!(self.app.call(call.clone()), Called::Done);
+            assert_eq!(self.app.call(call), Called::Conflict);
+        }
+        discarded
     }
 
     fn revisions(&self) -> (Vec<Revision>, bool) {
@@ -59,6 +67,11 @@ impl Rig {
         }
         let page = database.messages_page(&room, None, 100);
         (page.messages.iter().map(|it| it.revision).collect(), page.truncated.is_some())
+    }
+
+    /// The numbers of archived public and direct messages.
+    fn segment_totals(&self) -> [usize; 2] {
+        [0, 1].map(|at| self.app.database().archived().map(|it| it.stub.spans[at].items).sum())
     }
 
     fn chat(&mut self, count: usize) {
@@ -85,7 +98,7 @@ fn recovered_state_is_the_newest_and_belongs_to_no_share() {
     let room = "d/a".parse::<RoomName>().unwrap();
     let newest = rig.app.database().state().room_bytes(&room);
     rig.return_to(&image);
-    rig.recover(false);
+    assert_eq!(rig.recover(false), 0);
     assert_eq!(rig.app.database().state().room_bytes(&room), newest);
     assert_eq!(rig.app.database().state().stored_holdings(std::ops::Bound::Unbounded).count(), 0);
 
@@ -102,10 +115,10 @@ fn an_adoption_of_a_closed_round_is_refused() {
     let (image, had) = (rig.app.directory.clone(), rig.revisions());
     rig.chat(60);
     rig.return_to(&image);
-    let late = rig.rebuild(false).unwrap();
+    let late = rig.rebuild(&rig.lost()[0], false).unwrap();
     rig.run(20);
     assert_eq!(rig.app.call(late), Called::Conflict);
-    rig.recover(false);
+    assert_eq!(rig.recover(false), 0);
     assert_eq!(rig.revisions(), had);
 }
 
@@ -124,6 +137,28 @@ fn messages_that_no_source_has_are_reported_as_a_gap() {
 }
 
 #[test]
+fn a_recovered_segment_has_its_patches_and_no_message_of_its_neighbors() {
+    let mut rig = Rig::new(archived(4000));
+    rig.app.join("ann", "d/a/ann");
+    for _ in 0..11 {
+        rig.app.send_to("ann", "d/a/ann", "d/a/ann");
+        rig.chat(2);
+    }
+    let (room, revision) = ("d/a".parse().unwrap(), rig.revisions().0[0]);
+    let segment = rig.app.database().archived().next().unwrap();
+    rig.app.call(segment.lift(&rig.fetch(&segment), revision));
+    let earlier = rig.app.directory.clone();
+    rig.app.call(Call::Delete { room, revision });
+    let (image, had) = (std::mem::replace(&mut rig.app.directory, earlier), rig.segment_totals());
+    rig.chat(60);
+    rig.return_to(&image);
+    assert!(rig.lost().len() > 1);
+    assert_eq!((rig.recover(false), rig.app.database().patch_count()), (0, 0));
+    assert_eq!(rig.segment_totals(), [had[0] - 1, had[1]]);
+    assert!(!rig.revisions().0.contains(&revision));
+}
+
+#[test]
 fn an_older_object_is_used_only_on_request() {
     let mut rig = Rig::new(archived(4000));
     rig.chat(20);
@@ -133,7 +168,7 @@ fn an_older_object_is_used_only_on_request() {
     let image = rig.app.directory.clone();
     rig.objects = old_bucket;
     rig.return_to(&image);
-    assert!(rig.rebuild(false).is_none());
+    assert!(rig.lost().iter().all(|lost| rig.rebuild(lost, false).is_none()));
     rig.recover(true);
     let (has, is_truncated) = rig.revisions();
     assert!(is_truncated && has[..5] == had[..5] && has.len() < 40, "{has:?}");

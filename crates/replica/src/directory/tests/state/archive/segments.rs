@@ -120,9 +120,7 @@ fn a_page_reads_only_its_own_segments() {
 
 #[test]
 fn a_page_ends_after_16_segments() {
-    let mut rig = Rig::with_history(16 * MESSAGE_BYTES, 0);
-    rig.configure(vec![Rule { room_message_bytes: 31 * MESSAGE_BYTES, ..archived(4000) }]);
-    rig.say(30);
+    let rig = Rig::with_history(31 * MESSAGE_BYTES, 30);
     let (page, segments) = rig.page(Some(21), 50);
     assert_eq!(
         (revisions(&page), page.more, page.truncated, segments),
@@ -179,7 +177,7 @@ fn an_old_message_is_changed_without_its_room_and_erased_in_time() {
     assert_eq!((rig.segments(), rig.app.database().messages().len()), (before, in_memory));
     rig.app.check_snapshot();
     let usage = rig.app.database().usage_page("", None, 1).rooms[0].usage.clone().unwrap();
-    assert_eq!((usage.messages, usage.bytes as usize), (99, 99 * MESSAGE_BYTES + 7));
+    assert_eq!((usage.messages, usage.message_bytes as usize), (99, 99 * MESSAGE_BYTES + 7));
     for seconds in [0, 6] {
         rig.run(seconds);
         assert_eq!(rig.page(Some(4), 1).0.messages[0].data.as_str(), "\"secret\"");
@@ -235,6 +233,8 @@ fn a_load_applies_the_patches() {
     let mut rig = Rig::with_history(1 << 20, 30);
     rig.change(1, None);
     rig.change(2, Some("2"));
+    rig.app.apply(&Command::Rules(Rules::new(Rule::default(), vec![archived(1 << 20)])));
+    rig.app.check_snapshot();
     while !rig.segments().is_empty() {
         rig.load("d/a");
     }
