@@ -113,6 +113,16 @@ groups:
           description: >-
             Run `rollcall archive verify` to list the damaged rooms; see docs/deployment/archive.md.
 
+      - alert: RollcallHistoryFlooded
+        expr: increase(rollcall_archive_floods_total[15m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A room grows fast enough to displace its archived history within a day"
+          description: >-
+            The log of {{ $labels.instance }} names the room. Stop the sender, or raise room_message_bytes; see
+            docs/guides/chat.md.
+
       - alert: RollcallArchiveFault
         expr: max by (job, fault) (rollcall_archive_fault) == 1
         for: 5m

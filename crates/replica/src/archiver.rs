@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::Database;
-use crate::archive::{Archived, Folder, Key, ObjectId, Op, Probe, ProofOp, View};
+use crate::archive::{Archived, Folder, Key, ObjectId, Op, Probe, ProofOp, RoomKey, View};
 use crate::command::{Call, Called};
 use claim::Claimer;
 pub use claim::Servers;
@@ -99,6 +99,8 @@ pub enum Reply {
 pub enum Notice {
     /// This stub's object is missing or corrupt.
     Damaged(Archived),
+    /// This room grows so fast that its size limit would soon displace its history.
+    Flooded(RoomKey),
     /// A copy of this cluster wrote this object, so the cluster has left its folder.
     SharedFolder(ObjectId),
     /// The folder's marker or confirmed claim cannot be read, or the marker cannot be written, so nothing is archived.

@@ -122,6 +122,11 @@ fn log(context: &Context, notice: &Notice) {
             throttled_warn!(log, "archive_object", archived.room.as_str(), room = %archived.room,
                 object = %archived.id(), "cannot read an archived object; run `rollcall archive verify`");
         }
+        Notice::Flooded(room) => {
+            context.metrics.archive.floods.inc();
+            throttled_warn!(log, "archive_flood", room.as_str(), %room,
+                "a room grows fast enough to displace its history within a day; stop the sender, or raise `room_message_bytes`");
+        }
         Notice::SharedFolder(object) => tracing::error!(%object,
             "a copy of this cluster uses the same archive folder; moving to a new folder, run `rollcall archive verify`"),
         Notice::MarkerUnreadable(folder) => throttled_warn!(log, "archive", "marker", %folder,

@@ -80,3 +80,12 @@ tests:
           - { labels: '{alertname="RollcallArchiveFault", fault="shared_folder"}', value: 1 }
           - { labels: '{alertname="RollcallArchiveSweepOverdue", instance="stuck"}', value: 1 }
           - { labels: '{alertname="RollcallArchiveNearlyFull", prefix="full/"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'rollcall_archive_floods_total{instance="flooded"}', values: 0x17 1+9x2 }
+      - { series: 'rollcall_archive_floods_total{instance="earlier"}', values: 0 9x19 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing", alertname="RollcallHistoryFlooded"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{instance="flooded"}', value: 1 }

@@ -83,6 +83,18 @@ impl<'a> History<'a> {
         Draft::new(self.view, self.room, (range, moved), excess, Layout::Flush)
     }
 
+    /// Whether the newest segments grew so fast that the room's size limit would displace its whole history in 17 hours.
+    pub(super) fn is_flooded(self) -> bool {
+        let (rule, segments) = (self.view.rule_of(self.room), self.segments());
+        let since_ms = segments.last().map_or(0, |it| it.latest_ms.saturating_sub(FLOOD_MS));
+        let mut rest = (rule.room_message_bytes / 100).max(FLOOD_BYTES);
+        rule.message_age_ms > DAY_MS
+            && segments.iter().rev().take_while(|it| it.earliest_ms >= since_ms).any(|stub| {
+                rest = rest.saturating_sub(stub.bytes());
+                rest == 0
+            })
+    }
+
     /// The next rewrite of a visit.
     pub(super) fn next_rewrite(self, visit: &mut Visit) -> Option<Draft> {
         let excess = self.excess(visit);
@@ -208,3 +220,9 @@ fn absorbed(segments: &[Arc<Stub>], mut bytes: usize, may_join: impl Fn(&Stub) -
 
 /// The most open segments of a room.
 const OPEN_SEGMENTS: usize = 12;
+/// A flood fills a hundredth of the room's limit in this time.
+const FLOOD_MS: u64 = 600_000;
+/// Less than this is an ordinary conversation, even under a small limit.
+const FLOOD_BYTES: usize = 1 << 20;
+/// A room that keeps its messages no longer than this has no history to displace.
+const DAY_MS: u64 = 86_400_000;

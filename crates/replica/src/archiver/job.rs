@@ -95,6 +95,9 @@ impl Archiver {
         let folded = self.planner.visits.get(&room).and_then(|it| it.folded);
         let mut visit = history.visit(self.now_ms, folded);
         let draft = history.flush(&moved, &mut visit);
+        if history.is_flooded() {
+            self.notify(Notice::Flooded(room.clone()));
+        }
         self.planner.add_visit(room, visit);
         self.rewrite(view, key, JobKind::Archive { freed }, draft);
     }

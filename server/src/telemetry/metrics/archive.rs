@@ -12,13 +12,15 @@ pub(crate) struct ArchiveMetrics {
     requests: Family<[(&'static str, &'static str); 2], Counter>,
     latency: Family<[(&'static str, &'static str); 1], Histogram>,
     pub(crate) damaged: Counter,
+    pub(crate) floods: Counter,
 }
 
 impl ArchiveMetrics {
     pub(super) fn new(to: &mut Registry) -> Self {
         let histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 4.0, 8));
         let latency = Family::new_with_constructor(histogram);
-        let metrics = Self { requests: Family::default(), latency, damaged: Counter::default() };
+        let (requests, damaged, floods) = Default::default();
+        let metrics = Self { requests, latency, damaged, floods };
         let help = "Requests to the archive's storage, by operation (get, put, delete or list) and result (ok, \
             missing or error)";
         to.register("archive_requests", help, metrics.requests.clone());
@@ -26,6 +28,8 @@ impl ArchiveMetrics {
         to.register("archive_request_seconds", help, metrics.latency.clone());
         let help = "Reads of an archived object that was missing or corrupt";
         to.register("archive_damaged_reads", help, metrics.damaged.clone());
+        let help = "Uploads of a room that has received a hundredth of its room_message_bytes within ten minutes";
+        to.register("archive_floods", help, metrics.floods.clone());
         metrics
     }
 

@@ -288,3 +288,19 @@ fn an_object_of_format_6_is_split_after_the_switch() {
     assert!(rig.segments().iter().all(|it| it.items() <= 20));
     assert_eq!(rig.history(), up_to(2..=200));
 }
+
+#[test]
+fn a_flood_is_reported_long_before_it_displaces_anything() {
+    let rule = Rule { room_message_bytes: 200 << 20, message_age_ms: 1 << 40, ..archived(1 << 20) };
+    let data = Data::trusted(&format!("\"{}\"", "x".repeat(10_000)));
+    let batch = vec![Publication { data, ..message("d/a/eve") }; 20];
+    for (pause_s, is_flood) in [(40, true), (80, false)] {
+        let mut rig = Rig::new(rule.clone());
+        for _ in 0..20 {
+            rig.app.call(Call::Publish { messages: batch.clone(), key: None });
+            rig.run(pause_s);
+        }
+        let flooded = is_flood.then(|| Notice::Flooded((&chat()).into()));
+        assert_eq!(rig.archiver.poll_notice(), flooded);
+    }
+}
