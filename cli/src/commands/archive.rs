@@ -49,7 +49,7 @@ enum Action {
     },
     /// Give up the lost data of a room, so that it works again
     ///
-    /// Drops the room's archived state or archived messages if their object is missing or corrupt, and keeps what is
+    /// Drops the room's archived state and the segments of its messages that are missing or corrupt, and keeps what is
     /// intact. This cannot be undone, so first try `rollcall archive recover`, or a bucket version.
     Discard {
         /// Discard the lost data of this room, as `verify` prints it
