@@ -22,8 +22,8 @@ pub struct History {
     /// Whether older messages are retained. Pass the revision of the first message as `before` to get them. With
     /// [`GetMessages::after`], whether newer ones exist.
     pub more: bool,
-    /// Whether requested messages are missing because they were evicted or expired: either messages older than the
-    /// final page, or those directly after the revision `after`.
+    /// Whether requested messages are missing because they were evicted or expired: messages older than the final
+    /// page, those after the revision `after`, or those of a discarded part of the archive that the page spans.
     pub truncated: bool,
 }
 

@@ -32,13 +32,20 @@ pub(super) struct Visit {
     /// The revision up to which patches have been folded. `None` if the visit only applies the limits.
     pub(super) folded: Option<Revision>,
     /// Whether the next job goes before a flush of the room. They take turns, so that neither starves.
-    pub(super) has_turn: bool,
+    has_turn: bool,
+    /// Whether the last job applied the limits.
+    pub(super) has_cut: bool,
 }
 
 impl Visit {
     /// This visit after it has started a job.
-    pub(super) const fn yielding(self) -> Self {
-        Self { has_turn: false, ..self }
+    pub(super) const fn after_job(self, has_cut: bool) -> Self {
+        Self { has_turn: false, has_cut, ..self }
+    }
+
+    /// Whether a job may start now. Otherwise one may at the next call.
+    pub(super) const fn take_turn(&mut self) -> bool {
+        std::mem::replace(&mut self.has_turn, true)
     }
 }
 
@@ -46,7 +53,14 @@ impl<'a> History<'a> {
     /// Starts a visit at `at_ms`, in Unix milliseconds.
     pub(super) fn visit(self, at_ms: u64, folded: Option<Revision>) -> Visit {
         let in_memory = self.view.message_bytes(self.room);
-        Visit { at_ms, in_memory, items_at_cut: [usize::MAX; 2], folded, has_turn: true }
+        Visit {
+            at_ms,
+            in_memory,
+            items_at_cut: [usize::MAX; 2],
+            folded,
+            has_turn: true,
+            has_cut: false,
+        }
     }
 
     /// The room's oldest messages in memory up to the revision `through`, as many as one flush takes.
@@ -95,15 +109,19 @@ impl<'a> History<'a> {
             })
     }
 
-    /// The next rewrite of a visit.
-    pub(super) fn next_rewrite(self, visit: &mut Visit) -> Option<Draft> {
+    /// The next drop or cut of a visit.
+    pub(super) fn next_cut(self, visit: &mut Visit) -> Option<Draft> {
         let excess = self.excess(visit);
         let oldest = [false, true].map(|it| self.segments().first_after(it, Revision(0)));
         let (range, layout) = (oldest.iter())
             .find_map(|start| self.dropped(*start, oldest, excess))
-            .or_else(|| (0..2).find_map(|at| self.cut(at, oldest[at], excess[at], visit)))
-            .or_else(|| self.fold(visit.folded.as_mut()?))?;
+            .or_else(|| (0..2).find_map(|at| self.cut(at, oldest[at], excess[at], visit)))?;
         Some(Draft::new(self.view, self.room, (range, &[]), excess, layout))
+    }
+
+    pub(super) fn next_fold(self, visit: &mut Visit) -> Option<Draft> {
+        let (range, layout) = self.fold(visit.folded.as_mut()?)?;
+        Some(Draft::new(self.view, self.room, (range, &[]), self.excess(visit), layout))
     }
 
     /// The position of the oldest readable segment that `is_due` accepts.

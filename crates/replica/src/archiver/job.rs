@@ -92,8 +92,10 @@ impl Archiver {
         } else if self.needs_hold(view, &key) {
             return self.hold(view, key, freed, through);
         }
-        let folded = self.planner.visits.get(&room).and_then(|it| it.folded);
-        let mut visit = history.visit(self.now_ms, folded);
+        let mut visit = history.visit(self.now_ms, None);
+        if let Some(unfinished) = self.planner.visits.get(&room) {
+            (visit.folded, visit.has_cut) = (unfinished.folded, unfinished.has_cut);
+        }
         let draft = history.flush(&moved, &mut visit);
         if history.is_flooded() {
             self.notify(Notice::Flooded(room.clone()));

@@ -55,9 +55,10 @@ struct Candidates {
 type Rank = (bool, bool, u64);
 
 impl Planner {
-    /// Beyond the limit, a room waits for the next scan.
+    /// Beyond the limits, a room waits for the next scan.
     pub(super) fn add_visit(&mut self, room: RoomKey, visit: Visit) {
-        if self.visits.len() < VISITS || self.visits.contains_key(&room) {
+        let limit = if visit.folded.is_some() { VISITS } else { FLUSH_VISITS };
+        if self.visits.len() < limit || self.visits.contains_key(&room) {
             self.visits.insert(room, visit);
         }
     }
@@ -84,11 +85,11 @@ impl Archiver {
         budgets.rotate_left(first);
         self.load_expiring(view);
         self.scan(view);
-        self.continue_visits(view, |visit| visit.has_turn);
+        self.continue_visits(view);
         while !budgets.is_empty() {
             budgets.retain(|(rule, kind)| self.relieve(view, rule, *kind).is_some());
         }
-        self.continue_visits(view, |_| true);
+        self.continue_visits(view);
     }
 
     /// Starts archiving one room, if the budget is over three quarters full.
@@ -233,14 +234,15 @@ impl Archiver {
         }
     }
 
-    fn continue_visits(&mut self, view: View<'_>, is_due: impl Fn(&Visit) -> bool) {
+    /// Gives each room one turn. It runs before and after the flushes, so a room that has just had a job flushes first.
+    fn continue_visits(&mut self, view: View<'_>) {
         let Planner { visits, visited, .. } = &self.planner;
         if visits.is_empty() || !self.may_start_chore(CHORES) {
             return;
         }
         let later = visits.range((visited.as_ref().map_or(Unbounded, Excluded), Unbounded));
         let rooms = later.chain(visits).take(visits.len().min(VISITED_AT_ONCE));
-        for room in rooms.filter(|it| is_due(it.1)).map(|it| it.0.clone()).collect::<Vec<_>>() {
+        for room in rooms.map(|it| it.0.clone()).collect::<Vec<_>>() {
             if self.may_start_chore(CHORES) {
                 self.continue_visit(view, &room);
                 self.planner.visited = Some(room);
@@ -251,24 +253,39 @@ impl Archiver {
     /// Starts the next job of a room's visit once the room is free, or else ends the visit.
     fn continue_visit(&mut self, view: View<'_>, room: &RoomKey) {
         let key = (room.clone(), Kind::Messages);
-        if !self.is_free(&key) {
+        if !self.is_free(&key) || !self.planner.visits.get_mut(room).is_some_and(Visit::take_turn) {
             return;
         }
         let Some(mut visit) = self.planner.visits.remove(room) else { return };
         let Some(newest) = view.stub(&key).filter(|it| !it.is_loading()) else { return };
-        let history = self.history(view, room);
-        if let Some(draft) = history.next_rewrite(&mut visit) {
-            self.rewrite(view, key.clone(), JobKind::Rewrite, draft);
-        } else if visit.folded.is_some() {
-            let foreign = history.find(|stub| self.is_in_old_folder(stub));
-            let newest = Some(newest).filter(|it| history.is_readable(&it.stub));
-            self.relocate(view, newest, foreign.and_then(|it| view.stub_at(&key, it)));
-            if view.has_abandoned_patch(room, self.now_ms) {
-                self.start(Owner::Report, Task::Call(Op::DropLifted(room.clone()).into()));
+        // A busy room at its limit always needs a cut, so the two kinds of work alternate.
+        for applies_limits in [!visit.has_cut, visit.has_cut] {
+            if !applies_limits {
+                self.maintain(view, &newest, &mut visit);
+            } else if let Some(draft) = self.history(view, room).next_cut(&mut visit) {
+                self.rewrite(view, key.clone(), JobKind::Rewrite, draft);
+            }
+            if self.jobs.contains_key(&key) {
+                self.planner.visits.insert(room.clone(), visit.after_job(applies_limits));
+                return;
             }
         }
-        if self.jobs.contains_key(&key) {
-            self.planner.visits.insert(room.clone(), visit.yielding());
+    }
+
+    /// Starts the next fold, load or copy of a scan's visit to the room whose newest segment this is.
+    fn maintain(&mut self, view: View<'_>, newest: &Archived, visit: &mut Visit) {
+        let (key, history) = (newest.key(), self.history(view, &newest.room));
+        if visit.folded.is_none() {
+            return;
+        }
+        if let Some(draft) = history.next_fold(visit) {
+            return self.rewrite(view, key, JobKind::Rewrite, draft);
+        }
+        let foreign = history.find(|stub| self.is_in_old_folder(stub));
+        let readable = Some(newest.clone()).filter(|it| history.is_readable(&it.stub));
+        self.relocate(view, readable, foreign.and_then(|it| view.stub_at(&key, it)));
+        if view.has_abandoned_patch(&key.0, self.now_ms) {
+            self.start(Owner::Report, Task::Call(Op::DropLifted(key.0).into()));
         }
     }
 
@@ -373,8 +390,10 @@ const CANDIDATES: usize = 4096;
 const RANKED_PER_MS: usize = 200;
 /// The most stubs that one poll visits.
 const SCANNED_AT_ONCE: usize = 4096;
-/// The most rooms that wait for a visit after a flush or for their patches.
+/// The most rooms that wait for a visit because their patches need space.
 const VISITS: usize = 16_384;
+/// The most rooms that wait for a visit after a flush. More would delay the visits of a scan, on which erasure depends.
+const FLUSH_VISITS: usize = 256;
 /// The most visits that one poll continues.
 const VISITED_AT_ONCE: usize = 256;
 /// How long a load may stall before the archiver takes it over.

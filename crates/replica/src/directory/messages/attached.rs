@@ -52,7 +52,7 @@ impl<'a> Holder<'a> {
 impl Messages {
     /// The segments that [`Messages::newest`] still needs for the same arguments, the newest of each room first. Only
     /// their content shows whether they are enough, so attach them and ask again until there are none. The flag tells
-    /// whether rooms were left out, because there are more than 256.
+    /// whether some were left out, because there are more than 256 rooms, or the search in a room has reached its limit.
     pub fn archived_for<'f>(
         &self,
         filter: impl Into<Scope<'f>>,
@@ -73,24 +73,28 @@ impl Messages {
         let mut rooms = most.max(self.attached.rooms.len());
         for (count, room) in self.archived_after(scope, since).enumerate() {
             let further = self.further(room, false, since, &found, most);
+            let is_needed = further.as_ref().is_none_or(|it| !it.is_empty());
             // A set of rooms is limited when it is subscribed, and must be complete.
-            is_cut =
-                !further.is_empty() && count >= READ_ROOMS && !matches!(scope, Scope::Rooms(_));
-            if is_cut || rooms == 0 {
+            let is_beyond = is_needed && count >= READ_ROOMS && !matches!(scope, Scope::Rooms(_));
+            is_cut |= is_beyond || further.is_none();
+            if is_beyond || rooms == 0 {
                 break;
             }
+            let further = further.unwrap_or_default();
             rooms -= usize::from(!further.is_empty());
             needed.extend(further);
         }
         // Direct messages may be spread over many segments, most of which the public ones make irrelevant.
-        if needed.is_empty() {
-            let inbox = self.inbox_room(inbox).into_iter();
-            needed.extend(inbox.flat_map(|room| self.further(room, true, since, &found, most)));
+        if let Some(room) = self.inbox_room(inbox).filter(|_| needed.is_empty()) {
+            let further = self.further(room, true, since, &found, most);
+            is_cut |= further.is_none();
+            needed = further.unwrap_or_default();
         }
         (needed, is_cut)
     }
 
-    /// The next segments of one timeline that can complete `found` to `most` messages.
+    /// The next segments of one timeline that can complete `found` to `most` messages. Returns `None` if the search has
+    /// reached its limit: stubs name no senders or recipients, so it could otherwise read years of others' messages.
     fn further(
         &self,
         room: &Room,
@@ -98,16 +102,23 @@ impl Messages {
         since: Revision,
         found: &[Arc<StoredMessage>],
         most: usize,
-    ) -> Vec<Archived> {
-        let (mut holders, mut read) = (self.after_in(room, is_direct, since).rev().peekable(), 0);
+    ) -> Option<Vec<Archived>> {
+        let mut holders = self.after_in(room, is_direct, since).rev().peekable();
+        let (mut read, mut bytes) = (0, 0);
         while let Some(holder) = holders.next_if(|it| !it.is_unread()) {
-            read += holder.items;
+            (read, bytes) = (read + holder.items, bytes + holder.stub().bytes());
         }
-        let Some(next) = holders.peek() else { return Vec::new() };
+        let Some(next) = holders.peek() else { return Some(Vec::new()) };
         let last = next.stub().spans[usize::from(is_direct)].last;
         let newer = found.len() - found.partition_point(|it| it.message.revision <= last);
-        let needed = enough(holders, (most - newer).max(read), |_| true);
-        needed.filter(|it| it.is_unread()).map(Holder::archived).collect()
+        let budget = self.rules.of_history(&room.key).message_bounds().bytes;
+        let limit = if is_direct || read > 0 { budget.max(SEARCHED_BYTES) } else { usize::MAX };
+        let needed = enough(holders, (most - newer).max(read), |_| true).take_while(|holder| {
+            let total = bytes + holder.stub().bytes();
+            std::mem::replace(&mut bytes, total) < limit
+        });
+        let needed: Vec<_> = needed.filter(|it| it.is_unread()).map(Holder::archived).collect();
+        (!needed.is_empty()).then_some(needed)
     }
 
     /// The segments of the newest `limit` messages of a room below the revision `before`.
@@ -120,8 +131,7 @@ impl Messages {
         let Some(room) = self.paged_room(scope) else { return Vec::new() };
         let in_memory = room.public().revisions.before(before).rev().take(limit).count();
         let is_whole = |stub: &Stub| before.is_none_or(|it| stub.spans[0].last < it);
-        let holders = enough(self.before_in(room, before).rev(), limit - in_memory, is_whole);
-        holders.take(PAGE_SEGMENTS).map(Holder::archived).collect()
+        of_one_page(enough(self.before_in(room, before).rev(), limit - in_memory, is_whole))
     }
 
     /// The segments of the oldest `limit` messages of a room above the revision `after`.
@@ -132,8 +142,7 @@ impl Messages {
         limit: usize,
     ) -> Vec<Archived> {
         let Some(room) = self.paged_room(scope) else { return Vec::new() };
-        let holders = enough(self.after_in(room, false, after), limit, |stub| stub.first > after);
-        holders.take(PAGE_SEGMENTS).map(Holder::archived).collect()
+        of_one_page(enough(self.after_in(room, false, after), limit, |stub| stub.first > after))
     }
 
     pub(in crate::directory) fn attach(&mut self, object: &Arc<Object>, stub: &Stub) {
@@ -350,6 +359,17 @@ fn enough<'a>(
     })
 }
 
+/// A page ends before a lost segment, so that only a page that starts there fails.
+fn of_one_page<'a>(holders: impl Iterator<Item = Holder<'a>>) -> Vec<Archived> {
+    let holders = holders.take(PAGE_SEGMENTS).enumerate();
+    holders
+        .take_while(|(at, it)| *at == 0 || !it.stub().is_lost)
+        .map(|it| it.1.archived())
+        .collect()
+}
+
+/// A subscription searches a room's segments for its messages up to the room's budget, or this many bytes if that is more.
+const SEARCHED_BYTES: usize = 16 << 20;
 /// The most rooms whose public segments one subscription reads.
 const READ_ROOMS: usize = 256;
 /// The most segments that one page reads.

@@ -23,7 +23,8 @@ pub(crate) struct Patch<M = Arc<StoredMessage>> {
     /// `None` if the message was deleted, or never existed.
     message: Option<M>,
     origin: Origin,
-    /// The size of the message in the segment, or 0 if the segment has none.
+    /// The size of the message in the segment, or 0 if the segment has none. After an edit during a fold, this is the
+    /// size before that fold, so the room's total is as it was when the fold began.
     replaced: usize,
 }
 

@@ -304,3 +304,57 @@ fn a_flood_is_reported_long_before_it_displaces_anything() {
         assert_eq!(rig.archiver.poll_notice(), flooded);
     }
 }
+
+#[test]
+fn a_page_ends_before_a_lost_segment() {
+    let mut rig = Rig::with_history(16 * 20 * MESSAGE_BYTES, 100);
+    let lost = rig.segments().remove(1);
+    rig.objects.remove(&lost.id().to_string());
+    rig.app.call(rig.app.database().report_loss(&lost, true).unwrap());
+    let (page, _) = rig.page(Some(45), 10);
+    assert_eq!((revisions(&page), page.more), (up_to(41..=44), true));
+    let needed = |before| rig.app.database().archived_for_page(&chat(), Some(Revision(before)), 9);
+    assert!(needed(41)[0].is_lost());
+}
+
+#[test]
+fn a_subscription_searches_at_most_16_mib_of_others_messages() {
+    let mut rig = Rig::new(Rule { room_message_bytes: 1 << 30, ..archived(4 << 20) });
+    let data = Data::trusted(&format!("\"{}\"", "x".repeat(3000)));
+    for _ in 0..40 {
+        let messages = vec![Publication { data: data.clone(), ..message("d/a/eve") }; 200];
+        assert!(matches!(
+            rig.app.call(Call::Publish { messages, key: None }),
+            Called::Published { .. }
+        ));
+        rig.drain(|_, _| {});
+    }
+    let mut reader = rig.reader(&[]);
+    let mut bytes = 0;
+    let is_cut = loop {
+        let (further, is_cut) =
+            reader.messages().archived_for(&chat(), None, Revision(0), 1, |_| false);
+        if further.is_empty() {
+            break is_cut;
+        }
+        bytes += further.iter().map(Archived::bytes).sum::<usize>();
+        assert!(further.iter().all(|it| reader.attach(&rig.fetch(it))));
+    };
+    assert_eq!((bytes >> 20, is_cut), (16, true));
+}
+
+#[test]
+fn a_room_that_always_needs_a_flush_and_a_cut_still_folds() {
+    let mut rig = Rig::with_history(160 * MESSAGE_BYTES, 200);
+    rig.change(180, None);
+    rig.app.wait(5000);
+    let mut steps = 0;
+    rig.drain(|rig, task| {
+        if matches!(task, Task::Call(_)) && steps < 30 {
+            steps += 1;
+            while matches!(rig.publish("d/a/ann"), Called::Published { .. }) {}
+            assert!(steps < 30 || rig.app.database().patch_count() == 0);
+        }
+    });
+    assert_eq!(steps, 30);
+}
