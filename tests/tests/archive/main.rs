@@ -12,5 +12,6 @@ mod releases;
 mod requests;
 mod rooms;
 mod rules;
+mod segments;
 mod settings;
 mod storage;

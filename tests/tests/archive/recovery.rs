@@ -18,7 +18,7 @@ use crate::{
     rules::{chat, history},
 };
 
-const FAST_SWEEPS: &str = "--erase-within-s=2";
+pub(crate) const FAST_SWEEPS: &str = "--erase-within-s=2";
 const DOCUMENTS: usize = 24;
 
 fn site() -> Site {
@@ -45,7 +45,7 @@ async fn write_image(server: &Server) -> Vec<Value> {
 }
 
 /// Waits until every object that is now unreferenced has been deleted, which takes two further sweeps.
-async fn wait_for_sweeps(server: &Server) {
+pub(crate) async fn wait_for_sweeps(server: &Server) {
     let age = async || {
         rollcall_tests::http::Metrics::of(server).await.value("rollcall_archive_sweep_age_seconds")
     };
@@ -82,7 +82,7 @@ fn contains(file: &Path, text: &str) -> bool {
     String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains(text)
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     for file in files(from).into_iter().filter(|it| it.is_file()) {
         let target = to.join(file.strip_prefix(from).unwrap());
         fs::create_dir_all(target.parent().unwrap()).unwrap();
