@@ -226,7 +226,9 @@ impl Messages {
                 0 => Span::default(),
                 items => Span { items, bytes, last },
             };
-            let patched = self.patched(key, revision).map(Option::<&_>::cloned);
+            // An attempt to edit a direct message leaves an empty patch at its revision.
+            let patched = self.patched(key, revision).filter(|_| !stored.is_direct());
+            let patched = patched.map(Option::<&_>::cloned);
             if let Some(stored) = patched.unwrap_or_else(|| Some(Arc::new(stored))) {
                 self.insert_oldest(stored);
             }
