@@ -202,8 +202,9 @@ impl Messages {
         first: Revision,
         before: Option<Revision>,
     ) -> bool {
-        self.paged_room(scope)
-            .is_some_and(|room| first < room.evicted && before.is_none_or(|it| room.evicted < it))
+        // The gap remains after the room's other segments have been loaded.
+        let room = scope.named(&self.rooms, None).next();
+        room.is_some_and(|room| first < room.evicted && before.is_none_or(|it| room.evicted < it))
     }
 
     /// Adds the attached messages to `found`, the result of [`Messages::newest`] in memory.
