@@ -173,7 +173,13 @@ pub trait Invariant {
 /// Creates all invariants.
 #[must_use]
 pub fn all() -> Vec<Box<dyn Invariant>> {
-    let of_consensus: Vec<Box<dyn Invariant>> = vec![
+    [of_consensus(), of_clients(), of_disks()].into_iter().flatten().collect()
+}
+
+/// Creates the invariants of a cluster's replicated log.
+#[must_use]
+pub fn of_consensus() -> Vec<Box<dyn Invariant>> {
+    vec![
         Box::<completeness::Completeness>::default(),
         Box::<one_leader::OneLeader>::default(),
         Box::<promises::Promises>::default(),
@@ -184,8 +190,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<one_way::OneWay>::default(),
         Box::<truncation::Truncation>::default(),
         Box::<replaced::Replaced>::default(),
-    ];
-    [of_consensus, of_clients(), of_disks()].into_iter().flatten().collect()
+    ]
 }
 
 /// Creates the client-visible invariants, which hold for both clusters and gateways.

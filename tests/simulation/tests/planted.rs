@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 78] = [
+const FAULTS: [(Fault, Kind, u64); 89] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -97,6 +97,17 @@ const FAULTS: [(Fault, Kind, u64); 78] = [
     (AdoptsBeyondRange, Archive, 200),
     (ClaimWithoutMajority, Archive, 200),
     (CopyDeletesEarly, Archive, 200),
+    (SegmentSkipped, Archive, 200),
+    (PatchIgnored, Archive, 200),
+    (FoldDropsNewerPatch, Archive, 200),
+    (FlushRevivesDeleted, Archive, 200),
+    (StaleLiftAccepted, Archive, 200),
+    (PatchOutlivesEviction, Archive, 200),
+    (DroppedEarly, Archive, 200),
+    (MergesEverything, Archive, 200),
+    (NeverMerges, Archive, 200),
+    (ExpiredNeverCut, Archive, 200),
+    (PatchNeverFolded, Archive, 200),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

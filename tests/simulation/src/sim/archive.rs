@@ -1,24 +1,30 @@
 //! Simulates the archive (docs/internals/archive.md): the production `Directory` and `Archiver` on unreliable storage,
 //! compared with a directory that has unlimited budgets.
 //!
-//! There is one log and no consensus. To the archive, an election or a partition is a call that fails, or that arrives
-//! late from a paused archiver, and those are injected directly.
+//! Most runs have one log and no consensus. To the archive, an election or a partition is a call that fails, or that
+//! arrives late from a paused archiver, and those are injected directly. Other runs commit their log on a simulated
+//! cluster (`servers`), or measure what healthy storage costs (`steady`).
 
 mod backups;
 mod claims;
 mod clients;
+mod contents;
 mod fairness;
 mod log;
 mod mistakes;
+mod pages;
 mod reads;
+mod servers;
+mod steady;
 mod storage;
+mod upgrade;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher as _;
 
-use rollcall_replica::Database;
 use rollcall_replica::archive::{Archived, ObjectId};
 use rollcall_replica::command::Command;
+use rollcall_replica::{Database, Format};
 
 use super::trace::Trace;
 use super::{Count, Counts, Failure, Outcome, Report, Run};
@@ -26,7 +32,9 @@ use crate::random::Random;
 use backups::Backup;
 use clients::Waiting;
 use log::{Layout, Log};
+use servers::Servers;
 use storage::{Due, Process};
+use upgrade::Upgrade;
 
 /// One run.
 struct World {
@@ -36,7 +44,19 @@ struct World {
     is_faulty: bool,
     /// Whether a member outdates every upload of some rooms.
     is_attacked: bool,
+    /// A client edits or deletes a message of one in this many uploads. 0 means never.
+    edited_uploads: u64,
     log: Log,
+    /// The cluster that commits the log, if the run has one.
+    servers: Option<Servers>,
+    /// When a log without a cluster leaves format 6.
+    upgrade: Upgrade,
+    /// The number in the newest content of a message.
+    last_content: u32,
+    /// The bytes of objects that archivers have read and written.
+    traffic: u64,
+    /// The uploaded objects that no stub has named yet.
+    unnamed: BTreeSet<ObjectId>,
     /// The content of the storage, by name.
     objects: BTreeMap<String, Vec<u8>>,
     /// Until this time, every request to the storage fails.
@@ -60,7 +80,13 @@ pub(super) fn run(seed: u64, logged: bool) -> Run {
     let mut random = Random::new(seed);
     let mut world = World {
         log: Log::new(&mut random),
+        upgrade: Upgrade::new(&mut random),
         random,
+        edited_uploads: 6,
+        servers: None,
+        last_content: 0,
+        traffic: 0,
+        unnamed: BTreeSet::new(),
         now_ms: START_MS,
         steps: 0,
         is_faulty: true,
@@ -90,6 +116,16 @@ pub(super) fn run(seed: u64, logged: bool) -> Run {
 
 impl World {
     fn run(&mut self) -> Outcome {
+        match self.random.below(8) {
+            0 => self.run_on_cluster(),
+            1 => self.run_steadily(),
+            _ => self.run_on_one_log(),
+        }
+    }
+
+    fn run_on_one_log(&mut self) -> Outcome {
+        let format = self.first_format();
+        self.apply(Command::Format(format))?;
         self.set_layout(Layout::One)?;
         self.join_members()?;
         self.elect();
@@ -101,12 +137,27 @@ impl World {
             self.check_image()?;
             self.tick()?;
         }
+        self.end_backup()?;
+        self.apply(Command::Format(Format::NEWEST))?;
         self.heal()?;
+        if self.random.one_in(4) {
+            self.attack()?;
+        }
+        if self.random.one_in(4) {
+            self.set_layout(Layout::Off)?;
+            self.require("the archive empties", |it| !it.database().uses_archive())?;
+        }
+        self.finish()?;
         claims::run(&mut self.random).map_err(|what| self.failure(claims::PROPERTY, what))
     }
 
     fn tick(&mut self) -> Outcome {
-        self.now_ms += self.random.between(20, 500);
+        let end_ms = self.now_ms + self.random.between(20, 500);
+        if self.servers.is_some() {
+            self.retry_writes()?;
+            return self.run_servers(end_ms);
+        }
+        self.now_ms = end_ms;
         self.retry_writes()?;
         if self.random.one_in(4) {
             self.apply(Command::Trim(self.now_ms))?;
@@ -121,9 +172,11 @@ impl World {
                 self.outage_until_ms = self.now_ms + self.random.between(500, 15_000);
                 self.note(|| "the storage fails".to_owned());
             }
+            10..=29 => return self.install_snapshot(),
+            // A cluster has its own faults.
+            _ if self.servers.is_some() => {}
             3..=6 => self.pause_archiver(),
             7..=9 => self.elect(),
-            10..=29 => return self.install_snapshot(),
             30..=32 => return self.start_backup(),
             33 => return self.rescue(),
             34..=36 => {
@@ -131,6 +184,7 @@ impl World {
                 let layout = self.pick(&layouts);
                 return self.set_layout(layout);
             }
+            37 if self.now_ms > START_MS + FAULTS_MS / 3 => return self.discard_segment(),
             598 | 599 => return self.add_bare_rule(),
             _ => {}
         }
@@ -139,31 +193,35 @@ impl World {
 
     /// Ends the faults, and requires that all work finishes.
     fn heal(&mut self) -> Outcome {
-        (self.is_faulty, self.outage_until_ms) = (false, 0);
+        (self.is_faulty, self.outage_until_ms, self.edited_uploads) = (false, 0, 0);
         self.note(|| "the faults end".to_owned());
-        self.end_backup()?;
         self.run_for(storage::LATE_MS)?;
         self.release_pins()?;
-        self.require("waiting writes apply", |it| it.waiting.is_empty())?;
+        self.finish_writes()?;
         self.release_pins()?;
         self.require("loads finish", |it| !it.database().archived().any(|it| it.is_loading()))?;
         self.require("state expires", |it| !it.log.has_overdue(it.now_ms))?;
         self.require("objects leave old folders", |it| {
             it.database().archive_status().old_folders.iter().all(|(_, needed)| *needed == 0)
-        })?;
-        if self.random.one_in(4) {
-            self.attack()?;
+        })
+    }
+
+    /// Removes some more content, and requires that the storage ends with only what the rooms retain.
+    fn finish(&mut self) -> Outcome {
+        for _ in 0..4 {
+            let change = self.random_change();
+            self.waiting.push(change);
         }
-        if self.random.one_in(4) {
-            self.set_layout(Layout::Off)?;
-            self.require("the archive empties", |it| !it.database().uses_archive())?;
-        }
-        let orphans = self.orphans();
-        self.run_for(ERASE_WITHIN_MS)?;
-        if let Some(id) = self.orphans().iter().find(|id| orphans.contains(id)) {
-            return Err(self.failure("unreferenced objects disappear", format!("{id} remains")));
-        }
+        self.finish_writes()?;
+        self.read_longest_pages()?;
+        self.check_erasure()?;
         self.check_all_rooms()
+    }
+
+    fn finish_writes(&mut self) -> Outcome {
+        self.require("waiting writes apply", |it| {
+            it.waiting.is_empty() && !it.servers.as_ref().is_some_and(Servers::has_writes)
+        })
     }
 
     fn run_for(&mut self, time_ms: u64) -> Outcome {

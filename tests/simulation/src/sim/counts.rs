@@ -164,6 +164,18 @@ counted! {
     WriteHeld: "writes to held rooms",
     /// A member's commit exceeded the limit on pinned rooms.
     PinsRefused: "commits beyond the limit on pins",
+    /// A leader of a simulated cluster started its archiver.
+    ArchiverElected: "archivers of leaders",
+    /// A blocked edit or deletion fetched its message from a segment.
+    Lifted: "messages lifted",
+    /// A lost segment was discarded.
+    SegmentDiscarded: "segments discarded",
+    /// A page ended at the limit on its segments.
+    ShortPage: "pages of 16 segments",
+    /// The log switched to format 7 while messages were being uploaded.
+    SwitchedInUpload: "switches during an upload",
+    /// The log switched to format 7 while messages were being loaded.
+    SwitchedInLoad: "switches during a load",
 }
 
 /// How often each kind of event occurred.

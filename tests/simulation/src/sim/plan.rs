@@ -116,6 +116,8 @@ pub struct Plan {
     pub trial: u64,
     /// Parameters for runs with gateways.
     pub log: LogSettings,
+    /// The room rules of every server, in place of random ones.
+    pub fixed_rules: Option<Rules>,
 }
 
 /// Parameters of gateways and their log store. Times are in microseconds, except fault intervals, which are in
@@ -287,6 +289,7 @@ impl Plan {
             drift: if random.one_in(2) { 9_900 } else { 0 },
             trial: random.any(),
             log: LogSettings::new(&mut Random::new(seed.rotate_left(24))),
+            fixed_rules: None,
         }
     }
 
@@ -294,6 +297,10 @@ impl Plan {
     pub(super) fn compaction(&self) -> rollcall_replica::Compaction {
         let mut random = Random::new(self.seed.rotate_left(40));
         let default = rollcall_replica::Compaction::default();
+        if self.kind == Kind::Archive {
+            // These runs are long, and their state is large.
+            return default;
+        }
         let bytes = if random.one_in(4) { random.between(4_000, 40_000) } else { default.bytes };
         let soon = Duration::from_millis(random.between(400, 4_000));
         let erase_within = if random.one_in(2) { soon } else { default.erase_within };
@@ -303,6 +310,9 @@ impl Plan {
     /// Chooses the room rules of a server, using a separate random generator. They differ between servers, so a new
     /// leader changes them. `None` keeps the retention of a log without rules.
     pub(super) fn rules(&self, node: u32) -> Option<Rules> {
+        if self.fixed_rules.is_some() {
+            return self.fixed_rules.clone();
+        }
         let has_rules = matches!(self.kind, Kind::General | Kind::Gateways | Kind::Restored)
             && !Random::new(self.seed.rotate_left(44)).one_in(4);
         let mut random = Random::new(self.seed.rotate_left(44) ^ u64::from(node));

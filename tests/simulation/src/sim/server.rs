@@ -63,6 +63,11 @@ impl Clock {
         Self { offset: random.below(1_000_000_000), rate }
     }
 
+    /// A clock without drift that starts at `offset`, in microseconds.
+    pub(super) const fn exact(offset: u64) -> Self {
+        Self { offset, rate: 1_000_000 }
+    }
+
     fn rate(plan: &Plan, random: &mut Random) -> u64 {
         if planted(Fault::SlewedClocks) {
             if random.one_in(2) { 1_000_000 - SLEW } else { 1_000_000 + SLEW }

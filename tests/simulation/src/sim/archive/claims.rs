@@ -11,7 +11,7 @@ use rollcall_replica::command::{
     Call, CallId, Called, Command, Commit, EntryId, Operation, Submitted,
 };
 use rollcall_replica::directory::{Bounds, Outcome};
-use rollcall_replica::{Directory, Format, Rule, Rules};
+use rollcall_replica::{Database, Directory, Format, Rule, Rules};
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::meta::Data;
 
@@ -173,12 +173,7 @@ impl Cluster {
 
     fn probe(&mut self, site: &Site<'_>, server: usize) {
         let (database, bucket) = (self.directory.database(), &site.buckets[self.servers[server]]);
-        let Some(probe) = database.archive_probe() else { return };
-        let has = |id: ObjectId| bucket.contains_key(&id.to_string());
-        let is_current =
-            bucket.contains_key(&probe.folder.marker()) && probe.confirmed.is_none_or(has);
-        let sees_pending = is_current && probe.pending.is_some_and(has);
-        if let Some(call) = database.report_probe(node(server), probe, is_current, sees_pending) {
+        if let Some(call) = probe(database, node(server), bucket) {
             self.call(call, site.now_ms);
         }
     }
@@ -220,6 +215,14 @@ impl Cluster {
         let lost = stubs.find(|it| !bucket.contains_key(&it.id().to_string()));
         lost.map_or(Ok(()), |it| Err(format!("the object of {} is not in the bucket", it.room)))
     }
+}
+
+/// The call with which a server reports a changed result of its storage probe.
+pub(super) fn probe(database: &Database, node: NodeId, bucket: &Bucket) -> Option<Call> {
+    let probe = database.archive_probe()?;
+    let has = |id: ObjectId| bucket.contains_key(&id.to_string());
+    let is_current = bucket.contains_key(&probe.folder.marker()) && probe.confirmed.is_none_or(has);
+    database.report_probe(node, probe, is_current, is_current && probe.pending.is_some_and(has))
 }
 
 fn node(server: usize) -> NodeId {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use rollcall_replica::archive::{Archived, Obstacle};
+use rollcall_replica::Format;
+use rollcall_replica::archive::{Archived, Blocked, Obstacle};
 use rollcall_replica::archiver::Task;
 use rollcall_replica::command::{
     Call, Command, Commit, Edit, EntryId, MessageOptions, Operation, Principal, Publication, Write,
@@ -11,8 +12,9 @@ use rollcall_shared::id::{ClientId, Device, RequestId, Revision, RoomName, Usern
 use rollcall_shared::meta::Data;
 
 use super::World;
-use super::log::blocked;
+use super::log::{blocked, target_of};
 use super::reads::RESULTS;
+use super::servers::Caller;
 use super::storage::{Due, LATE_MS};
 use crate::sim::{Count, Failure, Outcome};
 
@@ -41,16 +43,14 @@ impl World {
             self.waiting.remove(0);
         }
         let room = room_name(self.random.below(CHAT_ROOMS));
+        let has_session = self.servers.is_none();
         let write = match self.random.below(24) {
-            0..=4 => Waiting::Call(Call::Commit { commit: self.random_commit(None), key: None }),
-            5..=8 => {
+            0..=3 if has_session => {
                 let commit = self.random_commit(Some("ann"));
                 Waiting::Write(Write::Commit { commit, at_ms: 0, after: None })
             }
-            9..=13 => {
-                Waiting::Call(Call::Publish { messages: vec![self.message(&room)], key: None })
-            }
-            kind @ 14..=16 => {
+            0..=8 => Waiting::Call(Call::Commit { commit: self.random_commit(None), key: None }),
+            kind @ 14..=16 if has_session => {
                 let Publication { username, data, options, .. } = self.message(&room);
                 let (device, to) = (Device::default(), (kind > 14).then(|| username.clone()));
                 let (sent_at_ms, after) = (0, None);
@@ -58,17 +58,30 @@ impl World {
                     Write::SendMessage { username, device, to, data, sent_at_ms, after, options };
                 Waiting::Write(write)
             }
-            17 => {
-                let (revision, data) = (self.some_message(&room), self.value());
-                let edit = Edit { room, revision, data, is_base64: false, lock: None };
-                Waiting::Call(Call::Edit(edit))
-            }
-            18 if self.random.one_in(2) => {
-                Waiting::Call(Call::Delete { revision: self.some_message(&room), room })
-            }
+            9..=16 => self.publish(&room),
+            17 | 18 => self.random_change(),
             _ => return,
         };
         self.waiting.push(write);
+    }
+
+    pub(super) fn publish(&mut self, room: &RoomName) -> Waiting {
+        Waiting::Call(Call::Publish { messages: vec![self.message(room)], key: None })
+    }
+
+    pub(super) fn random_change(&mut self) -> Waiting {
+        let room = room_name(self.random.below(CHAT_ROOMS));
+        let revision = self.some_message(&room);
+        self.change(room, revision)
+    }
+
+    /// An edit or a deletion.
+    pub(super) fn change(&mut self, room: RoomName, revision: Revision) -> Waiting {
+        if self.random.one_in(3) {
+            return Waiting::Call(Call::Delete { room, revision });
+        }
+        let data = self.new_content();
+        Waiting::Call(Call::Edit(Edit { room, revision, data, is_base64: false, lock: None }))
     }
 
     fn random_commit(&mut self, subject: Option<&str>) -> Arc<Commit> {
@@ -105,9 +118,9 @@ impl World {
         EntryId { room, key: format!("k{}", self.random.below(4)).parse().expect("a key") }
     }
 
-    /// The revision of a message, usually one of the newest, because those are the ones that the archiver is copying.
+    /// The revision of a message, often one of the newest, because those are the ones that the archiver is copying.
     fn some_message(&mut self, room: &RoomName) -> Revision {
-        let most = if self.random.one_in(4) { usize::MAX } else { 6 };
+        let most = if self.random.one_in(2) { usize::MAX } else { 6 };
         let messages = self.log.model.database().messages().page(room, None).take(most);
         let revisions: Vec<_> = messages.map(|it| it.message.revision).collect();
         self.random.pick(&revisions).copied().unwrap_or(Revision(1))
@@ -115,7 +128,7 @@ impl World {
 
     fn message(&mut self, room: &RoomName) -> Publication {
         let options = MessageOptions::default();
-        Publication { username: member(room), user: None, data: self.value(), options }
+        Publication { username: member(room), user: None, data: self.new_content(), options }
     }
 
     /// Most values have the same size, so that a stub's totals do not reveal a change.
@@ -133,16 +146,25 @@ impl World {
         Ok(())
     }
 
-    /// Submits a write, and starts its loads if it is blocked. Returns whether it has a result.
+    /// Submits a write. Returns whether it has a result, or awaits one from the cluster.
     pub(super) fn attempt(&mut self, waiting: &Waiting) -> Result<bool, Failure> {
-        let (command, needed) = match waiting {
-            Waiting::Call(call) => {
-                (self.log.command(call.clone(), self.now_ms), self.database().archived_for(call))
+        let command = match waiting {
+            Waiting::Call(call) if self.servers.is_some() => {
+                return self.submit(call.clone(), Caller::Client(call.clone()));
             }
-            Waiting::Write(write) => (self.in_session(write), self.database().archived_for(write)),
+            Waiting::Call(call) => self.log.command(call.clone(), self.now_ms),
+            Waiting::Write(write) => self.in_session(write),
         };
         let result = self.apply(command)?;
-        let Some(blocked) = blocked(&result) else { return Ok(true) };
+        blocked(&result).map_or(Ok(true), |blocked| self.handle_blocked(waiting, blocked))
+    }
+
+    /// Fetches what a blocked write needs. Returns whether the refusal is final.
+    pub(super) fn handle_blocked(
+        &mut self,
+        waiting: &Waiting,
+        blocked: &Blocked,
+    ) -> Result<bool, Failure> {
         // `apply` has checked this refusal.
         if blocked.by == Obstacle::Pins {
             self.count(Count::PinsRefused);
@@ -156,8 +178,26 @@ impl World {
         } else {
             Count::WriteBlocked
         });
+        let database = self.database();
+        let (loads, lift, target) = match waiting {
+            Waiting::Call(it) => {
+                (database.archived_for(it), database.needed_message(it), target_of(it))
+            }
+            Waiting::Write(it) => (database.archived_for(it), None, None),
+        };
+        if target.is_some()
+            && database.format() >= Format(7)
+            && loads.iter().any(|it| !it.is_loading())
+        {
+            return Err(self.failure(NO_LOAD, format!("{target:?} needs {loads:?}")));
+        }
         if self.now_ms >= self.outage_until_ms && self.random.one_in(2) {
-            needed.iter().try_for_each(|archived| self.load(archived))?;
+            loads.iter().try_for_each(|archived| self.load(archived))?;
+            if let Some((archived, revision)) = lift {
+                self.count(Count::Lifted);
+                let call = archived.lift(&*self.fetch(&archived)?, revision);
+                self.send_repeatedly(call, 3);
+            }
         }
         Ok(false)
     }
@@ -183,13 +223,18 @@ impl World {
             if self.fails(8) {
                 break;
             }
-            if self.fails(8) {
-                let delay_ms = self.random.below(LATE_MS);
-                self.schedule(delay_ms, Due::Request(Task::Call(call.clone()), None));
-            }
-            self.send(Task::Call(call), None);
+            self.send_repeatedly(call, 8);
         }
         Ok(())
+    }
+
+    /// Submits a server's step. With a probability of `1 / times`, the log gets it again later.
+    fn send_repeatedly(&mut self, call: Call, times: u64) {
+        if self.fails(times) {
+            let delay_ms = self.random.below(LATE_MS);
+            self.schedule(delay_ms, Due::Request(Task::Call(call.clone()), None));
+        }
+        self.send(Task::Call(call), None);
     }
 }
 
@@ -207,9 +252,10 @@ fn client() -> ClientId {
     "ann".parse().expect("a client id")
 }
 
+const NO_LOAD: &str = "an edit or deletion never loads its room";
 pub(super) const ROOMS: u64 = 16;
 /// The first rooms also have messages.
-const CHAT_ROOMS: u64 = 6;
+pub(super) const CHAT_ROOMS: u64 = 6;
 /// The most writes that wait at once.
 const WAITING: usize = 6;
 /// An object is loaded in at most this many parts.

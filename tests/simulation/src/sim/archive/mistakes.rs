@@ -83,7 +83,7 @@ impl World {
         for (number, archived) in (0..).zip(lost) {
             let mut recovery = Recovery::new(log.actual.database(), archived.clone());
             for source in search.sources(&archived, false) {
-                if !recovery.is_complete() {
+                if recovery.wants(&source) {
                     recovery.add(&source, &objects[&source.id.to_string()]);
                 }
             }

@@ -1,5 +1,6 @@
 //! Reads as a server does, by attaching the objects that the state asks for, and compares with the model.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rollcall_replica::archive::{Archived, Object};
@@ -8,7 +9,7 @@ use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::wire::Message;
 
 use super::World;
-use super::clients::{ROOMS, member, room_name};
+use super::clients::{CHAT_ROOMS, ROOMS, member, room_name};
 use crate::sim::{Count, Failure, Outcome};
 
 impl World {
@@ -18,7 +19,10 @@ impl World {
         object.ok_or_else(|| self.failure(OBJECTS, format!("missing or corrupt: {archived:?}")))
     }
 
-    fn attached(&self, needed: impl IntoIterator<Item = Archived>) -> Result<Database, Failure> {
+    pub(super) fn attached(
+        &self,
+        needed: impl IntoIterator<Item = Archived>,
+    ) -> Result<Database, Failure> {
         let mut database = self.database().for_readers();
         for archived in needed {
             assert!(database.attach(&self.fetch(&archived)?), "the stub is current");
@@ -26,17 +30,27 @@ impl World {
         Ok(database)
     }
 
-    /// Checks the rooms whose stubs differ from `before`.
-    pub(super) fn check_changed_stubs(&mut self, before: &[Archived]) -> Outcome {
-        let after = self.stubs();
-        for added in after.iter().filter(|it| !before.contains(it)) {
-            self.count(if added.is_loading() { Count::PartLoaded } else { Count::Archived });
-            self.fetch(added)?;
+    /// Checks the rooms that a step can have changed, given the stubs and the number of patches before it.
+    pub(super) fn check_step(&mut self, before: &[Archived], patches: usize) -> Outcome {
+        let (after, mut rooms) = (self.stubs(), BTreeSet::new());
+        if after != before {
+            let mut removed: BTreeMap<_, _> = before.iter().map(|it| (it.id(), it)).collect();
+            for stub in &after {
+                let old = removed.remove(&stub.id());
+                if old.is_none() {
+                    self.count(Count::Archived);
+                    self.fetch(stub)?;
+                    self.unnamed.remove(&stub.id());
+                }
+                if old != Some(stub) {
+                    self.counts.add_all(Count::PartLoaded, stub.is_loading().into());
+                    rooms.extend(stub.room.name());
+                }
+            }
+            rooms.extend(removed.values().filter_map(|it| it.room.name()));
+        } else if patches != self.database().patch_count() {
+            rooms.extend((0..CHAT_ROOMS).map(room_name));
         }
-        let is_changed = |it: &&Archived| !before.contains(it) || !after.contains(it);
-        let rooms = after.iter().chain(before).filter(is_changed).filter_map(|it| it.room.name());
-        let mut rooms: Vec<_> = rooms.collect();
-        rooms.dedup();
         rooms.iter().try_for_each(|room| self.check_room(room))
     }
 
@@ -45,11 +59,27 @@ impl World {
     }
 
     fn check_room(&self, room: &RoomName) -> Outcome {
+        let open = self.database().archived_room(room).filter(Archived::is_open).count();
+        if open > OPEN_SEGMENTS {
+            return Err(self.failure("at most 12 segments are open", format!("{room} has {open}")));
+        }
         self.check_state(room)?;
+        self.check_messages(room)
+    }
+
+    pub(super) fn check_messages(&self, room: &RoomName) -> Outcome {
         self.check_subscription(Scope::Room(room), Some(&member(room)), Revision(0), usize::MAX)
     }
 
+    /// All public and direct messages that the room's member can read, oldest first.
+    pub(super) fn history(&self, room: &RoomName) -> Result<Vec<Arc<StoredMessage>>, Failure> {
+        let (database, inbox) = (self.attached(self.database().archived_room(room))?, member(room));
+        let messages = database.messages();
+        Ok(messages.newest(Scope::Room(room), Some(&inbox), Revision(0), usize::MAX, |_| true))
+    }
+
     pub(super) fn read_something(&mut self) -> Outcome {
+        self.read_page()?;
         let room = self.some_room();
         let last = self.database().revision().0;
         let revision = Revision(last.saturating_sub(self.random.below(120)));
@@ -58,9 +88,8 @@ impl World {
         let scope =
             self.pick(&[Scope::Room(&room), Scope::Prefix(prefix), Scope::Usernames(&names)]);
         let inbox = names.first().filter(|_| self.random.one_in(2));
-        match self.random.below(4) {
+        match self.random.below(3) {
             0 => self.check_state(&room),
-            1 => self.check_page(&room, Some(revision).filter(|it| it.0 % 3 > 0), most.min(50)),
             _ => self.check_subscription(scope, inbox, revision, most),
         }
     }
@@ -72,30 +101,6 @@ impl World {
             (state.entries(room, None, None).collect::<Vec<_>>(), state.room_bytes(room))
         });
         if read != expected {
-            return Err(self.failure(RESULTS, format!("{room} has {read:?}, not {expected:?}")));
-        }
-        Ok(())
-    }
-
-    fn check_page(&self, room: &RoomName, before: Option<Revision>, limit: usize) -> Outcome {
-        let database = self.attached(self.database().archived_for_page(room, before, limit))?;
-        let [read, expected] =
-            [&database, self.log.model.database()].map(|it| it.messages_page(room, before, limit));
-        // An edit that enlarges the oldest message evicts the following ones instead.
-        let is_spared = |it: &&Message| {
-            let after = Some(Revision(it.revision.0 + 1));
-            it.edit_revision.is_some()
-                && self.log.model.database().messages_page(room, after, 1).messages.contains(it)
-        };
-        let spared = read.messages.first().filter(is_spared);
-        let rest = &read.messages[usize::from(spared.is_some())..];
-        let lacking = expected.messages.strip_suffix(rest);
-        let is_evicted = |it| Some(it) == spared || self.log.may_have_evicted(it, self.now_ms);
-        let is_right = match (lacking, read.truncated) {
-            (Some(lacking), Some(_)) => lacking.iter().all(is_evicted),
-            _ => read == expected,
-        };
-        if !is_right {
             return Err(self.failure(RESULTS, format!("{room} has {read:?}, not {expected:?}")));
         }
         Ok(())
@@ -114,9 +119,16 @@ impl World {
             database.messages().newest(scope, inbox, since, most, accepts)
         };
         let has_gap = |database: &Database| database.messages().has_gap_after(since, scope, inbox);
-        let (needed, _) =
-            self.database().messages().archived_for(scope, inbox, since, most, accepts);
-        let database = self.attached(needed)?;
+        let mut database = self.database().for_readers();
+        let mut fetched = BTreeSet::new();
+        while let (needed, _) = database.messages().archived_for(scope, inbox, since, most, accepts)
+            && !needed.is_empty()
+        {
+            for archived in needed {
+                assert!(fetched.insert(archived.id()), "an attached segment is not needed again");
+                assert!(database.attach(&self.fetch(&archived)?), "the stub is current");
+            }
+        }
         let (read, all) = (newest(&database, most), newest(self.log.model.database(), usize::MAX));
 
         let is_read = |it: &StoredMessage| {
@@ -125,13 +137,16 @@ impl World {
         let first = read.first().filter(|_| read.len() == most).map(|it| it.message.revision);
         let wanted = all.iter().filter(|it| Some(it.message.revision) >= first);
         let (found, lacking): (Vec<_>, Vec<_>) = wanted.cloned().partition(|it| is_read(it));
-        let is_excused =
-            |it: &Arc<StoredMessage>| self.log.may_have_evicted(&it.message, self.now_ms);
+        let is_excused = |it: &Arc<StoredMessage>| self.log.may_lack(&it.message, self.now_ms);
         let what = if read != found || !lacking.iter().all(is_excused) {
             "the history differs"
         } else if !lacking.is_empty() && !has_gap(&database) {
             "an eviction is not reported"
-        } else if most == usize::MAX && has_gap(&database) && !self.log.evicts() {
+        } else if most == usize::MAX
+            && has_gap(&database)
+            && !has_gap(self.log.model.database())
+            && !self.log.may_have_gaps()
+        {
             "a loss is reported without an eviction"
         } else if !has_gap(self.database()) && newest(self.database(), usize::MAX) != all {
             "a resume would skip messages"
@@ -153,5 +168,6 @@ fn is_subscribed(scope: Scope<'_>, inbox: Option<&Username>, message: &Message) 
     }
 }
 
+const OPEN_SEGMENTS: usize = 12;
 pub(super) const RESULTS: &str = "results equal those with unlimited budgets";
 pub(super) const OBJECTS: &str = "every stub's object exists";

@@ -8,12 +8,15 @@ use rollcall_replica::archive::ObjectId;
 use rollcall_replica::archiver::{Archiver, Notice, Reply, Task, TaskId};
 
 use super::reads::OBJECTS;
+use super::servers::{Caller, Term};
 use super::{ERASE_WITHIN_MS, World};
 use crate::sim::{Count, Failure, Outcome};
 
 /// A server that was elected, and may not know yet that its term is over.
 pub(super) struct Process {
     archiver: Archiver,
+    /// The leader that runs the archiver, if the run has a cluster.
+    pub(super) host: Option<Term>,
     /// The last state that the server has published.
     database: Database,
     paused_until_ms: u64,
@@ -35,10 +38,15 @@ impl World {
         for process in self.archivers.values_mut() {
             process.stops_at_ms = process.stops_at_ms.min(stops_at_ms);
         }
+        self.start_archiver(None);
+    }
+
+    pub(super) fn start_archiver(&mut self, host: Option<Term>) {
         let archiver = Archiver::new(self.random.any(), Duration::from_millis(ERASE_WITHIN_MS));
         let database = self.database().for_readers();
         self.scheduled += 1;
-        let process = Process { archiver, database, paused_until_ms: 0, stops_at_ms: u64::MAX };
+        let process =
+            Process { archiver, host, database, paused_until_ms: 0, stops_at_ms: u64::MAX };
         self.archivers.insert(self.scheduled, process);
     }
 
@@ -80,14 +88,23 @@ impl World {
         if self.now_ms < process.paused_until_ms {
             return Ok(());
         }
-        if !is_lagging && process.stops_at_ms == u64::MAX {
+        if let Some((servers, host)) = self.servers.as_ref().zip(process.host) {
+            let Some(replica) = servers.awake(host) else { return Ok(()) };
+            process.archiver.set_servers(servers.voters(host));
+            process.database = replica.database().for_readers();
+        } else if !is_lagging && process.stops_at_ms == u64::MAX {
             process.database = self.log.actual.database().for_readers();
         }
         let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &process.database));
         let tasks: Vec<_> = tasks.collect();
         // An outdated archiver may miss objects that were swept, but must not take its successor for a copy.
-        let mut notices = std::iter::from_fn(|| process.archiver.poll_notice());
-        if notices.any(|it| matches!(it, Notice::SharedFolder(_))) {
+        let notices: Vec<_> = std::iter::from_fn(|| process.archiver.poll_notice()).collect();
+        if let Some((servers, host)) = self.servers.as_mut().zip(process.host)
+            && notices.contains(&Notice::Resigned)
+        {
+            servers.hand_over(host)?;
+        }
+        if notices.iter().any(|it| matches!(it, Notice::SharedFolder(_))) {
             return Err(self.failure(OBJECTS, "an own object counts as foreign".to_owned()));
         }
         tasks.into_iter().for_each(|(id, task)| self.send(task, Some((term, id))));
@@ -121,6 +138,13 @@ impl World {
 
     fn deliver(&mut self, due: Due) -> Outcome {
         match due {
+            Due::Request(Task::Call(call), sender) if self.servers.is_some() => {
+                let caller =
+                    sender.map_or(Caller::Server(None), |(term, id)| Caller::Archiver(term, id));
+                if let (false, Some((term, id))) = (self.submit(call, caller)?, sender) {
+                    self.schedule(0, Due::Reply(term, id, Reply::Failed));
+                }
+            }
             Due::Request(task, sender) => {
                 let (reply, delay_ms) = (self.execute(task)?, self.delay_ms());
                 if let Some((term, id)) = sender {
@@ -142,11 +166,19 @@ impl World {
     fn execute(&mut self, task: Task) -> Result<Reply, Failure> {
         Ok(match task {
             Task::Get(name) => {
-                self.objects.get(&name).cloned().map_or(Reply::Missing, Reply::Bytes)
+                let bytes = self.objects.get(&name).cloned();
+                self.traffic += data_id(&name).and(bytes.as_ref()).map_or(0, |it| it.len() as u64);
+                bytes.map_or(Reply::Missing, Reply::Bytes)
             }
             Task::Put(name, bytes) => {
                 self.note(|| format!("put {name}"));
                 self.outdate_uploads()?;
+                if let Some(id) = data_id(&name) {
+                    self.traffic += bytes.len() as u64;
+                    self.unnamed.insert(id);
+                    self.edit_upload(&bytes)?;
+                    self.upgrade_in_upload(&bytes)?;
+                }
                 if self.objects.insert(name.clone(), bytes.clone()).is_some_and(|it| it != bytes) {
                     return Err(self.failure(OBJECTS, format!("{name} was overwritten")));
                 }
@@ -163,7 +195,11 @@ impl World {
                 let stored = self.objects.keys().filter_map(|name| ObjectId::parse(name));
                 Reply::Listed(stored.filter(|id| id.folder == folder).collect())
             }
-            Task::Call(call) => Reply::Called(self.call(call)?),
+            Task::Call(call) => {
+                let called = self.call(call)?;
+                self.upgrade_in_load()?;
+                Reply::Called(called)
+            }
         })
     }
 
@@ -179,6 +215,11 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// The id of the object with this name, unless it is a marker or a claim.
+fn data_id(name: &str) -> Option<ObjectId> {
+    ObjectId::parse(name).filter(|id| !id.is_claim())
 }
 
 /// The longest delay of a request that was reported as failed. It spans several sweeps, and a load followed by
