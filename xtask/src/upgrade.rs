@@ -5,12 +5,13 @@ use std::process::ExitCode;
 
 use crate::process::Result;
 use crate::workspace::Workspace;
-use crate::{dev, figures};
+use crate::{dev, figures, tools};
 
 /// Run a rolling upgrade from an earlier version under load
 ///
-/// Replaces the servers one at a time, with a rollback of two in between. Fails if an acknowledged write is lost or a
-/// client waits longer than a second. The earlier version is built in target/before.
+/// Replaces the servers one at a time, with a rollback of two in between, and then kills leaders. Fails if an
+/// acknowledged write is lost or a client waits longer than a second during the upgrade. Needs SeaweedFS for the archive.
+/// The earlier version, 0.4.0 or later, is built in target/before.
 #[derive(clap::Args)]
 pub(crate) struct Upgrade {
     /// Git revision to start from [default: the latest release]
@@ -20,6 +21,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result<ExitCode> {
+        tools::seaweedfs(workspace)?;
         dev::build_release(workspace)?;
         let before = dev::build_earlier(workspace, &self.commit)?;
         let this = workspace.binary("release").display().to_string();

@@ -1,10 +1,11 @@
 //! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback of a cluster while clients write, read,
-//! subscribe and change room state.
+//! subscribe, change room state and fill archived rooms. It then kills three leaders.
 //!
 //! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no response or
-//! event is wrong. `ROLLCALL_BIN` names the older binary, of release f04dab1a or later, and the argument the newer one.
+//! event is wrong. `ROLLCALL_BIN` names the older binary, of release bccc726c or later, and the argument the newer one.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::Path,
     process::ExitCode,
@@ -17,10 +18,12 @@ use std::{
 
 use rollcall_tests::{
     cluster::Cluster,
+    http::Metrics,
     print_line,
     roaming::{Notes, Roaming},
+    seaweed::Seaweed,
     server::{binary, new_directory},
-    wire::{Client, eventually, succeeded},
+    wire::{Client, eventually, revision, succeeded},
     witness::Witness,
 };
 use serde_json::{Value, json};
@@ -43,7 +46,17 @@ unordered_transient = true
 [[rooms]]
 prefix = 'answers/'
 members_write = 'all'
+
+[[rooms]]
+prefix = 'history/'
+archive_bytes = 1073741824
+message_bytes = 4194304
+room_message_bytes = 4194304
 ";
+
+const ARCHIVED_ROOMS: usize = 8;
+/// This many messages of 8 kB fill the budget of the archived rooms one and a half times.
+const FILLING_MESSAGES: usize = 750;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -53,11 +66,16 @@ async fn main() -> ExitCode {
     let folder = new_directory();
     let config = folder.path().join("rollcall.toml");
     fs::write(&config, SETTINGS).expect("the folder is writable");
-    let mut cluster = Cluster::on_disk(3, &[&format!("--config={}", config.display())]).await;
+    let bucket = Seaweed::start().await;
+    let flags = [bucket.flags(), vec![format!("--config={}", config.display())]].concat();
+    let mut cluster = Cluster::on_disk(3, &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let mut chat = Chat::new(&cluster).await;
+    chat.fill(&cluster).await;
     let mut history = Vec::new();
     let mut witness = Witness::start_with(cluster.endpoints(), false).await;
     let (member, is_done) = (Roaming::new(cluster.endpoints(), Notes::new()), Arc::default());
     let answer = tokio::spawn(stream_answer(member, Arc::clone(&is_done)));
+    let chat = tokio::spawn(chat.write_until(Arc::clone(&is_done)));
     let steps = [
         (1, newer, "server 1 is upgraded"),
         (3, newer, "server 3 is upgraded, which led"),
@@ -82,10 +100,17 @@ async fn main() -> ExitCode {
         check_unordered(&cluster).await;
     }
     check_late_rollback(&mut cluster, &older, newer).await;
+    for _ in 0..2 {
+        kill_leader(&mut cluster, &mut witness).await;
+    }
     check_room(&cluster, &history).await;
     is_done.store(true, Ordering::Relaxed);
     let (_member, appends) = answer.await.expect("every append succeeds");
     check_answer(&cluster, appends).await;
+    let mut chat = chat.await.expect("every write succeeds");
+    chat.fill(&cluster).await;
+    kill_leader(&mut cluster, &mut witness).await;
+    chat.check(&cluster).await;
     let counts = witness.finish(&[1, 2, 3]).await;
     print_line(format_args!("{counts:?}"));
     if longest > MAX_WRITE_GAP {
@@ -97,6 +122,99 @@ async fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+async fn kill_leader(cluster: &mut Cluster, witness: &mut Witness) {
+    let leader = cluster.leader().await;
+    cluster.kill9(leader);
+    witness.wait_for_progress(&cluster.others(leader)).await;
+    cluster.restart(leader).await;
+    cluster.wait_admitted(leader).await;
+    print_line(format_args!("server {leader} was killed while it led"));
+}
+
+/// A back end that writes to the archived rooms, and the acknowledged messages of each by revision.
+struct Chat {
+    client: Roaming,
+    rooms: [BTreeMap<u64, String>; ARCHIVED_ROOMS],
+    writes: usize,
+}
+
+impl Chat {
+    async fn new(cluster: &Cluster) -> Self {
+        let limit = "rollcall_archive_limit_bytes{prefix=\"history/\"}";
+        Metrics::wait_for(cluster.server(1), limit, |it| it > 0.0).await;
+        let client = Roaming::new(cluster.endpoints(), Notes::new());
+        Self { client, rooms: Default::default(), writes: 0 }
+    }
+
+    async fn call(&mut self, room: usize, kind: &str, mut payload: Value) -> Value {
+        payload["room"] = format!("history/{room}").into();
+        let reply = self.client.request_with_retries(kind, &payload).await;
+        succeeded(kind, &reply.expect("the session lasts"))
+    }
+
+    async fn publish(&mut self, bytes: usize) {
+        self.writes += 1;
+        let (room, text) = (self.writes % ARCHIVED_ROOMS, format!("{:bytes$}", self.writes));
+        let published = self.call(room, "Publish", json!({ "data": text })).await;
+        self.rooms[room].insert(revision(&published), text);
+    }
+
+    async fn fill(&mut self, cluster: &Cluster) {
+        for _ in 0..FILLING_MESSAGES {
+            self.publish(8000).await;
+        }
+        let objects = Metrics::of(cluster.server(1)).await.value("rollcall_archive_objects");
+        assert!(objects > 0.0, "nothing is archived");
+        print_line(format_args!("the archive has {objects} objects"));
+    }
+
+    /// Publishes until `is_done`. Now and then, it edits one of a room's oldest messages and deletes the next.
+    async fn write_until(mut self, is_done: Arc<AtomicBool>) -> Self {
+        while !is_done.load(Ordering::Relaxed) {
+            self.publish(2000).await;
+            if self.writes.is_multiple_of(41) {
+                let (room, text) = (self.writes % ARCHIVED_ROOMS, format!("edit {}", self.writes));
+                let old: Vec<_> = self.rooms[room].keys().copied().skip(self.writes % 5).collect();
+                self.call(room, "EditMessage", json!({ "revision": old[0], "data": text })).await;
+                self.rooms[room].insert(old[0], text);
+                self.call(room, "DeleteMessage", json!({ "revision": old[1] })).await;
+                self.rooms[room].remove(&old[1]);
+            }
+            tokio::time::sleep(APPEND_INTERVAL).await;
+        }
+        self
+    }
+
+    /// Checks that every server has exactly the acknowledged messages.
+    async fn check(&self, cluster: &Cluster) {
+        for id in 1..=3 {
+            let mut client = Client::new(cluster.server(id)).await;
+            for (room, expected) in self.rooms.iter().enumerate() {
+                let (mut expected, mut after, mut has_more) = (expected.iter(), 0, true);
+                while has_more {
+                    let request = json!({ "room": format!("history/{room}"), "after": after });
+                    let page = client.call("GetMessages", request).await;
+                    for message in page["messages"].as_array().into_iter().flatten() {
+                        after = revision(message);
+                        let next = expected.next();
+                        let is_equal =
+                            next.is_some_and(|it| *it.0 == after && message["data"] == *it.1);
+                        assert!(is_equal, "server {id}: history/{room} differs at {after}");
+                    }
+                    assert!(page["truncated"].is_null(), "server {id}: history/{room} has a gap");
+                    has_more = page["more"] == true;
+                }
+                assert!(expected.next().is_none(), "server {id}: history/{room} ends early");
+            }
+        }
+        let count: usize = self.rooms.iter().map(BTreeMap::len).sum();
+        let changed = self.writes - count;
+        print_line(format_args!(
+            "all have {count} messages, after {changed} edits and deletions each"
+        ));
+    }
 }
 
 /// Appends to one entry under an ephemeral lock until `is_done`, as a member that fails over between the servers.
