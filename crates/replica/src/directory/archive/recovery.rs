@@ -54,6 +54,8 @@ pub struct Recovery {
     ceiling: Revision,
     /// The last direct message of the room's earlier segments.
     earlier_direct: Revision,
+    /// The room's last evicted direct message, or 0 if that is not older than this segment's last one.
+    evicted_direct: Revision,
     /// The patches of the lost segment, which are newer than the object was.
     overlay: Overlay,
     state: Option<(Object, u64)>,
@@ -173,7 +175,10 @@ impl Recovery {
             overlay = messages.overlay(key, &lost.stub);
         }
         let ceiling = database.revision();
-        Self { lost, ceiling, earlier_direct, overlay, state, timelines, covered }
+        let evicted_direct = Some(messages.last_evicted_direct(key));
+        let evicted_direct =
+            evicted_direct.filter(|it| *it < lost.stub.spans[1].last).unwrap_or_default();
+        Self { lost, ceiling, earlier_direct, evicted_direct, overlay, state, timelines, covered }
     }
 
     /// Whether this source can add anything. Most segments of a room cannot.
@@ -243,18 +248,31 @@ impl Recovery {
     /// Each timeline's range up to the last revision that no source spans, if messages are lacking.
     fn gaps(&self) -> [Option<(Revision, Revision)>; 2] {
         [0, 1].map(|at| {
-            let (first, mut last) = self.range(at).into_inner();
-            while let Some(covered) = self.covered[at].iter().find(|it| it.contains(&last)) {
-                last = Revision(covered.start().0.checked_sub(1)?);
-            }
-            let is_short = self.timelines[at].len() < self.lost.stub.spans[at].items;
+            let (first, last) = (*self.range(at).start(), self.last_unspanned(at));
+            let is_short = self.found(at).count() < self.lost.stub.spans[at].items;
             (is_short && first <= last).then_some((first, last))
         })
     }
 
+    /// The last revision of a timeline's range that no source spans, or else an earlier one.
+    fn last_unspanned(&self, at: usize) -> Revision {
+        let mut last = self.lost.stub.spans[at].last;
+        while let Some(covered) = self.covered[at].iter().find(|it| it.contains(&last)) {
+            let Some(before) = covered.start().0.checked_sub(1) else { return Revision(0) };
+            last = Revision(before);
+        }
+        last
+    }
+
+    /// The messages of a timeline that belong to the stub. Below a gap, the number of direct messages no longer keeps
+    /// out the evicted ones.
+    fn found(&self, at: usize) -> impl Iterator<Item = (&Revision, &Arc<StoredMessage>)> {
+        let evicted = if at == 0 { Revision(0) } else { self.evicted_direct };
+        self.timelines[at].range(evicted.min(self.last_unspanned(at)).next()..)
+    }
+
     fn messages(&self, at: usize) -> Vec<Arc<StoredMessage>> {
-        let found =
-            self.timelines[at].iter().map(|(revision, it)| (*revision, Some(Arc::clone(it))));
+        let found = self.found(at).map(|(revision, it)| (*revision, Some(Arc::clone(it))));
         let patches = self.overlay.clone().into_iter().filter(|_| at == 0);
         let mut messages: Vec<_> =
             found.chain(patches).collect::<Overlay>().into_values().flatten().collect();

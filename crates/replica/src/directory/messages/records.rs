@@ -319,6 +319,11 @@ impl Messages {
         room
     }
 
+    /// The revision of the room's last evicted direct message, or 0.
+    pub(in crate::directory) fn last_evicted_direct(&self, key: &str) -> Revision {
+        self.rooms.get(key).map_or(Revision(0), |room| room.marks.direct_evicted)
+    }
+
     /// Records a message eviction while the log has no room rules, exactly as the releases without room rules do.
     fn record_early_eviction(&mut self, key: &str, revision: Revision) {
         self.last_lost = self.last_lost.max(revision);
