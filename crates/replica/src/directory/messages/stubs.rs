@@ -157,9 +157,10 @@ impl Messages {
         let mut late = Vec::new();
         for &(copied, bytes) in &step.copied {
             let stored = self.swap(copied, None).map(|it| it.0);
-            let is_changed = stored.as_ref().map_or(!planted(Fault::FlushRevivesDeleted), |it| {
-                it.message.edit_revision > Some(step.as_of)
-            });
+            let is_changed = match &stored {
+                Some(it) => it.message.edit_revision > Some(step.as_of),
+                None => !planted(Fault::FlushRevivesDeleted),
+            };
             late.extend(is_changed.then_some((copied, stored, bytes)));
         }
         self.record_losses(key, step.evicted);
