@@ -175,6 +175,25 @@ fn an_older_object_is_used_only_on_request() {
 }
 
 #[test]
+fn an_older_object_revives_no_evicted_direct_message() {
+    let mut rig = Rig::new(Rule { room_message_bytes: 64_000, ..archived(4000) });
+    rig.app.join("ann", "d/a/ann");
+    let whisper = |rig: &mut Rig, count| {
+        for _ in 0..count {
+            rig.app.send_to("ann", "d/a/ann", "d/a/ann");
+            rig.run(1);
+        }
+    };
+    whisper(&mut rig, 20);
+    let old_bucket = rig.objects.clone();
+    whisper(&mut rig, 160);
+    let image = rig.app.directory.clone();
+    rig.objects = old_bucket;
+    rig.return_to(&image);
+    assert_eq!(rig.lost().len(), rig.recover(true));
+}
+
+#[test]
 fn earlier_state_of_the_same_round_counts_as_older() {
     let mut rig = Rig::new(archived(2000));
     assert_eq!(rig.commit(changing([sized("d/a:x", 1700)])), None);

@@ -243,6 +243,24 @@ fn a_load_applies_the_patches() {
 }
 
 #[test]
+fn an_attempt_to_delete_a_direct_message_does_not_remove_it_from_a_load() {
+    let mut rig = Rig::with_history(1 << 20, 1);
+    rig.app.join("ann", "d/a/ann");
+    rig.app.send_to("ann", "d/a/ann", "d/a/ann");
+    let direct = rig.app.database().revision();
+    rig.say(30);
+    assert_eq!(
+        (rig.change(direct.0, None), rig.app.database().patch_count()),
+        (Called::NotFound, 1)
+    );
+    rig.app.apply(&Command::Rules(Rules::new(Rule::default(), vec![archived(1 << 20)])));
+    while !rig.segments().is_empty() {
+        rig.load("d/a");
+    }
+    assert!(rig.app.database().messages().get(direct).is_some());
+}
+
+#[test]
 fn a_discarded_segment_is_a_reported_gap() {
     let mut rig = Rig::with_history(16 * 20 * MESSAGE_BYTES, 100);
     rig.change(25, Some("2"));
