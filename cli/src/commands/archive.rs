@@ -221,6 +221,9 @@ fn print_object(object: &Value, action: &str, is_json: bool) -> Result<(), Failu
         Some("recovered_older") => format!("; recovered from an older object ({content})"),
         Some("changed") => "; the room changed meanwhile, so run the command again".to_owned(),
         Some(_) => "; found no replacement".to_owned(),
+        None if object["kind"] == "messages" && object["expected"].is_u64() => {
+            format!(" (messages: {})", object["expected"])
+        }
         None => String::new(),
     };
     output::line(format_args!("{action}{room}: {kind} object {name} is {defect}{result}"))

@@ -146,17 +146,9 @@ fn rule(
     let [message_age_ms, state_age_ms] = ["message_age_s", "state_age_s"].map(|key| {
         reader.value(table, key, |it| quantity(it, Retention, 1..=MAX_AGE_S)).map(|it| it * 1000)
     });
-    let (room_message_bytes, message_bytes) = if table.contains_key("archive_bytes") {
-        // Only the newest messages of such a room are in memory.
-        [("room_message_bytes", MAX_ARCHIVED_ROOM_BYTES), ("message_bytes", MAX_BUDGET_BYTES)]
-            .map(|(key, max)| reader.value(table, key, |it| quantity(it, Bytes, 0..=max)))
-            .map(|bytes| bytes.map(|it| it as usize))
-            .into()
-    } else {
-        budget(reader, table, ("room_message_bytes", "message_bytes"), top.message_bytes)
-    };
-    let (room_state_bytes, state_bytes) =
-        budget(reader, table, ("room_state_bytes", "state_bytes"), top.state_bytes);
+    let (room_message_bytes, message_bytes) =
+        budget(reader, table, Budget::Messages, top.message_bytes);
+    let (room_state_bytes, state_bytes) = budget(reader, table, Budget::State, top.state_bytes);
     let data_bytes =
         reader.value(table, "data_bytes", |it| quantity(it, Bytes, 1..=MAX_DATA_BYTES as u64));
     let archive_bytes =
@@ -200,23 +192,36 @@ fn prefix(text: &str, taken: &mut HashSet<String>) -> Result<String, String> {
     Err(format!("{} {problem}", quote(text)))
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Budget {
+    Messages,
+    State,
+}
+
 /// Reads a room rule's size limit per room and its total budget. The limit must not exceed that budget or, if the rule
-/// has none, the top-level budget `shared`.
+/// has none, the top-level budget `shared`. Archived messages are exempt, because only the newest are in memory.
 fn budget(
     reader: &mut Reader<'_>,
     table: &DeTable<'_>,
-    (room_key, budget_key): (&str, &str),
+    kind: Budget,
     shared: Option<usize>,
 ) -> (Option<usize>, Option<usize>) {
-    let bytes =
-        |value: &DeValue<'_>| quantity(value, Bytes, 0..=MAX_BUDGET_BYTES).map(|it| it as usize);
-    let own = reader.value(table, budget_key, bytes);
+    let (room_key, budget_key, max) = match kind {
+        Budget::Messages => ("room_message_bytes", "message_bytes", MAX_ARCHIVED_ROOM_BYTES),
+        Budget::State => ("room_state_bytes", "state_bytes", MAX_BUDGET_BYTES),
+    };
+    let bytes = |value: &DeValue<'_>, max| quantity(value, Bytes, 0..=max).map(|it| it as usize);
+    let own = reader.value(table, budget_key, |value| bytes(value, MAX_BUDGET_BYTES));
     let (owner, budget) =
         if table.contains_key(budget_key) { ("rule's", own) } else { ("top-level", shared) };
-    let room = reader.value(table, room_key, |value| match (bytes(value)?, budget) {
+    // A budget of 0 retains nothing, so nothing would reach the archive.
+    let may_archive = kind == Budget::Messages && budget != Some(0);
+    let budget = budget.filter(|_| !(may_archive && table.contains_key("archive_bytes")));
+    let hint = if may_archive { ", or add archive_bytes" } else { "" };
+    let room = reader.value(table, room_key, |value| match (bytes(value, max)?, budget) {
         (room, Some(budget)) if room > budget => Err(format!(
             "is {room}, but the {owner} {budget_key} is only {budget}; lower {room_key} or raise \
-             {budget_key}"
+             {budget_key}{hint}"
         )),
         (room, _) => Ok(room),
     });

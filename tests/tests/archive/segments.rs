@@ -269,6 +269,7 @@ async fn a_lost_segment_costs_only_its_messages() {
     site.ask(&server, "archive verify", 0).await;
 
     history.0.retain(|it| !lost.contains(it.1.as_str().unwrap()));
+    assert!(printed.contains(&format!("(messages: {})", MESSAGES - history.0.len())), "{printed}");
     assert!((MESSAGES - 10..MESSAGES).contains(&history.0.len()) && history.0[0].1 == text(0));
     history.assert_pages(&server, "chat", true).await;
     let resume = json!({ "room": "chat", "messages": 0, "since": history.0[2].0 });
@@ -307,14 +308,16 @@ async fn an_old_image_recovers_the_segments_that_were_folded_and_merged_since() 
 async fn only_an_archived_room_may_exceed_its_budget() {
     let site = Site::new();
     for (keys, code) in [
-        ("archive_bytes = '1024GiB'\nroom_message_bytes = '16GiB'", 0),
+        ("message_bytes = '1MiB'\narchive_bytes = '1024GiB'\nroom_message_bytes = '16GiB'", 0),
         ("archive_bytes = '1024GiB'\nroom_message_bytes = 17179869185", 2),
-        ("room_message_bytes = '2MiB'", 2),
+        ("message_bytes = 0\narchive_bytes = '1024GiB'\nroom_message_bytes = '2MiB'", 2),
+        ("room_message_bytes = '8GiB'", 2),
     ] {
-        let rule = format!("[[rooms]]\nprefix = ''\nmessage_bytes = '1MiB'\n{keys}");
+        let rule = format!("[[rooms]]\nprefix = ''\n{keys}");
         fs::write(site.path("rules.toml"), rule).unwrap();
         let error = site.run("check-config --rooms rules.toml", code).await.stderr;
         assert_eq!(error.contains("room_message_bytes"), code != 0, "{error}");
+        assert_eq!(error.contains("add archive_bytes"), !keys.contains("archive"), "{error}");
     }
 }
 

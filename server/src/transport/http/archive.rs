@@ -193,6 +193,7 @@ fn describe(stub: &Archived, defect: &Defect) -> Value {
         "kind": kind_name(stub.kind),
         "object": stub.id().to_string(),
         "defect": defect.to_string(),
+        "expected": stub.items(),
     })
 }
 

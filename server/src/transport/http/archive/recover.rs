@@ -93,7 +93,7 @@ fn line(stub: &Archived, defect: &Defect, outcome: &Outcome) -> Value {
         Outcome::Changed => "changed",
     });
     if let Outcome::Recovered { items, .. } = outcome {
-        (line["items"], line["expected"]) = (json!(items), json!(stub.items()));
+        line["items"] = json!(items);
     }
     line
 }
