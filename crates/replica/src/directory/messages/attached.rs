@@ -131,7 +131,8 @@ impl Messages {
         let Some(room) = self.paged_room(scope) else { return Vec::new() };
         let in_memory = room.public().revisions.before(before).rev().take(limit).count();
         let is_whole = |stub: &Stub| before.is_none_or(|it| stub.spans[0].last < it);
-        of_one_page(enough(self.before_in(room, before).rev(), limit - in_memory, is_whole))
+        let holders = enough(self.before_in(room, before).rev(), limit - in_memory, is_whole);
+        of_one_page(holders, in_memory > 0, |it| is_whole(it) || self.is_live(room, it.first))
     }
 
     /// The segments of the oldest `limit` messages of a room above the revision `after`.
@@ -142,7 +143,14 @@ impl Messages {
         limit: usize,
     ) -> Vec<Archived> {
         let Some(room) = self.paged_room(scope) else { return Vec::new() };
-        of_one_page(enough(self.after_in(room, false, after), limit, |stub| stub.first > after))
+        let is_whole = |stub: &Stub| stub.first > after;
+        let holders = enough(self.after_in(room, false, after), limit, is_whole);
+        of_one_page(holders, false, |it| is_whole(it) || self.is_live(room, it.spans[0].last))
+    }
+
+    /// Whether the archived message with this revision has not been deleted.
+    fn is_live(&self, room: &Room, revision: Revision) -> bool {
+        self.patched(&room.key, revision) != Some(None)
     }
 
     pub(in crate::directory) fn attach(&mut self, object: &Arc<Object>, stub: &Stub) {
@@ -360,13 +368,18 @@ fn enough<'a>(
     })
 }
 
-/// A page ends before a lost segment, so that only a page that starts there fails.
-fn of_one_page<'a>(holders: impl Iterator<Item = Holder<'a>>) -> Vec<Archived> {
-    let holders = holders.take(PAGE_SEGMENTS).enumerate();
-    holders
-        .take_while(|(at, it)| *at == 0 || !it.stub().is_lost)
-        .map(|it| it.1.archived())
-        .collect()
+/// A page ends before a lost segment, but only if it certainly has a message: an empty page would end the history.
+fn of_one_page<'a>(
+    holders: impl Iterator<Item = Holder<'a>>,
+    mut has_message: bool,
+    adds_message: impl Fn(&Stub) -> bool,
+) -> Vec<Archived> {
+    let needed = holders.take(PAGE_SEGMENTS).take_while(|holder| {
+        let is_needed = !(has_message && holder.stub().is_lost);
+        has_message |= adds_message(holder.stub());
+        is_needed
+    });
+    needed.map(Holder::archived).collect()
 }
 
 /// A subscription searches a room's segments for its messages up to the room's budget, or this many bytes if that is more.

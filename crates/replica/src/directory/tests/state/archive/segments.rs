@@ -333,6 +333,21 @@ fn a_page_ends_before_a_lost_segment() {
     assert_eq!((revisions(&page), page.more), (up_to(41..=44), true));
     let needed = |before| rig.app.database().archived_for_page(&chat(), Some(Revision(before)), 9);
     assert!(needed(41)[0].is_lost());
+
+    // These pages have no message before the lost segment, and must fail instead of ending the history.
+    rig.change(20, None);
+    rig.change(41, None);
+    let database = rig.app.database();
+    assert!(database.archived_for_page(&chat(), Some(Revision(42)), 9)[1].is_lost());
+    assert!(database.archived_for_page_after(&chat(), Revision(19), 9)[1].is_lost());
+
+    let newest = rig.segments().pop().unwrap();
+    rig.app.call(rig.app.database().report_loss(&newest, true).unwrap());
+    let (page, segments) = rig.page(None, 50);
+    assert_eq!(
+        (page.messages.len(), page.more, segments),
+        (rig.app.database().messages().len(), true, 0)
+    );
 }
 
 #[test]
