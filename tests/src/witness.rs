@@ -90,8 +90,8 @@ struct Progress {
     longest_gap: Duration,
     /// When the test last began or finished waiting for progress. Its next fault usually follows soon.
     attended: Option<Instant>,
-    /// Whether the test measures `longest_gap`, which longer pauses would distort.
-    measures_gaps: bool,
+    /// Whether the workload never slows down.
+    keeps_pace: bool,
     stage: Stage,
 }
 
@@ -181,7 +181,7 @@ impl Witness {
     pub fn reset_longest_gap(&self) {
         let mut progress = self.shared.progress();
         progress.longest_gap = Duration::ZERO;
-        progress.measures_gaps = true;
+        progress.keeps_pace = true;
     }
 
     /// Stops the workload, and checks that each of `servers` and each subscriber has every acknowledged write.
@@ -208,6 +208,11 @@ impl Witness {
             self.expect_ok(read);
         }
         self.counts()
+    }
+
+    /// Keeps the full load throughout, for a test that injects faults without waiting for progress in between.
+    pub fn keep_pace(&self) {
+        self.shared.progress().keeps_pace = true;
     }
 
     async fn next_feed(&mut self) -> Option<Feed> {
@@ -283,9 +288,9 @@ impl Shared {
     /// The pause between a client's rounds. It is longer while the test waits out a timeout, where a full load would
     /// only repeat the same steps.
     fn pace(&self) -> Duration {
-        let Progress { attended, measures_gaps, .. } = *self.progress();
+        let Progress { attended, keeps_pace, .. } = *self.progress();
         let is_idle = attended.is_some_and(|at| at.elapsed() > BUSY_TIME);
-        if is_idle && !measures_gaps { IDLE_PACE } else { PACE }
+        if is_idle && !keeps_pace { IDLE_PACE } else { PACE }
     }
 }
 

@@ -1,11 +1,12 @@
 //! Rooms whose history is several times their budget, and lies in many segments.
 
-use std::{fs, path::PathBuf};
+use std::{cell::Cell, fs, path::PathBuf};
 
 use rollcall_tests::{
     api::{JSON, send},
     cluster::Cluster,
     http::{Metrics, Response, get_as_operator, operator_key},
+    random_client_id,
     released::{data, lay_out, objects, unpack},
     server::{Server, StorageMode},
     tokens::sha256,
@@ -124,13 +125,25 @@ fn objects_with(site: &Site, text: &Value) -> Vec<PathBuf> {
     files(&site.path("archive")).into_iter().filter(has_text).collect()
 }
 
-/// Sends a request with the operator key, and repeats it while the server is overloaded.
+/// Sends a request with the operator key, and repeats it while the server is overloaded or without a leader.
 async fn operate(server: &Server, request: &str, body: &Value) -> Response {
-    let headers = format!("{JSON}Authorization: Bearer {}\r\n", operator_key(server).await);
+    let mut headers = format!("{JSON}Authorization: Bearer {}\r\n", operator_key(server).await);
+    if request.starts_with("POST") {
+        headers += &format!("Idempotency-Key: {}\r\n", random_client_id());
+    }
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    eventually(request, async || match send(server, request, &headers, &body).await {
-        response if response.status == 503 => Err(response.text()),
-        response => Ok(response),
+    let may_be_applied = Cell::new(false);
+    eventually(request, async || {
+        let mut response = send(server, request, &headers, &body).await;
+        if response.status == 503 {
+            may_be_applied.set(may_be_applied.get() || response.text().contains("outcome_unknown"));
+            return Err(response.text());
+        }
+        // An earlier attempt has deleted the message.
+        if response.status == 404 && request.starts_with("DELETE") && may_be_applied.get() {
+            response.status = 200;
+        }
+        Ok(response)
     })
     .await
 }

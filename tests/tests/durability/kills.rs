@@ -17,6 +17,7 @@ async fn single_server_survives_repeated_kills() {
     let mut server = Server::on_disk(&[]);
     let place = ServerEndpoint { id: 1, address: server.address() };
     let mut witness = Witness::start(vec![place]).await;
+    witness.keep_pace();
     for round in 0..rounds(50) {
         sleep(draw_ms(0..60)).await;
         if draw(4) == 0 {
@@ -37,6 +38,7 @@ async fn single_server_survives_repeated_kills() {
 async fn cluster_survives_kills_at_random_moments() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
+    witness.keep_pace();
     for round in 0..rounds(50) {
         let leader = cluster.status(1).await.and_then(|status| status["leader"].as_u64());
         let victim = leader.filter(|_| draw(2) == 0).unwrap_or_else(|| 1 + draw(3) as u64);

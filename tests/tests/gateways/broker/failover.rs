@@ -80,9 +80,9 @@ async fn messages_between_two_servers_survive_the_move_of_their_sender_or_receiv
     // However long the route held it, the message of the gateway that moved arrives or is counted as late.
     let (_, (_, listener), _, sent) = &mut directions[0];
     sent.arrives(listener, json!("overtaken")).await;
-    // The route has now delivered what it held. The other message needs the old connection, which closes after the
-    // overlap. No metric counts a message that misses it.
-    if before_move.elapsed() < OVERLAP {
+    // The route has now delivered what it held. The other message needs the old connection, which closes 3 s after
+    // the move. No metric counts a message that misses it.
+    if before_move.elapsed() < MAX_AGE {
         let (_, (_, listener), _, sent) = &mut directions[1];
         sent.arrives(listener, json!("overtaken")).await;
     }
@@ -151,6 +151,4 @@ async fn current(gateway: &Server, names: &[String; 2]) -> usize {
 
 /// A gateway drops an unordered message that took longer than this.
 const MAX_AGE: Duration = Duration::from_secs(2);
-/// A gateway keeps the subscriptions of its old connection for this long after a move.
-const OVERLAP: Duration = Duration::from_secs(3);
 const EXPIRED: &str = r#"rollcall_unordered_dropped_total{reason="expired"}"#;
