@@ -1,6 +1,9 @@
 //! The cost of the archive: memory, opening and loading a document, and joining one room among a million.
 
+mod bucket;
 pub(crate) mod chat;
+pub(crate) mod long_room;
+pub(crate) mod traffic;
 
 use std::{fs, ops::Range, time::Instant};
 
@@ -10,7 +13,7 @@ use rollcall_tests::{
     server::{Server, StorageMode, new_directory},
     wire::eventually,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
@@ -215,8 +218,12 @@ fn join(link: &mut Link, room: &str) {
     let member = json!({ "username": name }).to_string();
     link.call("ConnectUser", &member, "Connected");
     let filter = json!({ "prefix": format!("{room}/"), "inbox": name, "messages": 50 });
-    let subscribed = link.call("Subscribe", &filter.to_string(), "Subscribed");
-    let page = link.call("GetMessages", &json!({ "room": room }).to_string(), "Messages");
+    let mut read = |kind, payload: Value, response| {
+        link.call_with_retries(kind, [payload.to_string()].into_iter(), response, 1);
+        link.parse()
+    };
+    let subscribed = read("Subscribe", filter, "Subscribed");
+    let page = read("GetMessages", json!({ "room": room }), "Messages");
     assert!([&subscribed, &page].iter().all(|it| it["messages"][0].is_object()), "{room} is empty");
     let subscription = json!({ "subscription": subscribed["subscription"] });
     link.call("Unsubscribe", &subscription.to_string(), "Unsubscribed");

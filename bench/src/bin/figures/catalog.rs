@@ -135,6 +135,13 @@ pub(crate) const FIGURES: &[Figure] = &[
     archive::chat::BESIDE,
     archive::MILLION,
     archive::chat::UNUSED,
+    archive::traffic::SMALL,
+    archive::traffic::LARGE,
+    archive::traffic::EXPIRING,
+    archive::traffic::CLUSTER,
+    archive::long_room::SPLIT,
+    archive::long_room::TEN_MILLION,
+    archive::long_room::FLOOD,
     Figure {
         name: "scale-users",
         description: "Users register on an on-disk server, with 16 requests in flight per connection. At each size, 64 \

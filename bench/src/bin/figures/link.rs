@@ -24,13 +24,18 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn open(server: &Server) -> Self {
+        Self::with_hello(server, "{}")
+    }
+
+    /// Connects with this payload of `Hello`.
+    pub(crate) fn with_hello(server: &Server, hello: &str) -> Self {
         let stream = TcpStream::connect(server.address()).expect("the server listens");
         stream.set_nodelay(true).expect("the socket is open");
         stream.set_read_timeout(Some(TIMEOUT)).expect("the socket is open");
         tungstenite::client(server.url(), &stream).expect("the upgrade succeeds");
         let (stream, unsent, frame) = (BufReader::new(stream), Vec::new(), Vec::new());
         let mut link = Self { stream, last_id: 0, unsent, frame, received_bytes: 0 };
-        link.call("Hello", "{}", "Welcome");
+        link.call("Hello", hello, "Welcome");
         link
     }
 
@@ -80,6 +85,29 @@ impl Link {
             }
             waiting = refused.into_iter().map(|at| std::mem::take(&mut waiting[at])).collect();
         }
+    }
+
+    /// Sends a request for each payload, in one write. Returns how many get `overloaded` or `rate_limited` instead of a
+    /// response of the type `response`.
+    pub(crate) fn count_refusals(
+        &mut self,
+        kind: &str,
+        payloads: impl IntoIterator<Item = impl AsRef<str>>,
+        response: &str,
+    ) -> u64 {
+        let mut refused = 0;
+        for _ in 0..self.send(kind, payloads) {
+            self.read_frame();
+            if !self.is(response) {
+                let error = self.parse();
+                assert!(
+                    error["code"] == "overloaded" || error["code"] == "rate_limited",
+                    "{error}"
+                );
+                refused += 1;
+            }
+        }
+        refused
     }
 
     /// Sends a request for each payload, in one write, and returns their number.

@@ -113,7 +113,7 @@ fn p99_ms(sender: &mut Link, listener: &mut Link) -> f64 {
     times[times.len() * 99 / 100].as_secs_f64() * 1e3
 }
 
-fn wait(began: Instant, tick: u64, per_second: u64) {
+pub(super) fn wait(began: Instant, tick: u64, per_second: u64) {
     let due = began + Duration::from_secs_f64(tick as f64 / per_second as f64);
     thread::sleep(due.saturating_duration_since(Instant::now()));
 }

@@ -1,0 +1,210 @@
+//! One room with a long history: the cost of a page, of its memory and of a join, and the time that a flood needs to
+//! displace it.
+
+use std::{fs, time::Instant};
+
+use futures::FutureExt as _;
+use rollcall_tests::{
+    http::Metrics,
+    server::{Server, StorageMode, binary, new_directory},
+    tokens::sha256,
+};
+use serde_json::json;
+
+use super::{
+    bucket::{Bucket, cluster, counted_bytes, wait_for_rule},
+    chat::wait,
+    join,
+};
+use crate::{
+    figure::{Figure, row},
+    history::baseline,
+    link::Link,
+    report::median,
+    turns::{compare, data, metric, scaled, take_turns},
+    usage::memory_kib,
+};
+
+pub(crate) const SPLIT: Figure = Figure {
+    name: "segments-split",
+    description: "ROLLCALL_BASELINE_BIN, which must be release 0.4.0, archives a room of 25,000 messages as one object. \
+           This build splits it, and a client reads all pages of 50 after a restart. A page needs at most two \
+           adjacent segments, so the result is the largest sum of two consecutive fetches.",
+    rows: &[
+        row("the whole room", "MiB"),
+        row("segments", ""),
+        row("most fetched for a page", "MiB").at_most(2.5),
+    ],
+    measure: |_| split().boxed_local(),
+};
+
+pub(crate) const TEN_MILLION: Figure = Figure {
+    name: "segments-ten-million",
+    description: "An in-memory server with a budget of 16 MiB stores ten million messages in one room. Memory is the \
+           slope of its resident memory over the last nine million, times ten million. After other rooms have \
+           replaced the budget's content, a client joins with history, reads the newest page and leaves: in that \
+           room, and in one of 1,000 messages. The first join fetches segments, and later ones find them cached.",
+    rows: &[
+        row("segments", ""),
+        row("memory for the room", "MB").at_most(2.0),
+        row("first join: 1,000 messages", "ms"),
+        row("first join: 10,000,000 messages", "ms"),
+        row("later joins: 1,000 messages", "µs"),
+        row("later joins: 10,000,000 messages", "µs"),
+        row("later joins: 10,000,000 / 1,000", "").at_most(1.5),
+    ],
+    measure: |_| ten_million().boxed_local(),
+};
+
+pub(crate) const FLOOD: Figure = Figure {
+    name: "segments-flood",
+    description: "A member with a token sends more than the default limits allow, with 16 sessions on each server. \
+           The room's growth in 8 s after the burst is extrapolated to a history of 2 GiB.",
+    rows: &[
+        row("one server, messages of 16 kB", "min"),
+        row("one server, messages of 900 B", "min"),
+        row("three servers, messages of 900 B", "min"),
+    ],
+    measure: |_| flood().boxed_local(),
+};
+
+async fn split() -> Vec<f64> {
+    let Some(baseline) = baseline() else { return vec![f64::NAN; SPLIT.rows.len()] };
+    let bucket = Bucket::start("message_bytes = 16777216\nroom_message_bytes = 16777216").await;
+    let mut server = Server::begin_with_storage(1, StorageMode::OnDisk, bucket.flags());
+    // The release cannot read a data directory of this build.
+    server.listens().await;
+    server.kill9();
+    fs::remove_dir_all(server.data_dir()).expect("the directory is writable");
+    server.set_binary(&baseline);
+    server.restart();
+    wait_for_rule(&server).await;
+    publish(&mut Link::open(&server), "long", 25_000);
+    displace(&mut Link::open(&server));
+    bucket.settle().await;
+
+    let objects = metric(&server, "rollcall_archive_objects").await;
+    server.set_binary(&binary());
+    server.restart();
+    wait_for_rule(&server).await;
+    Metrics::wait_for(&server, "rollcall_archive_objects", |it| it > objects + 4.0).await;
+    bucket.settle().await;
+    server.restart();
+    wait_for_rule(&server).await;
+    bucket.move_away();
+    bucket.settle().await;
+
+    let (mut fetches, mut request) = (Vec::new(), json!({ "room": "long" }));
+    let mut link = Link::open(&server);
+    loop {
+        link.call_with_retries("GetMessages", [request.to_string()].into_iter(), "Messages", 1);
+        let page = link.parse();
+        // Less than that is a probe of the storage.
+        fetches.extend(Some(bucket.take_traffic().downloaded / MIB).filter(|it| *it > 0.01));
+        request["before"] = page["messages"][0]["revision"].clone();
+        if page["more"] != true {
+            break;
+        }
+    }
+    let most = fetches.windows(2).map(|it| it[0] + it[1]).fold(fetches[0], f64::max);
+    vec![fetches.iter().sum(), fetches.len() as f64, most]
+}
+
+async fn ten_million() -> Vec<f64> {
+    let bucket = Bucket::start("message_bytes = 16777216\nroom_message_bytes = 17179869184").await;
+    let server = &bucket.serve(1).await[0];
+    let (link, mut memory) = (&mut Link::open(server), Vec::new());
+    for _ in 0..STEPS {
+        publish(link, "long", scaled(10_000_000) / STEPS);
+        bucket.settle().await;
+        memory.push(memory_kib(&[server.pid()]).expect("the server runs") * 1024.0 / 1e6);
+    }
+    let segments = metric(server, "rollcall_archive_objects").await;
+    publish(link, "short", 1000);
+    displace(link);
+    bucket.settle().await;
+    bucket.move_away();
+
+    let rooms = ["short", "long"];
+    let mut seconds = |at: usize, joins: u32| {
+        let began = Instant::now();
+        (0..joins).for_each(|_| join(link, rooms[at]));
+        began.elapsed().as_secs_f64() / f64::from(joins)
+    };
+    let first = [0, 1].map(|at| seconds(at, 1) * 1e3);
+    let later = compare(take_turns(|at| seconds(at, 20) * 1e6));
+    let growth = slope(&memory[STEPS as usize / 10 - 1..]) * STEPS as f64;
+    [&[segments, growth], &first[..], &later].concat()
+}
+
+/// The median of the slopes between all pairs of evenly spaced values, which ignores outliers.
+fn slope(values: &[f64]) -> f64 {
+    let pairs = (0..values.len()).flat_map(|to| (0..to).map(move |from| (from, to)));
+    let mut slopes: Vec<_> =
+        pairs.map(|(from, to)| (values[to] - values[from]) / (to - from) as f64).collect();
+    slopes.sort_by(f64::total_cmp);
+    median(&slopes)
+}
+
+/// Publishes short messages, 100 in a commit.
+fn publish(link: &mut Link, room: &str, count: u64) {
+    let message = format!(r#"{{"room":"{room}","data":{}}}"#, data());
+    let commit = format!(r#"{{"messages":[{}]}}"#, vec![message; 100].join(","));
+    let commits = std::iter::repeat_n(commit, count as usize / 100);
+    link.call_with_retries("Commit", commits, "Committed", 8);
+}
+
+/// Replaces the content of the budget with the messages of other rooms.
+fn displace(link: &mut Link) {
+    let text = "x".repeat(16_000);
+    let message = |number| format!(r#"{{"room":"other/{number}","data":"{text}"}}"#);
+    link.call_with_retries("Publish", (0..1200).map(message), "Published", 16);
+}
+
+async fn flood() -> Vec<f64> {
+    let directory = new_directory();
+    let token = format!("'{}' = {{ sub = 'ann', rights = {{ rooms = ['long'] }} }}", sha256("ann"));
+    let mut minutes = Vec::new();
+    for (run, (size, bytes, batch)) in
+        [(1, 16_000, 1), (1, 900, 10), (3, 900, 10)].iter().enumerate()
+    {
+        let config = directory.path().join(format!("{run}.toml"));
+        let settings = format!(
+            "heartbeat_ms = 600000\narchive = 'archive-{run}'\n[auth.tokens]\n{token}\n\
+             [[rooms]]\nprefix = ''\narchive_bytes = '128GiB'\nroom_message_bytes = '2GiB'"
+        );
+        fs::write(&config, settings).expect("the directory is writable");
+        let servers = cluster(*size, &[format!("--config={}", config.display())]).await;
+        wait_for_rule(&servers[0]).await;
+        let sessions = servers.iter().flat_map(|server| (0..16).map(move |_| server)).enumerate();
+        let mut sessions: Vec<_> =
+            sessions.map(|(at, server)| flooder(server, at, *bytes)).collect();
+        let mut grow = async |seconds: u64| {
+            let began = Instant::now();
+            for tick in 0..10 * seconds {
+                wait(began, tick, 10);
+                for (link, message) in &mut sessions {
+                    link.count_refusals("SendMessage", vec![&*message; *batch], "Sent");
+                }
+            }
+            (counted_bytes(&servers[0], "long").await, Instant::now())
+        };
+        let (before, after) = (grow(6).await, grow(8).await);
+        let bytes_per_s = (after.0 - before.0) / (after.1 - before.1).as_secs_f64();
+        minutes.push(2048.0 * MIB / bytes_per_s / 60.0);
+    }
+    minutes
+}
+
+/// A session of the member on its own device, and the payload of its messages.
+fn flooder(server: &Server, device: usize, bytes: usize) -> (Link, String) {
+    let mut link = Link::with_hello(server, r#"{"token":"ann"}"#);
+    let mut payload = json!({ "username": "long/ann", "device": device.to_string() });
+    link.call("ConnectUser", &payload.to_string(), "Connected");
+    payload["data"] = "x".repeat(bytes).into();
+    (link, payload.to_string())
+}
+
+const MIB: f64 = 1_048_576.0;
+/// The number of measurements of memory while the room fills.
+const STEPS: u64 = 40;
