@@ -29,17 +29,57 @@ fn an_archived_room_takes_at_most_700_bytes() {
     assert!(document.max(chat).max(both) <= 700);
 }
 
-/// Archives rooms with a member's state, with messages, or with both.
-fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
+#[test]
+fn a_further_segment_takes_at_most_200_bytes() {
+    let mut directory = with_budgets(4 << 20);
+    let mut archiver = Archiver::new(1, Duration::from_secs(3600));
+    // Each message fills a segment, so no flush reads one.
+    let data = Data::trusted(&"1".repeat(1 << 20));
+    let (username, options) = ("docs/a/ann".parse().unwrap(), MessageOptions::default());
+    let messages = vec![Publication { username, user: None, data, options }];
+    let [(few, before), (many, after)] = [0..20, 20..120].map(|numbers| {
+        for number in numbers {
+            call(&mut directory, Call::Publish { messages: messages.clone(), key: None });
+            run(&mut archiver, &mut directory, 1000 + 300 * number);
+            while archiver.poll_notice().is_some() {}
+        }
+        (directory.database().archive_status().objects, ALLOCATED.get())
+    });
+    let bytes = after.wrapping_sub(before) / (many - few);
+    println!("segment {bytes}");
+    assert!(many - few >= 98 && bytes <= 200);
+}
+
+fn with_budgets(bytes: usize) -> Directory {
     let rule = Rule {
         prefix: Some("docs/".into()),
         archive_bytes: Some(1 << 40),
-        message_bytes: Some(2000),
-        state_bytes: Some(2000),
+        room_message_bytes: 1 << 30,
+        message_bytes: Some(bytes),
+        state_bytes: Some(bytes),
         ..Rule::default()
     };
     let mut directory = Directory::new(Revision(0), Bounds::default()).in_format(Format::NEWEST);
     apply(&mut directory, Command::Rules(Rules::new(Rule::default(), vec![rule])));
+    directory
+}
+
+/// Runs the archiver's tasks on storage that keeps nothing.
+fn run(archiver: &mut Archiver, directory: &mut Directory, now_ms: u64) {
+    while let Some((id, task)) = archiver.poll(now_ms, directory.database()) {
+        let reply = match task {
+            Task::Get(_) => Reply::Bytes(Folder::MARKER.into()),
+            Task::List(_) => Reply::Listed(Vec::new()),
+            Task::Call(step) => Reply::Called(call(directory, step)),
+            Task::Put(..) | Task::Delete(_) => Reply::Done,
+        };
+        archiver.handle(id, reply);
+    }
+}
+
+/// Archives rooms with a member's state, with messages, or with both.
+fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
+    let mut directory = with_budgets(2000);
     let (mut archiver, before) = (Archiver::new(1, Duration::from_secs(3600)), ALLOCATED.get());
     for number in 0..ROOMS {
         let room = format!("docs/{:0digits$}", number * 7919 % ROOMS);
@@ -47,16 +87,7 @@ fn bytes_per_room(has_state: bool, has_messages: bool, digits: usize) -> usize {
         let called = call(&mut directory, Call::Commit { commit, key: None });
         assert!(matches!(called, Called::Published { .. }), "{called:?}");
         // The archiver makes its first claim only after a second.
-        let now_ms = 1000 + 300 * number as u64;
-        while let Some((id, task)) = archiver.poll(now_ms, directory.database()) {
-            let reply = match task {
-                Task::Get(_) => Reply::Bytes(Folder::MARKER.into()),
-                Task::List(_) => Reply::Listed(Vec::new()),
-                Task::Call(step) => Reply::Called(call(&mut directory, step)),
-                Task::Put(..) | Task::Delete(_) => Reply::Done,
-            };
-            archiver.handle(id, reply);
-        }
+        run(&mut archiver, &mut directory, 1000 + 300 * number as u64);
     }
     drop(archiver);
     assert!(directory.database().archive_status().objects > ROOMS - 10);
