@@ -66,7 +66,14 @@ async fn move_on(server: &Server) {
 }
 
 async fn recover(site: &Site, server: &Server, chat: &[Value]) -> String {
-    assert_eq!(get(server, "/v1/messages?room=talk&limit=100").await.status, 500);
+    // A page ends early before a segment that is known to be lost, and the next one fails.
+    let mut response = get(server, "/v1/messages?room=talk&limit=100").await;
+    while response.status != 500 {
+        let page = response.expect(200);
+        assert!(page["more"] == true && page["truncated"].is_null(), "{page}");
+        let before = &page["messages"][0]["revision"];
+        response = get(server, &format!("/v1/messages?room=talk&limit=100&before={before}")).await;
+    }
     let error = site.ask(server, "archive verify", 1).await.stderr;
     assert!(error.contains("rollcall archive recover"), "{error}");
     let printed = site.ask(server, "archive recover", 0).await.stdout;
