@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 pub(super) struct Case {
     pub(super) kind: RequestKind,
-    name: &'static str,
+    pub(super) name: &'static str,
     pub(super) payload: fn(&Turn) -> Value,
     pub(super) token: &'static str,
     /// A request id to repeat.
@@ -74,13 +74,13 @@ pub(super) fn archived_cases(kind: RequestKind) -> Vec<Case> {
     let case = |name, payload| Case::new(kind, name, payload);
     match kind {
         GetState => vec![case("of one entry", |it| json!({ "room": it.room, "prefix": "none" }))],
-        GetMessages => vec![case("of one message", |it| json!({ "room": it.room, "limit": 1 }))],
+        GetMessages => vec![case("of two messages", |it| json!({ "room": it.room, "limit": 2 }))],
         Subscribe => vec![
             case(
                 "to state",
                 |it| json!({ "room": it.room, "state": true, "state_prefixes": ["none"], "presence": false }),
             ),
-            case("to messages", |it| json!({ "room": it.room, "messages": 1, "presence": false })),
+            case("to messages", |it| json!({ "room": it.room, "messages": 2, "presence": false })),
         ],
         SendMessage | Publish => message_cases(kind),
         EditMessage => {
