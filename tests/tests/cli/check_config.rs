@@ -168,7 +168,11 @@ async fn every_table_accepts_units_and_explains_wrong_ones() {
         ("'365d'", "'6m'", &[":8: message_age_s is \"6m\" but must not be ambiguous"]),
         ("'5min'", "'1500ms'", &["must be a whole number of seconds, such as 2s"]),
         ("'2s'", "'-2s'", &["or a duration from 1ms to 10min"]),
-        ("\nmessage_bytes = '8MiB'", "\nmessage_bytes = '8MB'", &["is 8388608, but the rule's"]),
+        (
+            "\nmessage_bytes = '8MiB'",
+            "\nstate_bytes = '8MB'\nroom_state_bytes = '8MiB'",
+            &["is 8388608, but the rule's"],
+        ),
     ] {
         fs::write(directory.path().join("rollcall.toml"), valid.replace(from, to)).unwrap();
         check(&run_with(&["check-config", "rollcall.toml"], &[], directory.path()).await, errors);
