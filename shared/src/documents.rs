@@ -154,6 +154,7 @@ fn add_event_stream(document: &mut Value, sent: &[Message]) {
         tag::MESSAGE,
         tag::MESSAGE_DELETED,
         tag::MESSAGE_EDITED,
+        tag::MESSAGE_REACTED,
         tag::STATE_ENTRIES,
         tag::STATE_CHANGED,
         tag::PROGRESS,

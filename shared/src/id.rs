@@ -254,6 +254,12 @@ name!(
     |text| bounded(text, limits::STATE_KEY_BYTES).and_then(|()| first_bad(text, char::is_control))
 );
 
+name!(
+    /// A reaction to a message, usually an emoji: 1 to 32 bytes of UTF-8 without control characters.
+    ReactionKey,
+    |text| bounded(text, limits::REACTION_KEY_BYTES).and_then(|()| first_bad(text, char::is_control))
+);
+
 impl RoomName {
     /// The room that `username` is a direct member of.
     #[must_use]

@@ -29,6 +29,16 @@ pub const MAX_DATA_BYTES: usize = 128 * 1024;
 pub const MESSAGES: u32 = 1000;
 /// Maximum length of an event name, in bytes.
 pub const EVENT_BYTES: usize = 200;
+/// Maximum length of a reaction's key, in bytes.
+pub const REACTION_KEY_BYTES: usize = 32;
+/// Maximum size of one message's reactions, in bytes. Each key and each name under it counts its length plus one.
+pub const REACTION_BYTES: usize = 16 * 1024;
+/// Maximum reactions of one name to one message.
+pub const REACTIONS_PER_NAME: usize = 8;
+/// The highest `max` of a request that counts messages.
+pub const MAX_COUNT: u32 = 100;
+/// The cap on the counts of a request without `max`.
+pub const DEFAULT_MAX_COUNT: u32 = 99;
 /// Maximum messages in one published batch.
 pub const BATCH_MESSAGES: usize = 100;
 /// Maximum length of a state entry's key, in bytes.

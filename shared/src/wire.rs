@@ -25,6 +25,7 @@ mod filter;
 mod http;
 mod messages;
 mod presence;
+mod reactions;
 mod state;
 mod status;
 mod subscriptions;
@@ -41,6 +42,7 @@ pub use filter::*;
 pub use http::*;
 pub use messages::*;
 pub use presence::*;
+pub use reactions::*;
 pub use state::*;
 pub use status::*;
 pub use subscriptions::*;
@@ -83,6 +85,16 @@ features! {
     INCREMENT = "increment",
     /// The server supports `state_prefixes` in `Subscribe`.
     STATE_PREFIXES = "state_prefixes",
+    /// The server supports `counts` in `GetRooms`.
+    COUNTS = "counts",
+    /// Support for the `React` request, and for `reactions` in `GetMessages` and `Subscribe`.
+    REACTIONS = "reactions",
+    /// The server supports `original_sent_at_ms` in `Publish`.
+    IMPORT = "import",
+    /// The server supports `editable` in `Publish` and the permission `edit`, and reports `edited_by_author`.
+    AUTHOR_EDITS = "author_edits",
+    /// The server supports `transient` in `Subscribe`.
+    SKIP_TRANSIENT = "skip_transient",
 }
 
 requests! {
@@ -112,7 +124,7 @@ requests! {
     Publish(Publish) => PUBLISHED, write Published(Published), ordered by after, feature PUBLISH;
     /// Reads a page of a room's or a user's history.
     GetMessages(GetMessages) => MESSAGES, feature HISTORY;
-    /// Lists the rooms that have members.
+    /// Lists the rooms that have members, or counts the new messages of rooms.
     GetRooms(GetRooms) => ROOMS, feature ROOMS;
     /// Deletes a message from a room's or a user's history.
     DeleteMessage(DeleteMessage) => DELETED, write Deleted(Deleted), feature DELETE;
@@ -122,6 +134,8 @@ requests! {
     Commit(Commit) => COMMITTED, write Committed(Committed), ordered by after, feature STATE;
     /// Reads a page of a room's state.
     GetState(GetState) => STATE, feature STATE;
+    /// Adds a reaction to a message in a room's history, or removes it.
+    React(React) => EDITED, write Reacted(Edited), ordered by after, feature REACTIONS;
 }
 
 sent! {
@@ -157,7 +171,7 @@ sent! {
     ROOMS = "Rooms": Answer(Rooms),
     /// Response to `DeleteMessage`.
     DELETED = "Deleted": Answer(Deleted),
-    /// Response to `EditMessage`.
+    /// Response to `EditMessage` and `React`.
     EDITED = "Edited": Answer(Edited),
     /// Response to `Commit`.
     COMMITTED = "Committed": Answer(Committed),
@@ -178,6 +192,8 @@ sent! {
     MESSAGE_DELETED = "MessageDeleted": Push(MessageDeleted & Unsubscribe),
     /// A message was edited; sent only to subscriptions with `edits`.
     MESSAGE_EDITED = "MessageEdited": Push(MessageEdited & Unsubscribe),
+    /// A reaction was added or removed; sent only to subscriptions with `reactions`.
+    MESSAGE_REACTED = "MessageReacted": Push(MessageReacted & Unsubscribe),
     /// A part of a room's state at the start of a subscription with `state`.
     STATE_ENTRIES = "StateEntries": Push(StateEntries & Unsubscribe),
     /// A state entry changed; sent only to subscriptions with `state`.

@@ -314,8 +314,14 @@ const AUTH: &str = "auth";
 /// file with those tables.
 const WEBHOOKS: &str = "webhooks";
 /// The keys of a `[[rooms]]` rule that have no top-level setting.
-const RULE_KEYS: [&str; 5] =
-    ["members_send", "members_edit", "members_write", "state_age_s", "archive_bytes"];
+const RULE_KEYS: [&str; 6] = [
+    "members_send",
+    "members_edit",
+    "members_write",
+    "members_react",
+    "state_age_s",
+    "archive_bytes",
+];
 
 #[cfg(test)]
 mod tests {

@@ -265,7 +265,7 @@ const BOOLEANS: [&str; 9] = [
     "unordered_transient",
 ];
 /// Configuration keys whose environment variables hold comma-separated lists. Other lists need TOML's brackets.
-const LISTS: [&str; 4] = ["audience", "events", "origins", "public_rooms"];
+const LISTS: [&str; 5] = ["audience", "events", "members_react", "origins", "public_rooms"];
 /// The minimum length of a suspected secret that is hidden in error messages. A shorter value could match part of any
 /// word.
 const HIDDEN_BYTES_MIN: usize = 6;

@@ -63,7 +63,7 @@ use command::{CallId, Called, Command, Generation, Opened, Principal, Write, Wri
 pub use database::{Database, Holder, Registration, User};
 use keys::Keys;
 use messages::room_of;
-pub use messages::{MessageBounds, Messages, Scope, StoredMessage};
+pub use messages::{MessageBounds, Messages, Reactions, Scope, StoredMessage};
 pub(crate) use pages::count_visit;
 pub use revocations::Revocations;
 pub use rules::{MembersSend, MembersWrite, Rule, Rules};

@@ -79,6 +79,7 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
                 Write::SendMessage { .. }
                 | Write::Publish { .. }
                 | Write::Edit { .. }
+                | Write::React { .. }
                 | Write::Delete { .. }
                 | Write::DeleteOwn { .. }
                 | Write::DeleteForUser { .. },
@@ -92,6 +93,7 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
                 it.call,
                 Call::Publish { .. }
                     | Call::Edit(_)
+                    | Call::React(_)
                     | Call::Delete { .. }
                     | Call::DeleteForUser { .. }
             ) =>

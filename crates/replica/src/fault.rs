@@ -197,6 +197,10 @@ pub enum Fault {
     FoldDropsNewerPatch,
     /// Injected bug: a flush ignores that a copied message was deleted during its upload.
     FlushRevivesDeleted,
+    /// Injected bug: a flush ignores that a copied message got a reaction during its upload.
+    ReactionLostInFold,
+    /// Injected bug: an archived message is still counted after its deletion.
+    CountIncludesDeleted,
     /// Injected bug: a message is lifted from a segment that has since been replaced.
     StaleLiftAccepted,
     /// Injected bug: the patch of an evicted message stays.
@@ -215,7 +219,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 96] = [
+    pub const ALL: [Self; 98] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -305,6 +309,8 @@ impl Fault {
         Self::PatchIgnored,
         Self::FoldDropsNewerPatch,
         Self::FlushRevivesDeleted,
+        Self::ReactionLostInFold,
+        Self::CountIncludesDeleted,
         Self::StaleLiftAccepted,
         Self::PatchOutlivesEviction,
         Self::DroppedEarly,

@@ -149,8 +149,12 @@ impl<C: HistoryItem> History<C> {
         revision: Revision,
         messages: &'a Messages,
     ) -> impl Iterator<Item = Past<'a, C>> {
-        let [a, b, c, d] = self.queues.each_ref().map(|it| it.after(revision).map(Past::Changed));
-        merge(merge(merge(a, b), merge(c, d)), messages.after(revision).map(Past::Message))
+        let [a, b, c, d, e] =
+            self.queues.each_ref().map(|it| it.after(revision).map(Past::Changed));
+        merge(
+            merge(merge(a, b), merge(c, d)),
+            merge(e, messages.after(revision).map(Past::Message)),
+        )
     }
 
     pub(crate) fn queue(&self, kind: ChangeKind) -> &Queue<C> {

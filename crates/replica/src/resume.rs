@@ -15,7 +15,7 @@ use crate::history::{History, HistoryItem};
 /// The rooms that a subscription reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Interest<'a> {
-    /// The rooms whose presence events, edits and deletions the subscription receives, if it receives any.
+    /// The rooms whose presence events, edits, deletions and reactions the subscription receives, if it receives any.
     pub changes: Option<Scope<'a>>,
     /// The rooms whose messages the subscription receives.
     pub messages: Scope<'a>,
@@ -44,6 +44,7 @@ impl<C: HistoryItem> History<C> {
             (ChangeKind::Presence, interest.changes),
             (ChangeKind::Deletion, interest.changes),
             (ChangeKind::Edit, interest.changes),
+            (ChangeKind::Reaction, interest.changes),
             (ChangeKind::State, interest.state),
         ] {
             let Some(scope) = scope else { continue };

@@ -140,6 +140,7 @@ pub(crate) fn change_text(change: &Change) -> String {
             format!("{reason}, {}", if *online { "online" } else { "offline" })
         }
         Event::Edited(edit) => format!("edits @{}", edit.edited),
+        Event::Reacted(it) => format!("gets a reaction @{}", it.reacted),
         Event::Discarded(_) => "loses its state".to_owned(),
         Event::State(event) => format!("changes {}", event.id.key),
         Event::Deleted(deletion) => format!("deletes @{}", deletion.deleted),

@@ -36,6 +36,10 @@ pub(super) struct Claimed {
     #[serde(deserialize_with = "null_as_empty")]
     send: Option<Vec<String>>,
     #[serde(deserialize_with = "null_as_empty")]
+    edit: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
+    react: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
     write: Option<BTreeMap<String, Option<Vec<String>>>>,
     /// Describes the first list entry that was invalid and therefore left out.
     #[serde(skip)]
@@ -158,6 +162,10 @@ pub(crate) struct Permissions {
     pub(crate) revoke: bool,
     /// Patterns for the rooms in which a member may send any message, whatever the rule's `members_send`.
     pub(crate) send: Vec<String>,
+    /// Patterns for the rooms in which a member may change its own messages, whatever the rule's `members_edit`.
+    pub(crate) edit: Vec<String>,
+    /// Patterns for the rooms in which a member may react. Without them, it may where it may send stored messages.
+    pub(crate) react: Option<Vec<String>>,
     /// Room patterns, each with patterns for the keys that a member may write, whatever the rule's `members_write`.
     write: Vec<(String, Vec<String>)>,
     /// Describes the first list entry of the token that was invalid and therefore left out.
@@ -182,6 +190,8 @@ impl Permissions {
             publish_users: claimed.publish_users.unwrap_or_default(),
             revoke: claimed.revoke.unwrap_or_default(),
             send: claimed.send.unwrap_or_default(),
+            edit: claimed.edit.unwrap_or_default(),
+            react: claimed.react,
             write: write.map(|(room, keys)| (room, keys.unwrap_or_default())).collect(),
             ignored: claimed.ignored,
             defaulted: omitted.map(|is_omitted| is_omitted && rooms.is_none()),
@@ -257,6 +267,8 @@ impl Permissions {
         .rooms(self.rooms.as_ref().map(|rooms| rooms.iter().map(ToString::to_string).collect()))
         .revoke(self.revoke.then_some(true))
         .send(if_any(&self.send))
+        .edit(if_any(&self.edit))
+        .react(self.react.clone())
         .write((!self.write.is_empty()).then(|| wire::KeyPatterns::from(self.write.clone())))
     }
 }
@@ -323,8 +335,18 @@ mod tests {
         let granted = |claim: Value| {
             Permissions::new(Claimed::from_json(&claim).unwrap(), Defaults::Permissive).to_wire()
         };
-        let lists =
-            ["register", "look_up", "watch", "publish", "publish_users", "rooms", "send", "write"];
+        let lists = [
+            "register",
+            "look_up",
+            "watch",
+            "publish",
+            "publish_users",
+            "rooms",
+            "send",
+            "edit",
+            "react",
+            "write",
+        ];
         let flags = ["numbers", "admin", "revoke"];
         let empty =
             lists.map(|it| (it, json!([]))).into_iter().chain(flags.map(|it| (it, json!(false))));

@@ -6,13 +6,13 @@ use rollcall_config_files::environment::QUOTES;
 use rollcall_config_files::units::Unit::{Bytes, Retention};
 use rollcall_replica::archive::{ConfiguredRules, Limit};
 use rollcall_replica::{MembersSend, MembersWrite, Rule, Rules};
-use rollcall_shared::id::Prefix;
+use rollcall_shared::id::{Prefix, ReactionKey};
 use rollcall_shared::limits::{MAX_DATA_BYTES, RESERVED_PREFIX};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::Tuning;
-use super::tables::{self, Reader, Shape, quantity, quote, string};
+use super::tables::{self, Reader, Shape, quantity, quote, string, strings};
 use super::tuning::{MAX_AGE_S, MAX_BUDGET_BYTES};
 use crate::error::StartError;
 
@@ -155,6 +155,7 @@ fn rule(
         reader.value(table, "archive_bytes", |it| quantity(it, Bytes, 64 << 10..=1 << 50));
     let members_send = reader.value(table, "members_send", |it| word(it, SEND));
     let members_write = reader.value(table, "members_write", |it| word(it, WRITE));
+    let members_react = reader.value(table, "members_react", reaction_keys);
     let [members_edit, unordered_transient] = ["members_edit", "unordered_transient"].map(|key| {
         reader
             .value(table, key, |it| it.as_bool().ok_or_else(|| "must be true or false".to_owned()))
@@ -173,6 +174,7 @@ fn rule(
         state_age_ms,
         unordered_transient: unordered_transient.unwrap_or(top.unordered_transient),
         archive_bytes: archive_bytes.map(|it| it as usize),
+        members_react: members_react.unwrap_or_default(),
     };
     Some((rule, [message_age_ms.is_none(), room_message_bytes.is_none()]))
 }
@@ -190,6 +192,16 @@ fn prefix(text: &str, taken: &mut HashSet<String>) -> Result<String, String> {
         _ => return Ok(text.to_owned()),
     };
     Err(format!("{} {problem}", quote(text)))
+}
+
+fn reaction_keys(value: &DeValue<'_>) -> Result<Vec<ReactionKey>, String> {
+    let keys = strings(value).ok_or(r#"must be a list of strings, such as ["👍", "🎉"]"#)?;
+    if keys.len() > Rule::REACTION_KEYS {
+        return Err(format!("has {} keys; keep at most {}", keys.len(), Rule::REACTION_KEYS));
+    }
+    let key =
+        |text| ReactionKey::new(text).map_err(|why| format!("has {}, which {why}", quote(text)));
+    keys.into_iter().map(key).collect()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -252,6 +264,7 @@ const RULE: Shape = Shape {
         "members_send",
         "members_edit",
         "members_write",
+        "members_react",
         "room_state_bytes",
         "state_bytes",
         "state_age_s",

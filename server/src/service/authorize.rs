@@ -5,9 +5,10 @@
 
 pub(super) mod authors;
 mod commit;
+pub(super) mod reactions;
 
 use rollcall_shared::id::{Prefix, RoomName, Subject, Username};
-use rollcall_shared::wire::{Error, ErrorCode, Filter, Request, RequestKind, Target};
+use rollcall_shared::wire::{Error, ErrorCode, Filter, GetRooms, Request, RequestKind, Target};
 
 use super::link::Link;
 use super::topic::Topic;
@@ -41,8 +42,10 @@ pub(super) fn decide(service: &Service, link: &Link, request: &Request) -> Resul
         grant if wants_usage => require(service.shows_full_status(grant.as_ref()), || {
             forbidden("usage", "the usage of rooms", "`admin`")
         }),
-        Some(grant) => may(service, grant, request)
-            .or_else(|refusal| authors::allow(service, link, grant, request, refusal)),
+        Some(grant) => may(service, grant, request).or_else(|refusal| match request {
+            Request::React(react) => reactions::allow(service, link, grant, react),
+            _ => authors::allow(service, link, grant, request, refusal),
+        }),
         None if request.kind() == RequestKind::EndSession => Err(not_admin()),
         None => Ok(()),
     };
@@ -108,6 +111,7 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
             publish.user.iter().try_for_each(may_notify)
         }
         Request::EditMessage(edit) => may_publish(&edit.room),
+        Request::React(react) => may_publish(&react.room),
         Request::DeleteMessage(delete) => match &delete.target {
             Target::Room(room) => may_publish(room),
             Target::User(user) => may_read_user(grant, user).or_else(|_| may_notify(user)),
@@ -120,6 +124,12 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
         },
         Request::Commit(commit) => commit::may_commit(service, grant, commit),
         Request::GetState(page) => may_read_room(service, grant, &page.room, false),
+        Request::GetRooms(GetRooms { counts: Some(counts), .. }) => {
+            counts.iter().enumerate().try_for_each(|(index, it)| {
+                may_read_room(service, grant, &it.room, false)
+                    .map_err(|it| it.in_item("counts", index))
+            })
+        }
         Request::GetRooms(page) => {
             let prefix = page.prefix.as_ref().map_or("", Prefix::as_str);
             let refusal = || forbidden("prefix", &format!("{prefix}*"), "`watch` or `rooms`");
@@ -210,7 +220,11 @@ pub(super) fn watches(grant: &Grant, prefix: &str) -> bool {
     may_watch(&grant.rights.watch, grant.name(), prefix)
 }
 
-fn may_read_room(
+fn is_publisher(grant: &Grant, room: &RoomName) -> bool {
+    matches_any(&grant.rights.publish, grant.name(), room.as_str())
+}
+
+pub(super) fn may_read_room(
     service: &Service,
     grant: &Grant,
     room: &RoomName,

@@ -112,11 +112,17 @@ pub(crate) fn refused(
             (ErrorCode::NotOwner, format!("{target} is not held by this session: {help}"))
         }
         Refusal::NotFound => (ErrorCode::NotFound, format!("{target} is not registered")),
+        Refusal::TooManyReactions => (ErrorCode::TooLarge, too_many_reactions().message),
         Refusal::Locked => {
             let message = "a publisher has locked this message; editing it requires `publish`";
             (ErrorCode::Forbidden, message.to_owned())
         }
     }
+}
+
+pub(crate) fn too_many_reactions() -> Error {
+    let message = "a message holds 8 reactions per name and 16 KiB in all, within its room's limit; remove one first";
+    Error::in_field("key", message).code(ErrorCode::TooLarge)
 }
 
 pub(crate) fn no_such_message() -> Error {
@@ -129,12 +135,11 @@ pub(crate) fn unsupported() -> Error {
     Error::new(ErrorCode::UnknownType, "this server does not support the request")
 }
 
-/// The error for a member's edit or deletion of a message that is not its own. `setting` names the room's rule.
-pub(crate) fn not_the_author(setting: &str) -> Error {
-    let message = format!(
-        "permission denied; {setting} covers only messages sent from a name that this session holds \
-         and may register; join with that name, or use a token that grants `publish`"
-    );
+/// The error for a member's edit or deletion of a message that is not its own.
+pub(crate) fn not_the_author() -> Error {
+    let message = "permission denied; members_edit and `edit` cover only messages from a name that this session \
+                   holds and may register, and published ones only with `editable`; join with that name, or use \
+                   a token that grants `publish`";
     Error::in_field("revision", message).code(ErrorCode::Forbidden)
 }
 

@@ -207,6 +207,7 @@ impl Hub {
             let recovered = since.map(|_| false);
             let mut listing =
                 Listing::subscribed(number, topic.members(), recovered, database, before);
+            listing.has_reactions = topic.reactions;
             if topic.state {
                 let bytes = listing.add_state(topic.filter.rooms(), &topic.keys);
                 link.charge_extra(bytes as u64 / STATE_BYTES_PER_REQUEST, ticket.started);
@@ -421,6 +422,7 @@ fn memory_of(subscribe: &Subscribe) -> usize {
         subscribe.messages.is_some(),
         subscribe.wants_deletions(),
         subscribe.wants_edits(),
+        subscribe.wants_reactions(),
         subscribe.wants_state(),
     ];
     let indexes: usize = indexes.into_iter().map(usize::from).sum();

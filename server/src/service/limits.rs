@@ -200,6 +200,7 @@ pub(super) fn cost(request: &Request) -> u64 {
         Request::Hello(_) => 100,
         Request::GetUserAddress(lookup) => lookup.usernames.len() as u64 / 10,
         Request::Subscribe(subscribe) => subscription_cost(subscribe),
+        Request::GetRooms(GetRooms { counts: Some(rooms), .. }) => rooms.len() as u64 / 2,
         Request::GetMessages(GetMessages { limit, .. })
         | Request::GetState(GetState { limit, .. })
         | Request::GetRooms(GetRooms { limit, .. }) => page_size(*limit).unwrap_or(0) as u64 / 10,

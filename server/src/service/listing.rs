@@ -27,6 +27,8 @@ pub(crate) struct Listing {
     pub(crate) revision: Revision,
     /// The subscription whose initial snapshot this list is, if any.
     pub(crate) subscription: Option<SubscriptionId>,
+    /// Whether the messages are sent with their reactions.
+    pub(crate) has_reactions: bool,
     /// The size of the state entries that follow the list, if the subscription has `state`.
     state_bytes: Option<usize>,
 }
@@ -71,6 +73,7 @@ impl Listing {
             messages: Vec::new().into_iter(),
             revision: database.revision(),
             subscription: None,
+            has_reactions: false,
             state_bytes: None,
         }
     }
@@ -113,6 +116,7 @@ impl Listing {
             messages: messages.unwrap_or_default().into_iter(),
             revision: database.revision(),
             subscription: Some(subscription),
+            has_reactions: false,
             state_bytes: None,
         }
     }

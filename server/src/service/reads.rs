@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rollcall_replica::archive::Archived;
 use rollcall_replica::{ClientInput, Database, ReadId};
 use rollcall_shared::id::{RoomName, Username};
+use rollcall_shared::limits::DEFAULT_MAX_COUNT;
 use rollcall_shared::wire::{
     Error, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
 };
@@ -18,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 use super::archived::Waiter;
-use super::authorize::watches;
+use super::authorize::{may_read_room, watches};
 use super::hub::{Hub, SubscribeRequest};
 use super::link::{Link, Ticket, WAITING_NAMES};
 use super::links::Links;
@@ -202,13 +203,21 @@ impl Read {
         let Self { link, ticket, query } = self;
         let result = match query {
             Query::Users(names) => Ok(Response::Listing(Listing::lookup(names, database))),
-            Query::Messages(GetMessages { target, before, after, limit, .. }) => page_size(limit)
-                .map(|limit| {
-                    Response::Messages(match after {
+            Query::Messages(GetMessages { target, before, after, limit, reactions, .. }) => {
+                page_size(limit).map(|limit| {
+                    let mut page = match after {
                         Some(after) => database.messages_page_after((&target).into(), after, limit),
                         None => database.messages_page(&target, before, limit),
-                    })
-                }),
+                    };
+                    if reactions != Some(true) {
+                        page.messages.iter_mut().for_each(|it| it.reactions = None);
+                    }
+                    Response::Messages(page)
+                })
+            }
+            Query::Rooms(page) if page.counts.is_some() => {
+                Ok(Response::Rooms(count_messages(service, &link, database, &page)))
+            }
             Query::Rooms(GetRooms { prefix, after, limit, usage, .. }) => {
                 page_size(limit).map(|limit| {
                     let prefix = prefix.as_ref().map_or("", |prefix| prefix.as_str());
@@ -286,7 +295,7 @@ impl Query {
             Self::Messages(page) => isolation.read_history(&page.target),
             Self::State(page) => isolation.read_room(&page.room, false),
             Self::Members(page) => isolation.read_room(&page.room, true),
-            Self::Rooms(page) => isolation.list_rooms(page.prefix.as_ref()),
+            Self::Rooms(page) => isolation.get_rooms(page),
             // A subscription's access to reserved names is checked later, when it starts.
             Self::Subscribe(_) => Ok(()),
         }
@@ -307,6 +316,7 @@ impl Query {
     fn size(&self) -> usize {
         match self {
             Self::Users(names) => names.len(),
+            Self::Rooms(GetRooms { counts: Some(rooms), .. }) => PAGE_ITEM_WEIGHT * rooms.len(),
             Self::Messages(GetMessages { limit, .. })
             | Self::Rooms(GetRooms { limit, .. })
             | Self::State(GetState { limit, .. })
@@ -337,6 +347,22 @@ fn visible_rooms(
         .map(|room| Room::new(room.clone(), database.room_size(room) as u64))
         .filter(|room| room.members > 0);
     Rooms::new(own.by_ref().take(limit).collect(), own.next().is_some())
+}
+
+/// Answers a request with `counts`.
+fn count_messages(service: &Service, link: &Link, database: &Database, page: &GetRooms) -> Rooms {
+    let (state, max) = (link.state(), page.max.unwrap_or(DEFAULT_MAX_COUNT));
+    let grant = state.grant.as_ref();
+    let shows_members = |room| {
+        grant.is_none_or(|grant| may_read_room(service, grant, room, true).is_ok())
+            && service.isolation(grant).read_room(room, true).is_ok()
+    };
+    let rooms = page.counts.iter().flatten().map(|it| {
+        let members = if shows_members(&it.room) { database.room_size(&it.room) } else { 0 };
+        let after = it.after.unwrap_or_default();
+        database.messages().count(&it.room, after, max, page.by.as_ref()).members(members as u64)
+    });
+    Rooms::new(rooms.collect(), false).revision(database.revision())
 }
 
 /// One message, room or member in a paged response costs about as much as looking up this many usernames.

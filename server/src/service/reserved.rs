@@ -10,7 +10,7 @@ use rollcall_replica::command::{Call, Called};
 use rollcall_replica::{Database, Refused};
 use rollcall_shared::id::{Prefix, RoomName, Username};
 use rollcall_shared::limits::{RESERVED_PREFIX, USERNAME_BYTES};
-use rollcall_shared::wire::{Commit, Error, ErrorCode, Filter, Request, Target};
+use rollcall_shared::wire::{Commit, Error, ErrorCode, Filter, GetRooms, Request, Target};
 use tokio::time::sleep;
 
 use super::authorize::{narrow, watches};
@@ -101,6 +101,7 @@ impl Isolation<'_> {
                 _ => Ok(()),
             },
             Request::EditMessage(edit) => self.publish(&edit.room, edit.room.prefix().as_str()),
+            Request::React(react) => self.publish(&react.room, react.room.prefix().as_str()),
             Request::DeleteMessage(delete) => delete
                 .target
                 .room()
@@ -108,7 +109,7 @@ impl Isolation<'_> {
             Request::GetMessages(page) => self.read_history(&page.target),
             Request::Commit(commit) => self.commit(commit),
             Request::GetState(page) => self.read_room(&page.room, false),
-            Request::GetRooms(page) => self.list_rooms(page.prefix.as_ref()),
+            Request::GetRooms(page) => self.get_rooms(page),
             Request::GetSequenceNumber(_)
             | Request::Hello(_)
             | Request::Unsubscribe(_)
@@ -116,6 +117,13 @@ impl Isolation<'_> {
             | Request::Ping => Ok(()),
             _ => Err(error_texts::unsupported()),
         }
+    }
+
+    pub(super) fn get_rooms(self, page: &GetRooms) -> Result<(), Error> {
+        let Some(counts) = &page.counts else { return self.list_rooms(page.prefix.as_ref()) };
+        counts.iter().enumerate().try_for_each(|(index, it)| {
+            self.read_room(&it.room, false).map_err(|error| error.in_item("counts", index))
+        })
     }
 
     pub(super) fn covers(self, topic: &Topic) -> bool {

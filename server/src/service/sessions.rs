@@ -264,6 +264,7 @@ fn features(database: &Database) -> &'static [&'static str] {
         ..4 => 0,
         4 => FORMAT_4_FEATURES,
         5 => FORMAT_5_FEATURES,
+        6 => FORMAT_6_FEATURES,
         _ => feature::ALL.len(),
     };
     &feature::ALL[..count]
@@ -271,6 +272,7 @@ fn features(database: &Database) -> &'static [&'static str] {
 
 const FORMAT_4_FEATURES: usize = 6;
 const FORMAT_5_FEATURES: usize = 12;
+const FORMAT_6_FEATURES: usize = 15;
 
 /// A random client id for a connection that sends none.
 fn new_client_id() -> Result<ClientId, getrandom::Error> {

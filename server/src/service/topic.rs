@@ -1,4 +1,4 @@
-//! What a subscription selects: presence events, room messages, edits, deletions and direct messages.
+//! What a subscription selects: presence events, room messages, edits, deletions, reactions and direct messages.
 
 use std::sync::Arc;
 
@@ -24,8 +24,12 @@ pub(crate) struct Topic {
     /// Whether message edits are delivered. Together with `deletions`, this also selects deletions of the messages that
     /// were published to a token subject.
     pub(crate) edits: bool,
+    /// Whether reactions are delivered, as events and with the snapshot's messages.
+    pub(crate) reactions: bool,
     /// Whether messages from the matching users are delivered.
     pub(crate) messages: bool,
+    /// Whether those include the messages with `store: false`.
+    pub(crate) transient: bool,
     /// Whether changes to the state of the filter's rooms are delivered.
     pub(crate) state: bool,
     /// The keys whose entries and changes are delivered, in each room.
@@ -40,7 +44,9 @@ impl From<Subscribe> for Topic {
             presence: subscribe.wants_presence(),
             deletions: subscribe.wants_deletions() && subscribe.messages.is_some(),
             edits: subscribe.wants_edits(),
+            reactions: subscribe.wants_reactions(),
             messages: subscribe.messages.is_some(),
+            transient: subscribe.transient != Some(false),
             state: subscribe.wants_state(),
             keys: subscribe.state_prefixes.map(KeyPrefixes::new).unwrap_or_default(),
             filter: subscribe.filter,
@@ -56,7 +62,7 @@ impl Topic {
 
     /// Whether the topic needs the permission to read the selected users' messages.
     pub(crate) const fn wants_content(&self) -> bool {
-        self.messages || self.edits
+        self.messages || self.edits || self.reactions
     }
 
     /// The filter that selects deletions of the messages published to a token subject, if the subscription receives
@@ -74,7 +80,7 @@ impl Topic {
         }
     }
 
-    /// Whether the topic selects a presence event, an edit, a deletion or a state change, whatever its key.
+    /// Whether the topic selects a change other than a message, whatever its state key.
     pub(crate) fn wants(&self, change: &Change) -> bool {
         let is_enabled = match &change.event {
             Event::Deleted(MessageDeleted { target: Target::User(user), .. }) => {
@@ -82,6 +88,7 @@ impl Topic {
             }
             Event::Deleted(_) => self.deletions,
             Event::Edited(_) => self.edits,
+            Event::Reacted(_) => self.reactions,
             Event::State(_) => self.state,
             Event::Discarded(_) => false,
             _ => self.presence,
@@ -120,6 +127,7 @@ impl Topic {
             (self.presence, ChangeKind::Presence),
             (self.deletions, ChangeKind::Deletion),
             (self.edits, ChangeKind::Edit),
+            (self.reactions, ChangeKind::Reaction),
             (self.state, ChangeKind::State),
         ];
         let kinds: Vec<_> = kinds.into_iter().filter(|it| it.0).map(|it| it.1).collect();
@@ -176,8 +184,8 @@ impl Topic {
     }
 
     pub(crate) fn interest(&self) -> Interest<'_> {
-        let changes =
-            (self.presence || self.deletions || self.edits).then(|| (&self.filter).into());
+        let changes = (self.presence || self.deletions || self.edits || self.reactions)
+            .then(|| (&self.filter).into());
         let state = self.state.then(|| (&self.filter).into());
         Interest { state, changes, messages: self.senders().into(), inbox: self.inbox.as_ref() }
     }

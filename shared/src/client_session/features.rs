@@ -45,6 +45,9 @@ impl Session {
             return None;
         }
         let version = match feature {
+            names::COUNTS | names::REACTIONS | names::IMPORT | names::AUTHOR_EDITS => {
+                "0.5.0 or later"
+            }
             names::EDIT_LOCK | names::INCREMENT | names::STATE_PREFIXES => "0.4.0 or later",
             names::STATE | names::EDIT | names::BYTES | names::READ_ROOMS | names::RETENTION => {
                 "0.3.0 or later"

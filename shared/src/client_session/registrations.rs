@@ -90,6 +90,7 @@ pub(super) fn acts_as(request: &Request, username: &Username) -> bool {
     match request {
         Request::SendMessage(message) => message.username == *username,
         Request::EditMessage(edit) => edit.room.contains(username),
+        Request::React(react) => react.room.contains(username),
         Request::DeleteMessage(it) => it.target.room().is_some_and(|room| room.contains(username)),
         Request::Commit(commit) => {
             let name = username.as_str().rsplit('/').next();

@@ -7,10 +7,10 @@ use crate::id::{Prefix, Revision, RoomName, Subject, Username};
 use crate::limits;
 use crate::schema::{Known, Schema};
 use crate::wire::{
-    Checkup, Commit, Committed, Condition, Deleted, Edited, Error, GetSequenceNumber, HttpError,
-    MessagePatch, Messages, Publish, PublishBatch, Published, PublishedBatch, Revoke, Revoked,
-    RoomPresence, Rooms, SequenceNumber, StateChange, StateCleared, StatePage, StateRooms,
-    UserAddress,
+    Checkup, Commit, Committed, Condition, CountAfter, Deleted, Edited, Error, GetCounts,
+    GetSequenceNumber, HttpError, MessagePatch, Messages, Publish, PublishBatch, Published,
+    PublishedBatch, React, Revoke, Revoked, RoomPresence, Rooms, SequenceNumber, StateChange,
+    StateCleared, StatePage, StateRooms, UserAddress,
 };
 
 pub(super) fn document() -> Value {
@@ -18,6 +18,8 @@ pub(super) fn document() -> Value {
     let paths = json!({
         "/v1/messages": { "post": publish(known), "get": history(known) },
         "/v1/messages/{revision}": { "patch": edit(known), "delete": delete(known) },
+        "/v1/reactions": { "post": react(known) },
+        "/v1/counts": { "post": counts(known) },
         "/v1/commits": { "post": commit(known) },
         "/v1/state": { "get": state(known), "delete": clear_state(known) },
         "/v1/state/rooms": { "get": state_rooms(known) },
@@ -67,6 +69,7 @@ fn history(known: &mut Known) -> Value {
         .target()
         .query::<Revision>("before", "Return only messages below this revision.")
         .query::<Revision>("after", "Return the oldest messages above this revision instead.")
+        .query::<bool>("reactions", "Whether to include the reactions of each message.")
         .limit()
         .value
 }
@@ -89,6 +92,27 @@ fn delete(known: &mut Known) -> Value {
         .target()
         .error::<Error>("404", "The history has no such message.")
         .value
+}
+
+fn react(known: &mut Known) -> Value {
+    let body = strict::<React>(known);
+    Operation::returning::<Edited>(known, "react", "Add a reaction to a message, or remove it.")
+        .archived()
+        .body(&body, true)
+        .error::<Error>("404", "The room's history has no such message.")
+        .error::<Error>("413", "The body is too large, or the message has too many reactions.")
+        .value
+}
+
+fn counts(known: &mut Known) -> Value {
+    let body = strict::<GetCounts>(known);
+    strict::<CountAfter>(known);
+    let fields = &mut known.named["GetCounts"]["properties"];
+    (fields["counts"]["minItems"], fields["max"]["minimum"]) = (json!(1), json!(1));
+    fields["counts"]["maxItems"] = json!(limits::ROOMS);
+    fields["max"]["maximum"] = json!(limits::MAX_COUNT);
+    let summary = "Count the messages after a revision in several rooms.";
+    Operation::returning::<Rooms>(known, "getCounts", summary).body(&body, true).value
 }
 
 fn commit(known: &mut Known) -> Value {
@@ -194,6 +218,8 @@ fn events(known: &mut Known) -> Value {
                 "Whether to send members and their events; defaults to true.",
             )
             .query::<bool>("edits", "Whether to send edits, and the deletions of `user`.")
+            .query::<bool>("reactions", "Whether to send reactions, also those in the history.")
+            .query::<bool>("transient", "Whether to send unstored messages; defaults to true.")
             .parameter(
                 "query",
                 "state",

@@ -96,6 +96,10 @@ objects! {
         /// For each room pattern, the state keys that the client may write as a member, in addition to those that
         /// the rule's `members_write` allows.
         pub write: Option<KeyPatterns>,
+        /// Rooms in which the client may edit and delete its own messages, whatever their rule's `members_edit`.
+        pub edit: Option<Vec<String>>,
+        /// Rooms in which the client may react as a member. If absent, it may react where it may send stored messages.
+        pub react: Option<Vec<String>>,
     }
 
     /// A server of the cluster, as `Welcome` lists it.
@@ -218,25 +222,34 @@ impl From<Vec<(String, Vec<String>)>> for KeyPatterns {
 
 impl Json for KeyPatterns {
     fn read(text: &str) -> Result<Self, Fault> {
-        let (object, mut rooms) = (Object::read(text)?, Vec::new());
-        for room in object.names() {
-            rooms.push((room.to_owned(), Vec::find(&object, room)?));
-        }
-        Ok(Self(rooms))
+        read_lists(text).map(Self)
     }
 
     fn write(&self, out: &mut String) {
-        out.push('{');
-        for (at, (room, keys)) in self.0.iter().enumerate() {
-            if at > 0 {
-                out.push(',');
-            }
-            json::quote(room, out);
-            out.push(':');
-            keys.write(out);
-        }
-        out.push('}');
+        write_lists(&self.0, out);
     }
+}
+
+/// Reads an object whose members are lists of strings.
+pub(super) fn read_lists(text: &str) -> Result<Vec<(String, Vec<String>)>, Fault> {
+    let (object, mut lists) = (Object::read(text)?, Vec::new());
+    for name in object.names() {
+        lists.push((name.to_owned(), Vec::find(&object, name)?));
+    }
+    Ok(lists)
+}
+
+pub(super) fn write_lists(lists: &[(String, Vec<String>)], out: &mut String) {
+    out.push('{');
+    for (at, (name, list)) in lists.iter().enumerate() {
+        if at > 0 {
+            out.push(',');
+        }
+        json::quote(name, out);
+        out.push(':');
+        list.write(out);
+    }
+    out.push('}');
 }
 
 #[cfg(feature = "schema")]

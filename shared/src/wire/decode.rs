@@ -23,7 +23,7 @@ pub struct Incoming<'a> {
     pub id: RequestId,
     /// The client id in the `origin` field, if present.
     pub origin: Option<ClientId>,
-    /// For `SendMessage`, `Publish`, `EditMessage` and `Commit`: the id of an earlier write in the same session that
+    /// For a request that [is ordered](RequestKind::is_ordered): the id of an earlier write in the same session that
     /// must complete before this one is applied.
     pub after: Option<RequestId>,
     /// For `Hello`: the preferred size of the parts of large responses, in bytes.
@@ -140,7 +140,7 @@ impl<'a> Incoming<'a> {
 /// `invalid_argument` with the invalid field, or `too_large` for `meta`. The size of `data` is not checked, because
 /// its limit depends on the room.
 pub fn decode(kind: RequestKind, payload: &str) -> Result<Request, Error> {
-    let locate = if kind == RequestKind::Commit { Error::with_path } else { Error::from };
+    let locate = if kind.has_items() { Error::with_path } else { Error::from };
     normalize(Request::read_unchecked(kind, payload).map_err(locate)?)
 }
 

@@ -1,7 +1,7 @@
 //! The request and response bodies that only the HTTP API uses.
 
-use super::{Encoding, Error, Publish, User};
-use crate::id::{Revision, Subject};
+use super::{CountAfter, Encoding, Error, Publish, User};
+use crate::id::{Revision, Subject, Username};
 use crate::meta::Data;
 
 objects! {
@@ -31,6 +31,17 @@ objects! {
         /// `true` prevents the message's author from editing it afterwards, and `false` allows that again. Either
         /// requires `publish`.
         pub lock: Option<bool>,
+    }
+
+    /// A request to count the stored messages after a revision in several rooms.
+    #[non_exhaustive]
+    pub struct GetCounts {
+        /// 1 to 256 distinct rooms.
+        pub counts: Vec<CountAfter>,
+        /// The highest count, 1 to 100; defaults to 99.
+        pub max: Option<u32>,
+        /// The reader's name, without a room. Its own recent message counts as a read marker.
+        pub by: Option<Username>,
     }
 
     /// A page of a room's members.

@@ -1,6 +1,6 @@
 //! Payloads about sending, reading and deleting messages.
 
-use super::{Encoding, Error};
+use super::{Encoding, Error, Reactions};
 use crate::id::{Device, EventName, Revision, RoomName, Subject, Username};
 use crate::json::{Fault, Field, Members, Object};
 use crate::meta::Data;
@@ -52,6 +52,10 @@ objects! {
         pub store: Option<bool>,
         /// `base64` if the message's `data` is a string that encodes bytes.
         pub encoding: Option<Encoding>,
+        /// Whether the member named by `from` may edit and delete the message as its author; defaults to false.
+        pub editable: Option<bool>,
+        /// For an imported message: the past time that readers see as `sent_at_ms`, in Unix milliseconds.
+        pub original_sent_at_ms: Option<u64>,
     }
 
     /// Payload of `Published`.
@@ -94,6 +98,12 @@ objects! {
         pub edit_revision: Option<Revision>,
         /// `false` if the message bypassed the log, in which case its revision is 0; otherwise absent.
         pub ordered: Option<bool>,
+        /// `true` if the sender of a published message may edit and delete it; otherwise absent.
+        pub editable: Option<bool>,
+        /// `true` if the message's sender made its last edit, without the `publish` permission; otherwise absent.
+        pub edited_by_author: Option<bool>,
+        /// The reactions of a message from the history, if it has any and the request had `reactions`.
+        pub reactions: Option<Reactions>,
     }
 
     /// Payload of `GetMessages`.
@@ -107,6 +117,8 @@ objects! {
         pub limit: Option<u32>,
         /// Return the oldest messages above this revision, instead of the newest below `before`.
         pub after: Option<Revision>,
+        /// Whether to include each message's `reactions`; defaults to false.
+        pub reactions: Option<bool>,
     }
 
     /// A page of the message history of a room or a token subject (user).
@@ -185,10 +197,38 @@ objects! {
         pub revision: Revision,
         /// `base64` if the message's `data` is a string that encodes bytes.
         pub encoding: Option<Encoding>,
+        /// `true` if the message's sender made the edit, without the `publish` permission; otherwise absent.
+        pub edited_by_author: Option<bool>,
     }
 }
 
 impl Publish {
+    /// The server feature that `editable` or `original_sent_at_ms` requires, if either is set.
+    pub(super) const fn history_feature(&self) -> Option<&'static str> {
+        match self {
+            Self { original_sent_at_ms: Some(_), .. } => Some(super::feature::IMPORT),
+            Self { editable: Some(true), .. } => Some(super::feature::AUTHOR_EDITS),
+            _ => None,
+        }
+    }
+
+    /// Checks the rules that the field types do not express.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.sender()?;
+        let (field, problem) = match self {
+            Self { editable: Some(true), room: None, .. }
+            | Self { editable: Some(true), from: None, .. } => ("editable", "needs room and from"),
+            Self { editable: Some(true), store: Some(false), .. } => {
+                ("editable", "cannot be combined with store: false")
+            }
+            Self { original_sent_at_ms: Some(_), store: Some(false), .. } => {
+                ("original_sent_at_ms", "cannot be combined with store: false")
+            }
+            _ => return Ok(()),
+        };
+        Err(Fault::new(problem).within(field).into())
+    }
+
     /// The sender's username that subscribers see on the message.
     ///
     /// # Errors

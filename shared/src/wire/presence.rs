@@ -96,26 +96,53 @@ objects! {
         /// Whether to report each room's `usage`, and to also list rooms that have messages but no members. Requires
         /// the `admin` permission.
         pub usage: Option<bool>,
+        /// Instead of listing rooms, count the stored messages after a revision in each of these 1 to 256 distinct rooms.
+        pub counts: Option<Vec<CountAfter>>,
+        /// With `counts`: the highest count, 1 to 100; defaults to 99.
+        pub max: Option<u32>,
+        /// With `counts`: the reader's name, without a room. Its own recent message counts as a read marker.
+        pub by: Option<Username>,
+    }
+
+    /// A room whose messages are counted.
+    #[non_exhaustive]
+    pub struct CountAfter {
+        /// The room's name.
+        pub room: RoomName,
+        /// Count the messages above this revision, usually a read marker; defaults to 0.
+        pub after: Option<Revision>,
     }
 
     /// A page of the room list.
     #[non_exhaustive]
     pub struct Rooms {
-        /// The rooms on this page, sorted by name.
+        /// The rooms on this page, sorted by name, or in the order of `counts`.
         pub rooms: Vec<Room>,
         /// Whether more rooms follow this page.
         pub more: bool,
+        /// The revision at which the messages were counted, if the request had `counts`.
+        pub revision: Option<Revision>,
     }
 
-    /// A room that has members or, in a listing with `usage`, messages.
+    /// A room that has members, or has messages in a listing with `usage`, or was named in `counts`.
     #[non_exhaustive]
     pub struct Room {
         /// The room's name.
         pub room: RoomName,
-        /// The number of usernames in the room, without nested rooms.
+        /// The number of usernames in the room, without nested rooms. With `counts`, it is 0 unless the client may read
+        /// the room's presence.
         pub members: u64,
         /// The room's retained messages and last activity, if the request had `usage`.
         pub usage: Option<RoomUsage>,
+        /// The number of stored messages after the requested revision, without direct messages, if the request had
+        /// `counts`.
+        pub count: Option<u32>,
+        /// `true` if there may be more messages than `count`; otherwise absent.
+        pub at_least: Option<bool>,
+        /// If `count` is above 0 or has `at_least`: a marker at this revision would leave nothing to count.
+        pub last: Option<Revision>,
+        /// The revision of a message from `by`, if `count` starts after it and not after the requested revision.
+        pub own: Option<Revision>,
     }
 
     /// A room's retained messages, its last activity and the configuration rule that applies to it.

@@ -206,6 +206,19 @@ impl Commit {
         count
     }
 
+    /// The first [`Publish::history_feature`] among the messages.
+    pub(super) const fn history_feature(&self) -> Option<&'static str> {
+        let Some(messages) = &self.messages else { return None };
+        let mut rest = messages.as_slice();
+        while let [message, later @ ..] = rest {
+            if let Some(feature) = message.history_feature() {
+                return Some(feature);
+            }
+            rest = later;
+        }
+        None
+    }
+
     /// Checks the rules of a commit that its field types do not express, except for the content of values and
     /// messages.
     pub(super) fn check(&self) -> Result<(), Error> {

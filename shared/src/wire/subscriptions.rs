@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use super::{Encoding, Filter, Message, Presence, Reason, User};
+use super::{Encoding, Filter, Message, Presence, Reactions, Reason, User};
 use crate::id::{Device, EventName, Revision, StateKey, Subject, SubscriptionId, Username};
 use crate::meta::Data;
 
@@ -30,6 +30,11 @@ objects! {
         pub state: Option<bool>,
         /// With `state`: deliver only the keys that start with one of these 1 to 64 prefixes, in each room.
         pub state_prefixes: Option<Vec<StateKey>>,
+        /// Whether to deliver `MessageReacted` events, and the `reactions` of the messages from the history; defaults to
+        /// false.
+        pub reactions: Option<bool>,
+        /// Whether to deliver messages with `store: false`; defaults to true. `false` cannot be combined with `inbox`.
+        pub transient: Option<bool>,
     }
 
     /// Payload of `Subscribed`.
@@ -153,6 +158,12 @@ objects! {
         pub edit_revision: Option<Revision>,
         /// `false` if the message bypassed the log, in which case its revision is 0; otherwise absent.
         pub ordered: Option<bool>,
+        /// `true` if the sender of a published message may edit and delete it; otherwise absent.
+        pub editable: Option<bool>,
+        /// `true` if the message's sender made its last edit, without the `publish` permission; otherwise absent.
+        pub edited_by_author: Option<bool>,
+        /// The reactions of a message from the history, if it has any and the request had `reactions`.
+        pub reactions: Option<Reactions>,
     }
 }
 
@@ -169,16 +180,22 @@ impl Subscribe {
         self.deletions == Some(true)
     }
 
-    /// Whether the subscription delivers the content of messages, because it has the option `messages` or `edits`.
+    /// Whether the subscription delivers the content of messages, because it has `messages`, `edits` or `reactions`.
     #[must_use]
     pub fn wants_content(&self) -> bool {
-        self.messages.is_some() || self.wants_edits()
+        self.messages.is_some() || self.wants_edits() || self.wants_reactions()
     }
 
     /// Whether the subscription delivers `MessageEdited`.
     #[must_use]
     pub fn wants_edits(&self) -> bool {
         self.edits == Some(true)
+    }
+
+    /// Whether the subscription delivers `MessageReacted`.
+    #[must_use]
+    pub fn wants_reactions(&self) -> bool {
+        self.reactions == Some(true)
     }
 
     /// Whether the subscription delivers `StateEntries` and `StateChanged`.

@@ -309,6 +309,11 @@ macro_rules! requests {
         request_types! { [non_exhaustive] $($(#[doc = $what])* $kind $(($payload))? => tag::$reply,)* }
 
         impl RequestKind {
+            /// Whether the payload has lists of objects, so that an error's `field` is a path.
+            pub(crate) const fn has_items(self) -> bool {
+                matches!(self, Self::Commit | Self::GetRooms)
+            }
+
             /// Whether the request changes replicated state, so that its result is stored for retries.
             #[must_use]
             pub const fn is_write(self) -> bool {
@@ -329,7 +334,7 @@ macro_rules! requests {
             /// # Errors
             /// `invalid_argument` or `too_large`, with the invalid field.
             pub fn read(kind: RequestKind, payload: &str) -> Result<Self, Error> {
-                let to_error = if kind == RequestKind::Commit { Error::with_path } else { Error::from };
+                let to_error = if kind.has_items() { Error::with_path } else { Error::from };
                 Self::read_unchecked(kind, payload).map_err(to_error)?.checked()
             }
 

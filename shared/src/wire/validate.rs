@@ -2,8 +2,8 @@
 
 use super::{
     ConnectUser, DeleteMessage, EditMessage, Error, ErrorCode, Filter, GetMessages, GetRooms,
-    GetSequenceNumber, GetUserAddress, Hello, Publish, Request, SendMessage, Subscribe, Target,
-    VERSION, feature,
+    GetSequenceNumber, GetUserAddress, Hello, Publish, React, Request, SendMessage, Subscribe,
+    Target, VERSION, feature,
 };
 use crate::id::Username;
 use crate::json::Fault;
@@ -14,6 +14,11 @@ impl Request {
     /// decides about `deletions` and `edits`, which room handles also send to servers that ignore them.
     pub(super) const fn option_feature(&self) -> Option<&'static str> {
         Some(match self {
+            Self::GetRooms(GetRooms { counts: Some(_), .. }) => feature::COUNTS,
+            Self::Subscribe(Subscribe { reactions: Some(true), .. })
+            | Self::GetMessages(GetMessages { reactions: Some(true), .. }) => feature::REACTIONS,
+            Self::Publish(publish) if let Some(feature) = publish.history_feature() => feature,
+            Self::Commit(commit) if let Some(feature) = commit.history_feature() => feature,
             Self::Subscribe(Subscribe { state_prefixes: Some(_), .. }) => feature::STATE_PREFIXES,
             Self::Subscribe(Subscribe { state: Some(true), .. }) => feature::STATE,
             Self::EditMessage(EditMessage { lock: Some(_), .. }) => feature::EDIT_LOCK,
@@ -99,12 +104,20 @@ impl Request {
             {
                 ("count", "is not a whole number from 1 to 10000")
             }
+            Self::React(React { by, .. }) | Self::GetRooms(GetRooms { by: Some(by), .. })
+                if by.as_str().contains('/') =>
+            {
+                ("by", "must not contain a slash; omit the room")
+            }
+            Self::Subscribe(Subscribe { transient: Some(false), inbox: Some(_), .. }) => {
+                ("transient", "cannot be false with inbox")
+            }
             Self::Subscribe(subscribe) => return subscribe.check_state().map(|()| self),
             Self::Commit(commit) => return commit.check().map(|()| self),
             Self::GetState(page) => return page.check().map(|()| self),
-            Self::Publish(publish) => return publish.sender().map(|_| self),
-            Self::GetMessages(GetMessages { limit, .. })
-            | Self::GetRooms(GetRooms { limit, .. }) => {
+            Self::Publish(publish) => return publish.check().map(|()| self),
+            Self::GetRooms(page) => return page.check().map(|()| self),
+            Self::GetMessages(GetMessages { limit, .. }) => {
                 return page_size(*limit).map(|_| self);
             }
             _ => return Ok(self),
@@ -124,6 +137,27 @@ impl Subscribe {
                 ("state", "needs the filter room or rooms")
             }
             _ => return Ok(()),
+        };
+        Err(Fault::new(problem).within(field).into())
+    }
+}
+
+impl GetRooms {
+    fn check(&self) -> Result<(), Error> {
+        let Some(counts) = &self.counts else { return page_size(self.limit).map(drop) };
+        let is_repeated = |at: usize| counts[..at].iter().any(|it| it.room == counts[at].room);
+        let (field, problem) = match self {
+            _ if !(1..=limits::ROOMS).contains(&counts.len()) => {
+                ("counts", "must have 1 to 256 rooms")
+            }
+            Self { max: Some(max), .. } if !(1..=limits::MAX_COUNT).contains(max) => {
+                ("max", "is not a whole number from 1 to 100")
+            }
+            Self { prefix: None, after: None, limit: None, usage: None | Some(false), .. } => {
+                let Some(at) = (0..counts.len()).find(|at| is_repeated(*at)) else { return Ok(()) };
+                return Err(Error::in_field("room", "room appears twice").in_item("counts", at));
+            }
+            _ => ("counts", "cannot be combined with prefix, after, limit or usage"),
         };
         Err(Fault::new(problem).within(field).into())
     }

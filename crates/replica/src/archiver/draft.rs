@@ -184,7 +184,7 @@ impl Draft {
 impl Excess {
     /// Whether a message is beyond a limit, once `removed` bytes of older ones are gone.
     fn has(self, removed: usize, stored: &StoredMessage) -> bool {
-        removed < self.bytes || stored.message.sent_at_ms < self.before_ms
+        removed < self.bytes || stored.stored_at_ms() < self.before_ms
     }
 }
 

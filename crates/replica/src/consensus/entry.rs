@@ -67,6 +67,9 @@ impl Entry {
                 Op::Command(Command::Load(piece)) => encoded_bytes(piece).max(LOAD_BYTES) as u64,
                 Op::Command(Command::Rules(rules)) => encoded_bytes(rules) as u64,
                 Op::Command(Command::Call(submitted)) => submitted.call.bytes() as u64,
+                Op::Command(Command::Write { write: Write::React { reaction, .. }, .. }) => {
+                    encoded_bytes(reaction) as u64
+                }
                 Op::Command(Command::Write {
                     write:
                         Write::SendMessage { data, .. }
@@ -95,6 +98,7 @@ pub(super) fn max_backlog_bytes(command: &Command) -> u64 {
                 Write::SendMessage { .. }
                 | Write::Publish { .. }
                 | Write::Edit { .. }
+                | Write::React { .. }
                 | Write::Commit { .. },
             ..
         } => 12 << 20,

@@ -10,7 +10,7 @@ use super::revocations::Revocation;
 use super::session::Session;
 use super::{Directory, Effect, Failure, MessageBounds};
 use crate::command::{
-    Call, Called, Command, Commit, Generation, Idempotency, Principal, Submitted, Write,
+    Call, Called, Command, Commit, Generation, Idempotency, Principal, Refusal, Submitted, Write,
 };
 use crate::fault::{Fault, planted};
 
@@ -125,7 +125,7 @@ impl Directory {
     }
 
     fn execute(&mut self, call: Call, at_ms: u64, effects: &mut Vec<Effect>) -> Called {
-        if matches!(call, Call::Edit(_) | Call::Delete { .. })
+        if matches!(call, Call::Edit(_) | Call::React(_) | Call::Delete { .. })
             && let Err(blocked) = self.database.check_messages(&call)
         {
             return Called::Blocked(blocked);
@@ -153,8 +153,13 @@ impl Directory {
                 deletion.map_or(Called::NotFound, |revision| Called::Deleted { revision })
             }
             Call::Edit(edit) => self
-                .edit(edit, effects)
+                .edit(edit, false, effects)
                 .map_or(Called::NotFound, |revision| Called::Edited { revision }),
+            Call::React(reaction) => match self.react(*reaction, effects) {
+                Ok(revision) => Called::Edited { revision },
+                Err(Refusal::TooManyReactions) => Called::Full,
+                Err(_) => Called::NotFound,
+            },
             Call::Revoke { subject, issued_before, until_ms } => {
                 let revoked_at = self.generation_at(self.applied);
                 let revocation = Revocation { issued_before, until_ms, revoked_at };

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use rollcall_shared::id::{Device, Revision, RoomName, Username};
-use rollcall_shared::wire::{MessageDeleted, MessageEdited, Reason, Target};
+use rollcall_shared::wire::{MessageDeleted, MessageEdited, MessageReacted, Reason, Target};
 use serde::{Deserialize, Serialize};
 
 use super::messages::{StoredMessage, room_of, subject_key};
@@ -41,10 +41,12 @@ pub enum ChangeKind {
     Edit,
     /// A change to room state.
     State,
+    /// A reaction to a message.
+    Reaction,
 }
 
 impl ChangeKind {
-    pub(crate) const COUNT: usize = 4;
+    pub(crate) const COUNT: usize = 5;
 }
 
 /// Whether a join or leave took the user online or offline, and made the room occupied or empty.
@@ -76,6 +78,8 @@ pub enum Event {
     Deleted(MessageDeleted),
     /// One of the device's messages was edited.
     Edited(Arc<MessageEdited>),
+    /// One of the device's messages gained or lost a reaction.
+    Reacted(Arc<MessageReacted>),
     /// An entry of a room's state changed. The change's username is `<room>/`.
     State(Arc<StateEvent>),
     /// An operator gave up or recovered a room's archived state, whose keys are unknown. No subscription to that state
@@ -108,6 +112,7 @@ impl Change {
             }
             Event::Deleted(_) => Some(ChangeKind::Deletion),
             Event::Edited(_) => Some(ChangeKind::Edit),
+            Event::Reacted(_) => Some(ChangeKind::Reaction),
             Event::State(_) | Event::Discarded(_) => Some(ChangeKind::State),
             Event::Message(_) => None,
         }
@@ -141,6 +146,10 @@ impl Change {
             Event::State(event) => size_of::<StateEvent>() + event.bytes(),
             Event::Message(stored) => stored.bytes(),
             Event::Deleted(deleted) => deleted.target.as_str().len(),
+            Event::Reacted(it) => {
+                let names = [it.room.as_str(), it.by.as_str(), it.key.as_str()];
+                size_of::<MessageReacted>() + names.map(str::len).iter().sum::<usize>()
+            }
             Event::Edited(edit) => {
                 size_of::<MessageEdited>() + edit.room.as_str().len() + edit.data.as_str().len()
             }

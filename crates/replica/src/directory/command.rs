@@ -6,6 +6,7 @@ mod cost;
 mod digest;
 mod edit;
 mod publication;
+mod write_kind;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub use call::{Call, CallId, Called, Idempotency, Submitted, Token};
 pub use commit::{Cause, Commit, EntryId, Operation, Uncommitted};
 pub use cost::{Action, Cost};
 pub(crate) use digest::Digest;
-pub use edit::{Edit, Editor};
+pub use edit::{Edit, Editor, Reaction};
 pub use publication::{MessageOptions, Publication};
 
 /// The owner of a session, used for ownership checks.
@@ -221,6 +222,16 @@ pub enum Write {
         /// An earlier request of the same session that must be processed before this write.
         after: Option<RequestId>,
     },
+    /// Adds a reaction to a message, or removes it.
+    React {
+        /// The message and the reaction.
+        #[serde(with = "OnlySince::<7>")]
+        reaction: Box<Reaction>,
+        /// The username that the session must hold, or `None` with the `publish` permission.
+        member: Option<Username>,
+        /// An earlier request of the same session that must be processed before this write.
+        after: Option<RequestId>,
+    },
 }
 
 /// The stored and wire encoding of [`Presence`]. Add new fields at the end, marked with the format that introduces
@@ -259,14 +270,11 @@ impl Write {
         match self {
             Self::Edit { edit, .. } => edit.min_format(),
             Self::DeleteOwn { .. } | Self::DeleteForUser { .. } => Format(5),
-            Self::SendMessage { options, .. }
-            | Self::Publish { publication: Publication { options, .. }, .. }
-                if options.is_base64 =>
-            {
-                Format(5)
-            }
+            Self::SendMessage { options, .. } if options.is_base64 => Format(5),
+            Self::Publish { publication, .. } => publication.min_format(),
+            Self::React { .. } => Format(7),
             Self::Commit { commit, .. } => commit.min_format(),
-            Self::Publish { .. } | Self::Delete { .. } | Self::Close => Format(4),
+            Self::Delete { .. } | Self::Close => Format(4),
             Self::SendMessage { options, .. } if *options != MessageOptions::default() => Format(4),
             Self::SendMessage { to: Some(username), .. }
             | Self::SendMessage { username, .. }
@@ -332,6 +340,7 @@ impl Write {
                 RequestKind::DeleteMessage
             }
             Self::Edit { .. } => RequestKind::EditMessage,
+            Self::React { .. } => RequestKind::React,
             Self::Commit { .. } => RequestKind::Commit,
             Self::EndSession { .. } | Self::Close => RequestKind::EndSession,
             Self::SendMessage { .. } => RequestKind::SendMessage,
@@ -464,6 +473,12 @@ pub enum Applied {
     },
     /// The commit (a room state transaction) was refused, and a retry gets the same refusal.
     Uncommitted(#[serde(with = "OnlySince::<5>")] Uncommitted),
+    /// The message has the reaction, or lacks it, as requested.
+    Reacted {
+        /// The revision of the change, or the current one if there was nothing to change.
+        #[serde(with = "OnlySince::<7>")]
+        revision: Revision,
+    },
 }
 
 impl Applied {
@@ -480,6 +495,7 @@ impl Applied {
             | Self::Sent { revision }
             | Self::Published { revision }
             | Self::Edited { revision }
+            | Self::Reacted { revision }
             | Self::Deleted { revision } => Some(*revision),
             Self::Committed { first, .. } => Some(*first),
             Self::Numbers { .. } | Self::Refused { .. } | Self::Closed | Self::Uncommitted(_) => {
@@ -500,6 +516,7 @@ impl Applied {
             Self::Committed { .. } | Self::Uncommitted(_) => RequestKind::Commit,
             Self::Deleted { .. } => RequestKind::DeleteMessage,
             Self::Edited { .. } => RequestKind::EditMessage,
+            Self::Reacted { .. } => RequestKind::React,
             Self::Ended { .. } | Self::Closed => RequestKind::EndSession,
             Self::Sent { .. } => RequestKind::SendMessage,
         }
@@ -517,56 +534,8 @@ pub enum Refusal {
     NotFound,
     /// A publisher has locked the message against its author's edits, which is possible from format 6.
     Locked,
-}
-
-/// Encodes a write's kind with a separate enum, so that the stored and peer formats do not depend on the client
-/// protocol's `RequestKind`.
-mod write_kind {
-    use rollcall_shared::wire::RequestKind;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
-
-    #[derive(Serialize, Deserialize)]
-    enum Kind {
-        Connect,
-        Disconnect,
-        Sequence,
-        EndSession,
-        SendMessage,
-        Publish,
-        Delete,
-        Edit,
-        Commit,
-    }
-
-    pub(super) fn serialize<S: Serializer>(kind: &RequestKind, to: S) -> Result<S::Ok, S::Error> {
-        let kind = match kind {
-            RequestKind::ConnectUser => Kind::Connect,
-            RequestKind::DisconnectUser => Kind::Disconnect,
-            RequestKind::GetSequenceNumber => Kind::Sequence,
-            RequestKind::EndSession => Kind::EndSession,
-            RequestKind::SendMessage => Kind::SendMessage,
-            RequestKind::Publish => Kind::Publish,
-            RequestKind::DeleteMessage => Kind::Delete,
-            RequestKind::EditMessage => Kind::Edit,
-            RequestKind::Commit => Kind::Commit,
-            other => return Err(ser::Error::custom(format_args!("{other:?} is no write"))),
-        };
-        kind.serialize(to)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<RequestKind, D::Error> {
-        Ok(match Kind::deserialize(from)? {
-            Kind::Connect => RequestKind::ConnectUser,
-            Kind::Disconnect => RequestKind::DisconnectUser,
-            Kind::Sequence => RequestKind::GetSequenceNumber,
-            Kind::EndSession => RequestKind::EndSession,
-            Kind::SendMessage => RequestKind::SendMessage,
-            Kind::Publish => RequestKind::Publish,
-            Kind::Delete => RequestKind::DeleteMessage,
-            Kind::Edit => RequestKind::EditMessage,
-            Kind::Commit => RequestKind::Commit,
-        })
-    }
+    /// The message has no space for another reaction, which is possible from format 7.
+    TooManyReactions,
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
-//! Applies edits and deletions of retained messages.
+//! Applies edits, reactions and deletions of retained messages.
 
 use std::sync::Arc;
 
-use rollcall_shared::id::{ClientId, Revision, RoomName};
-use rollcall_shared::wire::{Encoding, Message, MessageDeleted, MessageEdited, Target};
+use rollcall_shared::id::{ClientId, Revision, RoomName, Username};
+use rollcall_shared::wire::{Encoding, MessageDeleted, MessageEdited, MessageReacted, Target};
 
 use super::{Change, Directory, Effect, Event, Scope, StoredMessage, User};
-use crate::command::{Edit, Editor, Refusal};
+use crate::Format;
+use crate::command::{Edit, Editor, Reaction, Refusal};
 
 impl Directory {
     /// Checks that the session of `client` may edit or delete a message as `editor`.
@@ -19,13 +20,20 @@ impl Directory {
     ) -> Result<(), Refusal> {
         let Editor::Author(name) = editor else { return Ok(()) };
         let stored = self.database.messages().find(room, revision).filter(|_| name.is_some());
-        let Message { username, published, .. } = &stored.ok_or(Refusal::NotFound)?.message;
+        let stored = stored.ok_or(Refusal::NotFound)?;
+        let sender = &stored.message.username;
+        let is_author =
+            name.as_ref() == Some(sender) && stored.has_author() && self.holds(client, sender);
+        // A token's `edit` can replace the rule, and only the server that admitted the write knows the token.
+        let is_allowed =
+            self.format() >= AUTHOR_EDITS || self.database.rules().of_room(room).members_edit;
+        if is_author && is_allowed { Ok(()) } else { Err(Refusal::NotOwner) }
+    }
+
+    /// Whether the session of `client` has registered a device of this user.
+    pub(super) fn holds(&self, client: &ClientId, username: &Username) -> bool {
         let devices = self.database.user(username).map(User::devices).unwrap_or_default();
-        let is_author = name.as_ref() == Some(username)
-            && *published != Some(true)
-            && devices.iter().any(|(_, it)| it.holder.client() == client);
-        let is_allowed = is_author && self.database.rules().of_room(room).members_edit;
-        if is_allowed { Ok(()) } else { Err(Refusal::NotOwner) }
+        devices.iter().any(|(_, it)| it.holder.client() == client)
     }
 
     /// Applies an edit in the session of `client`, and returns its revision.
@@ -41,24 +49,56 @@ impl Directory {
         if *editor != Editor::Publisher && stored().is_some_and(|it| it.is_locked) {
             return Err(Refusal::Locked);
         }
-        self.edit(edit, effects).ok_or(Refusal::NotFound)
+        let is_by_author = *editor != Editor::Publisher && self.format() >= AUTHOR_EDITS;
+        self.edit(edit, is_by_author, effects).ok_or(Refusal::NotFound)
     }
 
     /// Replaces the data of a retained message and returns the revision of the edit.
-    pub(super) fn edit(&mut self, edit: Edit, effects: &mut Vec<Effect>) -> Option<Revision> {
+    pub(super) fn edit(
+        &mut self,
+        edit: Edit,
+        is_by_author: bool,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Revision> {
         let Edit { room, revision: edited, data, is_base64, lock } = edit;
         let mut stored = StoredMessage::clone(self.database.messages().find(&room, edited)?);
         let (revision, encoding) = (self.revision().next(), is_base64.then_some(Encoding::Base64));
         stored.message =
             stored.message.data(data.clone()).encoding(encoding).edit_revision(revision);
+        stored.message.edited_by_author = is_by_author.then_some(true);
         stored.is_locked = lock.unwrap_or(stored.is_locked);
         let stored = Arc::new(stored);
         self.database.set_revision(revision);
         self.database.change_messages(|it| it.replace(Arc::clone(&stored)));
-        let edit = MessageEdited::new(room, edited, data, revision).encoding(encoding);
+        let edit = MessageEdited::new(room, edited, data, revision)
+            .encoding(encoding)
+            .edited_by_author(stored.message.edited_by_author);
         let event = Event::Edited(Arc::new(edit));
         self.emit(Change { revision, event, ..stored.into() }, effects);
         Some(revision)
+    }
+
+    /// Adds or removes a reaction. Returns its revision, or the current one if the message already is as requested.
+    pub(super) fn react(
+        &mut self,
+        reaction: Reaction,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Revision, Refusal> {
+        let (messages, revision) = (self.database.messages(), self.revision().next());
+        let stored = messages.find(&reaction.room, reaction.revision).ok_or(Refusal::NotFound)?;
+        let stored = match stored.reacted(&reaction, revision) {
+            Ok(None) => return Ok(self.revision()),
+            // A message that outgrows its room's limit would be evicted.
+            Ok(Some(stored)) if !reaction.on || messages.can_retain(&stored) => Arc::new(stored),
+            _ => return Err(Refusal::TooManyReactions),
+        };
+        self.database.set_revision(revision);
+        self.database.change_messages(|it| it.replace(Arc::clone(&stored)));
+        let Reaction { room, revision: reacted, by, key, on } = reaction;
+        let event =
+            Event::Reacted(Arc::new(MessageReacted::new(room, reacted, by, key, on, revision)));
+        self.emit(Change { revision, event, ..stored.into() }, effects);
+        Ok(revision)
     }
 
     /// Deletes a retained message and returns the revision of the deletion.
@@ -76,3 +116,6 @@ impl Directory {
         Some(revision)
     }
 }
+
+/// The first log format in which tokens can allow authors' edits, and messages record them.
+const AUTHOR_EDITS: Format = Format(7);

@@ -4,8 +4,10 @@
 //! total size and age. Each direct message records who may receive it.
 
 mod attached;
+mod counts;
 mod index;
 mod patches;
+mod reactions;
 mod records;
 mod retention;
 mod scope;
@@ -31,6 +33,7 @@ use attached::Attached;
 use index::Index;
 use patches::Patches;
 pub(super) use patches::{Patch, PatchId};
+pub use reactions::Reactions;
 use records::{Floors, Timeline};
 #[cfg(test)]
 pub(super) use records::{IDLE_RECORDS, MAX_TRACKED_EVICTIONS};
@@ -60,6 +63,10 @@ pub struct StoredMessage {
     pub except: Option<Device>,
     /// Whether only publishers may edit the message.
     pub is_locked: bool,
+    /// The reactions, once there has been one. `message` never has them, because most readers do not ask for them.
+    pub reactions: Option<Arc<Reactions>>,
+    /// When a message with an earlier `sent_at_ms` was imported, in Unix milliseconds.
+    pub imported_at_ms: Option<u64>,
 }
 
 /// The message retention limits. They are replicated so that all servers retain the same messages.
@@ -133,13 +140,42 @@ impl StoredMessage {
     #[must_use]
     pub fn new(publication: Publication, revision: Revision, sent_at_ms: u64) -> Self {
         let Publication { username, user, data, options } = publication;
-        let MessageOptions { event, is_base64, transient, except, .. } = options;
+        let MessageOptions {
+            event, is_base64, transient, except, is_editable, original_ms, ..
+        } = options;
+        let imported_at_ms = original_ms.map(|_| sent_at_ms);
+        let sent_at_ms = original_ms.unwrap_or(sent_at_ms);
         let message = Message::new(username, Device::default(), data, revision, sent_at_ms)
             .event(event)
             .encoding(is_base64.then_some(Encoding::Base64))
             .user(user)
+            .editable(is_editable.then_some(true))
             .store(transient.then_some(false));
-        Self { message, recipients: Vec::new(), transient, except, is_locked: false }
+        Self {
+            message,
+            recipients: Vec::new(),
+            transient,
+            except,
+            is_locked: false,
+            reactions: None,
+            imported_at_ms,
+        }
+    }
+
+    /// The time from which retention counts, in Unix milliseconds.
+    pub(crate) fn stored_at_ms(&self) -> u64 {
+        self.imported_at_ms.unwrap_or(self.message.sent_at_ms)
+    }
+
+    /// The revision of the last edit or reaction.
+    pub(crate) fn last_change(&self) -> Option<Revision> {
+        self.message.edit_revision.max(self.reactions.as_ref().map(|it| it.revision))
+    }
+
+    /// Whether the message was sent from a registration, or published so that its sender may change it.
+    #[must_use]
+    pub fn has_author(&self) -> bool {
+        self.message.published != Some(true) || self.message.editable == Some(true)
     }
 
     pub(crate) const fn is_direct(&self) -> bool {
@@ -167,7 +203,8 @@ impl StoredMessage {
         let event = event.as_ref().map_or(0, |event| event.as_str().len());
         let user = user.as_ref().map_or(0, |user| user.as_str().len());
         let except = self.except.as_ref().map_or(0, |tag| tag.as_str().len());
-        FIXED_BYTES + texts + recipients + event + user + except
+        let reactions = self.reactions.as_deref().map_or(0, Reactions::bytes);
+        FIXED_BYTES + texts + recipients + event + user + except + reactions
     }
 }
 
@@ -222,7 +259,7 @@ impl Messages {
     /// The send time of the oldest retained message, in Unix milliseconds.
     #[must_use]
     pub fn oldest_ms(&self) -> Option<u64> {
-        Some(self.after(Revision(0)).next()?.message.sent_at_ms)
+        Some(self.after(Revision(0)).next()?.stored_at_ms())
     }
 
     /// The revision up to which messages of any room may have been evicted.
@@ -255,7 +292,7 @@ impl Messages {
     /// direct messages.
     pub(super) fn summary(&self, room: &Room) -> (usize, usize, Option<u64>) {
         let newest = room.public().revisions.newest().max(room.direct().revisions.newest());
-        let newest_ms = newest.map(|it| self.listed(it).message.sent_at_ms);
+        let newest_ms = newest.map(|it| self.listed(it).stored_at_ms());
         let archived_ms = room.segments.last().map(|stub| stub.latest_ms);
         let (items, bytes) = self.patched_totals(&room.key, None);
         let bytes = room.bytes() + bytes + room.span(true).bytes;

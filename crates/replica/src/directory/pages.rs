@@ -8,7 +8,7 @@ use rollcall_shared::wire::{self, Address};
 use super::{Database, Scope};
 
 impl Database {
-    /// The newest `limit` messages of a room or user below revision `before`, oldest first.
+    /// The newest `limit` messages of a room or user below revision `before`, oldest first, with their reactions.
     #[must_use]
     pub fn messages_page<'a>(
         &self,
@@ -17,7 +17,7 @@ impl Database {
         limit: usize,
     ) -> wire::Messages {
         let scope = scope.into();
-        let newest = self.messages().page(scope, before).map(|stored| stored.message.clone());
+        let newest = self.messages().page(scope, before).map(|it| it.with_reactions());
         let (mut messages, more) = take_page(newest, limit);
         messages.reverse();
         let (history, first) = (self.messages(), messages.first().map(|it| it.revision));
@@ -35,7 +35,7 @@ impl Database {
         after: Revision,
         limit: usize,
     ) -> wire::Messages {
-        let oldest = self.messages().page_after(scope, after).map(|stored| stored.message.clone());
+        let oldest = self.messages().page_after(scope, after).map(|it| it.with_reactions());
         let (messages, more) = take_page(oldest, limit);
         let is_unread =
             |last: &wire::Message| self.messages().has_unread_after(scope, last.revision);

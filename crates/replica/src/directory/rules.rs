@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rollcall_shared::id::RoomName;
+use rollcall_shared::id::{ReactionKey, RoomName};
 use rollcall_shared::limits::{DATA_BYTES, RESERVED_PREFIX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -48,6 +48,9 @@ pub struct Rule {
     /// top-level settings have none.
     #[serde(with = "Since::<6>")]
     pub archive_bytes: Option<usize>,
+    /// The keys with which members may react to messages.
+    #[serde(with = "Since::<7>")]
+    pub members_react: Vec<ReactionKey>,
 }
 
 /// The messages that a room's members may send with `SendMessage`.
@@ -115,11 +118,14 @@ impl Rules {
 
     /// These rules without the settings that a log in `format` cannot store.
     pub(super) fn in_format(&self, format: Format) -> Self {
-        let all = || std::iter::once(self.top()).chain(self.iter());
-        if format >= archive::SINCE || all().all(|rule| rule.archive_bytes.is_none()) {
+        if format >= Format(7) {
             return self.clone();
         }
-        let limited = |rule: &Rule| Rule { archive_bytes: None, ..rule.clone() };
+        let limited = |rule: &Rule| Rule {
+            archive_bytes: rule.archive_bytes.filter(|_| format >= archive::SINCE),
+            members_react: Vec::new(),
+            ..rule.clone()
+        };
         Self::new(limited(self.top()), self.iter().map(limited).collect())
     }
 
@@ -197,6 +203,8 @@ impl<'de> Deserialize<'de> for Rules {
 }
 
 impl Rule {
+    /// The maximum number of keys in `members_react`.
+    pub const REACTION_KEYS: usize = 64;
     /// The default byte limit for one room's state.
     pub const ROOM_STATE_BYTES: usize = 8 << 20;
     /// The default budget for the state of all rooms, in bytes.
@@ -251,6 +259,7 @@ impl From<MessageBounds> for Rule {
             state_age_ms: None,
             unordered_transient: false,
             archive_bytes: None,
+            members_react: Vec::new(),
         }
     }
 }

@@ -127,6 +127,7 @@ impl Results {
             }
             Write::SendMessage { after: Some(after), .. }
             | Write::Edit { after: Some(after), .. }
+            | Write::React { after: Some(after), .. }
             | Write::Commit { after: Some(after), .. }
             | Write::Publish { after: Some(after), .. } => {
                 matches!(self.lookup(*after), Lookup::New).then_some(Written::Early)

@@ -5,20 +5,20 @@
 //! the online users and all counts, and rejects inconsistent data.
 
 mod builder;
+mod message;
 mod records;
 
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_shared::id::{ClientId, Device, EventName, RequestId, Revision, Subject, Username};
-use rollcall_shared::meta::Data;
-use rollcall_shared::wire::{Encoding, Message, Presence};
+use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
+use rollcall_shared::wire::Presence;
 use serde::{Deserialize, Serialize};
 
 use super::messages::{Marks, Retention};
 use super::session::Session;
-use super::{Bounds, Directory, INITIAL_GRACE, MessageBounds, Registration, StoredMessage};
+use super::{Bounds, Directory, INITIAL_GRACE, MessageBounds, Registration};
 use crate::command::{Applied, Digest, Generation, Principal, StoredPresence};
 use crate::consensus::ids::{Index, Position};
 use crate::consensus::member_list::Members;
@@ -26,6 +26,7 @@ use crate::fault::{Fault, planted};
 use crate::format::{OnlySince, encoded_bytes};
 use crate::{Format, Since};
 pub use builder::{BadPiece, Builder};
+pub(crate) use message::MessageItem;
 use records::{Record, RecordPlace};
 
 /// The start of a snapshot chunk: the position after an item, which need not exist in the state.
@@ -144,33 +145,6 @@ struct RegistrationItem {
     revision: Revision,
     /// The client whose session holds the registration. The owner (principal) is stored with that session.
     holder: ClientId,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct MessageItem {
-    username: Username,
-    device: Device,
-    to: Option<Username>,
-    data: Data,
-    revision: Revision,
-    sent_at_ms: u64,
-    recipients: Vec<Principal>,
-    #[serde(with = "Since::<4>")]
-    extras: MessageExtras,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct MessageExtras {
-    event: Option<EventName>,
-    published: Option<bool>,
-    user: Option<Subject>,
-    except: Option<Device>,
-    #[serde(with = "Since::<5>")]
-    is_base64: bool,
-    #[serde(with = "Since::<5>")]
-    edit_revision: Option<Revision>,
-    #[serde(with = "Since::<6>")]
-    is_locked: bool,
 }
 
 impl Directory {
@@ -294,44 +268,6 @@ impl RegistrationItem {
         let Registration { presence, revision, holder } = &**registration;
         let (presence, holder) = (presence.clone(), holder.client().clone());
         Self { username, device, presence, revision: *revision, holder }
-    }
-}
-
-impl MessageItem {
-    pub(super) fn new(stored: &StoredMessage) -> Self {
-        let StoredMessage { message, recipients, except, is_locked, .. } = stored.clone();
-        let Message {
-            username,
-            device,
-            to,
-            data,
-            revision,
-            sent_at_ms,
-            event,
-            published,
-            user,
-            encoding,
-            edit_revision,
-            ..
-        } = message;
-        let is_base64 = encoding.is_some();
-        let extras =
-            MessageExtras { is_base64, edit_revision, event, published, user, except, is_locked };
-        Self { username, device, to, data, revision, sent_at_ms, recipients, extras }
-    }
-
-    pub(super) fn into_stored(self) -> StoredMessage {
-        let Self { username, device, to, data, revision, sent_at_ms, recipients, extras } = self;
-        let MessageExtras { is_base64, edit_revision, event, published, user, except, is_locked } =
-            extras;
-        let message = Message::new(username, device, data, revision, sent_at_ms)
-            .to(to)
-            .event(event)
-            .published(published)
-            .encoding(is_base64.then_some(Encoding::Base64))
-            .edit_revision(edit_revision)
-            .user(user);
-        StoredMessage { message, recipients, transient: false, except, is_locked }
     }
 }
 

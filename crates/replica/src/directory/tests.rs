@@ -11,6 +11,7 @@ mod messages;
 pub(super) mod model;
 mod order;
 mod pages;
+mod reactions;
 mod registrations;
 mod resume;
 mod retention;

@@ -58,6 +58,15 @@ impl Directory {
                     Err(refusal) => Applied::refused(RequestKind::EditMessage, refusal),
                 }
             }
+            Write::React { reaction, member, .. } => {
+                let is_held = member.is_none_or(|name| self.holds(holder.client(), &name));
+                let reacted =
+                    if is_held { self.react(*reaction, effects) } else { Err(Refusal::NotOwner) };
+                match reacted {
+                    Ok(revision) => Applied::Reacted { revision },
+                    Err(refusal) => Applied::refused(RequestKind::React, refusal),
+                }
+            }
             Write::Commit { commit, at_ms, .. } => {
                 let count = commit.revisions() as u32;
                 match self.commit(&commit, Some(holder.client()), at_ms, effects) {

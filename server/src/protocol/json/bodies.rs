@@ -3,7 +3,10 @@
 use rollcall_shared::json::Object;
 use rollcall_shared::limits::BATCH_MESSAGES;
 use rollcall_shared::wire::decode::normalize;
-use rollcall_shared::wire::{Commit, Condition, Error, ErrorCode, Publish, PublishBatch, Request};
+use rollcall_shared::wire::{
+    Commit, Condition, CountAfter, Error, ErrorCode, GetCounts, GetRooms, Publish, PublishBatch,
+    Request,
+};
 use serde_json::value::RawValue;
 
 use crate::service::error_texts::{in_batch, unexpected};
@@ -52,12 +55,7 @@ pub(crate) fn commit(body: &[u8]) -> Result<Commit, Error> {
     for (list, fields) in
         [("conditions", Condition::FIELDS), ("changes", &change), ("messages", Publish::FIELDS)]
     {
-        let items =
-            object.text(list).and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok());
-        for (index, item) in items.into_iter().flatten().enumerate() {
-            check_fields(&Object::read(item.get())?, fields)
-                .map_err(|it| it.in_item(list, index))?;
-        }
+        check_items(&object, list, fields)?;
     }
     let needs_session =
         |field| Error::in_field(field, format!("{field} needs a session; commit by WebSocket"));
@@ -71,6 +69,15 @@ pub(crate) fn commit(body: &[u8]) -> Result<Commit, Error> {
         Request::Commit(commit) => Ok(commit),
         _ => Err(unexpected()),
     }
+}
+
+/// Decodes the body of `POST /v1/counts`.
+pub(crate) fn counts(body: &[u8]) -> Result<Request, Error> {
+    let object = object(body, GetCounts::FIELDS)?;
+    let GetCounts { counts, max, by, .. } =
+        GetCounts::from_members(&object).map_err(Error::with_path)?;
+    check_items(&object, "counts", CountAfter::FIELDS)?;
+    Request::GetRooms(GetRooms::new().counts(counts).max(max).by(by)).checked()
 }
 
 /// Parses a body that may have only these fields.
@@ -93,6 +100,14 @@ fn parse(body: &[u8]) -> Result<Object<'_>, Error> {
     let value: &RawValue = serde_json::from_slice(body)
         .map_err(|why| malformed(format!("the body is not valid JSON in UTF-8: {why}")))?;
     Object::read(value.get()).map_err(|_| malformed("the body must be a JSON object".to_owned()))
+}
+
+/// Checks the fields of the objects in the member `list`.
+fn check_items(object: &Object<'_>, list: &str, fields: &[&str]) -> Result<(), Error> {
+    let items = object.text(list).and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok());
+    items.into_iter().flatten().enumerate().try_for_each(|(index, item)| {
+        check_fields(&Object::read(item.get())?, fields).map_err(|it| it.in_item(list, index))
+    })
 }
 
 fn check_fields(object: &Object<'_>, fields: &[&str]) -> Result<(), Error> {

@@ -39,6 +39,7 @@ pub(crate) fn encode(event: &Announcement) -> (&'static str, &str) {
         Event::State(_) => tag::STATE_CHANGED,
         Event::Deleted(_) => tag::MESSAGE_DELETED,
         Event::Edited(_) => tag::MESSAGE_EDITED,
+        Event::Reacted(_) => tag::MESSAGE_REACTED,
         Event::Discarded(_) => unreachable!("{NEVER_SENT}"),
     };
     (tag, event.encoded(body))
@@ -68,6 +69,7 @@ fn body(change: &Change) -> Box<str> {
         Event::State(event) => json::text(&event.to_wire(revision)),
         Event::Deleted(deletion) => json::text(deletion),
         Event::Edited(edit) => json::text(&**edit),
+        Event::Reacted(reaction) => json::text(&**reaction),
         Event::Discarded(_) => unreachable!("{NEVER_SENT}"),
     };
     text[1..].into()

@@ -131,7 +131,11 @@ impl<E: Envelope> ListingResponse<E> {
             || self.listing.messages.len() > 0
         {
             text.push_str(r#","messages":"#);
-            let write = |stored: &Arc<StoredMessage>, text: &mut String| stored.message.write(text);
+            let has_reactions = self.listing.has_reactions;
+            let write = |stored: &Arc<StoredMessage>, text: &mut String| match stored.reactions {
+                Some(_) if has_reactions => stored.with_reactions().write(text),
+                _ => stored.message.write(text),
+            };
             let (messages, mut bytes) = (&mut self.listing.messages, 0);
             is_complete =
                 list(&mut text, space, is_complete, messages, write, |it| bytes += it.bytes());

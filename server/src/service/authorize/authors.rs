@@ -1,4 +1,4 @@
-//! Lets members edit and delete their own messages, in rooms whose rule has `members_edit`.
+//! Lets members edit and delete their own messages, if the room's rule has `members_edit` or their token has `edit`.
 //!
 //! A request does not name the message's sender, so the server looks it up to check the token. The replicated state
 //! checks that the session holds that name.
@@ -8,7 +8,7 @@ use rollcall_replica::command::{Editor, Write};
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::wire::{Error, Request};
 
-use super::{may_read_room, may_register};
+use super::{is_publisher, may_read_room, may_register};
 use crate::auth::{Grant, matches_any};
 use crate::service::link::Link;
 use crate::service::{Service, error_texts};
@@ -34,10 +34,10 @@ pub(super) fn allow(
     let own_name = Username::new(&format!("{room}/{}", grant.name()));
     let is_insider = may_read_room(service, grant, room, false).is_ok()
         || own_name.is_ok_and(|name| may_register(grant, "username", &name).is_ok());
-    if !rule.members_edit {
+    if !rule.members_edit && !matches_any(&grant.rights.edit, grant.name(), room.as_str()) {
         let setting = rule.setting("members_edit");
         let message = format!(
-            "{}; authors may change their own messages only with {setting}",
+            "{}; authors may change their own messages only with `edit` or {setting}",
             refusal.message
         );
         return Err(if rule.prefix.is_some() { refusal.message(message) } else { refusal });
@@ -54,7 +54,7 @@ pub(super) fn allow(
     {
         return Ok(());
     }
-    Err(error_texts::not_the_author(&rule.setting("members_edit")))
+    Err(error_texts::not_the_author())
 }
 
 /// Determines whether an authorized edit or deletion is made with the `publish` permission or as the message's author.
@@ -65,7 +65,7 @@ pub(in crate::service) fn editor(
     revision: Revision,
 ) -> Editor {
     match &link.state().grant {
-        Some(grant) if !matches_any(&grant.rights.publish, grant.name(), room.as_str()) => {
+        Some(grant) if !is_publisher(grant, room) => {
             Editor::Author(author(&service.backend.state().database, grant, room, revision))
         }
         _ => Editor::Publisher,
@@ -100,23 +100,21 @@ pub(in crate::service) fn complete(
     let database = &service.backend.state().database;
     *name = grant.and_then(|grant| author(database, grant, room, revision));
     if name.is_none() && database.messages().find(room, revision).is_some() {
-        let setting = database.rules().of_room(room).setting("members_edit");
-        return Err(error_texts::not_the_author(&setting));
+        return Err(error_texts::not_the_author());
     }
     Ok(database.archived_message(room, revision).map(|_| room.clone()))
 }
 
-/// The sender of a retained message, if it was sent by a room member whose name the token may register.
+/// The sender of a retained message, if it has an author whose name the token may register.
 fn author(
     database: &Database,
     grant: &Grant,
     room: &RoomName,
     revision: Revision,
 ) -> Option<Username> {
-    let message = &database.messages().find(room, revision)?.message;
-    let is_own = message.published != Some(true)
-        && may_register(grant, "username", &message.username).is_ok();
-    is_own.then(|| message.username.clone())
+    let stored = database.messages().find(room, revision).filter(|it| it.has_author())?;
+    let sender = &stored.message.username;
+    may_register(grant, "username", sender).is_ok().then(|| sender.clone())
 }
 
 /// The room and revision of the message that a request edits or deletes.

@@ -4,8 +4,8 @@ use rollcall_replica::{MembersWrite, Rule};
 use rollcall_shared::id::{RoomName, Subject, Username};
 use rollcall_shared::wire::{Commit, Error, ErrorCode, Request, StateChange, StateOperation};
 
-use super::{forbidden, may, may_read_room, may_register};
-use crate::auth::{Grant, matches_any};
+use super::{forbidden, is_publisher, may, may_read_room, may_register};
+use crate::auth::Grant;
 use crate::service::Service;
 
 pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> Result<(), Error> {
@@ -18,7 +18,7 @@ pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> R
         if let Some(by) = &commit.by {
             may_register(grant, "by", &member_name(&change.room, by)?)?;
         }
-        if !is_publisher(grant, change) {
+        if !is_publisher(grant, &change.room) {
             may_change(service, grant, rules.of_room(&change.room), change, commit.by.as_ref())
                 .map_err(|error| error.in_item("changes", index))?;
         }
@@ -31,15 +31,11 @@ pub(super) fn may_commit(service: &Service, grant: &Grant, commit: &Commit) -> R
 
 /// The subject whose share of the state budget an authorized commit uses. A publisher has none.
 pub(in crate::service) fn share_holder(grant: &Grant, commit: &Commit) -> Option<Subject> {
-    let is_member = commit.changes.iter().flatten().any(|change| !is_publisher(grant, change));
+    let is_member = commit.changes.iter().flatten().any(|it| !is_publisher(grant, &it.room));
     grant.subject.as_ref().filter(|_| is_member).cloned()
 }
 
-fn is_publisher(grant: &Grant, change: &StateChange) -> bool {
-    matches_any(&grant.rights.publish, grant.name(), change.room.as_str())
-}
-
-/// Builds the full username, `room/by`, of the member that makes a commit's changes in `room`.
+/// Builds the full username, `room/by`, of the member that makes a commit's changes or reacts in `room`.
 pub(in crate::service) fn member_name(room: &RoomName, by: &Username) -> Result<Username, Error> {
     Username::new(&[room.as_str(), "/", by.as_str()].concat())
         .map_err(|why| Error::in_field("by", format!("{room}/{by} {why}; shorten the room or by")))

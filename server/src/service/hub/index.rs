@@ -22,6 +22,9 @@ type Subscribers = BTreeMap<Key, Rc<Link>>;
 pub(crate) struct LiveSubscriptions {
     presence: Index,
     messages: Index,
+    /// The subscriptions to messages that leave out the transient ones.
+    stored_messages: Index,
+    reactions: Index,
     deletions: Index,
     edits: Index,
     user_deletions: Index,
@@ -50,7 +53,10 @@ impl LiveSubscriptions {
             self.state.insert(&topic.filter, number, link);
         }
         if topic.messages {
-            self.messages.insert(&topic.filter, number, link);
+            self.messages_for(topic).insert(&topic.filter, number, link);
+        }
+        if topic.reactions {
+            self.reactions.insert(&topic.filter, number, link);
         }
         if let Some(inbox) = &topic.inbox {
             self.inboxes.insert(&Filter::Usernames(vec![inbox.clone()]), number, link);
@@ -75,11 +81,18 @@ impl LiveSubscriptions {
             self.state.remove(&topic.filter, number, link);
         }
         if topic.messages {
-            self.messages.remove(&topic.filter, number, link);
+            self.messages_for(topic).remove(&topic.filter, number, link);
+        }
+        if topic.reactions {
+            self.reactions.remove(&topic.filter, number, link);
         }
         if let Some(inbox) = &topic.inbox {
             self.inboxes.remove(&Filter::Usernames(vec![inbox.clone()]), number, link);
         }
+    }
+
+    const fn messages_for(&mut self, topic: &Topic) -> &mut Index {
+        if topic.transient { &mut self.messages } else { &mut self.stored_messages }
     }
 
     /// Calls the callback for each live subscription that must receive a change.
@@ -92,10 +105,15 @@ impl LiveSubscriptions {
         let shortest = if is_reserved { RESERVED_PREFIX.len() } else { 0 };
         match &change.event {
             Event::Message(stored) => match &stored.message.to {
-                None if let Some(user) = &stored.message.user => {
-                    self.messages.for_each_of_user(user, on_match);
+                None => {
+                    let others = (!stored.transient).then_some(&self.stored_messages);
+                    for index in [&self.messages].into_iter().chain(others) {
+                        match &stored.message.user {
+                            Some(user) => index.for_each_of_user(user, &mut on_match),
+                            None => index.for_each_match(&change.username, shortest, &mut on_match),
+                        }
+                    }
                 }
-                None => self.messages.for_each_match(&change.username, shortest, on_match),
                 Some(to) => self.inboxes.for_each_match(to, 0, |link, number| {
                     if link.may_receive(stored) {
                         on_match(link, number);
@@ -103,6 +121,9 @@ impl LiveSubscriptions {
                 }),
             },
             Event::Edited(_) => self.edits.for_each_match(&change.username, shortest, on_match),
+            Event::Reacted(_) => {
+                self.reactions.for_each_match(&change.username, shortest, on_match)
+            }
             Event::Deleted(MessageDeleted { target: Target::User(user), .. }) => {
                 self.user_deletions.for_each_of_user(user, on_match);
             }

@@ -69,6 +69,8 @@ impl Position<'_> {
             messages,
             deletions: false,
             edits: false,
+            reactions: false,
+            transient: true,
             state: false,
             keys: KeyPrefixes::default(),
             inbox: None,

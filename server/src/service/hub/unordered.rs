@@ -193,9 +193,11 @@ impl Topic {
         of_senders.or_else(|| self.inbox.as_ref().map(of_name).filter(is_on))
     }
 
-    /// Counts the start or the end of a live subscription in each scope whose messages it receives.
+    /// Counts the start or the end of a live subscription in each scope whose unordered messages it receives.
     pub(super) fn listen(&self, mailbox: &Mailbox, is_start: bool) {
-        self.for_each_scope(self.senders(), |scope| mailbox.listen(&scope, is_start));
+        if self.transient {
+            self.for_each_scope(self.senders(), |scope| mailbox.listen(&scope, is_start));
+        }
     }
 
     /// Calls `count` with the scope of the inbox and with those of `filter`.

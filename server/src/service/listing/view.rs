@@ -260,6 +260,10 @@ impl Changed {
                 let old = before.messages().get(edit.edited).map_or(0, |old| old.bytes());
                 self.edited_bytes += old + change.memory_bytes();
             }
+            Event::Reacted(it) => {
+                let old = before.messages().get(it.reacted).map_or(0, |old| old.bytes());
+                self.edited_bytes += old + change.memory_bytes();
+            }
             Event::Discarded(room) => _ = self.discarded.insert(room.clone()),
             Event::Message(_) | Event::Deleted(_) => {}
         }

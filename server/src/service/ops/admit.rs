@@ -12,17 +12,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rollcall_replica::command::{
-    Call, Edit, Editor, Idempotency, MessageOptions, Publication, Write,
+    Call, Edit, Editor, Idempotency, MessageOptions, Publication, Reaction, Write,
 };
 use rollcall_shared::id::RequestId;
 use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
 use rollcall_shared::wire::{
-    DeleteMessage, EditMessage, EndSession, Error, Publish, Request, Revoke, SendMessage, Target,
+    DeleteMessage, EditMessage, EndSession, Error, Publish, React, Request, Revoke, SendMessage,
+    Target,
 };
 
 use crate::auth::Grant;
 use crate::runtime::clock;
-use crate::service::authorize::authors;
+use crate::service::authorize::{authors, reactions};
 use crate::service::link::Link;
 use crate::service::{Service, authorize, error_texts, limits, visible};
 
@@ -153,6 +154,9 @@ impl Admitted {
                 Operation::Write(Write::Edit { edit, editor: Editor::Publisher, .. }) => {
                     return Ok(Call::Edit(edit));
                 }
+                Operation::Write(Write::React { reaction, member: None, .. }) => {
+                    return Ok(Call::React(reaction));
+                }
                 Operation::Write(_) => return Err(error_texts::unexpected()),
                 Operation::Revoke(call) => return Ok(call),
             }
@@ -210,7 +214,7 @@ fn to_write(
             Write::SendMessage { username, device, to, data, sent_at_ms: 0, after, options }
         }
         Request::Publish(publish) => {
-            check_sender(&publish)?;
+            check_publish(&publish)?;
             Write::Publish { publication: Publication::try_from(publish)?, sent_at_ms: 0, after }
         }
         Request::Commit(it) => {
@@ -228,6 +232,13 @@ fn to_write(
             let editor = authors::editor(service, link, &room, revision);
             let edit = Edit { room, revision, data, is_base64: encoding.is_some(), lock };
             Write::Edit { edit, editor, after }
+        }
+        Request::React(react) => {
+            check_visible("by", react.by.as_str())?;
+            let member = reactions::member(link, &react)?;
+            let React { room, revision, by, key, on, .. } = react;
+            let reaction = Box::new(Reaction { room, revision, by, key, on: on != Some(false) });
+            Write::React { reaction, member, after }
         }
         Request::EndSession(EndSession { username, device, .. }) => {
             Write::EndSession { username, device }
@@ -249,10 +260,23 @@ fn to_revocation(revoke: Revoke) -> Result<Call, Error> {
     Ok(Call::Revoke { subject: revoke.sub, issued_before, until_ms })
 }
 
-/// Applies the check for invisible characters in a member's name to the sender of a published message.
-fn check_sender(publish: &Publish) -> Result<(), Error> {
+/// Checks a published message's time, and its sender for the invisible characters that a member's name must not have.
+fn check_publish(publish: &Publish) -> Result<(), Error> {
+    publish.original_sent_at_ms.into_iter().try_for_each(check_original_time)?;
     publish.room.iter().try_for_each(|room| check_visible("room", room.as_str()))?;
     publish.from.iter().try_for_each(|from| check_visible("from", from.as_str()))
+}
+
+fn check_original_time(time_ms: u64) -> Result<(), Error> {
+    let now_ms = clock::unix_millis();
+    let problem = if time_ms > now_ms + CLOCK_SKEW_MS {
+        format!("is after the server's time, {now_ms}; give a past time in Unix milliseconds")
+    } else if PLAUSIBLE_SECONDS.contains(&time_ms) {
+        "looks like seconds; multiply it by 1000".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Error::in_field("original_sent_at_ms", format!("original_sent_at_ms {time_ms} {problem}")))
 }
 
 fn check_visible(field: &str, name: &str) -> Result<(), Error> {
@@ -265,3 +289,8 @@ fn check_visible(field: &str, name: &str) -> Result<(), Error> {
     let is_in_room = visible::first_invisible(room).is_some();
     Err(error_texts::invisible_character(field, character, is_in_room))
 }
+
+/// How far the clock of a back end that imports a message may be ahead.
+const CLOCK_SKEW_MS: u64 = 30_000;
+/// As seconds, these times are from 2001 to 2286. As milliseconds, they are early in 1970.
+const PLAUSIBLE_SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;

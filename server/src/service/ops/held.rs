@@ -180,6 +180,7 @@ const fn is_stored(write: &Write) -> bool {
         Write::Publish { publication, .. } => !publication.options.transient,
         Write::Commit { .. }
         | Write::Edit { .. }
+        | Write::React { .. }
         | Write::Delete { .. }
         | Write::DeleteOwn { .. } => true,
         _ => false,

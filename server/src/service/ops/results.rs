@@ -37,7 +37,7 @@ pub(in crate::service) fn complete(
             Err(uncommitted(service, commit, why))
         }
         Written::Applied(applied) => {
-            response(service, applied, &pending).map_err(|error| match &pending.registration {
+            response(applied, &pending).map_err(|error| match &pending.registration {
                 Some((name, _)) if pending.ticket.kind == RequestKind::DisconnectUser => {
                     authorize::hide_holder(service, link, name, error)
                 }
@@ -92,6 +92,7 @@ pub(super) fn called(called: Called) -> Result<Response, Error> {
             Ok(Response::Written(WriteReply::Edited(Edited::new(revision))))
         }
         Called::NotFound => Err(error_texts::no_such_message()),
+        Called::Full => Err(error_texts::too_many_reactions()),
         _ => Err(error_texts::unexpected()),
     }
 }
@@ -169,7 +170,7 @@ pub(super) fn partly_delivered(is_started: bool) -> Error {
         .reason(is_started.then(|| error_reason::PARTLY_APPLIED.to_owned()))
 }
 
-fn response(service: &Service, applied: Applied, pending: &Pending) -> Result<Response, Error> {
+fn response(applied: Applied, pending: &Pending) -> Result<Response, Error> {
     Ok(match applied {
         Applied::Connected { username, device, revision } => {
             Response::Written(WriteReply::Connected(Registered::new(username, device, revision)))
@@ -193,6 +194,9 @@ fn response(service: &Service, applied: Applied, pending: &Pending) -> Result<Re
         Applied::Edited { revision } => {
             Response::Written(WriteReply::Edited(Edited::new(revision)))
         }
+        Applied::Reacted { revision } => {
+            Response::Written(WriteReply::Reacted(Edited::new(revision)))
+        }
         Applied::Committed { first, count, values } => {
             let values = (!values.is_empty()).then_some(values);
             Response::Written(WriteReply::Committed(
@@ -209,9 +213,18 @@ fn response(service: &Service, applied: Applied, pending: &Pending) -> Result<Re
             if refusal == Refusal::NotFound {
                 return Err(error_texts::no_such_message());
             }
-            let author = pending.registration.as_ref().map_or("", |(name, _)| name.as_str());
-            let setting = service.rules().of_name(author).setting("members_edit");
-            return Err(error_texts::not_the_author(&setting));
+            return Err(error_texts::not_the_author());
+        }
+        Applied::Refused { kind: RequestKind::React, refusal, .. } => {
+            return Err(match refusal {
+                Refusal::NotFound => error_texts::no_such_message(),
+                Refusal::TooManyReactions => error_texts::too_many_reactions(),
+                _ => Error::in_field(
+                    "by",
+                    "this session does not hold the name in `by`; join the room with it first",
+                )
+                .code(ErrorCode::NotOwner),
+            });
         }
         Applied::Refused { refusal, .. } => {
             // For a direct message, `registration` is the recipient. Omit it from the error text if the refusal

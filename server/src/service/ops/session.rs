@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rollcall_replica::command::{Editor, Write};
+use rollcall_replica::command::Write;
 use rollcall_shared::id::Device;
 use rollcall_shared::wire::{Error, Request};
 
@@ -101,9 +101,6 @@ pub(super) fn submit(shard: &Shard, link: &Rc<Link>, ticket: Ticket, write: Writ
         Write::SendMessage { username, device, to, .. } => {
             let to = to.as_ref().map(|to| (to.clone(), Device::default()));
             Some(to.unwrap_or_else(|| (username.clone(), device.clone())))
-        }
-        Write::Edit { editor: Editor::Author(author), .. } | Write::DeleteOwn { author, .. } => {
-            author.clone().map(|name| (name, Device::default()))
         }
         _ => None,
     };

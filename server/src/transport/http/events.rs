@@ -113,6 +113,8 @@ fn subscription(query: &Query<'_>) -> Result<Subscribe, Error> {
         .messages(query.value("messages")?.unwrap_or(0))
         .presence(query.value("presence")?)
         .edits(query.value("edits")?)
+        .reactions(query.value("reactions")?)
+        .transient(query.value("transient")?)
         .state(if prefixes.is_some() { Some(true) } else { query.value("state")? })
         .state_prefixes(prefixes)
         .deletions(true))

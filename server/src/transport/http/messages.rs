@@ -1,4 +1,4 @@
-//! `/v1/messages`: publishing, history, edits and deletion.
+//! `/v1/messages` and `/v1/reactions`: publishing, history, edits, reactions and deletion.
 
 use axum::body::Body;
 use hyper::{HeaderMap, StatusCode, Uri};
@@ -7,7 +7,7 @@ use rollcall_replica::command::Idempotency;
 use rollcall_shared::id::Revision;
 use rollcall_shared::limits::IDEMPOTENCY_KEY_BYTES;
 use rollcall_shared::wire::{
-    DeleteMessage, EditMessage, Error, GetMessages, MessagePatch, Published, PublishedBatch,
+    DeleteMessage, EditMessage, Error, GetMessages, MessagePatch, Published, PublishedBatch, React,
     Request, Target,
 };
 
@@ -44,6 +44,7 @@ pub(super) async fn history(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let page = GetMessages::new(target(&query)?)
         .after(query.value::<Revision>("after")?)
         .before(query.value::<Revision>("before")?)
+        .reactions(query.value::<bool>("reactions")?)
         .limit(query.value::<u32>("limit")?);
     ok(api.call(Request::GetMessages(page)).await?)
 }
@@ -62,6 +63,13 @@ pub(super) async fn edit(
     let edit =
         EditMessage::new(room, revision, patch.data).encoding(patch.encoding).lock(patch.lock);
     ok(api.call(Request::EditMessage(edit)).await?)
+}
+
+pub(super) async fn react(api: Api, headers: HeaderMap, body: Body) -> Result<Reply, ApiError> {
+    let body = body::read(&api, &headers, body).await?;
+    let react = React::from_members(&bodies::object(&body, React::FIELDS)?).map_err(Error::from)?;
+    drop(body);
+    ok(api.call(Request::React(react).checked()?).await?)
 }
 
 pub(super) async fn delete(api: Api, uri: Uri) -> Result<Reply, ApiError> {

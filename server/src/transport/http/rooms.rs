@@ -1,12 +1,15 @@
-//! `/v1/rooms` and `/v1/presence`: the occupied rooms and their members.
+//! `/v1/rooms`, `/v1/presence` and `/v1/counts`: the occupied rooms, their members and their new messages.
 
-use hyper::Uri;
+use axum::body::Body;
+use hyper::{HeaderMap, Uri};
 use rollcall_shared::wire::{GetRooms, Request, page_size};
 
+use super::body;
 use super::error::ApiError;
 use super::exchange::{Api, ok};
 use super::query::Query;
 use crate::net::reply::Reply;
+use crate::protocol::json::bodies;
 use crate::service::reads::GetMembers;
 
 pub(super) async fn list(api: Api, uri: Uri) -> Result<Reply, ApiError> {
@@ -17,6 +20,11 @@ pub(super) async fn list(api: Api, uri: Uri) -> Result<Reply, ApiError> {
         .limit(query.value("limit")?)
         .usage(query.value("usage")?);
     ok(api.call(Request::GetRooms(page)).await?)
+}
+
+pub(super) async fn count(api: Api, headers: HeaderMap, body: Body) -> Result<Reply, ApiError> {
+    let request = bodies::counts(&body::read(&api, &headers, body).await?)?;
+    ok(api.call(request).await?)
 }
 
 pub(super) async fn members(api: Api, uri: Uri) -> Result<Reply, ApiError> {

@@ -188,7 +188,7 @@ pub(crate) fn encode_messages(
         bytes: timeline.iter().map(|it| it.bytes()).sum(),
         last: timeline.last().map_or(Revision(0), |it| it.message.revision),
     });
-    let times = || timelines.iter().flatten().map(|it| it.message.sent_at_ms);
+    let times = || timelines.iter().flatten().map(|it| it.stored_at_ms());
     let (earliest_ms, latest_ms) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
     let first = timelines[0].first().map_or(Revision(0), |it| it.message.revision);
     let (bytes, stub) = encode(id, room, &items);
@@ -197,9 +197,11 @@ pub(crate) fn encode_messages(
 
 /// Encodes an object. The caller adds the totals and times to the stub.
 pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> (Vec<u8>, Stub) {
-    let encodable = "format 6 encodes every object";
-    let head = Format::FIRST.write(&SINCE, MAGIC.to_vec()).expect(encodable);
-    let bytes = SINCE.write(&(room, items), head).expect(encodable);
+    let write = |format: Format| {
+        format.write(&(room, items), Format::FIRST.write(&format, MAGIC.to_vec())?)
+    };
+    // Servers of format 6 read the objects until the log has switched, and only then can a message have a newer field.
+    let bytes = write(SINCE).or_else(|_| write(Format(7))).expect("format 7 encodes every object");
     let stub = Stub {
         id,
         checksum: crc32fast::hash(&bytes),

@@ -126,8 +126,8 @@ impl Search {
     pub fn note(&mut self, id: ObjectId, modified_ms: u64, bytes: &[u8]) {
         let (Some(object), age) = (Object::decode(id, bytes), self.age(id)) else { return };
         let Some(sources) = self.found.get_mut(object.key()) else { return };
-        let messages = object.timelines.iter().flatten().map(|it| &it.message);
-        let messages = messages.map(|it| it.edit_revision.unwrap_or(it.revision));
+        let messages = object.timelines.iter().flatten();
+        let messages = messages.map(|it| it.last_change().unwrap_or(it.message.revision));
         let entries = object.entries.iter().map(|it| it.1.revision());
         let revision = messages.chain(entries).max().unwrap_or_default();
         let ranges = object.timelines.each_ref().map(|timeline| {
@@ -276,9 +276,14 @@ impl Recovery {
         let patches = self.overlay.clone().into_iter().filter(|_| at == 0);
         let mut messages: Vec<_> =
             found.chain(patches).collect::<Overlay>().into_values().flatten().collect();
-        for stored in messages.iter_mut().filter(|it| it.message.edit_revision > Some(self.ceiling))
-        {
-            Arc::make_mut(stored).message.edit_revision = Some(self.lost.stub.spans[at].last);
+        for stored in messages.iter_mut().filter(|it| it.last_change() > Some(self.ceiling)) {
+            let StoredMessage { message, reactions, .. } = Arc::make_mut(stored);
+            let reacted = reactions.as_mut().map(|it| &mut Arc::make_mut(it).revision);
+            for revision in message.edit_revision.iter_mut().chain(reacted) {
+                if *revision > self.ceiling {
+                    *revision = self.lost.stub.spans[at].last;
+                }
+            }
         }
         messages
     }
@@ -324,6 +329,7 @@ impl Database {
             self.change_messages(|messages| {
                 messages.record_losses(key.0.history(), *gaps);
                 messages.drop_folded(key.0.history(), &lost.stub, *as_of, at_ms);
+                messages.forget_newest(key.0.history(), spans[0].last);
             });
         // The members' holdings and a partial load describe the lost state.
         } else if let blocked @ Called::Blocked(_) = self.discard(lost.clone())? {

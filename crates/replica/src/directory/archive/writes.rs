@@ -10,7 +10,7 @@ use rollcall_shared::meta::Data;
 use serde::{Deserialize, Serialize};
 
 use super::{Archived, Kind, RoomKey, Segments};
-use crate::command::{Call, Commit, Publication, Write};
+use crate::command::{Call, Commit, Publication, Reaction, Write};
 use crate::directory::admission::{
     self, Fill, Growth, Load, LoadBudget, MessageDemand, format6, format7,
 };
@@ -60,8 +60,10 @@ pub struct Footprint<'a> {
     published: &'a [Publication],
     /// A stored message of a member: the name whose room retains it, and its data.
     sent: Option<(&'a Username, &'a Data)>,
-    /// The message that is edited or deleted, and its new data.
+    /// The message that is edited, deleted or reacted to, and its new data.
     changed: Option<(&'a RoomName, Revision, Option<&'a Data>)>,
+    /// The most bytes that a reaction adds to that message.
+    reacted: usize,
 }
 
 impl Obstacle {
@@ -193,7 +195,7 @@ impl Database {
                 return Err(Blocked { room: room.into(), by: Obstacle::Stub });
             }
             let sizes = self.messages().find(room, revision).zip(data);
-            let added = sizes.map_or(0, |(old, new)| {
+            let added = sizes.map_or(write.reacted, |(old, new)| {
                 new.as_str().len().saturating_sub(old.message.data.as_str().len())
             });
             let key = room.prefix();
@@ -286,6 +288,12 @@ impl<'a> From<&'a [Publication]> for Footprint<'a> {
     }
 }
 
+impl<'a> From<&'a Reaction> for Footprint<'a> {
+    fn from(it: &'a Reaction) -> Self {
+        Self { reacted: it.growth(), ..Self::changing(&it.room, it.revision, None) }
+    }
+}
+
 impl<'a> From<&'a Commit> for Footprint<'a> {
     fn from(commit: &'a Commit) -> Self {
         Self { commit: Some(commit), ..commit.messages[..].into() }
@@ -301,6 +309,7 @@ impl<'a> From<&'a Write> for Footprint<'a> {
             Write::Publish { publication, .. } => std::slice::from_ref(publication).into(),
             Write::Commit { commit, .. } => (&**commit).into(),
             Write::Edit { edit, .. } => Self::changing(&edit.room, edit.revision, Some(&edit.data)),
+            Write::React { reaction, .. } => (&**reaction).into(),
             Write::Delete { room, revision } | Write::DeleteOwn { room, revision, .. } => {
                 Self::changing(room, *revision, None)
             }
@@ -315,6 +324,7 @@ impl<'a> From<&'a Call> for Footprint<'a> {
             Call::Publish { messages, .. } => messages[..].into(),
             Call::Commit { commit, .. } => (&**commit).into(),
             Call::Edit(edit) => Self::changing(&edit.room, edit.revision, Some(&edit.data)),
+            Call::React(reaction) => (&**reaction).into(),
             Call::Delete { room, revision } => Self::changing(room, *revision, None),
             _ => Self::default(),
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rollcall_shared::id::{ClientId, Prefix, Revision, RoomName, Subject, Username};
 use serde::{Deserialize, Serialize};
 
-use super::{Commit, Edit, Generation, Publication, Uncommitted};
+use super::{Commit, Edit, Generation, Publication, Reaction, Uncommitted};
 use crate::archive::{Blocked, Step};
 use crate::consensus::ids::Index;
 use crate::format::{OnlySince, encoded_bytes};
@@ -100,6 +100,8 @@ pub enum Call {
     },
     /// Changes the archive.
     Archive(#[serde(with = "OnlySince::<6>")] Step),
+    /// Adds a reaction to a message, or removes it. The result is [`Called::Edited`].
+    React(#[serde(with = "OnlySince::<7>")] Box<Reaction>),
 }
 
 /// A client's idempotency key and the request that it covers.
@@ -142,7 +144,7 @@ pub enum Called {
     NotFound,
     /// The idempotency key was used with another body; not applied.
     Conflict,
-    /// Not applied: a limit on idempotency keys, revocations, webhook endpoints or reserved prefixes is reached.
+    /// Not applied: a limit on idempotency keys, revocations, webhook endpoints, reserved prefixes or reactions is reached.
     Full,
     /// An earlier entry revoked the call's token; not applied. Only a call with a [`Token`] has this result.
     Revoked,
@@ -218,9 +220,10 @@ impl Call {
         match self {
             Self::Edit(edit) => edit.min_format(),
             Self::DeleteForUser { .. } => Format(5),
-            Self::Publish { messages, .. } if messages.iter().any(|it| it.options.is_base64) => {
-                Format(5)
+            Self::Publish { messages, .. } => {
+                messages.iter().map(Publication::min_format).fold(Format(4), Ord::max)
             }
+            Self::React(_) => Format(7),
             Self::Commit { commit, .. } => commit.min_format(),
             Self::SkipWebhook { .. } => Format(5),
             Self::Archive(step) => step.min_format(),
@@ -232,7 +235,10 @@ impl Call {
     pub(crate) fn is_bulk(&self) -> bool {
         match self {
             Self::Archive(step) => step.is_load(),
-            _ => matches!(self, Self::Publish { .. } | Self::Edit(_) | Self::Commit { .. }),
+            _ => matches!(
+                self,
+                Self::Publish { .. } | Self::Edit(_) | Self::React(_) | Self::Commit { .. }
+            ),
         }
     }
 

@@ -113,7 +113,8 @@ impl Commit {
     /// The oldest log format that can encode this commit.
     pub(super) fn min_format(&self) -> Format {
         let increments = self.changes.iter().any(|(_, it)| matches!(it, Operation::Increment(_)));
-        if increments || self.subject.is_some() { Format(6) } else { Format(5) }
+        let own = if increments || self.subject.is_some() { Format(6) } else { Format(5) };
+        self.messages.iter().map(Publication::min_format).fold(own, Ord::max)
     }
 
     /// The number of revisions that the transaction consumes: one per state change and one per message.

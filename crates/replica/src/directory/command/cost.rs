@@ -37,7 +37,7 @@ pub enum Action {
     Unregister(Device),
     /// Ends the caller's session, which is possible once.
     Close,
-    /// Sends or edits a member's message, or changes state as a member.
+    /// Sends or edits a member's message, or reacts or changes state as a member.
     Send {
         /// Whether the message has `store: false`.
         is_transient: bool,
@@ -79,10 +79,15 @@ impl Write {
                 let action = Action::Send { is_transient: false };
                 Cost { action, member: author.clone(), events: 1, ..base }
             }
+            Self::React { member: member @ Some(_), .. } => {
+                let action = Action::Send { is_transient: false };
+                Cost { action, member: member.clone(), events: 1, ..base }
+            }
             Self::DeleteOwn { author, .. } => Cost { member: author.clone(), events: 1, ..base },
             Self::DeleteForUser { .. } => Cost { events: 1, ..base },
             Self::Publish { .. }
             | Self::Edit { editor: Editor::Publisher, .. }
+            | Self::React { member: None, .. }
             | Self::Delete { .. }
             | Self::EndSession { .. } => Cost { published: 1, ..base },
             Self::Commit { commit, .. } => commit_cost(commit, bytes),

@@ -48,6 +48,7 @@ impl Write {
             // Exclude the permission to edit or delete from the hash. It can differ in a retry, because it depends on
             // the token and on whether the server still found the message.
             Self::Edit { editor, after, .. } => (*editor, *after) = (Editor::Publisher, None),
+            Self::React { member, after, .. } => (*member, *after) = (None, None),
             Self::DeleteOwn { room, revision, .. } => {
                 write = Self::Delete { room: room.clone(), revision: *revision };
             }

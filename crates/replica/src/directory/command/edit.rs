@@ -1,6 +1,6 @@
-//! A message edit as the log stores it, and the permissions under which messages are edited and deleted.
+//! Edits and reactions as the log stores them, and the permissions under which messages are edited and deleted.
 
-use rollcall_shared::id::{Revision, RoomName, Username};
+use rollcall_shared::id::{ReactionKey, Revision, RoomName, Username};
 use rollcall_shared::meta::Data;
 use serde::{Deserialize, Serialize};
 
@@ -29,13 +29,28 @@ impl Edit {
     }
 }
 
+/// Adds a reaction to a message of a room's history, or removes it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Reaction {
+    /// The room that contains the message.
+    pub room: RoomName,
+    /// The revision of the message.
+    pub revision: Revision,
+    /// The name that reacts, without the room.
+    pub by: Username,
+    /// The reaction.
+    pub key: ReactionKey,
+    /// Whether the reaction is added.
+    pub on: bool,
+}
+
 /// The permission under which a session edits or deletes a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Editor {
     /// The `publish` permission, which allows editing and deleting every message of the room.
     Publisher,
-    /// The room setting `members_edit`, which lets a session change messages sent from this username while it is
-    /// registered under that name. The name is `None` if the receiving server found no such message. The write is still
-    /// submitted then, because it may be the retry of a deletion.
+    /// The room setting `members_edit` or the permission `edit`, which let a session change messages sent from this
+    /// username while it is registered under that name. The name is `None` if the receiving server found no such
+    /// message. The write is still submitted then, because it may be the retry of a deletion.
     Author(Option<Username>),
 }

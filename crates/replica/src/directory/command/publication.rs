@@ -5,7 +5,7 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{self, Encoding, Error};
 use serde::{Deserialize, Serialize};
 
-use crate::Since;
+use crate::{Format, Since};
 
 /// A published message: one whose sender need not be registered in the room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -36,6 +36,12 @@ pub struct MessageOptions {
     /// Whether the message's data is a base64 string that stands for bytes.
     #[serde(with = "crate::Since::<5>")]
     pub is_base64: bool,
+    /// Whether the sender of a published message may edit and delete it.
+    #[serde(with = "Since::<7>")]
+    pub is_editable: bool,
+    /// When an imported message was first sent, in Unix milliseconds.
+    #[serde(with = "Since::<7>")]
+    pub original_ms: Option<u64>,
 }
 
 impl MessageOptions {
@@ -53,17 +59,29 @@ impl MessageOptions {
     }
 }
 
+impl Publication {
+    /// The oldest log format that can encode this message.
+    pub(super) const fn min_format(&self) -> Format {
+        match self.options {
+            MessageOptions { is_editable: true, .. }
+            | MessageOptions { original_ms: Some(_), .. } => Format(7),
+            MessageOptions { is_base64: true, .. } => Format(5),
+            _ => Format(4),
+        }
+    }
+}
+
 impl TryFrom<wire::Publish> for Publication {
     type Error = Error;
 
     fn try_from(publish: wire::Publish) -> Result<Self, Error> {
         let username = publish.sender()?;
-        let wire::Publish { user, data, event, store, encoding, .. } = publish;
-        Ok(Self {
-            username,
-            user,
-            data,
-            options: MessageOptions::new(event, store).encoding(encoding),
-        })
+        let wire::Publish { user, data, event, store, encoding, editable, .. } = publish;
+        let options = MessageOptions {
+            is_editable: editable == Some(true),
+            original_ms: publish.original_sent_at_ms,
+            ..MessageOptions::new(event, store).encoding(encoding)
+        };
+        Ok(Self { username, user, data, options })
     }
 }

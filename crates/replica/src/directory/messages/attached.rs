@@ -149,7 +149,7 @@ impl Messages {
     }
 
     /// Whether the archived message with this revision has not been deleted.
-    fn is_live(&self, room: &Room, revision: Revision) -> bool {
+    pub(super) fn is_live(&self, room: &Room, revision: Revision) -> bool {
         self.patched(&room.key, revision) != Some(None)
     }
 

@@ -172,6 +172,9 @@ impl Messages {
     ) -> Option<Arc<StoredMessage>> {
         let id = (RoomKey::new(key), revision);
         let Patch { message: before, replaced, .. } = self.patches.get(&id)?.clone();
+        if message.is_none() {
+            self.uncount(key, revision);
+        }
         self.set_patch(id, Some(Patch { message, origin: Origin::Changed(changed), replaced }));
         before
     }

@@ -9,9 +9,11 @@ use rollcall_shared::limits::RESERVED_PREFIX;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::counts::Newest;
 use super::scope::AFTER_SUBJECTS;
 use super::tree::{Date, Dated};
 use super::{Messages, Scope, StoredMessage};
+use crate::Since;
 use crate::directory::archive::Segments;
 use crate::directory::{Change, ChangeKind, Event};
 use crate::fault::{Fault, planted};
@@ -30,6 +32,7 @@ pub(crate) struct Room {
     pub(super) evicted: Revision,
     pub(super) marks: Marks,
     pub(super) segments: Segments,
+    pub(super) newest: Newest,
     /// Lets one walk over the records find the stubs of both kinds, in the order in which snapshots store them.
     pub(super) has_state_stub: bool,
 }
@@ -51,8 +54,8 @@ pub(crate) struct Marks {
     first_evicted: Revision,
     /// The revision of the room's last evicted direct message, or 0.
     direct_evicted: Revision,
-    /// The revision of the room's last change of each [`ChangeKind`], or 0.
-    changes: [Revision; ChangeKind::COUNT],
+    /// The revision of the room's last change of each [`ChangeKind`] except reactions, or 0.
+    changes: [Revision; 4],
     /// The revision up to which this room's events are unknown, because an earlier bookkeeping record for the room may
     /// have been dropped.
     unknown: Revision,
@@ -61,6 +64,9 @@ pub(crate) struct Marks {
     /// The room's position in [`Messages::droppable`], the queue of empty rooms, or 0 while it has messages, members or
     /// state.
     idle: u64,
+    /// The revision of the room's last reaction, or 0.
+    #[serde(with = "Since::<7>")]
+    reacted: Revision,
 }
 
 /// The revisions up to which the per-room records of evictions and changes are incomplete. The field order is part of
@@ -105,7 +111,10 @@ impl Room {
 
     /// The revision of the room's last change of this kind, or 0.
     pub(crate) const fn last_change(&self, kind: ChangeKind) -> Revision {
-        self.marks.changes[kind as usize]
+        match kind {
+            ChangeKind::Reaction => self.marks.reacted,
+            _ => self.marks.changes[kind as usize],
+        }
     }
 
     /// The revision up to which the room may have lost a public or direct message.
@@ -115,11 +124,11 @@ impl Room {
 
     /// The revision of the room's last stored message or change.
     pub(crate) fn last_revision(&self) -> Revision {
-        let Marks { changes, direct_evicted, .. } = self.marks;
+        let Marks { changes, direct_evicted, reacted, .. } = self.marks;
         let retained = [self.public(), self.direct()].map(|it| it.revisions.newest());
         let archived = [false, true].map(|is_direct| self.span(is_direct).last);
         let all = retained.into_iter().flatten().chain(archived).chain(changes);
-        all.fold(self.evicted.max(direct_evicted), Ord::max)
+        all.fold(self.evicted.max(direct_evicted).max(reacted), Ord::max)
     }
 }
 
@@ -275,7 +284,8 @@ impl Messages {
         } else if kind == ChangeKind::State {
             room.marks.has_state = has_state;
         }
-        let previous = std::mem::replace(&mut room.marks.changes[kind as usize], change.revision);
+        let last = room.marks.changes.get_mut(kind as usize).unwrap_or(&mut room.marks.reacted);
+        let previous = std::mem::replace(last, change.revision);
         if room.is_idle() || room.marks.idle > 0 {
             self.update_idle(&key);
         }

@@ -8,7 +8,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use rollcall_shared::id::Revision;
-use rollcall_shared::wire::Message;
 use serde::{Deserialize, Serialize};
 
 use super::records::Floors;
@@ -73,9 +72,9 @@ impl Messages {
 
     /// Replaces a patched message. The archiver applies the room's limit to its growth.
     fn replace_archived(&mut self, stored: Arc<StoredMessage>) {
-        let Message { revision, edit_revision, .. } = stored.message;
+        let revision = stored.message.revision;
         let (key, fits) = (stored.history_key().into_owned(), self.can_retain(&stored));
-        let changed = edit_revision.unwrap_or(revision);
+        let changed = stored.last_change().unwrap_or(revision);
         if self.change_patch(&key, revision, fits.then_some(stored), changed).is_some() && !fits {
             self.record_losses(&key, [Some((revision, revision)), None]);
         }
@@ -83,7 +82,7 @@ impl Messages {
 
     /// Whether the message `stored` by itself fits its room's byte limit and the shared byte limit. If not, evicting
     /// other messages for it is pointless.
-    fn can_retain(&self, stored: &StoredMessage) -> bool {
+    pub(in crate::directory) fn can_retain(&self, stored: &StoredMessage) -> bool {
         let rule = self.rules.of_history(&stored.history_key());
         stored.bytes() <= self.rules.largest_retained(rule).0
     }
@@ -149,7 +148,7 @@ impl Messages {
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let expiries = self.index.queues.iter().filter_map(|queue| {
             let age_ms = if self.is_fair { queue.age_ms } else { self.bounds.age_ms };
-            Some(queue.messages.first()?.1.message.sent_at_ms.saturating_add(age_ms))
+            Some(queue.messages.first()?.1.stored_at_ms().saturating_add(age_ms))
         });
         expiries.min()
     }
@@ -286,7 +285,7 @@ impl Messages {
         let budget = budget.map(|(at, budget)| (at, budget.limit.max(budget.bytes - added)));
         let limit = self.rules.of_history(&stored.history_key()).room_message_bytes;
         let allowed = limit.max(room_bytes - added);
-        let Message { revision, edit_revision, .. } = stored.message;
+        let revision = stored.message.revision;
         while room_bytes > allowed
             && let Some(victim) = self.oldest_except(stored, revision)
         {
@@ -294,7 +293,7 @@ impl Messages {
         }
         while let Some((at, allowed)) = budget
             && self.index.budgets[at].bytes > allowed
-            && let Some(victim) = match edit_revision {
+            && let Some(victim) = match stored.last_change() {
                 Some(_) => self.victim_except(at, revision),
                 None => self.index.budgets[at].ranking.next_victim(),
             }
@@ -344,7 +343,7 @@ impl Messages {
     fn expired(&self, now_ms: u64) -> Option<Revision> {
         self.index.queues.iter().filter(|_| self.is_fair).find_map(|queue| {
             let (revision, stored) = queue.messages.first()?;
-            (stored.message.sent_at_ms.saturating_add(queue.age_ms) < now_ms).then_some(*revision)
+            (stored.stored_at_ms().saturating_add(queue.age_ms) < now_ms).then_some(*revision)
         })
     }
 

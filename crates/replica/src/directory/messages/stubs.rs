@@ -154,17 +154,22 @@ impl Messages {
         at_ms: u64,
     ) -> Option<()> {
         let (key, range) = (step.room.history(), self.replaced_range(step)?);
-        let mut late = Vec::new();
+        let (mut late, mut archived) = (Vec::new(), Vec::new());
         for &(copied, bytes) in &step.copied {
             let stored = self.swap(copied, None).map(|it| it.0);
             let is_changed = match &stored {
-                Some(it) => it.message.edit_revision > Some(step.as_of),
+                Some(it) if planted(Fault::ReactionLostInFold) => {
+                    it.message.edit_revision > Some(step.as_of)
+                }
+                Some(it) => it.last_change() > Some(step.as_of),
                 None => !planted(Fault::FlushRevivesDeleted),
             };
+            archived.extend(stored.as_ref().filter(|it| !it.is_direct()).map(|_| copied));
             late.extend(is_changed.then_some((copied, stored, bytes)));
         }
         self.record_losses(key, step.evicted);
         step.old.iter().for_each(|old| self.drop_folded(key, old, step.as_of, at_ms));
+        self.change_newest(key, |_, list| list.extend(archived));
         self.splice_stubs(key, range, step.new.iter().cloned());
         for (copied, stored, bytes) in late {
             if self.segments(key).covering(copied).is_some() {
@@ -273,6 +278,9 @@ impl Messages {
             self.stubs.totals.replace(Some(stub), None);
             self.drop_uncovered(key, stub);
         }
+        self.change_newest(key, |room, list| {
+            list.retain(|it| room.segments.covering(*it).is_some())
+        });
         if self.segments(key).last().is_some_and(|it| it.loaded.is_some()) {
             self.stubs.loading.insert(room.clone());
         } else {

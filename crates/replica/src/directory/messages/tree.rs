@@ -358,6 +358,7 @@ const DATES: [Date; 5 + ChangeKind::COUNT] = [
     Date::Change(ChangeKind::Deletion),
     Date::Change(ChangeKind::Edit),
     Date::Change(ChangeKind::State),
+    Date::Change(ChangeKind::Reaction),
 ];
 /// The most entries in a node.
 const WIDTH: usize = 16;

@@ -50,6 +50,8 @@ pub(super) enum Record {
     /// When an object was loaded, in Unix milliseconds.
     Loaded(#[serde(with = "OnlySince::<6>")] archive::Key, u64),
     Patch(#[serde(with = "OnlySince::<7>")] PatchId, Box<Patch<MessageItem>>),
+    /// The revisions of a room's newest archived messages, as a list of varint differences.
+    Newest(#[serde(with = "OnlySince::<7>")] RoomKey, Vec<u8>),
 }
 
 /// The position of a record in a snapshot.
@@ -74,6 +76,7 @@ pub(super) enum RecordPlace {
     Stub(#[serde(with = "OnlySince::<6>")] archive::Key, #[serde(with = "Since::<7>")] usize),
     Loaded(#[serde(with = "OnlySince::<6>")] archive::Key),
     Patch(#[serde(with = "OnlySince::<7>")] PatchId),
+    Newest(#[serde(with = "OnlySince::<7>")] RoomKey),
 }
 
 impl Record {
@@ -94,6 +97,7 @@ impl Record {
             Self::Archive(..) => RecordPlace::Archive,
             Self::Stub(key, _, position) => RecordPlace::Stub(key.clone(), *position),
             Self::Patch(id, _) => RecordPlace::Patch(id.clone()),
+            Self::Newest(room, _) => RecordPlace::Newest(room.clone()),
             Self::Loaded(key, _) => RecordPlace::Loaded(key.clone()),
             Self::Queued(name, _, recorded) => {
                 RecordPlace::Webhook(name.clone(), recorded.revision)
@@ -168,19 +172,23 @@ impl Directory {
         let head = has_head.then(|| Record::Archive(Arc::clone(&archive.head), uncounted.cloned()));
         let (stubs, loads, patches) = match place {
             RecordPlace::Stub(key, position) => {
-                (Some(Some((key.clone(), *position))), Some(None), None)
+                (Some(Some((key.clone(), *position))), Some(None), Some(None))
             }
-            RecordPlace::Loaded(key) => (None, Some(Some(key)), None),
-            RecordPlace::Patch(id) => (None, None, Some(id)),
-            _ => (Some(None), Some(None), None),
+            RecordPlace::Loaded(key) => (None, Some(Some(key)), Some(None)),
+            RecordPlace::Patch(id) => (None, None, Some(Some(id))),
+            RecordPlace::Newest(_) => (None, None, None),
+            _ => (Some(None), Some(None), Some(None)),
         };
         let stubs = stubs.into_iter().flat_map(|after| self.database.archived_after(after));
         let loads = loads.into_iter().flat_map(|after| archive.loads_after(after));
-        let patches = self.database.messages().stored_patches(patches);
+        let messages = self.database.messages();
+        let patches = patches.into_iter().flat_map(|after| messages.stored_patches(after));
+        let newest = if let RecordPlace::Newest(room) = place { Some(room) } else { None };
         head.into_iter()
             .chain(stubs.map(|it| Record::Stub(it.key(), it.stub, it.position)))
             .chain(loads.map(|(key, at_ms)| Record::Loaded(key.clone(), *at_ms)))
             .chain(patches.map(|(id, patch)| Record::Patch(id, Box::new(patch))))
+            .chain(messages.stored_newest(newest).map(|(room, list)| Record::Newest(room, list)))
     }
 
     fn state_after<'a>(&'a self, place: &'a RecordPlace) -> impl Iterator<Item = Record> + 'a {
@@ -261,6 +269,11 @@ impl Builder {
             }
             Record::Patch(id, patch) => {
                 if !database.change_messages(|it| it.restore_patch(id, *patch)) {
+                    return Err(BadPiece::Order);
+                }
+            }
+            Record::Newest(room, list) => {
+                if !database.change_messages(|it| it.restore_newest(room.history(), &list)) {
                     return Err(BadPiece::Order);
                 }
             }

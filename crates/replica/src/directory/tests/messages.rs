@@ -67,6 +67,8 @@ fn stored_message(
         transient: false,
         except: None,
         is_locked: false,
+        reactions: None,
+        imported_at_ms: None,
     })
 }
 

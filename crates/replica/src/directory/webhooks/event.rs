@@ -148,11 +148,14 @@ enum Detail {
         published: Option<bool>,
         #[serde(with = "Since::<5>")]
         is_base64: bool,
+        #[serde(with = "Since::<7>")]
+        is_editable: bool,
     },
     Deleted(RoomName, Revision),
     /// A transient message: a client sent it with `store: false`, so it is not kept in the message history.
     Transient(Option<EventName>, Data),
-    Edited(#[serde(with = "OnlySince::<5>")] Edit),
+    /// An edit, and whether the message's author made it.
+    Edited(#[serde(with = "OnlySince::<5>")] Edit, #[serde(with = "Since::<7>")] bool),
     State(#[serde(with = "OnlySince::<5>")] Arc<StateEvent>),
 }
 
@@ -176,18 +179,19 @@ impl Recorded {
                 Detail::Transient(event.clone(), data.clone())
             }
             Event::Message(stored) => {
-                let Message { to, data, sent_at_ms, event, published, encoding, .. } =
+                let Message { to, data, sent_at_ms, event, published, encoding, editable, .. } =
                     stored.message.clone();
-                let is_base64 = encoding.is_some();
-                Detail::Message { to, data, sent_at_ms, event, published, is_base64 }
+                let (is_base64, is_editable) = (encoding.is_some(), editable.is_some());
+                Detail::Message { to, data, sent_at_ms, event, published, is_base64, is_editable }
             }
             Event::Edited(edit) => {
                 let MessageEdited { room, edited, data, encoding, .. } = (*edit).clone();
                 let is_base64 = encoding.is_some();
-                Detail::Edited(Edit { room, revision: edited, data, is_base64, lock: None })
+                let logged = Edit { room, revision: edited, data, is_base64, lock: None };
+                Detail::Edited(logged, edit.edited_by_author.is_some())
             }
             Event::State(event) => Detail::State(event),
-            Event::Discarded(_) => return None,
+            Event::Discarded(_) | Event::Reacted(_) => return None,
             Event::Deleted(it) => Detail::Deleted(it.target.room()?.clone(), it.deleted),
         };
         Some(Self { revision, username, device, edges, detail, at_ms })
@@ -256,7 +260,7 @@ impl Recorded {
                 data.as_str().len() + event.as_ref().map_or(0, |event| event.as_str().len())
             }
             Detail::Deleted(room, _) => room.as_str().len(),
-            Detail::Edited(edit) => edit.room.as_str().len() + edit.data.as_str().len(),
+            Detail::Edited(edit, _) => edit.room.as_str().len() + edit.data.as_str().len(),
             Detail::State(event) => event.bytes(),
             Detail::Disconnected { .. } => 0,
         };
@@ -279,7 +283,7 @@ impl Recorded {
             Detail::Transient(..) => &[Type::MessageSent],
             Detail::Message { .. } => &[Type::MessageDirect],
             Detail::Deleted(..) => &[Type::MessageDeleted],
-            Detail::Edited(_) => &[Type::MessageEdited],
+            Detail::Edited(..) => &[Type::MessageEdited],
             Detail::State(_) => &[Type::StateChanged],
         };
         types.iter().copied()
@@ -311,18 +315,20 @@ impl Recorded {
                 let reason = if expired { Reason::Expired } else { Reason::Left };
                 Gone::new(username, device, reason, revision, !edges.name).add_members(object);
             }
-            Detail::Message { to, data, sent_at_ms, event, published, is_base64 } => {
+            Detail::Message { to, data, sent_at_ms, event, published, is_base64, is_editable } => {
                 Message::new(username, device, data, revision, sent_at_ms)
                     .to(to)
                     .event(event)
                     .published(published)
+                    .editable(is_editable.then_some(true))
                     .encoding(is_base64.then_some(Encoding::Base64))
                     .add_members(object);
             }
             // Only webhook endpoints of protocol adapters can select transient (unstored) messages.
             Detail::Transient(..) => {}
-            Detail::Edited(edit) => {
+            Detail::Edited(edit, is_by_author) => {
                 MessageEdited::new(edit.room, edit.revision, edit.data, revision)
+                    .edited_by_author(is_by_author.then_some(true))
                     .encoding(edit.is_base64.then_some(Encoding::Base64))
                     .add_members(object)
             }

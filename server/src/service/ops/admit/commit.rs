@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rollcall_replica::command::Commit;
 use rollcall_shared::wire::{self, Error};
 
-use super::{check_sender, check_visible};
+use super::{check_publish, check_visible};
 use crate::service::Service;
 use crate::service::authorize::{member_name, share_holder};
 use crate::service::link::Link;
@@ -21,7 +21,7 @@ pub(super) fn validate(
         commit.by.iter().try_for_each(|by| member_name(&change.room, by).map(drop))?;
     }
     for (index, message) in commit.messages.iter().flatten().enumerate() {
-        check_sender(message).map_err(|it| it.in_item("messages", index))?;
+        check_publish(message).map_err(|it| it.in_item("messages", index))?;
     }
     let has_shares = service.backend.state().database.format() >= Commit::SUBJECT_SINCE;
     let subject = link.state().grant.as_ref().and_then(|grant| share_holder(grant, &commit));

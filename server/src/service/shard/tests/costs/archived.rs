@@ -74,8 +74,11 @@ async fn check(case: &Case) {
 
     // One request may overdraw the allowance.
     let allowance = BYTES_S * (BYTES_BURST_S + SECONDS) + ROOM_BYTES;
-    // Each of a room's two messages is a segment. An edit or deletion loads nothing, and fetches one as a read does.
-    let is_lift = matches!(case.kind, RequestKind::EditMessage | RequestKind::DeleteMessage);
+    // Each of a room's two messages is a segment. A change to one loads nothing, and fetches one as a read does.
+    let is_lift = matches!(
+        case.kind,
+        RequestKind::EditMessage | RequestKind::DeleteMessage | RequestKind::React
+    );
     let reads_segments = is_lift || case.name.ends_with("messages");
     let fetched = world.fetches() * if reads_segments { ROOM_BYTES / 2 } else { ROOM_BYTES };
     let max = if case.kind.is_write() && !is_lift { allowance } else { 16 * allowance };

@@ -39,7 +39,15 @@ pub(super) fn cases(kind: RequestKind) -> Vec<Case> {
         GetMessages | GetState => {
             vec![case("of a full page", |it| json!({ "room": it.room, "limit": 1000 }))]
         }
-        GetRooms => vec![case("of a full page", |_| json!({ "prefix": "a/", "limit": 1000 }))],
+        GetRooms => vec![
+            case("of a full page", |_| json!({ "prefix": "a/", "limit": 1000 })),
+            case("with most counts", |it| {
+                let rooms =
+                    long_names().into_iter().take(limits::ROOMS - 1).chain([it.room.clone()]);
+                let counts: Vec<_> = rooms.map(|room| json!({ "room": room })).collect();
+                json!({ "counts": counts, "max": limits::MAX_COUNT })
+            }),
+        ],
         Subscribe => vec![
             case("to most names", |_| json!({ "usernames": long_names(), "messages": 1000 }))
                 .or("overloaded"),
@@ -63,7 +71,7 @@ pub(super) fn cases(kind: RequestKind) -> Vec<Case> {
         EndSession => {
             vec![case("by a user", |_| json!({ "username": "quiet/bob" })).fails("forbidden")]
         }
-        SendMessage | Publish | EditMessage | DeleteMessage => message_cases(kind),
+        SendMessage | Publish | EditMessage | DeleteMessage | React => message_cases(kind),
         Commit => commit_cases(),
         _ => Vec::new(),
     }
@@ -86,6 +94,7 @@ pub(super) fn archived_cases(kind: RequestKind) -> Vec<Case> {
         EditMessage => {
             vec![case("of least data", |it| with(it.target(it.message), "data", json!(0)))]
         }
+        React => vec![case("in turn", reaction)],
         DeleteMessage => vec![case("repeated", |it| it.target(it.message)).or("not_found")],
         Commit => vec![
             case("of a missing key", |it| it.changes([json!({ "key": "none", "delete": true })])),
@@ -120,12 +129,23 @@ fn message_cases(kind: RequestKind) -> Vec<Case> {
                 .fails("not_found"),
             case("by a back end", |it| with(it.target(it.message), "data", json!(0))).by_app(),
         ],
+        React => vec![
+            case("in turn", reaction),
+            case("repeated", |it| with(reaction(it), "on", json!(true))),
+            case("by a back end", reaction).by_app(),
+        ],
         _ => vec![
             case("repeated", |it| it.target(it.message)).or("not_found"),
             case("by a back end", |it| it.target(it.message)).or("not_found").by_app(),
             case("of a user", |_| json!({ "user": "eve", "revision": 1 })).fails("not_found"),
         ],
     }
+}
+
+/// Adds a reaction and removes it in turn.
+fn reaction(turn: &Turn) -> Value {
+    let on = turn.number.is_multiple_of(2);
+    json!({ "room": turn.room, "revision": turn.message, "by": "eve", "key": "+", "on": on })
 }
 
 fn commit_cases() -> Vec<Case> {

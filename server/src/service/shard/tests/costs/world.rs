@@ -74,8 +74,12 @@ impl World {
         });
         let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, format!("[auth.tokens]\n{}", lines.concat())).unwrap();
-        let rule =
-            Rule { members_write: MembersWrite::All, members_edit: true, ..tuning.top_rule() };
+        let rule = Rule {
+            members_write: MembersWrite::All,
+            members_edit: true,
+            members_react: vec!["+".parse().unwrap()],
+            ..tuning.top_rule()
+        };
         let config = Config { auth: Some(file.path().into()), tuning, ..Config::default() };
         let (backend, shard, _) = configured_shard(config, true);
         backend.limit_history(&shard.context().config);

@@ -13,13 +13,13 @@ const MESSAGE_BYTES: usize = 415;
 
 impl Rig {
     /// A rig whose room `d/a` keeps `limit` bytes, of which memory holds about seven messages.
-    fn with_history(limit: usize, count: usize) -> Self {
+    pub(super) fn with_history(limit: usize, count: usize) -> Self {
         let mut rig = Self::new(Rule { room_message_bytes: limit, ..archived(4000) });
         rig.say(count);
         rig
     }
 
-    fn say(&mut self, count: usize) {
+    pub(super) fn say(&mut self, count: usize) {
         for _ in 0..count {
             assert!(matches!(self.publish("d/a/ann"), Called::Published { .. }));
             self.drain(|_, _| {});
@@ -46,7 +46,7 @@ impl Rig {
     }
 
     /// A page, and the number of segments that it read.
-    fn page(&self, before: Option<u64>, limit: usize) -> (wire::Messages, usize) {
+    pub(super) fn page(&self, before: Option<u64>, limit: usize) -> (wire::Messages, usize) {
         let before = before.map(Revision);
         let needed = self.app.database().archived_for_page(&chat(), before, limit);
         (self.reader(&needed).messages_page(&chat(), before, limit), needed.len())
@@ -72,12 +72,16 @@ impl Rig {
     }
 
     /// Edits a message, or deletes it, as a server does.
-    fn change(&mut self, revision: u64, data: Option<&str>) -> Called {
+    pub(super) fn change(&mut self, revision: u64, data: Option<&str>) -> Called {
         let (room, revision) = (chat(), Revision(revision));
         let call = match data.map(Data::trusted) {
             Some(data) => Call::Edit(Edit { room, revision, data, is_base64: false, lock: None }),
             None => Call::Delete { room, revision },
         };
+        self.lift_and_call(call)
+    }
+
+    pub(super) fn lift_and_call(&mut self, call: Call) -> Called {
         if let Some((segment, revision)) = self.app.database().needed_message(&call) {
             assert!(
                 matches!(self.app.call(call.clone()), Called::Blocked(it) if it.by == Obstacle::Stub)
@@ -95,7 +99,7 @@ impl Rig {
     }
 }
 
-fn chat() -> RoomName {
+pub(super) fn chat() -> RoomName {
     "d/a".parse().unwrap()
 }
 

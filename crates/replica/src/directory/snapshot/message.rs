@@ -1,0 +1,94 @@
+//! A message as snapshots, archived objects and the log store it. The field order is part of the stored format.
+
+use std::sync::Arc;
+
+use rollcall_shared::id::{Device, EventName, Revision, Subject, Username};
+use rollcall_shared::meta::Data;
+use rollcall_shared::wire::{Encoding, Message};
+use serde::{Deserialize, Serialize};
+
+use crate::Since;
+use crate::command::Principal;
+use crate::directory::StoredMessage;
+use crate::directory::messages::Reactions;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct MessageItem {
+    username: Username,
+    device: Device,
+    to: Option<Username>,
+    data: Data,
+    pub(super) revision: Revision,
+    sent_at_ms: u64,
+    recipients: Vec<Principal>,
+    #[serde(with = "Since::<4>")]
+    extras: MessageExtras,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct MessageExtras {
+    event: Option<EventName>,
+    published: Option<bool>,
+    user: Option<Subject>,
+    except: Option<Device>,
+    #[serde(with = "Since::<5>")]
+    is_base64: bool,
+    #[serde(with = "Since::<5>")]
+    edit_revision: Option<Revision>,
+    #[serde(with = "Since::<6>")]
+    is_locked: bool,
+    #[serde(with = "Since::<7>")]
+    reactions: Option<Arc<Reactions>>,
+    #[serde(with = "Since::<7>")]
+    imported_at_ms: Option<u64>,
+    #[serde(with = "Since::<7>")]
+    is_editable: bool,
+    #[serde(with = "Since::<7>")]
+    is_edited_by_author: bool,
+}
+
+impl MessageItem {
+    pub(in crate::directory) fn new(stored: &StoredMessage) -> Self {
+        let StoredMessage {
+            message, recipients, except, is_locked, reactions, imported_at_ms, ..
+        } = stored.clone();
+        let Message { username, device, to, data, revision, sent_at_ms, .. } = message;
+        let extras = MessageExtras {
+            event: message.event,
+            published: message.published,
+            user: message.user,
+            except,
+            is_base64: message.encoding.is_some(),
+            edit_revision: message.edit_revision,
+            is_locked,
+            reactions,
+            imported_at_ms,
+            is_editable: message.editable.is_some(),
+            is_edited_by_author: message.edited_by_author.is_some(),
+        };
+        Self { username, device, to, data, revision, sent_at_ms, recipients, extras }
+    }
+
+    pub(in crate::directory) fn into_stored(self) -> StoredMessage {
+        let Self { username, device, to, data, revision, sent_at_ms, recipients, extras } = self;
+        let MessageExtras { except, is_locked, reactions, imported_at_ms, .. } = extras;
+        let message = Message::new(username, device, data, revision, sent_at_ms)
+            .to(to)
+            .event(extras.event)
+            .published(extras.published)
+            .encoding(extras.is_base64.then_some(Encoding::Base64))
+            .edit_revision(extras.edit_revision)
+            .editable(extras.is_editable.then_some(true))
+            .edited_by_author(extras.is_edited_by_author.then_some(true))
+            .user(extras.user);
+        StoredMessage {
+            message,
+            recipients,
+            transient: false,
+            except,
+            is_locked,
+            reactions,
+            imported_at_ms,
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Tests counts, reactions and imported messages in archived rooms. The simulator covers their races.
+
+use rollcall_shared::id::Revision;
+
+use super::segments::chat;
+use super::*;
+use crate::directory::tests::app::message;
+use crate::directory::tests::reactions::react;
+
+impl Rig {
+    /// The count after a revision, and whether it is a lower bound. No object is attached.
+    fn count(&self, after: u64, max: u32) -> (u32, bool) {
+        let room = self.app.database().messages().count(&chat(), Revision(after), max, None);
+        (room.count.unwrap(), room.at_least.is_some())
+    }
+}
+
+#[test]
+fn counts_are_exact_up_to_the_cap_without_an_object() {
+    let mut rig = Rig::with_history(1 << 20, 300);
+    rig.app.restore();
+    for after in 190..=300 {
+        let expected = (300 - after as u32).min(100);
+        assert_eq!(rig.count(after, 100), (expected, expected == 100), "after {after}");
+    }
+    assert_eq!((rig.count(0, 99), rig.count(290, 3)), ((99, true), (3, true)));
+    for deleted in [250, 251, 300] {
+        rig.change(deleted, None);
+    }
+    assert_eq!(rig.count(240, 99), (57, false));
+    rig.run(200);
+    assert_eq!(rig.app.database().patch_count(), 0);
+    assert_eq!(rig.count(240, 99), (57, false));
+}
+
+#[test]
+fn a_room_from_format_6_has_a_lower_bound_until_its_marker_has_passed_the_old_object() {
+    let mut rig = Rig::in_format(Format(6), archived(4000));
+    rig.say(40);
+    rig.app.apply(&Command::Format(Format(7)));
+    let archived = rig.app.database().archived_room(&chat()).map(|it| it.items()).sum::<usize>();
+    let in_memory = 40 - archived as u32;
+    assert_eq!((rig.count(0, 99), rig.count(5, 99)), ((40, false), (in_memory + 1, true)));
+    rig.run(10);
+    rig.say(40);
+    assert_eq!(rig.count(archived as u64, 99), (in_memory + 40, false));
+    assert_eq!(rig.count(5, 99), (in_memory + 41, true));
+}
+
+#[test]
+fn reactions_and_original_times_are_archived_with_their_message() {
+    let mut rig = Rig::new(Rule { message_age_ms: 1_000_000, ..archived(4000) });
+    rig.app.now_ms += 5_000_000;
+    let mut imported = message("d/a/ann");
+    imported.options.original_ms = Some(1);
+    rig.app.publish(imported);
+    rig.lift_and_call(react("d/a", 1, "ann", "+", true));
+    rig.say(30);
+    assert!(rig.app.database().messages().get(Revision(1)).is_none());
+    rig.lift_and_call(react("d/a", 1, "bob", "+", true));
+    rig.run(200);
+    assert_eq!(rig.app.database().patch_count(), 0);
+    let first = rig.page(Some(2), 1).0.messages.remove(0);
+    let names = vec!["ann".to_owned(), "bob".to_owned()];
+    assert_eq!((first.sent_at_ms, first.reactions.unwrap().0), (1, vec![("+".to_owned(), names)]));
+}
