@@ -497,7 +497,7 @@ fn reply_type(request: &str) -> &'static str {
         "GetMessages" => "Messages",
         "GetRooms" => "Rooms",
         "DeleteMessage" => "Deleted",
-        "EditMessage" => "Edited",
+        "EditMessage" | "React" => "Edited",
         "Commit" => "Committed",
         "GetState" => "State",
         _ => panic!("{request} is not a request of the protocol"),

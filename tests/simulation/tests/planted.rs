@@ -101,6 +101,8 @@ const FAULTS: [(Fault, Kind, u64); 89] = [
     (PatchIgnored, Archive, 200),
     (FoldDropsNewerPatch, Archive, 200),
     (FlushRevivesDeleted, Archive, 200),
+    (ReactionLostInFold, Archive, 200),
+    (CountIncludesDeleted, Archive, 200),
     (StaleLiftAccepted, Archive, 200),
     (PatchOutlivesEviction, Archive, 200),
     (DroppedEarly, Archive, 200),

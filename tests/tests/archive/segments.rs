@@ -23,7 +23,7 @@ use crate::{
 
 /// A segment closes at 16 KiB, which is about eight of the tests' messages.
 const RULE: &str = "[[rooms]]\nprefix = ''\narchive_bytes = 1073741824\nmembers_edit = true\n\
-    message_bytes = 32768\nroom_message_bytes = 262144\n";
+    members_react = ['+']\n    message_bytes = 32768\nroom_message_bytes = 262144\n";
 const BUDGET: f64 = 32_768.0;
 const MESSAGES: usize = 64;
 
@@ -210,8 +210,22 @@ async fn write_and_change(servers: &[&Server]) -> History {
     let revival = json!({ "room": "chat", "revision": deleted, "data": 1 });
     ann.refused_after_retries("EditMessage", revival, "not_found").await;
     history.moderate(last, "chat", 24).await;
+    react_and_count(&mut bob, &history).await;
     assert_readable(servers, &history).await;
     history
+}
+
+/// Reacts to an archived message as `bob`, and counts from within the archived part of the history.
+async fn react_and_count(bob: &mut Client, history: &History) {
+    let (old, unread) = (history.0[2].0, history.0.len() - 3);
+    bob.call("React", json!({ "room": "chat", "revision": old, "by": "bob", "key": "+" })).await;
+    let page = json!({ "room": "chat", "before": old + 1, "limit": 1, "reactions": true });
+    let page = bob.call("GetMessages", page).await;
+    assert_eq!(page["messages"][0]["reactions"], json!({ "+": ["bob"] }));
+    let counts =
+        bob.call("GetRooms", json!({ "counts": [{ "room": "chat", "after": old }] })).await;
+    let room = &counts["rooms"][0];
+    assert_eq!((&room["count"], &room["at_least"]), (&json!(unread), &Value::Null));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ mod authors;
 mod destructive;
 mod matrix;
 mod members;
+mod muting;
 mod revocation;
 mod rooms;
 mod shares;

@@ -12,6 +12,7 @@ mod bad_frames;
 mod bad_input;
 mod batching;
 mod bursts;
+mod chat;
 mod client_address;
 mod compact;
 mod compression;

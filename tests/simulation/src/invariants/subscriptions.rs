@@ -88,6 +88,7 @@ impl View {
             directory::Event::State(it) => self.state.apply(&it.id, &it.operation, change.revision),
             directory::Event::Message(_)
             | directory::Event::Edited(_)
+            | directory::Event::Reacted(_)
             | directory::Event::Discarded(_)
             | directory::Event::Deleted(_) => {}
         }

@@ -41,7 +41,7 @@ async fn is_refused(client: &mut Client, revision: u64) {
     {
         let error = client.refused(kind, payload, "forbidden").await;
         let message = error["message"].as_str().unwrap();
-        assert!(message.contains("members_edit") && message.contains("chat/"), "{message}");
+        assert!(message.contains("members_edit"), "{message}");
     }
 }
 

@@ -37,6 +37,8 @@ async fn expect_forbidden(server: &Server, client: &mut Client, headers: &str) {
         ("Subscribe", json!({ "rooms": [ROOM] })),
         ("DeleteMessage", json!({ "room": ROOM, "revision": 1 })),
         ("GetMessages", json!({ "room": ROOM })),
+        ("React", json!({ "room": ROOM, "revision": 1, "by": "a", "key": "+" })),
+        ("GetRooms", json!({ "counts": [{ "room": ROOM }] })),
         ("GetRooms", json!({ "prefix": "$pusher/1/" })),
     ] {
         client.refused(kind, payload, "forbidden").await;

@@ -6,7 +6,8 @@ use rollcall_replica::Format;
 use rollcall_replica::archive::{Archived, Blocked, Obstacle};
 use rollcall_replica::archiver::Task;
 use rollcall_replica::command::{
-    Call, Command, Commit, Edit, EntryId, MessageOptions, Operation, Principal, Publication, Write,
+    Call, Command, Commit, Edit, EntryId, MessageOptions, Operation, Principal, Publication,
+    Reaction, Write,
 };
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, RoomName, Username};
 use rollcall_shared::meta::Data;
@@ -72,7 +73,12 @@ impl World {
     pub(super) fn random_change(&mut self) -> Waiting {
         let room = room_name(self.random.below(CHAT_ROOMS));
         let revision = self.some_message(&room);
-        self.change(room, revision)
+        if self.database().format() < Format(7) || !self.random.one_in(3) {
+            return self.change(room, revision);
+        }
+        let by = self.pick(&["a", "b"]).parse().expect("a name");
+        let (key, on) = ("+".parse().expect("a key"), !self.random.one_in(3));
+        Waiting::Call(Call::React(Box::new(Reaction { room, revision, by, key, on })))
     }
 
     /// An edit or a deletion.

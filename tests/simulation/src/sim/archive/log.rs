@@ -306,10 +306,11 @@ pub(super) const fn blocked(result: &Applied) -> Option<&Blocked> {
     }
 }
 
-/// The message that a call edits or deletes.
-pub(super) const fn target_of(call: &Call) -> Option<(&RoomName, Revision)> {
+/// The message that a call changes or deletes.
+pub(super) fn target_of(call: &Call) -> Option<(&RoomName, Revision)> {
     match call {
         Call::Edit(edit) => Some((&edit.room, edit.revision)),
+        Call::React(it) => Some((&it.room, it.revision)),
         Call::Delete { room, revision } => Some((room, *revision)),
         _ => None,
     }

@@ -62,9 +62,10 @@ impl World {
             self.count(Count::ShortPage);
         }
         let page = Page { room, cursor, limit, is_capped, response };
-        let all = self.log.model.database().messages().page(room, None).map(|it| &it.message);
+        let all = self.log.model.database().messages().page(room, None);
+        let all: Vec<_> = all.map(|it| it.with_reactions()).collect();
         let (mut read, mut all): (Vec<_>, Vec<_>) =
-            (page.response.messages.iter().collect(), all.collect());
+            (page.response.messages.iter().collect(), all.iter().collect());
         match cursor {
             Cursor::Before(before) => {
                 read.reverse();
@@ -107,13 +108,17 @@ impl World {
         }
     }
 
-    /// Only a discarded segment leaves a hole, or an edit that enlarges the oldest message and so evicts the next ones.
+    /// Only a discarded segment leaves a hole, or a change that enlarges the oldest message and so evicts the next ones.
     fn has_hole(&self, read: &[&Message], lacking: &[&Message]) -> bool {
         let evicted =
             lacking.iter().map(|it| it.revision).filter(|it| !self.log.discarded.contains(it));
         let newest = evicted.max();
         let mut older = read.iter().filter(|it| Some(it.revision) < newest);
-        older.next().is_some_and(|it| it.edit_revision.is_none()) || older.next().is_some()
+        let is_unchanged = |it: &&&Message| {
+            let stored = self.log.model.database().messages().get(it.revision);
+            it.edit_revision.is_none() && stored.is_none_or(|it| it.reactions.is_none())
+        };
+        older.next().is_some_and(|it| is_unchanged(&it)) || older.next().is_some()
     }
 
     /// A room records only its newest loss. Backward, the page that crosses it reports a gap, and so does the last one.

@@ -68,7 +68,26 @@ impl World {
     }
 
     pub(super) fn check_messages(&self, room: &RoomName) -> Outcome {
-        self.check_subscription(Scope::Room(room), Some(&member(room)), Revision(0), usize::MAX)
+        self.check_subscription(Scope::Room(room), Some(&member(room)), Revision(0), usize::MAX)?;
+        self.check_counts(room)
+    }
+
+    /// Compares counts, which read no object, with the history: from its start, and from two revisions within it.
+    fn check_counts(&self, room: &RoomName) -> Outcome {
+        let history = self.history(room)?;
+        let public = history.iter().filter(|it| it.message.to.is_none());
+        let revisions: Vec<_> = public.map(|it| it.message.revision).collect();
+        for skipped in [0, revisions.len() / 3, revisions.len() * 3 / 4] {
+            let after = revisions[..skipped].last().copied().unwrap_or_default();
+            let found = self.database().messages().count(room, after, 100, None);
+            let (count, expected) = (found.count.unwrap_or(0) as usize, revisions.len() - skipped);
+            if count > expected || count < expected && found.at_least.is_none() {
+                return Err(
+                    self.failure(RESULTS, format!("{found:?} after {after}, in {revisions:?}"))
+                );
+            }
+        }
+        Ok(())
     }
 
     /// All public and direct messages that the room's member can read, oldest first.
