@@ -110,7 +110,7 @@ class Card {
     this.picture.firstChild.setAttribute("href", up ? "#i-ok" : "#i-bad");
     setText(this.#role, ROLE_LABELS[role] ?? role);
     this.#here.hidden = member.node !== here;
-    setText(this.#url, hostOf(member.url));
+    setText(this.#url, member.address ?? hostOf(member.url));
     // Each server has a console of its own.
     setAttribute(this.#url, "href", isOwn(member) ? null : consoleOf(member.url));
     this.#drain.hidden = !drain || !up || ends !== undefined;

@@ -279,6 +279,8 @@ pub(crate) struct Cluster {
 pub(crate) struct Member {
     /// The server's client URLs. Empty for this server if clients use the address that they connected to.
     pub(crate) urls: Vec<String>,
+    /// The URL at which the other servers of a cluster reach this one. A gateway has none.
+    pub(crate) peer_url: Option<String>,
     /// The server's status, with an empty `url`.
     pub(crate) status: MemberStatus,
 }

@@ -197,7 +197,7 @@ pub enum Fault {
     FoldDropsNewerPatch,
     /// Injected bug: a flush ignores that a copied message was deleted during its upload.
     FlushRevivesDeleted,
-    /// Injected bug: a flush ignores that a copied message got a reaction during its upload.
+    /// Injected bug: a flush or fold ignores that a message got a reaction during its upload.
     ReactionLostInFold,
     /// Injected bug: an archived message is still counted after its deletion.
     CountIncludesDeleted,

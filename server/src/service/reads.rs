@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::archive::Archived;
-use rollcall_replica::{ClientInput, Database, ReadId};
+use rollcall_replica::{ClientInput, Database, ReadId, StoredMessage};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::limits::DEFAULT_MAX_COUNT;
 use rollcall_shared::wire::{
@@ -205,14 +205,16 @@ impl Read {
             Query::Users(names) => Ok(Response::Listing(Listing::lookup(names, database))),
             Query::Messages(GetMessages { target, before, after, limit, reactions, .. }) => {
                 page_size(limit).map(|limit| {
-                    let mut page = match after {
-                        Some(after) => database.messages_page_after((&target).into(), after, limit),
-                        None => database.messages_page(&target, before, limit),
+                    let show = match reactions {
+                        Some(true) => StoredMessage::with_reactions,
+                        _ => |stored: &StoredMessage| stored.message.clone(),
                     };
-                    if reactions != Some(true) {
-                        page.messages.iter_mut().for_each(|it| it.reactions = None);
-                    }
-                    Response::Messages(page)
+                    Response::Messages(match after {
+                        Some(after) => {
+                            database.messages_page_after((&target).into(), after, limit, show)
+                        }
+                        None => database.messages_page(&target, before, limit, show),
+                    })
                 })
             }
             Query::Rooms(page) if page.counts.is_some() => {

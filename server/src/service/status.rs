@@ -12,7 +12,7 @@ use rollcall_shared::wire::{Member, MemberState, Status};
 use super::Service;
 use super::url_choice::{self, UrlChoice};
 use crate::auth::Grant;
-use crate::backend::{Cluster, State};
+use crate::backend::{self, Cluster, State};
 use crate::context::VERSION;
 use crate::runtime::clock;
 
@@ -58,9 +58,11 @@ impl Service {
         let cluster = self.backend.cluster();
         let archive_faults = Some(self.archive_faults(&cluster)).filter(|it| !it.is_empty());
         let Cluster { id, role, leader, epoch, commit, members, readable, .. } = cluster;
-        let members = members.into_iter().map(|member| {
-            let mut status = member.status.url(url_choice.choose(&member.urls));
-            if !is_full {
+        let members = members.iter().map(|member| {
+            let mut status = member.status.clone().url(url_choice.choose(&member.urls));
+            if is_full {
+                status.address = own_address(member, &status.url, &members);
+            } else {
                 (status.links, status.version) = (None, None);
             }
             status
@@ -89,6 +91,16 @@ impl Service {
     }
 }
 
+/// The host and port that tell a member from others with the same `url`, as behind a load balancer.
+fn own_address(member: &backend::Member, url: &String, all: &[backend::Member]) -> Option<String> {
+    let is_shared = |url| all.iter().filter(|it| it.urls.contains(url)).nth(1).is_some();
+    if !is_shared(url) {
+        return None;
+    }
+    let own = member.urls.iter().find(|url| !is_shared(url)).or(member.peer_url.as_ref())?;
+    Some(own.parse::<Uri>().ok()?.authority()?.to_string())
+}
+
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -102,9 +114,8 @@ fn origin_of(url: &str, tls: bool) -> Option<String> {
 /// The servers that a client should connect to, with URLs that suit it: this server and the next ones by id, so
 /// that clients spread evenly over many servers.
 pub(crate) fn members(cluster: &Cluster, me: NodeId, url_choice: UrlChoice) -> Vec<Member> {
-    let member = |member: &crate::backend::Member| {
-        Member::new(member.status.node, url_choice.choose(&member.urls))
-    };
+    let member =
+        |member: &backend::Member| Member::new(member.status.node, url_choice.choose(&member.urls));
     let all = &cluster.members;
     let own = all.iter().position(|member| member.status.node == me).unwrap_or_default();
     let linked = all.iter().cycle().skip(own).take(cluster.client_links.min(all.len()));
@@ -115,7 +126,25 @@ pub(crate) fn members(cluster: &Cluster, me: NodeId, url_choice: UrlChoice) -> V
 
 #[cfg(test)]
 mod tests {
+    use rollcall_shared::wire::MemberStatus;
+
     use super::*;
+
+    #[test]
+    fn members_behind_one_url_are_told_apart() {
+        let member = |urls: &[&str], peer_url: Option<&str>| backend::Member {
+            urls: urls.iter().map(ToString::to_string).collect(),
+            peer_url: peer_url.map(str::to_owned),
+            status: MemberStatus::new(NodeId(1), String::new(), MemberState::Up),
+        };
+        let all = [
+            member(&["wss://all/ws"], Some("ws://one:1/peer")),
+            member(&["wss://all/ws", "ws://two:2/ws"], None),
+            member(&["wss://three/ws"], Some("ws://three:3/peer")),
+        ];
+        let found = all.each_ref().map(|it| own_address(it, &it.urls[0], &all));
+        assert_eq!(found.each_ref().map(Option::as_deref), [Some("one:1"), Some("two:2"), None]);
+    }
 
     #[test]
     fn a_console_has_the_origin_of_its_server() {

@@ -76,6 +76,8 @@ objects! {
         pub links: Option<u64>,
         /// The member's software version, if reported.
         pub version: Option<String>,
+        /// The member's own host and port, for operators, if other members have the same `url`.
+        pub address: Option<String>,
     }
 
     /// The delivery state of a webhook endpoint.

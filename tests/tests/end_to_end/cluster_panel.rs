@@ -136,6 +136,7 @@ const SHOW_SIX: &str = "const { Cluster } = rollcallConsole.parts; \
         member(2, { role: 'leader', epoch: 8, lag: 0, links: 1 }), \
         member(1, { role: 'follower', epoch: 9, lag: 0, links: 12 }), \
         member(4, { role: 'blank', epoch: 0, lag: 1204, links: 0 }), \
-        member(5, { role: 'leader', epoch: 8, links: 2 }), member(6)]; \
+        member(5, { role: 'leader', epoch: 8, links: 2 }), \
+        member(6, { url: 'ws://127.0.0.1:7101/ws', address: '127.0.0.1:7106' })]; \
     const status = { node: 1, role: 'follower', leader: 2, epoch: 9, connections: 12, members }; \
     new Cluster().show({ standing: 'live', status });";

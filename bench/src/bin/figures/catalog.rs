@@ -11,7 +11,7 @@ use crate::{
     figure::{Figure, Row, row},
     herd, history, messages, node,
     outage::{self, Outage, Role},
-    revocations, scale, sessions, state, store, webhooks,
+    reactions, revocations, scale, sessions, state, store, webhooks,
 };
 
 /// All benchmarks, in the order in which they run.
@@ -127,6 +127,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     history::EVICTION,
     history::MEMORY,
     history::RESUME,
+    reactions::FIGURE,
     state::COST,
     state::MEMORY,
     archive::MEMORY,

@@ -19,6 +19,7 @@ mod messages;
 mod node;
 mod outage;
 mod probe;
+mod reactions;
 mod report;
 mod revocations;
 mod rounds;

@@ -28,6 +28,7 @@ use super::Rules;
 use super::pages::count_visit;
 use crate::Since;
 use crate::command::{MessageOptions, Principal, Publication};
+use crate::fault::{Fault, planted};
 use crate::ranking::Ranking;
 use attached::Attached;
 use index::Index;
@@ -169,7 +170,8 @@ impl StoredMessage {
 
     /// The revision of the last edit or reaction.
     pub(crate) fn last_change(&self) -> Option<Revision> {
-        self.message.edit_revision.max(self.reactions.as_ref().map(|it| it.revision))
+        let reactions = self.reactions.as_ref().filter(|_| !planted(Fault::ReactionLostInFold));
+        self.message.edit_revision.max(reactions.map(|it| it.revision))
     }
 
     /// Whether the message was sent from a registration, or published so that its sender may change it.

@@ -5,19 +5,21 @@ use rollcall_shared::json::Json;
 use rollcall_shared::limits;
 use rollcall_shared::wire::{self, Address};
 
-use super::{Database, Scope};
+use super::{Database, Scope, StoredMessage};
 
 impl Database {
-    /// The newest `limit` messages of a room or user below revision `before`, oldest first, with their reactions.
+    /// The newest `limit` messages of a room or user below revision `before`, oldest first. `show`
+    /// converts each, with or without its reactions.
     #[must_use]
     pub fn messages_page<'a>(
         &self,
         scope: impl Into<Scope<'a>>,
         before: Option<Revision>,
         limit: usize,
+        show: fn(&StoredMessage) -> wire::Message,
     ) -> wire::Messages {
         let scope = scope.into();
-        let newest = self.messages().page(scope, before).map(|it| it.with_reactions());
+        let newest = self.messages().page(scope, before).map(|it| show(it));
         let (mut messages, more) = take_page(newest, limit);
         messages.reverse();
         let (history, first) = (self.messages(), messages.first().map(|it| it.revision));
@@ -34,8 +36,9 @@ impl Database {
         scope: Scope<'_>,
         after: Revision,
         limit: usize,
+        show: fn(&StoredMessage) -> wire::Message,
     ) -> wire::Messages {
-        let oldest = self.messages().page_after(scope, after).map(|it| it.with_reactions());
+        let oldest = self.messages().page_after(scope, after).map(|it| show(it));
         let (messages, more) = take_page(oldest, limit);
         let is_unread =
             |last: &wire::Message| self.messages().has_unread_after(scope, last.revision);

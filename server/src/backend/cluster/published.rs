@@ -398,6 +398,7 @@ impl Published {
         let lags = self.known_lags(leader);
         let me = self.context.node();
         let servers = self.servers.load();
+        let peer_url = |node| servers.listed().find(|it| it.0 == node).map(|it| it.1.clone());
         let other = |(node, other): (&NodeId, &Arc<PeerInfo>)| {
             let is_up = other.linked.load(Ordering::Relaxed);
             let report = other.report().filter(|_| is_up);
@@ -411,7 +412,7 @@ impl Published {
             .lag(lags.get(node).copied().filter(|_| is_up))
             .links(report.as_ref().map(|report| report.links))
             .version(report.and_then(|report| report.version));
-            Member { urls: other.urls(), status }
+            Member { urls: other.urls(), peer_url: peer_url(*node), status }
         };
         let own = MemberStatus::new(me, String::new(), MemberState::Up)
             .role(role)
@@ -419,7 +420,7 @@ impl Published {
             .lag(lags.get(&me).copied())
             .links(self.context.metrics.connections())
             .version(VERSION.to_owned());
-        let own = Member { urls: self.context.urls.clone(), status: own };
+        let own = Member { urls: self.context.urls.clone(), peer_url: peer_url(me), status: own };
         let own = Some(own).filter(|_| servers.members.contains(me));
         let mut members: Vec<_> = servers.others.iter().map(other).chain(own).collect();
         members.sort_unstable_by_key(|member| member.status.node);

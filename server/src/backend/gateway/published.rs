@@ -163,7 +163,7 @@ impl Published {
                 .epoch(joined.0)
                 .links((*node == me).then_some(links))
                 .version(Token::split(&about.version).0.to_owned());
-            Member { urls: about.urls.clone(), status }
+            Member { urls: about.urls.clone(), peer_url: None, status }
         };
         Cluster {
             id: format!("{:016x}", self.directory.0),

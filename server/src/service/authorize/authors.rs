@@ -8,7 +8,7 @@ use rollcall_replica::command::{Editor, Write};
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::wire::{Error, Request};
 
-use super::{is_publisher, may_read_room, may_register};
+use super::{is_publisher, may_read_room, may_register, require_format_7};
 use crate::auth::{Grant, matches_any};
 use crate::service::link::Link;
 use crate::service::{Service, error_texts};
@@ -41,6 +41,9 @@ pub(super) fn allow(
             refusal.message
         );
         return Err(if rule.prefix.is_some() { refusal.message(message) } else { refusal });
+    }
+    if !rule.members_edit {
+        require_format_7(service)?;
     }
     let is_missing = || state.database.messages().find(room, revision).is_none();
     // The sender of an archived message is known only once the message is in memory.

@@ -4,7 +4,7 @@ use rollcall_replica::MembersSend;
 use rollcall_shared::id::Username;
 use rollcall_shared::wire::{Error, ErrorCode, React};
 
-use super::{forbidden, is_publisher, may_read_room, may_register, member_name};
+use super::{forbidden, is_publisher, may_read_room, may_register, member_name, require_format_7};
 use crate::auth::{Grant, matches_any};
 use crate::service::Service;
 use crate::service::link::Link;
@@ -33,8 +33,10 @@ pub(super) fn allow(
         }
         _ => {}
     }
-    // A reaction stays removable after its key has left the rule.
-    if react.on == Some(false) || rule.members_react.contains(&react.key) {
+    require_format_7(service)?;
+    // A reaction stays removable after its key has left the list.
+    let is_removal = react.on == Some(false) && !rule.members_react.is_empty();
+    if is_removal || rule.members_react.contains(&react.key) {
         return Ok(());
     }
     let cause = match rule.prefix {

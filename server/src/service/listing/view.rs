@@ -261,8 +261,10 @@ impl Changed {
                 self.edited_bytes += old + change.memory_bytes();
             }
             Event::Reacted(it) => {
-                let old = before.messages().get(it.reacted).map_or(0, |old| old.bytes());
-                self.edited_bytes += old + change.memory_bytes();
+                // Both forms of the message share its data.
+                let old = before.messages().get(it.reacted);
+                self.edited_bytes +=
+                    old.map_or(0, |old| old.bytes() - old.message.data.as_str().len());
             }
             Event::Discarded(room) => _ = self.discarded.insert(room.clone()),
             Event::Message(_) | Event::Deleted(_) => {}

@@ -49,7 +49,9 @@ pub(super) async fn api(
         Ok(mut caller) => {
             caller.wait_s = preferred_wait_s(request.headers());
             let api = Api { exchange: exchange.clone(), caller };
-            let reader = request.method().is_safe().then(|| api.clone());
+            // Counts are read with `POST`, because their rooms do not fit into a URL.
+            let is_read = request.method().is_safe() || kind == RequestKind::GetMessages;
+            let reader = is_read.then(|| api.clone());
             let accepts_gzip = files::accepts(request.headers(), "gzip");
             request.extensions_mut().insert(api);
             let reply = next.run(request).await;

@@ -37,7 +37,7 @@ fn routes() -> Routes {
             destructive(Scope::WRITE, patch(messages::edit)),
         )
         .route("/v1/reactions", Kind::React, post(messages::react))
-        .route("/v1/counts", Kind::GetRooms, post(rooms::count))
+        .route("/v1/counts", Kind::GetMessages, post(rooms::count))
         .route("/v1/commits", Kind::Commit, destructive(Scope::WRITE, post(state::commit)))
         .route("/v1/state", Kind::GetState, get(state::read))
         .route("/v1/state", Kind::Commit, destructive(Scope::CLEAR, delete(state::clear)))

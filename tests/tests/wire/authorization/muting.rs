@@ -61,6 +61,14 @@ async fn a_member_reacts_where_it_may_send_unless_the_token_has_react() {
     let request = format!("POST /v1/reactions {}", react("absent", "👍"));
     assert_eq!(http(&server, &absent, &request).await.0, 403);
     app.call("React", react("anyone", "🎉")).await;
+    app.call("React", react("absent", "🎉")).await;
+    client.register("chat/absent", 1).await;
+    let mut removal = react("absent", "🎉");
+    removal["on"] = json!(false);
+    client.call("React", removal.clone()).await;
+    removal["room"] = json!("other");
+    let mut client = log_in(&server, &token("absent", &json!({ "rooms": ["other"] }))).await;
+    client.refused_field("React", removal, "forbidden", "key").await;
     let page = app.call("GetMessages", json!({ "room": "chat", "reactions": true })).await;
     let expected = json!({ "👍": ["sender", "reader"], "🎉": ["anyone"] });
     assert_eq!(page["messages"][0]["reactions"], expected);

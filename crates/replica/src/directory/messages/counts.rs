@@ -92,7 +92,10 @@ impl Messages {
             certain += if stub.first > after {
                 items
             } else {
-                usize::from(items > 0 && self.is_live(room, stub.spans[0].last))
+                // During a load, `last` is only an upper bound.
+                usize::from(
+                    items > 0 && stub.loaded.is_none() && self.is_live(room, stub.spans[0].last),
+                )
             };
             if certain >= max {
                 return (certain, false);

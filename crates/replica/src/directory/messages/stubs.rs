@@ -158,9 +158,6 @@ impl Messages {
         for &(copied, bytes) in &step.copied {
             let stored = self.swap(copied, None).map(|it| it.0);
             let is_changed = match &stored {
-                Some(it) if planted(Fault::ReactionLostInFold) => {
-                    it.message.edit_revision > Some(step.as_of)
-                }
                 Some(it) => it.last_change() > Some(step.as_of),
                 None => !planted(Fault::FlushRevivesDeleted),
             };

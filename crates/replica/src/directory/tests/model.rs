@@ -321,6 +321,7 @@ fn replay(copied: &mut Copied, change: &Change) {
         }
         Event::Message(_)
         | Event::Edited(_)
+        | Event::Reacted(_)
         | Event::Deleted(_)
         | Event::State(_)
         | Event::Discarded(_) => {

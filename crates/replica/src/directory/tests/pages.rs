@@ -18,7 +18,12 @@ fn room(name: &str) -> RoomName {
 }
 
 fn history(app: &App, before: Option<u64>, limit: usize) -> (Vec<u64>, bool) {
-    let page = app.database().messages_page(&room("a"), before.map(Revision), limit);
+    let page = app.database().messages_page(
+        &room("a"),
+        before.map(Revision),
+        limit,
+        crate::StoredMessage::with_reactions,
+    );
     (page.messages.iter().map(|it| it.revision.0).collect(), page.more)
 }
 
@@ -87,7 +92,13 @@ fn oversized_page_drops_its_oldest_messages() {
     (0..20).for_each(|_| app.publish(Publication { data: data.clone(), ..message("a/x") }));
     assert_eq!(history(&app, None, 50), ((6..=20).collect(), true));
     assert!(
-        json::text(&app.database().messages_page(&room("a"), None, 50)).len()
+        json::text(&app.database().messages_page(
+            &room("a"),
+            None,
+            50,
+            crate::StoredMessage::with_reactions
+        ))
+        .len()
             < limits::MESSAGE_BYTES
     );
 }
@@ -107,7 +118,12 @@ fn pages_cost_the_same_with_a_hundred_times_the_data() {
         let cost = |items| (items, VISITS.take());
         VISITS.set(0);
         [
-            cost(database.messages_page(&room("a"), None, 3).messages.len()),
+            cost(
+                database
+                    .messages_page(&room("a"), None, 3, crate::StoredMessage::with_reactions)
+                    .messages
+                    .len(),
+            ),
             cost(database.rooms_page("a/n", Some(&room("a/nested2")), 3).rooms.len()),
             cost(database.presence_page(&room("a"), None, 3).users.len()),
         ]

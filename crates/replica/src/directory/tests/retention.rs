@@ -114,7 +114,12 @@ fn a_message_that_cannot_be_retained_evicts_only_itself_and_readers_learn_of_it(
         let mut app = ruled(top, Vec::new());
         [1, 1, 2000, 1].into_iter().for_each(|bytes| app.publish(sized("a/x", bytes)));
         assert_eq!(retained(&app, "a"), 3);
-        let last_page = app.database().messages_page(&room("a"), Some(Revision(2)), 5);
+        let last_page = app.database().messages_page(
+            &room("a"),
+            Some(Revision(2)),
+            5,
+            StoredMessage::with_reactions,
+        );
         assert_eq!(last_page.truncated, Some(true));
         // Publish two more messages, which evict older ones. That must not hide the gap at the later revision that was
         // evicted first.
@@ -158,7 +163,12 @@ fn each_rule_has_its_own_age_limit() {
     ["long/x", "short/x"].into_iter().for_each(|name| app.publish(message(name)));
     app.wait(1001);
     assert_eq!([retained(&app, "long"), retained(&app, "short")], [1, 0]);
-    assert_eq!(app.database().messages_page(&room("short"), None, 5).truncated, Some(true));
+    assert_eq!(
+        app.database()
+            .messages_page(&room("short"), None, 5, StoredMessage::with_reactions)
+            .truncated,
+        Some(true)
+    );
     app.wait(4000);
     assert!(app.database().messages().is_empty());
 }

@@ -1,6 +1,6 @@
 //! Reads pages of a room's history in both directions, and compares them with the model.
 
-use rollcall_replica::Scope;
+use rollcall_replica::{Scope, StoredMessage};
 use rollcall_shared::id::{Revision, RoomName};
 use rollcall_shared::wire::{Message, Messages};
 
@@ -55,8 +55,12 @@ impl World {
         };
         let (is_capped, database) = (needed.len() >= PAGE_SEGMENTS, self.attached(needed)?);
         let response = match cursor {
-            Cursor::Before(before) => database.messages_page(scope, before, limit),
-            Cursor::After(after) => database.messages_page_after(scope, after, limit),
+            Cursor::Before(before) => {
+                database.messages_page(scope, before, limit, StoredMessage::with_reactions)
+            }
+            Cursor::After(after) => {
+                database.messages_page_after(scope, after, limit, StoredMessage::with_reactions)
+            }
         };
         if response.more && response.messages.len() < limit {
             self.count(Count::ShortPage);

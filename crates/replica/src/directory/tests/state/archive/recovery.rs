@@ -65,7 +65,7 @@ impl Rig {
         for archived in self.app.database().archived() {
             database.attach(&archived.decode(&self.objects[&archived.id().to_string()]).unwrap());
         }
-        let page = database.messages_page(&room, None, 100);
+        let page = database.messages_page(&room, None, 100, crate::StoredMessage::with_reactions);
         (page.messages.iter().map(|it| it.revision).collect(), page.truncated.is_some())
     }
 

@@ -49,7 +49,15 @@ impl Rig {
     pub(super) fn page(&self, before: Option<u64>, limit: usize) -> (wire::Messages, usize) {
         let before = before.map(Revision);
         let needed = self.app.database().archived_for_page(&chat(), before, limit);
-        (self.reader(&needed).messages_page(&chat(), before, limit), needed.len())
+        (
+            self.reader(&needed).messages_page(
+                &chat(),
+                before,
+                limit,
+                crate::StoredMessage::with_reactions,
+            ),
+            needed.len(),
+        )
     }
 
     /// The revisions of the whole history, which must be the same in both directions.
@@ -63,7 +71,12 @@ impl Rig {
         while forward.len() < backward.len() {
             let after = Revision(forward.last().copied().unwrap_or(0));
             let needed = self.app.database().archived_for_page_after(&chat(), after, 37);
-            let page = self.reader(&needed).messages_page_after((&chat()).into(), after, 37);
+            let page = self.reader(&needed).messages_page_after(
+                (&chat()).into(),
+                after,
+                37,
+                crate::StoredMessage::with_reactions,
+            );
             forward.extend(revisions(&page));
             assert_eq!(page.more, forward.len() < backward.len());
         }
