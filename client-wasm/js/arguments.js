@@ -10,12 +10,15 @@ import { findLoss } from "./values.js";
  * Calls the application's `getToken` in a way that also suits callbacks that expect no request.
  * @template T
  * @param {(request: any) => T} getToken
- * @param {{ refresh: boolean }} request
+ * @param {{ refresh: boolean, refused?: string[], open?: string[] }} request
  */
-export function requestToken(getToken, { refresh }) {
+export function requestToken(getToken, request) {
   if (hasOwnDefault(getToken)) return getToken(undefined);
-  // Identity SDKs merge their first argument into their own options, so the property is not enumerable.
-  return getToken(Object.defineProperty({}, "refresh", { value: refresh }));
+  // Identity SDKs merge their first argument into their own options, so the properties are not enumerable.
+  const given = Object.defineProperty({}, "refresh", { value: request.refresh });
+  // The session must learn whether the callback reads the rooms.
+  for (const name of ["refused", "open"]) if (name in request) Object.defineProperty(given, name, { get: () => Reflect.get(request, name) });
+  return getToken(given);
 }
 
 /**
@@ -127,8 +130,26 @@ function checkPart(field, text) {
 
 /** @param {unknown} history */
 export function checkHistory(history) {
-  if (typeof history === "number" && Number.isInteger(history) && history >= 0 && history <= MAX_HISTORY) return;
-  throw invalid("history", `must be an integer from 0 to ${MAX_HISTORY}, got ${describe(history)}`);
+  checkRange("history", history, 0, MAX_HISTORY);
+}
+
+/**
+ * @param {string} field
+ * @param {unknown} value
+ * @param {number} min
+ * @param {number} [max]
+ */
+export function checkRange(field, value, min, max) {
+  if (typeof value === "number" && Number.isSafeInteger(value) && value >= min && value <= (max ?? value)) return value;
+  throw invalid(field, `must be an integer from ${min}${max === undefined ? "" : ` to ${max}`}, got ${describe(value)}`);
+}
+
+/**
+ * @param {string} field
+ * @param {unknown} value
+ */
+export function checkFlag(field, value) {
+  if (typeof value !== "boolean") throw invalid(field, `must be true or false, got ${describe(value)}`);
 }
 
 /**
@@ -160,6 +181,7 @@ export function readOptions(method, given, known) {
     if (name === "usernames") options[name] = toNames(value);
     else if (name === "rooms") options[name] = toNames(value, name);
     else if (name === "meta") options[name] = checkJson(name, value);
+    else if (name === "by" && method !== "commit") options[name] = toName(name, value);
     else if (name === "after" && method !== "getRooms" && method !== "getState") options[name] = value; // a revision
     else if (name === "user" && value === true && method === "listen") options[name] = value;
     else options[name] = NAME_OPTIONS.includes(name) && !(name === "key" && method === "connect") ? toName(name, value) : value;

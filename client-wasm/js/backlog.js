@@ -1,5 +1,7 @@
 // The messages that wait for a feed's first message handler. A full backlog continues with a fork of the feed's reader.
 
+import { amend } from "./amendments.js";
+
 /** @import { FeedEvent, Reader, Step } from "./reader.js" */
 
 export class Backlog {
@@ -22,7 +24,7 @@ export class Backlog {
   }
 
   /**
-   * @param {Step} step A message, deletion or edit.
+   * @param {Step} step A message, or an event about one.
    * @param {Reader} reader The reader that has just returned it.
    */
   add(step, reader) {
@@ -37,10 +39,11 @@ export class Backlog {
   }
 
   /** @param {FeedEvent} notice An event about earlier messages. */
-  amend({ deleted, edited, data, revision }) {
+  amend(notice) {
+    const { deleted, edited, reacted } = notice;
     this.#steps = this.#steps.filter(({ event }) => event?.revision !== deleted);
-    const message = this.#steps.find(({ event }) => event?.revision === edited)?.event;
-    if (message) Object.assign(message, { data, edit_revision: revision });
+    const step = this.#steps.find(({ event }) => event?.revision === (edited ?? reacted));
+    if (step) step.event = amend(/** @type {FeedEvent & { revision: number }} */ (step.event), notice);
   }
 
   /**
@@ -69,6 +72,6 @@ export class Backlog {
 }
 
 /** @param {FeedEvent} [event] */
-export const isAmendment = (event) => event?.type === "deleted" || event?.type === "edited";
+export const isAmendment = (event) => event?.type === "deleted" || event?.type === "edited" || event?.type === "reacted";
 
 const MAX_STEPS = 1024;

@@ -2,16 +2,17 @@
 //
 // One reader is drained at once, for the state and the handlers. The iterator is the same reader at the application's pace.
 
-import { checkHistory, describe, failure, invalid, readOptions, toName, toNames } from "./arguments.js";
+import { AMENDMENTS } from "./amendments.js";
+import { failure, invalid, readOptions, toName } from "./arguments.js";
 import { Backlog, isAmendment } from "./backlog.js";
 import { bindHandle } from "./handle.js";
+import { Handlers } from "./handlers.js";
+import { MessageList } from "./message_list.js";
 import { Reader } from "./reader.js";
 import { Reloader } from "./reload.js";
-import { encodeData, getMessages, retryForbidden, subjectOf } from "./requests.js";
+import { encodeData, getMessages } from "./requests.js";
 import { Roster } from "./roster.js";
 import { StateStore } from "./state.js";
-import { readStateOptions } from "./state_prefixes.js";
-import { subscribe, subscribeToRest } from "./subscription.js";
 
 /** @import { Failure } from "./arguments.js" */
 /** @import { Holder, Membership } from "./membership.js" */
@@ -21,37 +22,23 @@ import { subscribe, subscribeToRest } from "./subscription.js";
 /** @typedef {{ room: string } | { user: string } | undefined} Target The history that a feed reads; absent for several rooms. */
 /** @typedef {(event: FeedEvent | Failure) => void} Handler */
 
-/**
- * @param {Requester} client
- * @param {unknown} name One room or an array of rooms.
- * @param {unknown} options
- */
-export async function listen(client, name, options) {
-  const target = Array.isArray(name) ? undefined : { room: toName("room", name) };
-  const rooms = target ? undefined : toNames(name, "rooms");
-  const { history = 0, presence = false, user, partial = false, state, statePrefixes, ...others } = readOptions("listen", options, ["history", "presence", "since", "state", "statePrefixes", "user", "partial"]);
-  checkHistory(history);
-  if (target && user !== undefined) throw invalid("user", "needs an array of rooms, such as listen([room], { user })");
-  if (typeof partial !== "boolean") throw invalid("partial", `must be true or false, got ${describe(partial)}`);
-  const subject = user === true ? await subjectOf(client, "user") : user;
-  const losable = partial && rooms ? [...new Set(rooms)] : undefined;
-  const filter = { ...target, rooms: losable ?? rooms, ...others, ...readStateOptions(state, statePrefixes), user: subject, presence, messages: history };
-  // A room is given up only after a new token has not helped.
-  const starting = retryForbidden(client, () => subscribe(client, filter, partial));
-  return new Feed(client, target, await starting.catch((error) => subscribeToRest(client, filter, losable ?? [], error)));
-}
+export const EVENT_TYPES = ["message", "joined", "updated", "left", "deleted", "edited", "reacted", "evicted", "state", "lost", "error"];
+/** The key of a feed's subscription, for the feed of several rooms that it is a part of. */
+export const WATCH = Symbol();
 
 /**
+ * Reads a page for a handle's `history`.
  * @param {Requester} client
+ * @param {Target} target
  * @param {unknown} options
+ * @param {unknown} reactions The handle's option, which is the default.
+ * @param {string} [username]
  */
-export async function notifications(client, options) {
-  const { history = 0, user, since } = readOptions("notifications", options, ["history", "user", "since"]);
-  checkHistory(history);
-  if (!client.welcome) await client.ping();
-  if (!client.welcome?.features) throw failure("unknown_type", "the cluster does not support notifications; upgrade all servers to 0.2.0 or later");
-  const target = { user: String(user ?? (await subjectOf(client, "user"))) };
-  return new Feed(client, target, await retryForbidden(client, () => subscribe(client, { ...target, since, messages: history })));
+export async function readPage(client, target, options, reactions, username) {
+  const page = readOptions("history", options, ["before", "after", "limit", "reactions", ...(target ? [] : ["room", "user"])]);
+  const history = await getMessages(client, { reactions, ...page, ...target }, username);
+  if (page.room !== undefined) for (const message of history.messages) message.room = String(page.room);
+  return history;
 }
 
 export class Feed {
@@ -75,12 +62,10 @@ export class Feed {
   #hasLeftLoop = false;
   #isDispatching = false;
   #isClosed = false;
-  /** @type {Map<string, Set<{ handler: Handler }>>} */
-  #handlers = new Map(EVENT_TYPES.map((type) => [type, new Set()]));
-  /** @type {FeedEvent[]} The lost rooms that wait for their first handler. */
-  #losses = [];
-  /** @type {Map<unknown, unknown>} Why each lost room was lost. */
-  #lost;
+  #handlers = new Handlers(EVENT_TYPES);
+  /** @type {Set<MessageList>} */
+  #lists = new Set();
+  #filter;
   #prefix;
   /** @type {Promise<void> | undefined} */
   #left;
@@ -97,21 +82,21 @@ export class Feed {
    * @param {Membership} [membership] The registration of a joined room, which ends together with the feed.
    * @param {Holder} [holder]
    */
-  constructor(client, target, { watch, live, snapshot, state, refused }, membership, holder) {
+  constructor(client, target, { watch, live, snapshot, state, filter, skipsRepair }, membership, holder) {
     this.#client = client;
     this.#target = target;
     this.#membership = membership;
     this.#holder = holder;
     this.#prefix = target && ("room" in target ? `${target.room}/` : "");
     const roster = new Roster(this.#prefix, membership?.username, snapshot);
-    this.#reader = new Reader(live, roster, refused);
-    this.#iterator = new Reader(watch, roster.copy(), refused);
-    this.#lost = new Map(refused.map(({ room, error }) => [room, error]));
+    this.#reader = new Reader(live, roster);
+    this.#iterator = new Reader(watch, roster.copy());
+    this.#filter = filter;
     this.#gaps = live.gaps;
     this.#handledCursor = this.#iterator.cursor;
     this.#store = state && new StateStore(state, async (commit) => client.sendRequest("Commit", { ...commit, by: this.#author() }), this.#author());
-    this.#reloader = new Reloader(client, (event) => this.#emit(event));
-    client.on("resync", this.#checkForGap);
+    this.#reloader = new Reloader(client, (event) => this.#emit(event), filter.reactions === true);
+    if (!skipsRepair) client.on("resync", this.#checkForGap);
     if (holder) {
       holder.onLost = (error) => {
         this.#error = error;
@@ -142,7 +127,6 @@ export class Feed {
   stateOf(room) {
     if (!this.#store) throw invalid("state", "is not loaded; pass { state: true } to join() or listen()");
     const name = toName("room", room);
-    if (this.#lost.has(name)) throw this.#lost.get(name);
     const state = this.#store.of(name);
     if (!state) throw invalid("room", "must be one of this handle's rooms; call stateOf(room)");
     return state;
@@ -159,26 +143,26 @@ export class Feed {
    * @param {Handler} handler
    */
   on(type, handler) {
-    const handlers = this.#handlers.get(type);
-    if (!handlers) throw invalid("type", `must be one of ${EVENT_TYPES.join(", ")}, got "${String(type)}"`);
-    if (typeof handler !== "function") throw invalid("handler", `must be a function, got ${describe(handler)}`);
-    const entry = { handler };
-    handlers.add(entry);
+    const off = this.#handlers.add(type, handler);
     if (type === "message") queueMicrotask(() => this.#flushBacklog());
-    if (type === "lost") queueMicrotask(() => this.#flushLosses());
-    return () => {
-      handlers.delete(entry);
-    };
+    return off;
   }
 
   /** @param {unknown} [options] */
   async history(options) {
-    const page = readOptions("history", options, ["before", "after", "limit", ...(this.#target ? [] : ["room", "user"])]);
-    const history = await getMessages(this.#client, { ...page, ...this.#target }, this.#membership?.username);
-    const target = this.#target ?? (page.room === undefined ? { user: String(page.user) } : { room: String(page.room) });
+    const history = await readPage(this.#client, this.#target, options, this.#filter.reactions, this.#membership?.username);
+    const room = history.messages[0]?.room;
+    const target = this.#target ?? (room === undefined ? { user: String(Object(options).user) } : { room });
     if (!this.#left && !this.#isClosed) this.#reloader.observePage(target, history.messages);
-    if (page.room !== undefined) for (const message of history.messages) message.room = String(page.room);
     return history;
+  }
+
+  messageList() {
+    const { messages, since } = this.#filter;
+    const hasStart = this.#backlog.phase === "waiting" && since === undefined && !this.truncated;
+    const list = new MessageList(this, hasStart ? Number(messages) : 0, () => this.#lists.delete(list));
+    this.#lists.add(list);
+    return list;
   }
 
   /**
@@ -201,6 +185,10 @@ export class Feed {
     this.#stop();
     this.#leaving.abort();
     return (this.#left ??= this.#release());
+  }
+
+  get [WATCH]() {
+    return this.#reader.watch;
   }
 
   /** Aborted by `leave()`. The Yjs provider reads it, and may be in another bundle. */
@@ -241,7 +229,11 @@ export class Feed {
     const { gaps, revision } = this.#reader.watch;
     if (gaps === this.#gaps) return;
     this.#gaps = gaps;
-    const isNoticed = ["deleted", "edited", "evicted"].some((type) => this.#handlers.get(type)?.size);
+    const isNoticed = AMENDMENTS.some((type) => this.#handlers.has(type));
+    for (const { messages } of this.#lists) {
+      // Direct messages and those of nested rooms are not in this history.
+      if (this.#target) this.#reloader.observePage(this.#target, messages.filter(({ to, name }) => to === undefined && !name.includes("/")), true);
+    }
     if (isNoticed || !this.#backlog.isEmpty) this.#reloader.handleGap(revision);
   };
 
@@ -293,12 +285,10 @@ export class Feed {
     }
     if (this.#backlog.isEmpty) this.#handledCursor = step.cursor;
     if (event?.type === "lost") {
-      this.#lost.set(event.room, event.error);
       this.#store?.remove(String(event.room));
       this.#reloader.removeRoom(String(event.room));
-      this.#losses.push(event);
-      this.#flushLosses();
-    } else if (event) this.#emit(event);
+    }
+    if (event) this.#emit(event);
     else if (change?.type === "State") for (const changed of this.#store?.apply(change) ?? []) this.#emit(changed);
   }
 
@@ -307,21 +297,17 @@ export class Feed {
     if (this.#backlog.phase === "closed") return false;
     if (!isAmendment(event)) return event.type === "message";
     // A resume can replay a deletion or edit of a message from an earlier run before the application has added handlers.
-    return this.#backlog.isFull || (this.#reader.watch.recovered !== undefined && !this.#handlers.get(event.type)?.size);
+    return this.#backlog.isFull || (this.#reader.watch.recovered !== undefined && !this.#handlers.has(event.type));
   }
 
   #flushBacklog() {
-    if (this.#backlog.phase !== "waiting" || this.#handlers.get("message")?.size === 0) return;
+    if (this.#backlog.phase !== "waiting" || !this.#handlers.has("message")) return;
     const draining = this.#backlog.drain(({ event, cursor }) => {
       if (!event || this.#left) return;
       this.#handledCursor = cursor;
       this.#emit(event);
     });
     draining.catch((error) => this.#fail(error));
-  }
-
-  #flushLosses() {
-    if (this.#handlers.get("lost")?.size) for (const loss of this.#losses.splice(0)) this.#emit(loss);
   }
 
   /** @param {FeedEvent} event */
@@ -345,18 +331,8 @@ export class Feed {
    * @param {FeedEvent | Failure} event
    */
   #dispatch(type, event) {
-    const handlers = this.#handlers.get(type) ?? new Set();
     this.#isDispatching = true;
-    for (const entry of [...handlers]) {
-      if (!handlers.has(entry) || (this.#left && type !== "error")) continue;
-      try {
-        entry.handler(event);
-      } catch (error) {
-        console.error(`rollcall: a "${type}" handler threw an exception`, error);
-      }
-    }
+    this.#handlers.emit(type, event, () => !this.#left || type === "error");
     this.#isDispatching = false;
   }
 }
-
-const EVENT_TYPES = ["message", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "lost", "error"];

@@ -1,7 +1,7 @@
 import type { ReactElement, ReactNode } from "react";
 import type {
-  AppMessage, AppTypes, AppValue, ConnectOptions, JsonLike, Member, PlainObject, Rollcall, RollcallError, Room, RoomMessage, SetOptions,
-  SharedState, StateKey, ValueAt, Writable, WritableMeta,
+  AppMessage, AppTypes, AppValue, ConnectOptions, JsonLike, Member, MessageList, PlainObject, Rollcall, RollcallError, Room, RoomMessage, SetOptions,
+  SharedState, StateKey, Unread, UnreadCounts, UnreadOptions, ValueAt, Writable, WritableMeta,
 } from "./rollcall.js";
 
 /** The options of `Rollcall.connect`, or a client that the application creates and closes itself. */
@@ -27,6 +27,12 @@ export function useRooms<Data = AppMessage, Value = AppValue, Given = PlainObjec
 
 /** Receives the messages that back ends publish to the token's subject. */
 export function useNotifications<Data = AppMessage>(options?: NotificationOptions<Data>): FeedState<Data>;
+
+/** Reads several rooms as one stream. A change of the list keeps the rooms that stay in it. */
+export function useFeed<Data = AppMessage>(rooms: readonly string[], options?: MultiRoomOptions<Data>): MultiRoomState<Data>;
+
+/** Keeps the user's unread counts of these rooms. A change of the list keeps the rooms that stay in it. */
+export function useUnread(rooms: readonly string[], options: UnreadOptions): UnreadState;
 
 export type { RoomMessage };
 
@@ -58,6 +64,30 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   state?: boolean | undefined;
   /** Follow only the keys that start with one of these prefixes. It implies `state`. */
   statePrefixes?: readonly string[] | undefined;
+  /** Keep each message's `reactions`. */
+  reactions?: boolean | undefined;
+}
+
+export interface MultiRoomOptions<Data = AppMessage> extends Pick<RoomOptions, "history" | "reactions"> {
+  /** With `false`, `onMessage` is not called for messages sent with `store: false`. */
+  transient?: boolean | undefined;
+  /** Adds a subject's notifications, which have no `room`. `true` stands for the token's. */
+  user?: string | true | undefined;
+  /** Called for each new message. Not called for history. */
+  onMessage?: ((message: RoomMessage<Data> & { room?: string }) => void) | undefined;
+}
+
+export interface MultiRoomState<Data = AppMessage> extends Omit<FeedState<Data>, "messages" | "deleteMessage"> {
+  /** The last 1000 messages of all rooms, in the order of their arrival. */
+  messages: readonly (RoomMessage<Data> & { room?: string })[];
+  /** The rooms that the client may not read, each with the reason. */
+  lost: { readonly [room: string]: RollcallError };
+}
+
+export interface UnreadState extends Pick<FeedState, "status" | "error" | "retry"> {
+  /** A room is absent until it is counted. */
+  counts: UnreadCounts;
+  markRead: Unread["markRead"];
 }
 
 export interface RoomsOptions<Data = AppMessage, Given = PlainObject> extends Omit<RoomOptions<Data, Given>, "onMessage"> {
@@ -98,6 +128,20 @@ export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedStat
   history: Room<Data>["history"];
   /** Like `room.edit`. */
   editMessage: Room<Data>["edit"];
+  /** Like `room.react`. */
+  react: Room<Data>["react"];
+  unreact: Room<Data>["unreact"];
+  /** Whether the history may have messages before `messages`. */
+  hasOlder: boolean;
+  /** Whether `messages` ends before the newest message. New messages are then not added. */
+  hasNewer: boolean;
+  /** Adds older messages to `messages`. A full list drops its newest. */
+  loadOlder: MessageList["loadOlder"];
+  loadNewer: MessageList["loadNewer"];
+  /** Replaces `messages` with the newest messages. */
+  loadNewest: MessageList["loadNewest"];
+  /** Replaces `messages` with those around this one, and resolves to whether it exists. */
+  openAt: MessageList["openAt"];
   /** The room's entries by key. It is empty until connected, and without the option `state`. */
   state: StateObject<Value>;
   /** `state` with this client's pending writes applied. Bind inputs to it: it changes during `setState`, and rolls back if that fails. */

@@ -1,5 +1,5 @@
 // @ts-self-types="./react.d.ts"
-// Entry `rollcall-client/react`: a provider and hooks for rooms and notifications.
+// Entry `rollcall-client/react`: a provider and hooks for rooms, notifications and unread counts.
 "use client";
 
-export { RollcallProvider, useNotifications, useRollcall, useRoom, useRooms } from "./react/hooks.js";
+export { RollcallProvider, useFeed, useNotifications, useRollcall, useRoom, useRooms, useUnread } from "./react/hooks.js";

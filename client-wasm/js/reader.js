@@ -2,28 +2,24 @@
 // The WebAssembly module pauses a reader that falls behind, and resumes it from the server's history.
 
 /** @import { Change, Roster } from "./roster.js" */
-/** @import { Loss, Watch } from "./subscription.js" */
-/** @typedef {{ type: string, revision?: number, store?: false, history?: true, deleted?: unknown, edited?: unknown, data?: unknown, room?: unknown, error?: unknown }} FeedEvent */
+/** @import { Watch } from "./subscription.js" */
+/** @typedef {{ type: string, revision?: number, store?: false, history?: true, deleted?: unknown, edited?: unknown, reacted?: unknown, data?: unknown, room?: unknown, error?: unknown }} FeedEvent */
 /**
- * A change, the event that it amounts to, and the cursor after it. A room that was refused at the start has no change,
- * and a change that the snapshot contains has no event.
+ * A change, the event that it amounts to, and the cursor after it. A change that the snapshot contains has no event.
  * @typedef {{ change?: Change, event?: FeedEvent, cursor: string }} Step
  */
 
 export class Reader {
   #watch;
   #roster;
-  #refused;
 
   /**
    * @param {Watch} watch
    * @param {Roster} roster
-   * @param {Loss[]} refused The events before the watch's first change.
    */
-  constructor(watch, roster, refused = []) {
+  constructor(watch, roster) {
     this.#watch = watch;
     this.#roster = roster;
-    this.#refused = refused.map((loss) => ({ ...loss }));
     this.cursor = watch.cursor;
   }
 
@@ -42,7 +38,6 @@ export class Reader {
 
   /** @returns {Promise<Step | undefined>} Nothing at the end. */
   async next() {
-    if (this.#refused.length > 0) return { event: this.#refused.shift(), cursor: this.cursor };
     const { done, value } = await this.#watch.next();
     if (done) return undefined;
     this.cursor = this.#watch.cursor;
@@ -56,6 +51,7 @@ export class Reader {
   #toEvent(change) {
     if (change.deleted) return { ...change, type: "deleted" };
     if (change.edited) return { ...change, type: "edited" };
+    if (change.reacted) return { ...change, type: "reacted" };
     if (change.type !== "lost") return this.#roster.apply(change);
     this.#roster.removeRoom(String(change.room));
     return change;

@@ -1,15 +1,17 @@
-// Finds the deletions and edits that a subscription missed during a gap, by comparing the last messages that it
+// Finds the deletions, edits and reactions that a subscription missed during a gap, by comparing the last messages that it
 // delivered, or that its handle read in pages, with the history.
 
+import { amend, reactionsOnlyIn } from "./amendments.js";
 import { TEMPORARY_CODES } from "./arguments.js";
 import { getMessages } from "./requests.js";
 import { roomOf } from "./roster.js";
 
+/** @import { Reactions } from "./amendments.js" */
 /** @import { Requester } from "./requests.js" */
 /** @import { Change, RoomEvent } from "./roster.js" */
 /**
  * A delivered message. `version` is the revision of its last known edit, or its own.
- * @typedef {{ target: { room: string } | { user: string }, revision: number, sent_at_ms: number | undefined, version: number }} Known
+ * @typedef {{ target: { room: string } | { user: string }, revision: number, sent_at_ms: number | undefined, version: number, reactions: Reactions | undefined }} Known
  */
 
 export class Reloader {
@@ -27,47 +29,60 @@ export class Reloader {
   /** @type {WeakSet<Known>} The messages of an earlier cluster incarnation. */
   #outdated = new WeakSet();
   #isRunning = false;
+  #hasReactions;
+  /** @type {Set<string>} The reactions that changed during the running read, whose result may be older. */
+  #overtaken = new Set();
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #timer;
 
   /**
    * @param {Requester} client
    * @param {(event: { type: string } & Record<string, unknown>) => void} emit
+   * @param {boolean} hasReactions
    */
-  constructor(client, emit) {
+  constructor(client, emit, hasReactions) {
+    this.#hasReactions = hasReactions;
     this.#client = client;
     this.#emit = emit;
     this.#cluster = client.welcome?.cluster;
   }
 
   /** @param {Change} change An event of the subscription. */
-  observe({ type, username, user, to, store, revision, sent_at_ms, edit_revision, deleted, edited }) {
+  observe(change) {
+    const { type, username, user, to, store, revision, sent_at_ms, edit_revision, reactions, deleted, edited, reacted } = change;
     // Direct and transient messages are in no history.
     if (type === "Message" && to === undefined && store !== false) {
       const target = user === undefined ? { room: roomOf(username) } : { user };
       const paged = this.#paged.get(revision);
       if (paged && paged.sent_at_ms === sent_at_ms) this.#forget(paged);
-      this.#known.add({ target, revision, sent_at_ms, version: edit_revision ?? revision });
-      const [oldest] = this.#known.size > MAX_KNOWN ? this.#known : [];
-      if (oldest) this.#forget(oldest);
+      this.#known.add({ target, revision, sent_at_ms, version: edit_revision ?? revision, reactions });
+      // The messages that a list has added for a gap come first, and must not be displaced before they are compared.
+      const limit = this.#doubted.size > 0 ? MAX_KNOWN_AFTER_GAP : MAX_KNOWN;
+      for (const oldest of this.#known) {
+        if (this.#known.size <= limit) break;
+        this.#forget(oldest);
+      }
     }
-    if (!deleted && !edited) return;
+    if (!deleted && !edited && !reacted) return;
+    if (reacted && this.#isRunning) this.#overtaken.add(`${reacted} ${change.by} ${change.key}`);
     for (const message of this.#known) {
       if (message.revision === deleted) this.#forget(message);
       else if (message.revision === edited) message.version = Math.max(message.version, revision);
+      else if (message.revision === reacted) message.reactions = amend(/** @type {any} */ (message), change).reactions;
     }
   }
 
   /**
    * Remembers the messages of a page, as far as the delivered ones leave space.
    * @param {Known["target"]} target
-   * @param {RoomEvent[]} messages
+   * @param {readonly RoomEvent[]} messages
+   * @param {boolean} isShown A message list has them, so they are remembered beyond that space.
    */
-  observePage(target, messages) {
+  observePage(target, messages, isShown = false) {
     const revisions = new Set([...this.#known].map(({ revision }) => revision));
     const unknown = messages.filter(({ revision }) => !revisions.has(revision));
-    const added = unknown.slice(Math.max(0, unknown.length + this.#known.size - MAX_KNOWN))
-      .map(({ revision, sent_at_ms, edit_revision }) => ({ target, revision, sent_at_ms, version: edit_revision ?? revision }));
+    const added = unknown.slice(Math.max(0, unknown.length + this.#known.size - (isShown ? MAX_KNOWN_AFTER_GAP : MAX_KNOWN)))
+      .map(({ revision, sent_at_ms, edit_revision, reactions }) => ({ target, revision, sent_at_ms, version: edit_revision ?? revision, reactions }));
     for (const message of added) this.#paged.set(message.revision, message);
     this.#known = new Set([...added, ...this.#known]);
   }
@@ -108,6 +123,7 @@ export class Reloader {
     for (let [first] = this.#doubted; first; [first] = this.#doubted) {
       const [doubted, name] = [this.#doubted, JSON.stringify(first.target)];
       const messages = [...doubted].filter(({ target }) => JSON.stringify(target) === name);
+      this.#overtaken.clear();
       const history = await this.#read(first.target, messages).catch(({ code }) => code);
       if (TEMPORARY_CODES.includes(history)) {
         if (this.#doubted.size > 0) this.#timer = setTimeout(() => this.#run(), RETRY_MS * (1 + Math.random()));
@@ -132,7 +148,7 @@ export class Reloader {
     const found = new Map();
     let floor = Math.max(...revisions) + 1;
     while (floor > oldest) {
-      const page = await getMessages(this.#client, { ...target, before: floor, limit: messages.length });
+      const page = await getMessages(this.#client, { ...target, before: floor, limit: Math.min(messages.length, MAX_KNOWN), reactions: this.#hasReactions || undefined });
       for (const message of page.messages) found.set(message.revision, message);
       floor = page.messages[0]?.revision ?? floor;
       if (page.more) continue;
@@ -153,9 +169,10 @@ export class Reloader {
       const current = found.get(revision);
       // A reset cluster reuses revisions.
       if (current && current.sent_at_ms === sent_at_ms) {
-        const { data, edit_revision = revision } = current;
+        const { data, edit_revision = revision, edited_by_author } = current;
         message.version = Math.max(version, edit_revision);
-        if (edit_revision > version && this.#known.has(message)) this.#emit({ type: "edited", ...target, edited: revision, data, revision: edit_revision });
+        if (edit_revision > version && this.#known.has(message)) this.#emit({ type: "edited", ...target, edited: revision, data, revision: edit_revision, ...(edited_by_author && { edited_by_author }) });
+        if (this.#hasReactions && this.#known.has(message)) this.#compareReactions(message, current.reactions);
       } else if (this.#forget(message)) {
         if (current || revision < floor || this.#outdated.has(message)) evicted.push({ revision, sent_at_ms });
         else this.#emit({ type: "deleted", ...target, deleted: revision, revision: this.#revision });
@@ -163,7 +180,24 @@ export class Reloader {
     }
     if (evicted.length > 0) this.#emit({ type: "evicted", messages: evicted });
   }
+
+  /**
+   * @param {Known} message
+   * @param {Reactions | undefined} current
+   */
+  #compareReactions(message, current) {
+    const { target, revision: reacted, reactions } = message;
+    for (const on of [false, true]) {
+      for (const { key, by } of on ? reactionsOnlyIn(current, reactions) : reactionsOnlyIn(reactions, current)) {
+        if (this.#overtaken.has(`${reacted} ${by} ${key}`)) continue;
+        const event = { type: "reacted", ...target, reacted, by, key, on, revision: this.#revision };
+        message.reactions = amend(/** @type {any} */ (message), event).reactions;
+        this.#emit(event);
+      }
+    }
+  }
 }
 
 const MAX_KNOWN = 1000;
+const MAX_KNOWN_AFTER_GAP = 4000;
 const RETRY_MS = 500;

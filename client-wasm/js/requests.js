@@ -2,6 +2,7 @@
 
 import { checkJson, describe, invalid, readOptions, readStrictOptions, toName, warnOnce } from "./arguments.js";
 import { decodeBytes, encodeBytes, isBytes } from "./bytes.js";
+import { countAll, joinCounts, readCounts } from "./counts.js";
 import { userChanged } from "./membership.js";
 import { Roster } from "./roster.js";
 
@@ -12,13 +13,13 @@ import { Roster } from "./roster.js";
 /**
  * The part of the generated client class that reading and requests need.
  * @typedef {object} Requester
- * @property {{ features?: string[], subject?: string, cluster: string } | null} welcome
+ * @property {{ features?: string[], subject?: string, cluster: string, limits?: { subscriptions: number } } | null} welcome
  * @property {() => Promise<void>} ping
  * @property {() => Promise<void>} refreshToken
  * @property {(filter: Options, isPartial: boolean) => Promise<[Watch, Watch]>} subscribePair
  * @property {(type: string, payload: Options) => Promise<any>} sendRequest
- * @property {(event: "resync", listener: () => void) => void} on
- * @property {(event: "resync", listener: () => void) => void} off
+ * @property {(event: "resync" | "state", listener: (event: unknown) => void) => void} on
+ * @property {(event: "resync" | "state", listener: (event: unknown) => void) => void} off
  */
 
 /**
@@ -29,7 +30,7 @@ import { Roster } from "./roster.js";
  * @returns {Promise<{ messages: RoomEvent[], more: boolean, truncated?: true }>}
  */
 export async function getMessages(client, given, username) {
-  const options = readOptions("getMessages", given, ["room", "user", "before", "after", "limit"]);
+  const options = readOptions("getMessages", given, ["room", "user", "before", "after", "limit", "reactions"]);
   const page = await client.sendRequest("GetMessages", options);
   const roster = new Roster(options.room === undefined ? "" : `${options.room}/`, username, { users: [], revision: 0 });
   const toEvent = (/** @type {Change} */ message) => ({ ...roster.apply({ ...decodeBytes(message, "data"), type: "Message" }), history: true });
@@ -44,6 +45,15 @@ export async function getState(client, given) {
   const page = await client.sendRequest("GetState", readOptions("getState", given, ["room", "prefix", "after", "limit"]));
   for (const entry of page.entries) decodeBytes(entry, "value");
   return page;
+}
+
+/**
+ * @param {Requester} client
+ * @param {unknown} given
+ */
+export async function getCounts(client, given) {
+  const request = readCounts(given);
+  return joinCounts(await retryForbidden(client, () => countAll(request, (payload) => client.sendRequest("GetRooms", payload))));
 }
 
 /**
@@ -133,25 +143,31 @@ export async function subjectOf(client, field) {
 
 /**
  * Repeats a forbidden attempt once, with a token that was fetched after the attempt began.
- * Concurrent attempts share one refresh.
+ * Concurrent attempts share one refresh, and those that are too late for it share the next.
  * @template T
  * @param {Requester} client
  * @param {() => Promise<T>} attempt
  */
 export async function retryForbidden(client, attempt) {
-  const earlier = REFRESHES.get(client);
+  const refreshes = REFRESHES.get(client) ?? {};
+  REFRESHES.set(client, refreshes);
+  const earlier = refreshes.last;
   try {
     return await attempt();
   } catch (error) {
     if (/** @type {Failure} */ (error).code !== "forbidden") throw error;
     const subject = client.welcome?.subject;
-    if (REFRESHES.get(client) === earlier) REFRESHES.set(client, client.refreshToken());
-    await REFRESHES.get(client)?.catch(() => Promise.reject(error));
+    const start = () => {
+      delete refreshes.next;
+      return (refreshes.last = client.refreshToken());
+    };
+    const refreshing = refreshes.last === earlier ? (refreshes.next ??= Promise.resolve(earlier).then(start, start)) : refreshes.last;
+    await refreshing?.catch(() => Promise.reject(error));
     if (subject !== undefined && subject !== client.welcome?.subject) throw userChanged();
     return attempt();
   }
 }
 
-export const PUBLISH_OPTIONS = ["room", "user", "data", "event", "from", "store"];
-/** @type {WeakMap<Requester, Promise<void>>} The latest refresh that a forbidden attempt started. */
+export const PUBLISH_OPTIONS = ["room", "user", "data", "event", "from", "store", "editable", "original_sent_at_ms"];
+/** @type {WeakMap<Requester, { last?: Promise<void>, next?: Promise<void> }>} The latest refresh that a forbidden attempt started, and the one that waits for it. */
 const REFRESHES = new WeakMap();

@@ -3,17 +3,18 @@
 // loaded by the first `Rollcall.connect`, so importing this file neither waits nor fails.
 
 import init, { Rollcall as Bindings, Watch } from "./rollcall_bindings.js";
-import { readOptions, readToken, requestToken, toName, toNames } from "./arguments.js";
+import { readOptions, readStrictOptions, readToken, requestToken, toName, toNames } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
 import { EarlySockets } from "./early_sockets.js";
 import { inflater } from "./inflate.js";
-import { listen, notifications } from "./feed.js";
 import { bindHandle } from "./handle.js";
 import { claim, releaseUnclaimed } from "./handover.js";
+import { listen, notifications } from "./listen.js";
 import { load, source } from "./loader.js";
 import { Membership } from "./membership.js";
-import { PUBLISH_OPTIONS, encodeData, getMessages, getState, readCommit, retryForbidden } from "./requests.js";
+import { PUBLISH_OPTIONS, encodeData, getCounts, getMessages, getState, readCommit, retryForbidden } from "./requests.js";
 import { join } from "./room.js";
+import { unread } from "./unread.js";
 
 // wasm-bindgen's class would let `new` make a client with nothing behind it.
 export function Rollcall() {
@@ -32,6 +33,17 @@ Rollcall.prototype.notifications = function (options) {
 Rollcall.prototype.getMessages = function (options) {
   return getMessages(this, options);
 };
+Rollcall.prototype.unread = function (rooms, options) {
+  return explained(this, unread(this, rooms, options));
+};
+Rollcall.prototype.getCounts = function (options) {
+  return getCounts(this, options);
+};
+for (const name of ["react", "unreact"]) {
+  Rollcall.prototype[name] = async function (reaction) {
+    return this.sendRequest("React", { ...readStrictOptions(name, reaction, ["room", "revision", "by", "key"]), on: name === "react" });
+  };
+}
 Rollcall.prototype.getState = function (options) {
   return getState(this, options);
 };
@@ -121,7 +133,8 @@ Rollcall.connect = async function (given) {
 async function start(options) {
   blocked = undefined;
   try {
-    const client = bindHandle(await Bindings.connect(adaptGetToken(options)));
+    let client = undefined;
+    client = bindHandle(await Bindings.connect(adaptGetToken(options, () => client)));
     SERVERS.set(client, options.servers);
     releaseUnclaimed(client, (username, device) => Membership.exists(client, username, device));
     return client;
@@ -144,10 +157,16 @@ function explain(error, servers) {
 }
 
 // The bindings pass `refresh` as a plain boolean.
-function adaptGetToken(options) {
+function adaptGetToken(options, getClient) {
   const { getToken, token } = options;
   if (typeof getToken !== "function") return typeof token === "string" ? { ...options, token: readToken(token) } : options;
-  return { ...options, getToken: async (refresh) => readToken(await requestToken(getToken, { refresh })) };
+  const ask = async (refresh) => {
+    let rooms;
+    const read = () => (rooms ??= getClient()?.tokenRooms() ?? { refused: [], open: [] });
+    const request = Object.defineProperties({ refresh }, { refused: { get: () => read().refused }, open: { get: () => read().open } });
+    return readToken(await requestToken(getToken, request));
+  };
+  return { ...options, getToken: ask };
 }
 
 // Nothing else tells that the page's policy forbade a socket.

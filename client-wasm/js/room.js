@@ -19,7 +19,7 @@ import { subscribe } from "./subscription.js";
  */
 export async function join(client, room, options) {
   const name = toName("room", room);
-  const { as, state, statePrefixes, since, exact: isExact, history = 0, device: givenDevice, keepOnReload, ...registration } = readOptions("join", options, JOIN_OPTIONS);
+  const { as, state, statePrefixes, since, exact: isExact, history = 0, device: givenDevice, keepOnReload, reactions, ...registration } = readOptions("join", options, JOIN_OPTIONS);
   const following = readStateOptions(state, statePrefixes);
   const exact = isExact || following.state;
   // Without `as`, the name must still be known at once if possible, so that a following call is ordered after the join.
@@ -43,7 +43,7 @@ export async function join(client, room, options) {
   const holder = { keepOnReload: Boolean(keepOnReload), onLost: (error) => (lost = error) };
   const membership = Membership.acquire(client, username, String(device), holder);
   try {
-    const start = () => subscribe(client, { ...filter, messages: history, inbox: username, since, ...following });
+    const start = () => subscribe(client, { ...filter, messages: history, inbox: username, since, reactions, ...following });
     const subscription = await retryForbidden(client, () => registerAndSubscribe(membership, registration, start));
     if (!lost) return new Room(client, name, membership, holder, subscription);
     subscription.watch.return();
@@ -91,6 +91,7 @@ function blameArgument(error, room) {
 }
 
 class Room extends Feed {
+  #client;
   #name;
   #membership;
   #hasLeft = false;
@@ -106,6 +107,7 @@ class Room extends Feed {
    */
   constructor(client, name, membership, holder, subscription) {
     super(client, { room: name }, subscription, membership, holder);
+    this.#client = client;
     this.#name = name;
     this.#membership = membership;
     this.on("error", (error) => {
@@ -134,10 +136,36 @@ class Room extends Feed {
     return this.#membership.send(data, { ...others, to: to ? usernameIn(this.#name, "to", String(to)) : undefined });
   }
 
+  /**
+   * @param {unknown} revision
+   * @param {unknown} key
+   */
+  async react(revision, key) {
+    return this.#react(revision, key, true);
+  }
+
+  /**
+   * @param {unknown} revision
+   * @param {unknown} key
+   */
+  async unreact(revision, key) {
+    return this.#react(revision, key, false);
+  }
+
   /** @override */
   leave() {
     this.#hasLeft = true;
     return super.leave();
+  }
+
+  /**
+   * @param {unknown} revision
+   * @param {unknown} key
+   * @param {boolean} on
+   */
+  #react(revision, key, on) {
+    this.#checkJoined();
+    return this.#client.sendRequest("React", { room: this.#name, revision, by: this.name, key: toName("key", key), on });
   }
 
   #checkJoined() {
@@ -146,6 +174,6 @@ class Room extends Feed {
 }
 
 const REGISTRATION_OPTIONS = ["meta", "ip", "port"];
-const JOIN_OPTIONS = ["as", "exact", "history", "since", "state", "statePrefixes", "keepOnReload", "device", ...REGISTRATION_OPTIONS];
+const JOIN_OPTIONS = ["as", "exact", "history", "since", "state", "statePrefixes", "keepOnReload", "device", "reactions", ...REGISTRATION_OPTIONS];
 /** The argument of `join` that each wire field comes from. */
 const ARGUMENT_OF = new Map([["username", "as"], ["inbox", "as"], ["prefix", "room"], ["messages", "history"]]);

@@ -1,11 +1,12 @@
 // The members of a room, updated change by change, and the room event that each change amounts to.
 
+/** @import { Reactions } from "./amendments.js" */
 /** @typedef {{ device: string, revision: number }} Address */
 /** @typedef {{ username: string, addresses: Address[] }} User */
 /** @typedef {{ users: User[], revision: number }} Snapshot */
-/** @typedef {Address & { type: string, username: string, online?: boolean, origin?: string, room?: string, to?: string, published?: true, deleted?: number, edited?: number, user?: string, store?: false, ordered?: false, data?: unknown, sent_at_ms?: number, edit_revision?: number }} Change */
+/** @typedef {Address & { type: string, username: string, online?: boolean, origin?: string, room?: string, to?: string, published?: true, deleted?: number, edited?: number, reacted?: number, by?: string, key?: string, reactions?: Reactions, user?: string, store?: false, ordered?: false, data?: unknown, sent_at_ms?: number, edit_revision?: number }} Change */
 /** @typedef {Address & { name: string, room?: string, addresses: Address[] }} Member */
-/** @typedef {Address & { type: string, name: string, to?: string, own?: true, history?: true, lost?: true, store?: false, room?: string, data?: unknown, sent_at_ms?: number, edit_revision?: number }} RoomEvent */
+/** @typedef {Address & { type: string, name: string, to?: string, own?: true, history?: true, lost?: true, store?: false, room?: string, data?: unknown, sent_at_ms?: number, edit_revision?: number, edited_by_author?: true, reactions?: Reactions }} RoomEvent */
 
 export class Roster {
   #prefix;

@@ -2,7 +2,7 @@
 // the same definitions as the OpenAPI document. Messages and state values follow the application's `AppTypes`.
 
 import type * as Wire from "rollcall-client/protocol";
-import type { AppMessage, AppMeta, AppValue, Bytes, NumberKey, StateKey, StatePage, Target, TextKey, ValueAt, Writable } from "rollcall-client";
+import type { AppMessage, AppMeta, AppValue, Bytes, CountOptions, NumberKey, Reaction, RoomCount, StateKey, StatePage, Target, TextKey, ValueAt, Writable } from "rollcall-client";
 
 type Sent<Type> = NonNullable<Extract<Wire.ClientMessage, { type: Type }>["payload"]>;
 type Received<Type> = Extract<Wire.ServerMessage, { type: Type }>["payload"];
@@ -20,7 +20,7 @@ export interface RollcallError extends Error, Pick<Received<"Error">, "field" | 
 }
 
 /** The permissions of a token. In a pattern, `*` matches any characters and `{sub}` is the token's subject. */
-export type Rights = Frozen<Partial<Omit<Wire.Rights, "send" | "write">> & Input<Pick<Wire.Rights, "send" | "write">>>;
+export type Rights = Frozen<Partial<Omit<Wire.Rights, "send" | "write" | "edit" | "react">> & Input<Pick<Wire.Rights, "send" | "write" | "edit" | "react">>>;
 type Frozen<T> = { readonly [Key in keyof T]: Frozen<T[Key]> };
 
 export interface SignerOptions {
@@ -142,7 +142,12 @@ export class RollcallServer {
   /** Reads a page of a room's history, or of a subject's notifications. */
   getMessages<Data = AppMessage>(options: Targeted<Sent<"GetMessages">>): Promise<HistoryPage<Data>>;
   /** Lists the rooms that have members. */
-  getRooms(options?: Input<Sent<"GetRooms">>): Promise<Received<"Rooms">>;
+  getRooms(options?: Input<Omit<Sent<"GetRooms">, keyof CountOptions>>): Promise<Received<"Rooms">>;
+  /** Counts the stored messages after a revision in each room. */
+  getCounts(options: CountOptions): Promise<{ rooms: RoomCount[]; revision: number }>;
+  /** Adds a reaction in the name of `by`. Repeating it changes nothing. */
+  react(reaction: Reaction): Promise<Received<"Edited">>;
+  unreact(reaction: Reaction): Promise<Received<"Edited">>;
   /** Lists the members of exactly this room. `after` is the last name of the previous page. */
   getMembers(options: Input<{ room: string; after?: string; limit?: number }>): Promise<MemberPage>;
   /** Looks up a full username, such as `general/ann`. The result is `undefined` if the user is offline. */

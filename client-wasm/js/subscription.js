@@ -5,25 +5,24 @@
 /** @import { Change, Snapshot } from "./roster.js" */
 /** @import { StateUpdate } from "./state.js" */
 /** @typedef {Snapshot & { cursor: string, recovered?: boolean, truncated: boolean, gaps: number }} Position */
-/** @typedef {Position & { next(): Promise<IteratorResult<Change>>, return(): unknown, fork(): Watch, detach(): void }} Watch */
+/** @typedef {Position & { next(): Promise<IteratorResult<Change>>, return(): unknown, fork(): Watch, detach(): void, removeRoom(room: string): void }} Watch */
 /** @typedef {{ type: "lost", room: string, error: Failure }} Loss */
 /**
- * `watch` is for the iterator, and `live` for the handlers. `refused` has the rooms that a partial feed starts without.
- * @typedef {{ watch: Watch, live: Watch, snapshot: Snapshot, state: StateUpdate | undefined, refused: Loss[] }} Subscription
+ * `watch` is for the iterator, and `live` for the handlers. With `skipsRepair`, the history is not read after a gap.
+ * @typedef {{ watch: Watch, live: Watch, snapshot: Snapshot, state: StateUpdate | undefined, filter: Options, skipsRepair?: boolean | undefined }} Subscription
  */
 
 /**
  * @param {Requester} client
  * @param {Options} filter
- * @param {Loss[]} refused
  * @returns {Promise<Subscription>}
  */
-export async function subscribe(client, filter, isPartial = false, refused = []) {
+export async function subscribe(client, filter, isPartial = false) {
   const [watch, live] = await client.subscribePair({ ...filter, deletions: true, edits: true }, isPartial);
   const { users, revision } = watch;
   // The session queues the state as the first event.
   const state = filter.state === true ? { ...(await live.next()).value, prefixes: filter.state_prefixes } : undefined;
-  return { watch, live, snapshot: { users, revision }, state, refused };
+  return { watch, live, snapshot: { users, revision }, state, filter };
 }
 
 /**
@@ -32,13 +31,14 @@ export async function subscribe(client, filter, isPartial = false, refused = [])
  * @param {Options} filter
  * @param {string[]} rooms
  * @param {Failure} error The refusal of these rooms.
- * @param {Loss[]} refused
- * @returns {Promise<Subscription>}
+ * @param {Loss[]} refused Receives the rooms that are left out.
+ * @returns {Promise<Subscription | undefined>} Nothing if no room is left.
  */
-export function subscribeToRest(client, filter, rooms, error, refused = []) {
+export async function subscribeToRest(client, filter, rooms, error, refused) {
   const room = rooms[Number(/^rooms\[(\d+)\]$/.exec(error.field ?? "")?.[1])];
-  if (error.code !== "forbidden" || room === undefined || rooms.length === 1) throw error;
+  if (error.code !== "forbidden" || room === undefined) throw error;
   const rest = rooms.filter((other) => other !== room);
   refused.push({ type: "lost", room, error });
-  return subscribe(client, { ...filter, rooms: rest }, true, refused).catch((next) => subscribeToRest(client, filter, rest, next, refused));
+  if (rest.length === 0) return undefined;
+  return subscribe(client, { ...filter, rooms: rest }, true).catch((next) => subscribeToRest(client, filter, rest, next, refused));
 }

@@ -288,6 +288,13 @@ impl Driver {
         self.0.core.try_borrow().ok().map(|core| inspect(&core))
     }
 
+    pub(crate) fn token_rooms(&self) -> JsValue {
+        let rooms = self.0.core.try_borrow_mut().map(|mut core| core.session.token_rooms());
+        let rooms = rooms.unwrap_or_default();
+        let list = |rooms| host::json(&rollcall_shared::json::text(rooms));
+        host::object(&[("refused", list(&rooms.refused)), ("open", list(&rooms.open))])
+    }
+
     pub(crate) fn state(&self) -> State {
         self.read(|core| core.session.state()).unwrap_or(State::Connecting)
     }

@@ -131,6 +131,12 @@ impl Rollcall {
         promise
     }
 
+    /// The refused and the open rooms. Internal: `rollcall.js` passes them to `getToken`.
+    #[wasm_bindgen(js_name = tokenRooms, skip_typescript)]
+    pub fn token_rooms(&self) -> JsValue {
+        self.driver.token_rooms()
+    }
+
     /// Subscribes to the matching users: a snapshot, then presence events and optionally messages.
     #[wasm_bindgen(unchecked_return_type = "Promise<Watch>")]
     pub fn subscribe(

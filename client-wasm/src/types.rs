@@ -1,6 +1,7 @@
 //! The TypeScript declarations of results and events, and functions that build event objects.
 
 mod application;
+mod chat;
 mod state;
 
 use rollcall_shared::client_session::{Code, State, StateUpdate, WatchEvent};
@@ -58,6 +59,7 @@ pub(crate) fn change(event: &WatchEvent) -> JsValue {
         WatchEvent::Change(change) => change,
         WatchEvent::Deleted(it) => return typed(tag::MESSAGE_DELETED, &json::text(it)),
         WatchEvent::Edited(it) => return typed(tag::MESSAGE_EDITED, &json::text(it)),
+        WatchEvent::Reacted(it) => return typed(tag::MESSAGE_REACTED, &json::text(it)),
         WatchEvent::State(update) => return state_update(update),
         WatchEvent::Lost(it) => {
             let (room, error) = (it.room.as_str().into(), host::error(&it.error));
@@ -137,7 +139,7 @@ export interface ConnectOptions {
   /** A fixed token. Use `getToken` for tokens that expire. */
   token?: string | undefined;
   /** Returns the token, or `null` while no user is signed in. With `refresh`, it must bypass its cache. Overrides `token`. */
-  getToken?: (() => TokenResult) | ((...request: { refresh: boolean }[]) => TokenResult) | undefined;
+  getToken?: (() => TokenResult) | ((...request: TokenRequest[]) => TokenResult) | undefined;
   /** The operator key of the server in `servers`, instead of a token. It is sent to no other server. */
   key?: string | undefined;
   /** Resolve immediately instead of waiting for a connection. Calls then wait for one. */
@@ -254,14 +256,14 @@ export interface Dropped {
 }
 
 /** A message for a room, or for the notifications of a token subject. */
-export type Publication<Given = JsonLike> = ({ room: string; user?: undefined } | { user: string; room?: undefined }) & {
+export type Publication<Given = JsonLike> = ({ room: string; user?: undefined } | { user: string; room?: undefined }) & PublicationSettings & {
   data: Writable<AppMessage, Given>;
   event?: string | undefined;
   /** The sender's name, without a slash. Defaults to "server". */
   from?: string | undefined;
 };
 
-export interface HistoryOptions {
+export interface HistoryOptions extends ReactionsOption {
   /** Return only messages below this revision. */
   before?: number | undefined;
   /** Return the oldest messages above this revision instead. */
@@ -355,7 +357,7 @@ export type Change = UserHere | UserGone | Message;
 
 export type JoinOptions = JoinSettings & { as: string };
 
-export type JoinSettings<Given = PlainObject> = Whereabouts & ReadOptions & StatePrefixOption & {
+export type JoinSettings<Given = PlainObject> = Whereabouts & ReadOptions & ReactionsOption & StatePrefixOption & {
   /** The name in the room. Defaults to the token's subject. */
   as?: string | undefined;
   /** Load and follow the room's state. Implies `exact`. */
@@ -393,7 +395,7 @@ export type RoomMessage<Data = AppMessage> = RoomEventBase & Omit<Message, keyof
 export type RoomDeletion = Omit<MessageDeleted, "type"> & { type: "deleted" };
 
 /** A handle that only reads. `leave()` ends it. */
-export interface Feed<Data = AppMessage, Value = AppValue> extends Omit<Room<Data, Value>, "name" | "update" | "send" | typeof Symbol.asyncIterator> {
+export interface Feed<Data = AppMessage, Value = AppValue> extends Omit<Room<Data, Value>, "name" | "update" | "send" | "react" | "unreact" | typeof Symbol.asyncIterator> {
   [Symbol.asyncIterator](): Feed<Data, Value>;
 }
 

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use js_sys::{Array, Promise};
 use rollcall_shared::client_session::{Baseline, WatchId};
+use rollcall_shared::id::RoomName;
 use rollcall_shared::json;
 use rollcall_shared::wire::User;
 use wasm_bindgen::prelude::*;
@@ -88,6 +89,13 @@ impl Watch {
         let inbox = Rc::clone(&self.inbox);
         self.driver.post(move |core, _| inbox.end(None, &mut core.callbacks));
         self.driver.pace(self.id);
+    }
+
+    /// Continues a subscription to several rooms without this one.
+    #[wasm_bindgen(js_name = removeRoom, skip_typescript)]
+    pub fn remove_room(&self, room: &str) {
+        let (id, Ok(room)) = (self.id, RoomName::new(room)) else { return };
+        self.driver.post(move |core, now| core.session.remove_room(now, id, &room));
     }
 
     /// Ends the watch, as leaving a `for await` loop does.

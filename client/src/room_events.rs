@@ -247,6 +247,8 @@ impl RoomEvents {
             WatchEvent::Change(it) => it,
             WatchEvent::Deleted(deletion) => return Some(RoomChange::deletion(&deletion)),
             WatchEvent::Edited(edit) => return Some(RoomChange::edit(&edit)),
+            // No handle asks for reactions.
+            WatchEvent::Reacted(_) => return None,
             WatchEvent::State(update) => {
                 let me = me.and_then(|me| me.as_str().rsplit('/').next());
                 let events = self.entries.apply(&update).into_iter();

@@ -38,6 +38,7 @@ mod standby;
 mod state;
 mod state_parts;
 mod table;
+mod token_rooms;
 mod tokens;
 mod transient;
 mod upload;
@@ -66,6 +67,7 @@ use renewal::Refresh;
 use servers::Servers;
 use sharing::Pace;
 use sleep::Wakes;
+use token_rooms::RoomNeeds;
 use tokens::Tokens;
 use watches::Watches;
 
@@ -79,6 +81,7 @@ pub use event::{
 pub use partial::RoomLost;
 pub use state::StateUpdate;
 pub use table::Table;
+pub use token_rooms::TokenRooms;
 pub use transient::DROPPED;
 pub use view::View;
 pub use watch_event::WatchEvent;
@@ -157,6 +160,7 @@ pub struct Session {
     /// The latest token failure that the driver has not polled.
     error: Option<Error>,
     tokens: Tokens,
+    room_needs: RoomNeeds,
     refresh: Refresh,
     login: Login,
     /// Until this time, messages with `store: false` are dropped because of the rate limit.
@@ -215,6 +219,7 @@ impl Session {
             refusal: None,
             refused_by: None,
             tokens: Tokens::default(),
+            room_needs: RoomNeeds::default(),
             refresh: Refresh::default(),
             login: Login::default(),
             rate_limited_until: now,

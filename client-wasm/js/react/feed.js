@@ -1,17 +1,18 @@
-// One room or notification handle as an external store for React: immutable snapshots, shared by its subscribers.
+// One handle as an external store for React: immutable snapshots, shared by its subscribers.
 
+import { AMENDMENTS, amendList } from "../amendments.js";
 import { TEMPORARY_CODES, failure, invalid } from "../arguments.js";
 import { findLoss } from "../values.js";
 
-/** @import { Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomEdit } from "rollcall-client" */
+/** @import { MessageList, Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomLoss, RoomsFeed, Unread, UnreadCounts } from "rollcall-client" */
 /** @import { RoomMessage, RoomState } from "rollcall-client/react" */
-/** @typedef {{ room?: string, user?: string, as?: string, history: number, device?: string, keepOnReload?: boolean, state?: boolean, statePrefixes?: readonly string[] }} Source Without `room`: notifications. */
-/** @typedef {Pick<RoomState, "members" | "messages" | "status" | "error" | "state" | "truncated" | "handle"> & { pending: ReadonlyMap<string, any> }} Snapshot `pending` has the optimistic value of each key with pending writes. */
+/** @typedef {{ room?: string, user?: string, as?: string, history: number, device?: string, keepOnReload?: boolean, state?: boolean, statePrefixes?: readonly string[], reactions?: boolean, kind?: "feed" | "unread", options?: any }} Source Without `room` and `kind`: notifications. With `kind`, `options` are those of the call. */
+/** @typedef {Pick<RoomState, "members" | "messages" | "status" | "error" | "state" | "truncated" | "handle" | "hasOlder" | "hasNewer"> & { pending: ReadonlyMap<string, any>, counts: UnreadCounts, lost: Record<string, RollcallError> }} Snapshot `pending` has the optimistic value of each key with pending writes. */
 /** @typedef {{ onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber */
 /** @typedef {Parameters<Room["update"]>[0]} Registration */
 
 /** @type {Snapshot} */
-export const IDLE = { members: [], messages: [], status: "idle", error: null, state: toObject([]), truncated: false, handle: null, pending: new Map() };
+export const IDLE = { members: [], messages: [], status: "idle", error: null, state: toObject([]), truncated: false, handle: null, hasOlder: false, hasNewer: false, pending: new Map(), counts: toObject([]), lost: toObject([]) };
 /** @type {Snapshot} */
 export const CONNECTING = { ...IDLE, status: "connecting" };
 
@@ -46,6 +47,12 @@ export class Feed {
   #client;
   /** @type {Room | undefined} */
   #handle;
+  /** @type {MessageList | undefined} */
+  #list;
+  /** @type {readonly string[]} The rooms that a source with `kind` wants. */
+  #rooms = [];
+  /** @type {readonly string[]} Those that the handle has been given. */
+  #syncedRooms = this.#rooms;
   /** @type {Promise<Room>} */
   #attempt;
   /** The calls that wait for a join in progress. */
@@ -125,6 +132,16 @@ export class Feed {
     return this.run((handle) => handle.send(data, options));
   }
 
+  /**
+   * @param {"react" | "unreact"} method
+   * @param {number} revision
+   * @param {string} key
+   */
+  async react(method, revision, key) {
+    this.#checkMember();
+    return this.run((handle) => handle[method](revision, key));
+  }
+
   /** @param {Registration} registration */
   async update(registration) {
     this.#checkMember();
@@ -146,6 +163,25 @@ export class Feed {
       this.#waiting--;
     }
     return work(handle);
+  }
+
+  /**
+   * @template T
+   * @param {(list: MessageList) => Promise<T>} work
+   */
+  async load(work) {
+    const result = await this.run(() => work(/** @type {MessageList} */ (this.#list)));
+    // The caller may want to scroll to the new messages.
+    if (!this.#isClosed) this.#publish();
+    return result;
+  }
+
+  /** @param {readonly string[]} rooms */
+  setRooms(rooms) {
+    if (JSON.stringify(rooms) === JSON.stringify(this.#rooms)) return;
+    this.#rooms = rooms;
+    this.retry();
+    this.#syncRooms();
   }
 
   /**
@@ -171,7 +207,7 @@ export class Feed {
   }
 
   #checkMember() {
-    if (this.#source.as === undefined) throw invalid("as", "is required to send or update; without it useRoom() only reads the room");
+    if (this.#source.as === undefined) throw invalid("as", "is required to send, react or update; without it useRoom() only reads the room");
   }
 
   /** @param {number} retryMs */
@@ -190,7 +226,8 @@ export class Feed {
   async #open() {
     const client = (this.#client = await this.#connect());
     const registration = this.#registration;
-    const handle = this.#isClosed ? undefined : await openHandle(client, this.#source, registration);
+    this.#syncedRooms = this.#rooms;
+    const handle = this.#isClosed ? undefined : await openHandle(client, this.#source, registration, this.#rooms);
     if (!handle || this.#isClosed) {
       await handle?.leave();
       throw failure("closed", "the component was unmounted before it had joined the room");
@@ -198,23 +235,18 @@ export class Feed {
     this.#isOpening = false;
     this.#handle = handle;
     client.on("state", this.#onState);
-    for (const type of /** @type {const} */ (["joined", "updated", "left"])) handle.on(type, () => this.#set({}));
-    handle.on("message", (message) => this.#receive(message));
-    handle.on("deleted", ({ deleted }) => this.#set({ messages: this.#next.messages.filter(({ revision }) => revision !== deleted) }));
-    handle.on("edited", (edit) => this.#edit(edit));
-    handle.on("evicted", ({ messages }) => this.#remove(messages));
-    handle.on("state", this.#onStateChanged);
-    this.#hasStateChanged = Boolean(this.#source.state);
-    if (this.#source.state) handle.state.optimistic.onChange(({ cause }) => handle === this.#handle && this.#onPendingChanged(cause));
+    if (this.#source.kind === "unread") this.#followCounts(/** @type {any} */ (handle));
+    else if (this.#source.kind === "feed") this.#followRooms(/** @type {any} */ (handle));
+    else this.#followList(handle);
     handle.on("error", (error) => (error.field === "sub" ? this.changeUser() : this.#fail(error)));
     this.#set({ status: "connected", error: null });
     if (registration !== this.#registration) this.#sendRegistration();
+    this.#syncRooms();
     return handle;
   }
 
   /** @param {RoomMessage} message */
-  #receive(message) {
-    if (message.store !== false) this.#set({ messages: [...this.#next.messages.slice(1 - MAX_MESSAGES), message] });
+  #announce(message) {
     if (message.history) return;
     for (const { onMessage } of [...this.#subscribers]) {
       try {
@@ -225,16 +257,66 @@ export class Feed {
     }
   }
 
-  /** @param {RoomEdit} edit */
-  #edit({ edited, data, revision }) {
-    this.#set({ messages: this.#next.messages.map((message) => (message.revision === edited ? { ...message, data, edit_revision: revision } : message)) });
+  /**
+   * Publishes the list of one room or of notifications.
+   * @param {Room} handle
+   */
+  #followList(handle) {
+    const list = (this.#list = handle.messageList());
+    const copy = () => this.#set({ messages: list.messages, hasOlder: list.hasOlder, hasNewer: list.hasNewer });
+    list.onChange(copy);
+    copy();
+    for (const type of /** @type {const} */ (["joined", "updated", "left"])) handle.on(type, () => this.#set({}));
+    handle.on("message", (message) => this.#announce(message));
+    handle.on("state", this.#onStateChanged);
+    this.#hasStateChanged = Boolean(this.#source.state);
+    if (this.#source.state) handle.state.optimistic.onChange(({ cause }) => handle === this.#handle && this.#onPendingChanged(cause));
   }
 
-  /** @param {{ revision: number, sent_at_ms: number }[]} evicted They may have been deleted during a gap. */
-  #remove(evicted) {
-    const identify = (/** @type {typeof evicted[0]} */ { revision, sent_at_ms }) => `${revision} ${sent_at_ms}`;
-    const gone = new Set(evicted.map(identify));
-    this.#set({ messages: this.#next.messages.filter((message) => !gone.has(identify(message))) });
+  /** @param {RoomsFeed<any, any, RoomLoss>} handle */
+  #followRooms(handle) {
+    handle.on("message", (message) => {
+      if (message.store !== false) this.#set({ messages: [...this.#next.messages.slice(1 - MAX_MESSAGES), message] });
+      this.#announce(message);
+    });
+    for (const type of AMENDMENTS) handle.on(/** @type {"deleted"} */ (type), (event) => this.#set({ messages: amendList(this.#next.messages, event) }));
+    handle.on("lost", ({ room, error }) => this.#dropRooms([room], [[room, error]]));
+  }
+
+  /** @param {Unread} handle */
+  #followCounts(handle) {
+    handle.on("change", (counts) => this.#set({ counts }));
+    this.#set({ counts: handle.counts });
+  }
+
+  /**
+   * @param {readonly string[]} rooms
+   * @param {[string, RollcallError][]} losses
+   */
+  #dropRooms(rooms, losses = []) {
+    const messages = this.#next.messages.filter((message) => !rooms.includes(Object(message).room));
+    this.#set({ messages, lost: toObject([...Object.entries(this.#next.lost).filter(([room]) => !rooms.includes(room)), ...losses]) });
+  }
+
+  /** Makes the handle's rooms those of the last render. */
+  async #syncRooms() {
+    const [handle, rooms] = [/** @type {Unread | undefined} */ (/** @type {unknown} */ (this.#handle)), this.#rooms];
+    if (!handle || rooms === this.#syncedRooms) return;
+    const [before, after] = [new Set(this.#syncedRooms), new Set(rooms)];
+    const [removed, added] = [[...before].filter((room) => !after.has(room)), rooms.filter((room) => !before.has(room))];
+    this.#syncedRooms = rooms;
+    const isCurrent = () => Object.is(handle, this.#handle);
+    try {
+      await Promise.all([handle.remove(removed).then(() => isCurrent() && removed.length > 0 && this.#dropRooms(removed)), handle.add(added)]);
+      if (isCurrent() && this.#next.error) this.#set({ error: null });
+    } catch (thrown) {
+      const error = /** @type {RollcallError} */ (thrown);
+      if (!isCurrent()) return;
+      // The other rooms stay live, and the next attempt adds these again.
+      this.#syncedRooms = this.#syncedRooms.filter((room) => !added.includes(room));
+      this.#set({ error });
+      if (TEMPORARY_CODES.includes(error.code)) this.#retryIn(MAX_RETRY_MS / 2, () => this.#syncRooms());
+    }
   }
 
   #onStateChanged = () => {
@@ -266,6 +348,7 @@ export class Feed {
 
   #detach() {
     this.#client?.off("state", this.#onState);
+    this.#list?.close();
     this.#handle?.leave().catch(() => {}); // The session repeats a leave that failed.
     this.#handle = undefined;
   }
@@ -324,8 +407,11 @@ export function toObject(entries) {
  * @param {Rollcall} client
  * @param {Source} source
  * @param {Registration} registration
+ * @param {readonly string[]} rooms
+ * @returns {Promise<Room>}
  */
-function openHandle(client, { room, user, as, history, device, keepOnReload, ...following }, registration) {
+function openHandle(client, { room, user, as, history, device, keepOnReload, kind, options, ...following }, registration, rooms) {
+  if (kind) return /** @type {Promise<any>} */ (kind === "unread" ? client.unread(rooms, options) : client.listen(rooms, { ...options, partial: true }));
   if (room !== undefined && as !== undefined) return client.join(room, { ...following, ...registration, as, history, device, keepOnReload, exact: true });
   return /** @type {Promise<Room>} */ (room === undefined ? client.notifications({ history, user }) : client.listen(room, { ...following, history }));
 }

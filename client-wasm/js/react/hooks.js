@@ -2,14 +2,15 @@
 // happens on a server or in a render that React discards.
 "use client";
 
-import { createElement, useEffect, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
+import { createElement, useCallback, useEffect, useId, useInsertionEffect, useMemo, useRef, useSyncExternalStore } from "react";
 import { readOptions, requestToken, toNames } from "../arguments.js";
 import { Connection } from "./connection.js";
 import { Context, toKey, useConnection } from "./context.js";
 import { CONNECTING, IDLE, metaKey, toObject } from "./feed.js";
-import { RoomResults } from "./room.js";
+import { RoomResults, runOnFeed } from "./room.js";
 
-/** @import { FeedState, NotificationOptions, RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
+/** @import { FeedState, MultiRoomOptions, MultiRoomState, NotificationOptions, RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions, UnreadState } from "rollcall-client/react" */
+/** @import { Unread, UnreadOptions } from "rollcall-client" */
 /** @import { Source } from "./feed.js" */
 /** @typedef {{ source: Source | null, key: string, meta?: RoomOptions["meta"], onMessage?: ((message: RoomMessage, room?: any) => void) | undefined }} Wanted What a hook wants of one room. */
 
@@ -66,8 +67,8 @@ function readRoom(hook, room, options) {
   // An invalid `meta` is reported as `error`, so it must not be checked while rendering.
   const meta = options?.meta;
   /** @type {RoomsOptions} */
-  const { as, history = 0, device, keepOnReload = false, state = false, statePrefixes, onMessage } = readOptions(hook, meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
-  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state, ...(statePrefixes !== undefined && { state: true, statePrefixes }) };
+  const { as, history = 0, device, keepOnReload = false, state = false, statePrefixes, reactions, onMessage } = readOptions(hook, meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
+  const source = room === null || room === undefined ? null : { room, as, history, device, keepOnReload, state, ...(reactions && { reactions }), ...(statePrefixes !== undefined && { state: true, statePrefixes }) };
   return { source, key: toKey(source), meta, onMessage };
 }
 
@@ -106,6 +107,56 @@ export function useNotifications(options) {
   const source = { history, user };
   const [{ messages, truncated, status, error, deleteMessage, retry }] = useRoomStates([{ source, key: toKey(source), onMessage }]);
   return useMemo(() => ({ messages, truncated, status, error, deleteMessage, retry }), [messages, truncated, status, error, deleteMessage, retry]);
+}
+
+/**
+ * @param {readonly string[]} rooms
+ * @param {MultiRoomOptions} [options]
+ * @returns {MultiRoomState}
+ */
+export function useFeed(rooms, options) {
+  /** @type {MultiRoomOptions} */
+  const { onMessage, ...others } = readOptions("useFeed", options, ["history", "reactions", "transient", "user", "onMessage"]);
+  const [{ messages, lost, truncated, status, error }, find] = useChangingRooms("feed", rooms, others, onMessage);
+  const retry = useCallback(() => find()?.retry(), [find]);
+  return useMemo(() => ({ messages, lost, truncated, status, error, retry }), [messages, lost, truncated, status, error, retry]);
+}
+
+/**
+ * @param {readonly string[]} rooms
+ * @param {UnreadOptions} options
+ * @returns {UnreadState}
+ */
+export function useUnread(rooms, options) {
+  const [{ counts, status, error }, find] = useChangingRooms("unread", rooms, readOptions("useUnread", options, ["markers", "as", "max"]));
+  const actions = useMemo(() => {
+    /** @type {Unread["markRead"]} */
+    const markRead = async (room, revision) => {
+      // A child's effect runs before its parent has passed on a new room.
+      await undefined;
+      return runOnFeed(find, (feed) => feed.run((/** @type {any} */ handle) => handle.markRead(room, revision)));
+    };
+    return { markRead, retry: () => find()?.retry() };
+  }, [find]);
+  return useMemo(() => ({ counts, status, error, ...actions }), [counts, status, error, actions]);
+}
+
+/**
+ * A feed that belongs to one hook, and outlasts the changes of its rooms.
+ * @param {Source["kind"]} kind
+ * @param {readonly string[]} rooms
+ * @param {object} options
+ * @param {Wanted["onMessage"]} [onMessage]
+ */
+function useChangingRooms(kind, rooms, options, onMessage) {
+  const connection = useConnection();
+  const names = [...new Set(toNames(rooms, "rooms"))];
+  const source = { kind, options, history: 0 };
+  const key = toKey([useId(), source]);
+  const [snapshot] = useFeeds([{ source, key, onMessage }]);
+  const find = useCallback(() => connection.find(key), [connection, key]);
+  useEffect(() => find()?.setRooms(names), [find, toKey(names)]);
+  return /** @type {const} */ ([snapshot, find]);
 }
 
 /**
@@ -149,4 +200,4 @@ function useLatest(value) {
   return ref;
 }
 
-const ROOM_OPTIONS = ["as", "history", "meta", "device", "keepOnReload", "state", "statePrefixes", "onMessage"];
+const ROOM_OPTIONS = ["as", "history", "meta", "device", "keepOnReload", "state", "statePrefixes", "reactions", "onMessage"];

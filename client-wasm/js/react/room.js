@@ -4,7 +4,7 @@ import { failure } from "../arguments.js";
 import { revisionIn, toObject } from "./feed.js";
 import { FollowedKeys } from "../state_prefixes.js";
 
-/** @import { Room } from "rollcall-client" */
+/** @import { MessageList, Room } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
 /** @import { Feed, Snapshot } from "./feed.js" */
 
@@ -27,8 +27,8 @@ export class RoomResults {
   of(snapshot) {
     const last = this.#last;
     if (last?.snapshot === snapshot) return last.result;
-    const { pending, ...shown } = snapshot;
-    const { state } = shown;
+    const { members, messages, status, error, state, truncated, handle, hasOlder, hasNewer, pending } = snapshot;
+    const shown = { members, messages, status, error, state, truncated, handle, hasOlder, hasNewer };
     /** @type {RoomState["revisionOf"]} */
     const revisionOf = last?.snapshot.state === state ? last.result.revisionOf : (key) => revisionIn(state, this.#followed?.toKey(key) ?? key);
     const pendingKeys = last?.snapshot.pending === pending ? last.result.pendingKeys : [...pending.keys()];
@@ -58,19 +58,28 @@ function createOverlay(state, pending) {
 }
 
 /**
+ * @template T
+ * @param {() => Feed | undefined} find
+ * @param {(feed: Feed) => Promise<T>} work
+ */
+export async function runOnFeed(find, work) {
+  // A child's effect runs before its parent has subscribed.
+  if (!find()?.isReady) await undefined;
+  const feed = find();
+  if (!feed) throw failure("not_owner", "the hook is not in this room: the room is null or has changed, or the component was unmounted");
+  return work(feed);
+}
+
+/**
  * All functions reach the handle by the same path, so that the server applies their writes in the order of the calls.
  * @param {() => Feed | undefined} find
  * @returns {Omit<RoomState, keyof Snapshot | "revisionOf" | "optimisticState" | "pendingKeys">}
  */
 function createActions(find) {
   /** @type {(work: (feed: Feed) => Promise<any>) => Promise<any>} */
-  const withFeed = async (work) => {
-    // A child's effect runs before its parent has subscribed.
-    if (!find()?.isReady) await undefined;
-    const feed = find();
-    if (!feed) throw failure("not_owner", "the hook is not in this room: the room is null or has changed, or the component was unmounted");
-    return work(feed);
-  };
+  const withFeed = (work) => runOnFeed(find, work);
+  /** @type {(work: (list: MessageList) => Promise<any>) => Promise<any>} */
+  const withList = (work) => withFeed((feed) => feed.load(work));
   /** @type {(work: (handle: Room) => Promise<any>) => Promise<any>} */
   const withHandle = (work) => withFeed((feed) => feed.run(work));
   return {
@@ -80,6 +89,12 @@ function createActions(find) {
     history: (page) => withHandle((handle) => handle.history(page)),
     editMessage: (revision, data, options) => withHandle((handle) => handle.edit(revision, data, options)),
     deleteMessage: (revision) => withHandle((handle) => handle.delete(revision)),
+    react: (revision, key) => withFeed((feed) => feed.react("react", revision, key)),
+    unreact: (revision, key) => withFeed((feed) => feed.react("unreact", revision, key)),
+    loadOlder: (limit) => withList((list) => list.loadOlder(toLimit(limit))),
+    loadNewer: (limit) => withList((list) => list.loadNewer(toLimit(limit))),
+    loadNewest: (limit) => withList((list) => list.loadNewest(toLimit(limit))),
+    openAt: (revision, limit) => withList((list) => list.openAt(revision, limit)),
     setState(key, value, options) {
       if (value !== undefined) return withHandle(({ state }) => state.set(key, value, options));
       // A deletion ignores the lifetime, so that one options object can serve both cases.
@@ -93,3 +108,6 @@ function createActions(find) {
     commit: (commit) => withHandle(({ state }) => state.commit(commit)),
   };
 }
+
+/** @param {number} [limit] `onClick={loadOlder}` passes an event. */
+const toLimit = (limit) => (typeof limit === "object" ? undefined : limit);

@@ -13,12 +13,14 @@ import { failure } from "../arguments.js";
  * @property {string} [key] The `Idempotency-Key`.
  * @property {number} [holdMs] How long a healthy server may wait before it responds.
  * @property {string} [doneCode] The error that a repetition of this write gets. After a lost response, it yields an empty result.
+ * @property {boolean} [isRead] It changes nothing, although its method is not `GET`.
  * @property {boolean} [isAtMostOnce] No attempt may follow one that a server may have applied.
  */
 
 /** The state of one call. The driver waits until `readyAt`, tries `server`, and reports the result. */
 export class Attempts {
   #call;
+  #isWrite;
   #servers;
   #timeoutMs;
   #patienceMs;
@@ -40,6 +42,7 @@ export class Attempts {
     this.readyAt = now;
     this.deadline = now + timeoutMs + (call.holdMs ?? 0);
     this.#call = call;
+    this.#isWrite = call.method !== "GET" && !call.isRead;
     this.#servers = servers;
     this.#timeoutMs = timeoutMs;
     this.#patienceMs = Math.min(FIRST_ATTEMPT_MS, timeoutMs / 4);
@@ -69,7 +72,7 @@ export class Attempts {
    * @param {"unsent" | "lost" | "timeout"} kind
    */
   handleFailure(now, why, kind) {
-    this.#mayBeApplied ||= kind !== "unsent" && this.#call.method !== "GET";
+    this.#mayBeApplied ||= kind !== "unsent" && this.#isWrite;
     if (kind === "timeout") this.#patienceMs *= 2;
     if (kind === "lost" && this.#call.isAtMostOnce) this.#error = failure("outcome_unknown", why);
     else if (kind !== "unsent") this.#error = failure("timeout", `no response within ${this.#timeoutMs} ms: ${why}${this.#cause}`);
@@ -97,7 +100,7 @@ export class Attempts {
     this.#error = Object.assign(failure(code, message), field && { field }, payload.reason && { reason }, retry_after_ms && { retry_after_ms });
     // A lost object: nothing was applied, and every server would say the same.
     if (reason === "archive_damaged") throw this.#error;
-    this.#mayBeApplied ||= (UNCERTAIN_CODES.includes(code) || (retry && reason === "partly_applied")) && this.#call.method !== "GET";
+    this.#mayBeApplied ||= (UNCERTAIN_CODES.includes(code) || (retry && reason === "partly_applied")) && this.#isWrite;
     if (this.#mayBeApplied && code === this.#call.doneCode) return {};
     // Moving to another server would evade the limit.
     if (code === "rate_limited") this.readyAt = now + Math.max(retry_after_ms ?? 0, SHORTEST_DELAY_MS);

@@ -1,7 +1,8 @@
 // The calls of the HTTP API. This module checks arguments and converts results; transport.js sends the requests.
 
-import { checkJson, describe, failure, invalid, readStrictOptions, toName } from "../arguments.js";
+import { checkFlag, checkJson, describe, failure, invalid, readStrictOptions, toName } from "../arguments.js";
 import { decodeBytes, encodeBytes, isBytes } from "../bytes.js";
+import { countAll, joinCounts, readCounts } from "../counts.js";
 import { Credentials, SIGNER_OPTIONS } from "./tokens.js";
 import { Transport, sleep } from "./transport.js";
 
@@ -13,6 +14,7 @@ export class RollcallServer {
   #transport;
   #hasPublishedBytes = false;
   #readsRooms = false;
+  #hasChat = false;
 
   /** @param {unknown} given */
   constructor(given) {
@@ -118,10 +120,12 @@ export class RollcallServer {
 
   /** @param {unknown} options */
   async getMessages(options) {
-    const query = readPayload("getMessages", options, ["room", "user", "before", "after", "limit"]);
+    const query = readPayload("getMessages", options, ["room", "user", "before", "after", "limit", "reactions"]);
     // The server would ignore an empty string.
     for (const name of ["before", "after"]) if (name in query) checkRevision(name, query[name]);
+    if ("reactions" in query) checkFlag("reactions", query.reactions);
     if ("user" in query || "after" in query) await this.#requireReadRooms();
+    if (query.reactions) await this.#requireChat();
     const page = await this.#read("/v1/messages", query);
     for (const message of page.messages) decodeBytes(message, "data").name = nameIn(query.room, message.username);
     return page;
@@ -130,6 +134,21 @@ export class RollcallServer {
   /** @param {unknown} [options] */
   async getRooms(options) {
     return this.#read("/v1/rooms", readPayload("getRooms", options, ["prefix", "after", "limit", "usage"]));
+  }
+
+  /** @param {unknown} options */
+  async getCounts(options) {
+    return joinCounts(await countAll(readCounts(options), (payload) => this.#transport.run({ method: "POST", path: "/v1/counts", body: toBody(payload), isRead: true })));
+  }
+
+  /** @param {unknown} reaction */
+  async react(reaction) {
+    return this.#react("react", reaction);
+  }
+
+  /** @param {unknown} reaction */
+  async unreact(reaction) {
+    return this.#react("unreact", reaction);
   }
 
   /** @param {unknown} options */
@@ -184,6 +203,15 @@ export class RollcallServer {
   }
 
   /**
+   * @param {string} method
+   * @param {unknown} reaction
+   */
+  #react(method, reaction) {
+    const payload = { ...readPayload(method, reaction, ["room", "revision", "by", "key"]), on: method === "react" };
+    return this.#transport.run({ method: "POST", path: "/v1/reactions", body: toBody(payload) });
+  }
+
+  /**
    * @param {string} path
    * @param {Options} query
    */
@@ -197,7 +225,9 @@ export class RollcallServer {
    * @param {Options} payload
    * @param {string | undefined} key
    */
-  #write(path, payload, key) {
+  async #write(path, payload, key) {
+    const messages = /** @type {Options[]} */ (payload.messages ?? [payload]);
+    if (messages.some(({ editable, original_sent_at_ms }) => editable || original_sent_at_ms !== undefined)) await this.#requireChat();
     return this.#transport.run({ method: "POST", path, body: toBody(payload), key, isAtMostOnce: key === undefined });
   }
 
@@ -226,6 +256,13 @@ export class RollcallServer {
     if (this.#readsRooms) return;
     await this.#read("/v1/state", {}).catch((error) => error.code === "invalid_argument" || Promise.reject(error));
     this.#readsRooms = true;
+  }
+
+  /** An older server ignores `reactions`, `editable` and `original_sent_at_ms`. It also lacks the route for counts. */
+  async #requireChat() {
+    if (this.#hasChat) return;
+    await this.#transport.run({ method: "POST", path: "/v1/counts", body: "{}", isRead: true }).catch((error) => error.code === "invalid_argument" || Promise.reject(error));
+    this.#hasChat = true;
   }
 }
 
@@ -321,7 +358,7 @@ function checkRevision(field, value) {
  */
 const nameIn = (room, username) => (room !== undefined && username.startsWith(`${room}/`) ? username.slice(`${room}/`.length) : username);
 
-const MESSAGE_FIELDS = ["room", "user", "data", "event", "from", "store"];
+const MESSAGE_FIELDS = ["room", "user", "data", "event", "from", "store", "editable", "original_sent_at_ms"];
 /** @type {Record<string, string[]>} */
 const COMMIT_FIELDS = {
   conditions: ["room", "key", "revision"],

@@ -235,7 +235,7 @@ const ALGORITHMS = [
   { alg: "RS256", oid: "\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01", parameters: { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" } },
 ];
 const FLAGS = ["numbers", "revoke", "admin"];
-const RIGHTS = ["rooms", "send", "write", "register", "look_up", "watch", "publish", "publish_users", ...FLAGS];
+const RIGHTS = ["rooms", "send", "edit", "react", "write", "register", "look_up", "watch", "publish", "publish_users", ...FLAGS];
 /** The permissions whose absence can widen a token. */
 const DEFAULTED_RIGHTS = ["rooms", "register", "look_up", "watch", "numbers"];
 /** Rate limits and idempotency keys belong to a subject. The slash keeps this one apart from ordinary user ids. */

@@ -40,7 +40,7 @@ export interface StatePrefixOption {
   statePrefixes?: readonly string[] | undefined;
 }
 
-export interface ListenOptions extends ReadOptions, StatePrefixOption {
+export interface ListenOptions extends ReadOptions, ReactionsOption, TransientOption, StatePrefixOption {
   presence?: boolean | undefined;
   /** Load and follow the state. */
   state?: boolean | undefined;
@@ -62,6 +62,8 @@ export interface MessageEdited<Data = AppMessage> {
   edited: number;
   data: Data;
   revision: number;
+  /** The sender made the edit, without the `publish` permission. */
+  edited_by_author?: true;
 }
 
 export type RoomEdit<Data = AppMessage> = Omit<MessageEdited<Data>, "type"> & { type: "edited" };
@@ -81,7 +83,7 @@ export interface RoomLoss {
   error: RollcallError;
 }
 
-/** A handle that reads several rooms as one ordered stream. `Loss` is `RoomLoss` with `partial: true`. */
+/** A handle that reads several rooms as one stream. `Loss` is `RoomLoss` with `partial: true`. */
 export interface RoomsFeed<Data = AppMessage, Value = AppValue, Loss = never> extends Position {
   readonly members: (Member & { room: string })[];
   on<Type extends RoomEvent["type"]>(type: Type, handler: (event: Extract<RoomsEvent<Data>, { type: Type }>) => void): () => void;
@@ -220,7 +222,7 @@ export interface Rollcall {
   sendMessage<Given = JsonLike>(username: string, data: Writable<AppMessage, Given>, options?: SendOptions): Promise<Sent>;
   /** With `partial`, a room that the client may not read yields `lost` instead of ending the feed, unless it is the last. */
   listen<Data = AppMessage, Value = AppValue>(rooms: readonly string[], options: ListenOptions & { user?: string | true | undefined; partial: boolean | undefined }): Promise<RoomsFeed<Data, Value, RoomLoss>>;
-  /** Reads 1 to 256 rooms as one stream. `user` adds a subject's notifications; `true` stands for the token's. */
+  /** Reads several rooms as one stream. `user` adds a subject's notifications; `true` stands for the token's. */
   listen<Data = AppMessage, Value = AppValue>(rooms: readonly string[], options?: ListenOptions & { user?: string | true | undefined }): Promise<RoomsFeed<Data, Value>>;
   /** Replaces a message's data, and resolves to the revision of the edit. */
   editMessage<Given = JsonLike>(message: { room: string; revision: number; data: Writable<AppMessage, Given>; lock?: boolean | undefined }): Promise<{ revision: number }>;

@@ -3,12 +3,11 @@
 export const INTENDED = [
   // The package's own modules call these parts of the bindings. Applications should not.
   ...["rollcall.js", "node.js", "react_native.js"].map((file) => `${file} initSync is not declared`),
-  ...["Rollcall.device", "Rollcall.sendRequest", "Rollcall.subscribePair", "Watch.detach", "Watch.fork"].map((name) => `client ${name} is not declared`),
+  ...["Rollcall.device", "Rollcall.sendRequest", "Rollcall.subscribePair", "Rollcall.tokenRooms", "Watch.detach", "Watch.fork", "Watch.removeRoom"].map((name) => `client ${name} is not declared`),
 
   // One class serves all handles, and each declaration has only what works for its kind.
-  ...["Room.stateOf", "Feed.stateOf", "RoomsFeed.state", "RoomsFeed.edit", "RoomsFeed.delete"].map((name) => `client ${name} is not declared`),
+  ...["Room.stateOf", "Feed.stateOf", "RoomsFeed.state"].map((name) => `client ${name} is not declared`),
   ...["Room", "Feed"].map((name) => `client ${name}.on event lost is not declared`),
-  "client RoomsFeed.history argument 1 is optional only in the source",
 
   // The source's type is wider than its values, because a helper also serves other methods.
   ...["Room", "Feed"].map((name) => `client ${name}.next result cannot be this object`),

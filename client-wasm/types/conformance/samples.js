@@ -4,7 +4,7 @@ import { createElement } from "react";
 import { renderToString } from "react-dom/server";
 import { Rollcall, Watch } from "rollcall-client";
 import { RollcallChatTransport, startRun } from "rollcall-client/ai";
-import { RollcallProvider, useNotifications, useRoom } from "rollcall-client/react";
+import { RollcallProvider, useFeed, useNotifications, useRoom, useUnread } from "rollcall-client/react";
 import { useYjs } from "rollcall-client/react-yjs";
 import { RollcallServer } from "rollcall-client/server";
 import { YjsProvider } from "rollcall-client/yjs";
@@ -41,6 +41,8 @@ export async function createSamples() {
       "client Room": room,
       "client Feed": await client.listen("a"),
       "client RoomsFeed": await client.listen(["a"]),
+      "client MessageList": room.messageList(),
+      "client Unread": await client.unread([], { markers: "a", as: "ann" }),
       "client SharedState": room.state,
       "client OptimisticState": room.state.optimistic,
       "order.js Order": new Order(),
@@ -51,6 +53,8 @@ export async function createSamples() {
       "yjs Awareness": provider.awareness,
       "react RoomState": render(() => useRoom("a")),
       "react FeedState": render(() => useNotifications()),
+      "react MultiRoomState": render(() => useFeed([])),
+      "react UnreadState": render(() => useUnread([], { markers: "a" })),
       "react-yjs YjsState": render(() => useYjs("a")),
     },
     /** @type {Record<string, unknown>} The arguments that are objects but not options, by parameter name. */

@@ -1,4 +1,4 @@
-//! Continues a subscription to several rooms without one that the client may no longer read.
+//! Continues a subscription to several rooms without one that the client may no longer read, or no longer wants.
 //!
 //! The server refuses the whole `Subscribe` and names the room. The subscription is then requested again from its
 //! position, so the other rooms have no gap.
@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use super::in_flight::Pending;
 use super::responses::FORBIDDEN;
-use super::{Error, Event, Session, WatchEvent, WatchId};
+use super::{Code, Error, Event, Session, WatchEvent, WatchId};
 use crate::id::{Revision, RoomName};
+use crate::time::Instant;
 use crate::wire::{Filter, Request};
 
 /// A room that a subscription no longer reads.
@@ -17,7 +18,7 @@ use crate::wire::{Filter, Request};
 pub struct RoomLost {
     /// The room. The subscription's members and state no longer include it.
     pub room: RoomName,
-    /// The server's refusal.
+    /// The server's refusal, or `closed` if the application removed the room.
     pub error: Error,
     /// The revision up to which the room's events were delivered.
     pub revision: Revision,
@@ -36,6 +37,14 @@ impl RoomLost {
 }
 
 impl Session {
+    /// Removes a room from an accepted subscription, which yields [`WatchEvent::Lost`] after the room's last event.
+    /// Nothing happens if it is the only room: end the subscription instead.
+    pub fn remove_room(&mut self, now: Instant, watch: WatchId, room: &RoomName) {
+        self.advance(now);
+        self.drop_room(watch, room, &Error::new(Code::Closed, "the room was removed"));
+        self.reconcile();
+    }
+
     /// Handles a refused `Subscribe`. Returns whether the subscription continues with its other rooms.
     pub(super) fn continue_without_room(
         &mut self,
@@ -48,10 +57,20 @@ impl Session {
         };
         let original = self.source(id).watch;
         let room = forbidden_room(&request.filter, error);
-        let Some(room) = room.filter(|it| self.watches.outlives(original, it)) else {
+        // The application may have removed the forbidden room since this request.
+        let is_outdated = self.watches.has_other_rooms(id, request);
+        let Some(room) = room.filter(|it| is_outdated || self.watches.outlives(original, it))
+        else {
             return false;
         };
         self.watches.handle_answered(id, link);
+        if !is_outdated {
+            self.drop_room(original, room, error);
+        }
+        true
+    }
+
+    fn drop_room(&mut self, original: WatchId, room: &RoomName, error: &Error) {
         // A slow reader's copy rejoins the original later, so both must have the same rooms.
         for watch in self.watches.copies_of(original).into_iter().chain([original]) {
             let Some((revision, number)) = self.watches.remove_room(watch, room) else { continue };
@@ -61,7 +80,6 @@ impl Session {
                 self.end_subscription(number);
             }
         }
-        true
     }
 }
 

@@ -361,6 +361,7 @@ impl Session {
         let Some(pending) = self.in_flight.remove(id) else {
             return;
         };
+        self.note_access(&pending.request, result.as_ref().err());
         if let Some(key) = registrations::key(&pending.request)
             && pending.owner != Owner::PreviousUser
         {
@@ -457,6 +458,7 @@ impl Session {
 
     /// Fails all pending calls and ends all subscriptions.
     pub(super) fn fail_all(&mut self, cause: &Error) {
+        self.room_needs = super::RoomNeeds::default();
         while let Some((call, _)) = self.calls.first() {
             self.cancel_call(call);
             self.finish_call(call, Err(cause.clone()));

@@ -108,6 +108,9 @@ impl Session {
             tag::MESSAGE_EDITED => {
                 self.watches.handle_event(key()?, WatchEvent::Edited(message.read()?))
             }
+            tag::MESSAGE_REACTED => {
+                self.watches.handle_event(key()?, WatchEvent::Reacted(message.read()?))
+            }
             tag::STATE_CHANGED => self.watches.handle_state_change(key()?, message.read()?),
             tag::PROGRESS => self.watches.handle_progress(link, message.read()?),
             tag::STATE_ENTRIES => {
@@ -270,11 +273,12 @@ impl Session {
         let Owner::Watch(watch) = pending.owner else {
             return self.complete(id, Ok(merge_parts(part)));
         };
-        if let Some(Pending { request: Request::Subscribe(subscribe), state, .. }) =
-            self.in_flight.remove(id)
+        if let Some(Pending { request, state, .. }) = self.in_flight.remove(id)
+            && let Request::Subscribe(subscribe) = &request
         {
+            self.note_access(&request, None);
             let response = Response { part, state: state.rooms };
-            self.handle_subscribed(link, watch, &subscribe, response, origin);
+            self.handle_subscribed(link, watch, subscribe, response, origin);
         }
     }
 

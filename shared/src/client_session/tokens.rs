@@ -165,6 +165,7 @@ impl Session {
 
     /// Calls the token callback, and waits for it for `patience` or the default timeout, whichever is longer.
     pub(super) fn fetch_token(&mut self, bypasses_cache: bool, patience: Duration) {
+        self.room_needs.told = None;
         let tokens = &mut self.tokens;
         tokens.last_call = tokens.last_call.max(self.last_link) + 1;
         tokens.bypasses_cache = bypasses_cache;
@@ -183,8 +184,11 @@ impl Session {
 
     fn handle_token_result(&mut self, result: Result<Option<String>, String>) {
         self.tokens.deadline = None;
-        let is_refresh = self.start_renewing();
         let has_valid_token = self.tokens.text().is_some() && !self.lacks_token();
+        if has_valid_token && matches!(result, Ok(Some(_))) && self.is_token_outdated() {
+            return self.fetch_token(true, self.config.timeout);
+        }
+        let is_refresh = self.start_renewing();
         match result {
             Err(cause) => {
                 let error = callback_error(&cause);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{ChangeKind, RoomLost, StateUpdate, WatchChange};
 use crate::id::Revision;
-use crate::wire::{MessageDeleted, MessageEdited};
+use crate::wire::{MessageDeleted, MessageEdited, MessageReacted};
 
 /// An event of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,9 +17,12 @@ pub enum WatchEvent {
     Deleted(MessageDeleted),
     /// A message was edited.
     Edited(MessageEdited),
+    /// A reaction was added to a message, or removed.
+    Reacted(MessageReacted),
     /// The state of the subscription's rooms was loaded or changed.
     State(Arc<StateUpdate>),
-    /// A subscription with [`partial`](super::WatchOptions::partial) continues without one of its rooms.
+    /// A subscription with [`partial`](super::WatchOptions::partial) continues without one of its rooms, or the
+    /// application has [removed](super::Session::remove_room) one.
     Lost(Arc<RoomLost>),
 }
 
@@ -31,6 +34,7 @@ impl WatchEvent {
             Self::Change(it) => it.change.revision,
             Self::Deleted(it) => it.revision,
             Self::Edited(it) => it.revision,
+            Self::Reacted(it) => it.revision,
             Self::State(it) => it.revision(),
             Self::Lost(it) => it.revision,
         }
@@ -41,7 +45,11 @@ impl WatchEvent {
     pub fn into_change(self) -> Option<WatchChange> {
         match self {
             Self::Change(change) => Some(change),
-            Self::Deleted(_) | Self::Edited(_) | Self::State(_) | Self::Lost(_) => None,
+            Self::Deleted(_)
+            | Self::Edited(_)
+            | Self::Reacted(_)
+            | Self::State(_)
+            | Self::Lost(_) => None,
         }
     }
 

@@ -241,6 +241,11 @@ impl Watch {
         events
     }
 
+    /// An older server ignores `transient: false`.
+    fn wants(&self, change: &Change) -> bool {
+        change.store != Some(false) || self.request.transient != Some(false)
+    }
+
     /// Converts a change from a server into an event for the application.
     fn make_event(
         &mut self,
@@ -490,10 +495,10 @@ impl Watches {
         if change.revision > watch.baseline.snapshot.revision {
             watch.view.apply(kind, &change);
         }
-        Some(watch.make_event(id, kind, change, origin))
+        watch.wants(&change).then(|| watch.make_event(id, kind, change, origin))
     }
 
-    /// Handles a message deletion or edit that a server pushed, and returns the event for the application.
+    /// Handles a deletion, edit or reaction that a server pushed, and returns the event for the application.
     pub(super) fn handle_event(
         &mut self,
         number: SubscriptionKey,

@@ -93,6 +93,25 @@ async fn the_samples_of_the_moderation_guide_are_safe() {
 }
 
 #[tokio::test]
+async fn message_lists_unread_counts_and_tokens_for_open_rooms_work_in_node() {
+    let config = "[auth]\nsecret_file = 'secret'\n\
+                  [[rooms]]\nprefix = 'read/'\nmembers_write = 'all'\n\
+                  [[rooms]]\nprefix = 'docs/'\nmembers_write = 'all'\n\
+                  [[rooms]]\nprefix = 'muted/'\nmembers_send = 'none'\nmembers_react = ['+']\n\
+                  [[rooms]]\nprefix = 'opens'\nmembers_react = ['__proto__']\n\
+                  [[rooms]]\nprefix = 'general'\nmembers_react = ['👍']\n";
+    let secret = "0123456789abcdef0123456789abcdef";
+    let flags = ["--history-changes", "16", "--heartbeat-ms", "120000"];
+    let server = Server::with_auth(config, &[("secret", secret)], &flags);
+    let mut node = Command::new(command("node").as_std().get_program());
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/chat.mjs");
+    node.args(["--test", "--test-timeout=120000", script]);
+    node.envs([("SERVER", server.url().as_str()), ("SECRET", secret)]);
+    let output = node.kill_on_drop(true).output().await.expect("node starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[tokio::test]
 async fn token_callbacks_receive_a_request_only_if_they_can_take_it() {
     let mut node = Command::new(command("node").as_std().get_program());
     node.args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/tokens.mjs")]);

@@ -144,7 +144,7 @@ test("invalid writes name their argument, and leave the connection open", async 
     [() => state.commit({}), "invalid_argument", "changes"],
     [() => setAll(client, "bad", [1, 2, 3].map((key) => [key, "x".repeat(100_000)])), "too_large", "changes"],
     [() => room.send(new Uint8Array(100_000)), "too_large", "data"],
-    [() => client.listen([]), "invalid_argument", "rooms"],
+    [() => client.listen([null]), "invalid_argument", "rooms"],
     [() => client.join("bad"), "invalid_argument", "as"],
     [async () => (await client.listen("bad")).state, "invalid_argument", "state"],
     [() => room.leave().then(() => state.set("k", 1)), "not_owner"],

@@ -10,6 +10,7 @@ const { Rollcall } = globalThis;
 
 let client;
 const tokenRequests = [];
+const tokenRooms = [];
 const handles = new Map();
 const print = (line) => console.log(JSON.stringify(line, (_, it) => (it instanceof Uint8Array ? { $bytes: [...it] } : it)));
 const describe = ({ code, message, field }) => ({ code, message, field });
@@ -36,13 +37,17 @@ function follow(from, room, read = "iterate") {
   handles.set(from, room);
   if (read === "iterate") forward(from, room);
   if (read !== "on") return;
-  for (const type of ["joined", "updated", "left", "message", "deleted", "edited", "state", "lost"]) room.on(type, (event) => print({ ...event, from }));
+  for (const type of ["joined", "updated", "left", "message", "deleted", "edited", "reacted", "state", "lost"]) room.on(type, (event) => print({ ...event, from }));
   room.on("error", ({ code, field }) => print({ from, type: "end", code, field }));
 }
 
 const operations = {
-  async connect({ servers, timeout_ms: timeout, token, lazy, token_file: file }) {
-    client = await Rollcall.connect({ servers, timeout, token, lazy, getToken: file && (({ refresh }) => readToken(file, refresh)) });
+  async connect({ servers, timeout_ms: timeout, token, lazy, token_file: file, token_rooms: readsRooms }) {
+    const getToken = (request) => {
+      if (readsRooms) tokenRooms.push({ refused: request.refused, open: request.open });
+      return readToken(file, request.refresh);
+    };
+    client = await Rollcall.connect({ servers, timeout, token, lazy, getToken: file && getToken });
     for (const type of ["state", "failover", "resync", "registrationrenewed", "userchanged", "error"]) {
       client.on(type, (event) => print({ ...event, ...describe(event), from: "client", type }));
     }
@@ -62,6 +67,21 @@ const operations = {
     return start;
   },
 
+  async unread({ handle: from, rooms, ...options }) {
+    const unread = await client.unread(rooms, options);
+    handles.set(from, unread);
+    unread.on("change", () => print({ from, type: "change" }));
+    unread.on("error", ({ code, field }) => print({ from, type: "end", code, field }));
+  },
+
+  unread_counts: ({ handle }) => handles.get(handle).counts,
+  mark_read: ({ handle, room, revision }) => handles.get(handle).markRead(room, revision),
+  add_rooms: ({ handle, rooms }) => handles.get(handle).add(rooms),
+  remove_rooms: ({ handle, rooms }) => handles.get(handle).remove(rooms),
+  get_counts: (options) => client.getCounts(options),
+  react: ({ handle, ...it }) => (handle ? handles.get(handle).react(it.revision, it.key) : client.react(it)),
+  unreact: ({ handle, ...it }) => (handle ? handles.get(handle).unreact(it.revision, it.key) : client.unreact(it)),
+  token_rooms: () => tokenRooms,
   status: () => client.getStatus(),
   listen: async ({ handle, room, read, state_prefixes: statePrefixes, ...options }) => follow(handle, await client.listen(room, { ...options, statePrefixes }), read),
   notifications: async ({ handle, read, ...options }) => follow(handle, await client.notifications(options), read),

@@ -9,12 +9,12 @@
 //! |---|---|---|
 //! | `connect` | `servers`, `timeout_ms`, `token`, `lazy`, `token_file` (read by the token callback; empty for no token) | |
 //! | `status` | | `node` |
-//! | `join` | `handle`, `room`, `as`, `exact`, `history`, `since`, `state`, `meta`, `read` (`iterate`, `on`, `none`), `then_leave` | |
+//! | `join` | `handle`, `room`, `as`, `exact`, `history`, `since`, `state`, `reactions`, `meta`, `read` (`iterate`, `on`, `none`), `then_leave` | |
 //! | `send` | `handle`, `data`, `to`, `event`, `store` | the revision, or null if dropped |
-//! | `publish` | `room`, `user`, `data`, `from`, `event`, `store` | the same |
+//! | `publish` | `room`, `user`, `data`, `from`, `event`, `store`, `editable`, `original_sent_at_ms` | the same |
 //! | `send_lossy` | `handle` | for each value of the language that JSON cannot carry, its error or null |
 //! | `publish_in_fork` | as for `publish` | none; a forked child publishes, closes the client and emits its `error` |
-//! | `listen` | `handle`, `room` (a name or a list), `user`, `history`, `since`, `state`, `presence`, `partial`, `read` | |
+//! | `listen` | `handle`, `room` (a name or a list), `user`, `history`, `since`, `state`, `presence`, `partial`, `reactions`, `transient`, `read` | |
 //! | `notifications` | `handle`, `user`, `history`, `since`, `read` | |
 //! | `position` | `handle` | `cursor`, `recovered`, `truncated` |
 //! | `history`, `get_messages` | `handle`, `room` or `user`, `before`, `after`, `limit` | `messages`, `more`, `truncated` |
@@ -28,6 +28,13 @@
 //! | `state_set` | `handle`, `key`, `value`, `if_revision`, `ttl_s`, `ephemeral` | `revision` |
 //! | `state_append`, `state_delete` | `handle`, `key`; for the former `text`, `offset` | `revision` |
 //! | `state_increment` | `handle`, `key`, `by` | `value` |
+//! | `get_counts` | `counts`, `max`, `by` | `rooms`, `revision` |
+//! | `unread` | `handle`, `rooms`, `markers`, `as`, `max` | none; the handle emits `change` |
+//! | `unread_counts` | `handle` | `count`, `at_least`, `marker` by room |
+//! | `mark_read` | `handle`, `room`, `revision` | |
+//! | `add_rooms`, `remove_rooms` | `handle` of a feed or of unread counts, `rooms` | |
+//! | `react`, `unreact` | `handle`, or `room` and `by`; `revision`, `key` | `revision` |
+//! | `token_rooms` | | `refused`, `open` of each call of the token callback, if `connect` had `token_rooms` |
 //! | `refresh_token` | | |
 //! | `token_calls` | | how often the token callback ran |
 //! | `token_requests` | | the `refresh` flag of each of those calls |

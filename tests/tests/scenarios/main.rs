@@ -33,6 +33,7 @@ macro_rules! scenarios {
 }
 
 mod arguments;
+mod chat;
 mod driver;
 mod forks;
 mod launch;

@@ -34,6 +34,27 @@ scenarios!(
     a_partial_feed_keeps_its_other_rooms_for_handlers = lose_rooms("on"),
 );
 scenarios!(on [served, hermes, python]: another_users_token_clears_the_state);
+// Only the JavaScript client has this feature so far.
+scenarios!(on [served, hermes]: the_token_callback_learns_the_refused_and_the_open_rooms);
+
+async fn the_token_callback_learns_the_refused_and_the_open_rooms(language: Language) {
+    let app = App::start(1).await;
+    app.grant(&["hall"]);
+    let (url, file) = (app.cluster.url(1), app.directory.path().join("token"));
+    let options = json!({ "servers": [url], "token_file": file, "token_rooms": true });
+    let mut client = Driver::connect_with(language, options).await;
+    client.join("room", json!({})).await;
+    app.grant(&["hall", "a", "b"]);
+    client.call("listen", json!({ "handle": "feed", "room": ["b", "a"] })).await;
+    client.call("remove_rooms", json!({ "handle": "feed", "rooms": ["b"] })).await;
+    client.call("refresh_token", json!({})).await;
+    let expected = json!([
+        { "refused": [], "open": [] },
+        { "refused": ["a", "b"], "open": ["hall"] },
+        { "refused": [], "open": ["a", "hall"] },
+    ]);
+    assert_eq!(client.call("token_rooms", json!({})).await, expected);
+}
 
 async fn a_grant_costs_one_token(language: Language) {
     let app = App::start(1).await;

@@ -3,9 +3,13 @@
 use super::super::partial::remove_room;
 use super::{PartialCommit, SubscriptionKey, WatchId, Watches};
 use crate::id::{Revision, RoomName};
-use crate::wire::Subscribe;
+use crate::wire::{Filter, Subscribe};
 
 impl Watches {
+    pub(in super::super) fn filters(&self) -> impl Iterator<Item = &Filter> {
+        self.watches.iter().map(|(_, watch)| &watch.request.filter)
+    }
+
     /// Whether a subscription continues without this room.
     pub(in super::super) fn outlives(&self, id: WatchId, room: &RoomName) -> bool {
         self.watches.get(&id).is_some_and(|watch| {

@@ -47,7 +47,7 @@ impl Watches {
             return None;
         }
         watch.unordered.latest_ms = watch.unordered.latest_ms.max(sent_at_ms);
-        Some(watch.make_event(*id, ChangeKind::Message, change, origin))
+        watch.wants(&change).then(|| watch.make_event(*id, ChangeKind::Message, change, origin))
     }
 }
 

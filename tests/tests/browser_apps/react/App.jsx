@@ -1,7 +1,7 @@
 // One <output> per useRoom call. The test changes them with `setRooms`, and edits this file.
 
 import { createElement, useEffect, useLayoutEffect, useState } from "react";
-import { RollcallProvider, useNotifications, useRollcall, useRoom, useRooms } from "rollcall-client/react";
+import { RollcallProvider, useFeed, useNotifications, useRollcall, useRoom, useRooms, useUnread } from "rollcall-client/react";
 
 function getToken(request) {
   window.tokenRequest = request;
@@ -15,7 +15,7 @@ export function App() {
   return (
     <RollcallProvider servers={[import.meta.env.SERVER]} getToken={getToken} maxReconnectDelay={200} {...provider}>
       <h1>version 1</h1>
-      {Object.entries(rooms).map(([id, props]) => createElement(props.names ? Rooms : id === "title" ? Title : Room, { key: id, id, ...props }))}
+      {Object.entries(rooms).map(([id, props]) => createElement(id === "sidebar" ? Sidebar : props.names ? Rooms : id === "title" ? Title : Room, { key: id, id, ...props }))}
       <Notifications />
     </RollcallProvider>
   );
@@ -35,6 +35,14 @@ function Rooms({ id, names, meta }) {
   const all = useRooms(names, (room) => ({ as: "ann", device: "default", history: 50, meta: meta?.[room], onMessage: ({ data }, from) => window.received.push(from + data) }));
   useEffect(() => void (window.hooks[id] = all));
   return <output id={id}>{Object.entries(all).map(([room, it]) => `${room} ${it.status} [${it.messages.map(({ data }) => data)}]`).join()}</output>;
+}
+
+function Sidebar({ names }) {
+  const unread = useUnread(names, { markers: "read/ann", as: "ann" });
+  const feed = useFeed(names, { history: 1, reactions: true });
+  useEffect(() => void Object.assign(window.hooks, { unread, feed }));
+  const counts = Object.entries(unread.counts).map(([room, { count }]) => room + count);
+  return <output id="sidebar">{`[${counts}] [${feed.messages.map(({ room, data, reactions = {} }) => room + data + Object.keys(reactions))}]`}</output>;
 }
 
 function Title() {

@@ -71,6 +71,37 @@ async function somePrefixes({ hooks, setRooms }) {
   await until("revisionOf", () => revisions.map(({ value, reason }) => value ?? reason.code).join(), "true,false,invalid_argument");
 }
 
+async function sidebar({ client, hooks, setRooms }) {
+  await client.publish({ room: "q", data: 1 });
+  setRooms({ sidebar: { names: ["p"] } });
+  await shows("sidebar", "[p0] []");
+  const { revision } = await client.publish({ room: "p", data: 2 });
+  await shows("sidebar", "[p1] [p2]");
+  window.requests.length = 0;
+  setRooms({ sidebar: { names: ["p", "q"] } });
+  await client.react({ room: "p", revision, by: "bob", key: "+" });
+  await shows("sidebar", "[p1,q1] [p2+,q1]");
+  await until("the subscriptions", () => sent("Subscribe").map(({ rooms }) => rooms).join(), "q,q");
+  await hooks.unread.markRead("q");
+  setRooms({ sidebar: { names: ["q"] } });
+  await shows("sidebar", "[q0] [q1]");
+}
+
+async function scrollingBack({ client, hooks, setRooms }) {
+  const { revisions } = await client.commit({ messages: [1, 2, 3, 4, 5].map((data) => ({ room: "s", data })) });
+  setRooms({ a: { room: "s", history: 1, reactions: true } });
+  await shows("a", "connected [ann] [5]");
+  await until("hasOlder", () => hooks.a.hasOlder, true);
+  await hooks.a.loadOlder(2);
+  await shows("a", "connected [ann] [3,4,5]");
+  await hooks.a.openAt(revisions[0], 2);
+  await hooks.a.react(revisions[0], "+");
+  await until("the old message", () => JSON.stringify([hooks.a.messages[0].reactions, hooks.a.hasOlder, hooks.a.hasNewer]), '[{"+":["ann"]},false,true]');
+  await hooks.a.loadNewest(1);
+  await hooks.a.send(6);
+  await shows("a", "connected [ann] [5,6]");
+}
+
 export async function run() {
-  for (const test of [severalRooms, metaOfSeveralHooks, orderOfCalls, somePrefixes]) await test(window);
+  for (const test of [severalRooms, metaOfSeveralHooks, orderOfCalls, somePrefixes, sidebar, scrollingBack]) await test(window);
 }

@@ -1,0 +1,42 @@
+// Starts the handles that read without joining.
+
+import { checkFlag, checkHistory, failure, invalid, readOptions, toName, toNames } from "./arguments.js";
+import { Feed } from "./feed.js";
+import { retryForbidden, subjectOf } from "./requests.js";
+import { openRooms } from "./rooms_feed.js";
+import { readStateOptions } from "./state_prefixes.js";
+import { subscribe } from "./subscription.js";
+
+/** @import { Requester } from "./requests.js" */
+
+/**
+ * @param {Requester} client
+ * @param {unknown} name One room or an array of rooms.
+ * @param {unknown} options
+ */
+export async function listen(client, name, options) {
+  const target = Array.isArray(name) ? undefined : { room: toName("room", name) };
+  const rooms = target ? [] : toNames(name, "rooms");
+  const { history = 0, presence = false, user, partial = false, since, state, statePrefixes, ...others } = readOptions("listen", options, LISTEN_OPTIONS);
+  checkHistory(history);
+  if (target && user !== undefined) throw invalid("user", "needs an array of rooms, such as listen([room], { user })");
+  checkFlag("partial", partial);
+  const filter = { ...others, ...readStateOptions(state, statePrefixes), presence, messages: history };
+  if (target) return new Feed(client, target, await retryForbidden(client, () => subscribe(client, { ...target, ...filter, since })));
+  return openRooms(client, rooms, { filter, isPartial: partial === true, since, user: user === true ? await subjectOf(client, "user") : user });
+}
+
+/**
+ * @param {Requester} client
+ * @param {unknown} options
+ */
+export async function notifications(client, options) {
+  const { history = 0, user, since } = readOptions("notifications", options, ["history", "user", "since"]);
+  checkHistory(history);
+  if (!client.welcome) await client.ping();
+  if (!client.welcome?.features) throw failure("unknown_type", "the cluster does not support notifications; upgrade all servers to 0.2.0 or later");
+  const target = { user: String(user ?? (await subjectOf(client, "user"))) };
+  return new Feed(client, target, await retryForbidden(client, () => subscribe(client, { ...target, since, messages: history })));
+}
+
+const LISTEN_OPTIONS = ["history", "presence", "since", "state", "statePrefixes", "user", "partial", "reactions", "transient"];

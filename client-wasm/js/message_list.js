@@ -1,0 +1,198 @@
+// A contiguous, bounded part of a history that follows a handle's events and can be moved by loading pages.
+//
+// A load notes the events that arrive while it waits, and applies them again to its result. A page therefore never
+// undoes an event, and never ends next to a hole that the sliding list has left meanwhile.
+
+import { AMENDMENTS, amendList } from "./amendments.js";
+import { checkRange, failure } from "./arguments.js";
+import { bindHandle } from "./handle.js";
+import { Handlers } from "./handlers.js";
+
+/** @import { RoomEvent } from "./roster.js" */
+/**
+ * The list's contents. Live messages up to `floor` are left out, because a page has brought them.
+ * @typedef {{ messages: readonly RoomEvent[], hasOlder: boolean, hasNewer: boolean, floor: number }} View
+ */
+/**
+ * @typedef {object} Source
+ * @property {(type: string, handler: (event: any) => void) => () => void} on
+ * @property {(options: object) => Promise<{ messages: RoomEvent[], more: boolean }>} history
+ */
+
+export class MessageList {
+  #source;
+  /** @type {View} */
+  #view;
+  /** How many more messages of the initial history show that it was cut off. */
+  #missing;
+  /** Until the first load, the list keeps the messages from before a gap. */
+  #isPaged = false;
+  /** @type {RoomEvent[] | undefined} The events since the running load began. */
+  #journal;
+  /** @type {{ kind?: string, done: Promise<unknown> }} The last load, which the next one waits for. */
+  #last = { done: Promise.resolve() };
+  #handlers = new Handlers(["change"]);
+  #stops;
+
+  /**
+   * @param {Source} source
+   * @param {number} history The size of the initial history that the list will receive, or 0 if it may start anywhere.
+   * @param {() => void} onClose
+   */
+  constructor(source, history, onClose) {
+    this.#source = source;
+    this.#missing = history;
+    this.#view = { messages: [], hasOlder: history === 0, hasNewer: false, floor: 0 };
+    this.#stops = [onClose, ...["message", ...AMENDMENTS].map((type) => source.on(type, (event) => this.#receive(event)))];
+    bindHandle(this);
+  }
+
+  get messages() {
+    return this.#view.messages;
+  }
+
+  get hasOlder() {
+    return this.#view.hasOlder;
+  }
+
+  get hasNewer() {
+    return this.#view.hasNewer;
+  }
+
+  async loadOlder(limit = PAGE) {
+    await this.#load("older", limit, async (view) => {
+      if (!view.hasOlder) return view;
+      // Pages have no direct messages.
+      const before = view.messages.find(({ to }) => to === undefined)?.revision;
+      if (before === undefined) return this.#newest(limit, view);
+      const { messages, more } = await this.#source.history({ before, limit });
+      const all = merge(messages, view.messages);
+      return { ...view, messages: all.slice(0, MAX_MESSAGES), hasOlder: more, hasNewer: view.hasNewer || all.length > MAX_MESSAGES };
+    });
+  }
+
+  async loadNewer(limit = PAGE) {
+    await this.#load("newer", limit, async (view) => {
+      if (!view.hasNewer) return view;
+      const after = view.messages[view.messages.length - 1]?.revision;
+      if (after === undefined) return this.#newest(limit, view);
+      const { messages, more } = await this.#source.history({ after, limit });
+      return viewOf([...view.messages, ...messages], view.hasOlder, more);
+    });
+  }
+
+  async loadNewest(limit = PAGE) {
+    await this.#load("newest", limit, () => this.#newest(limit));
+  }
+
+  /** @param {number} revision */
+  async openAt(revision, limit = PAGE) {
+    checkRange("revision", revision, 1);
+    await this.#load(`at ${revision}`, limit, async () => {
+      const half = Math.ceil(limit / 2);
+      const [older, newer] = await Promise.all([{ before: revision + 1 }, { after: revision }].map((side) => this.#source.history({ ...side, limit: half })));
+      return viewOf([...older.messages, ...newer.messages], older.more, newer.more);
+    });
+    return this.messages.some((message) => message.revision === revision);
+  }
+
+  /** @param {() => void} listener */
+  onChange(listener) {
+    return this.#handlers.add("change", listener, "listener");
+  }
+
+  close() {
+    for (const stop of this.#stops.splice(0)) stop();
+  }
+
+  /**
+   * @param {number} limit
+   * @param {View} [view] Its direct messages are kept.
+   */
+  async #newest(limit, view) {
+    const { messages, more } = await this.#source.history({ limit });
+    return viewOf(merge(messages, view?.messages ?? []), more, false);
+  }
+
+  /**
+   * @param {string} name A scroll handler repeats its call, so equal calls that overlap share one load.
+   * @param {number} limit
+   * @param {(view: View) => Promise<View>} read
+   */
+  #load(name, limit, read) {
+    const kind = `${name} ${checkRange("limit", limit, 1, MAX_MESSAGES / 2)}`;
+    if (this.#last.kind === kind) return this.#last.done;
+    const run = async () => {
+      try {
+        if (this.#stops.length === 0) throw failure("closed", "the message list is closed; call messageList() for a new one");
+        const journal = (this.#journal = []);
+        const start = this.#isPaged ? this.#view : afterLastGap(this.#view);
+        const view = await read(start);
+        this.#isPaged = true;
+        this.#show(journal.reduce((next, event) => this.#apply(next, event), view));
+      } finally {
+        this.#journal = undefined;
+        if (this.#last.done === done) this.#last = { done };
+      }
+    };
+    /** @type {Promise<void>} */
+    const done = this.#last.done.then(run, run);
+    this.#last = { kind, done };
+    return done;
+  }
+
+  /** @param {RoomEvent} event */
+  #receive(event) {
+    if (event.store === false) return;
+    this.#journal?.push(event);
+    const view = this.#apply(this.#view, event);
+    this.#show(event.history && --this.#missing === 0 ? { ...view, hasOlder: true } : view);
+  }
+
+  /**
+   * @param {View} view
+   * @param {RoomEvent} event
+   * @returns {View}
+   */
+  #apply(view, event) {
+    if (event.type !== "message") return { ...view, messages: amendList(view.messages, event) };
+    if (view.hasNewer) return view;
+    if (event.lost && this.#isPaged) return viewOf([event], true, false);
+    if (event.revision <= view.floor && event.to === undefined) return view;
+    const hasOlder = view.hasOlder || Boolean(event.lost) || view.messages.length === MAX_MESSAGES;
+    return { ...view, messages: [...view.messages.slice(1 - MAX_MESSAGES), event], hasOlder };
+  }
+
+  /** @param {View} view */
+  #show(view) {
+    const old = this.#view;
+    this.#view = view;
+    if (view.messages !== old.messages || view.hasOlder !== old.hasOlder || view.hasNewer !== old.hasNewer) this.#handlers.emit("change");
+  }
+}
+
+/**
+ * Keeps the newest messages that fit.
+ * @param {readonly RoomEvent[]} all
+ * @param {boolean} hasOlder
+ * @param {boolean} hasNewer
+ * @returns {View}
+ */
+function viewOf(all, hasOlder, hasNewer) {
+  return { messages: all.slice(-MAX_MESSAGES), hasOlder: hasOlder || all.length > MAX_MESSAGES, hasNewer, floor: all[all.length - 1]?.revision ?? 0 };
+}
+
+/** @param {View} view */
+function afterLastGap(view) {
+  const at = view.messages.map(({ lost }) => lost).lastIndexOf(true);
+  return at > 0 ? { ...view, messages: view.messages.slice(at) } : view;
+}
+
+/**
+ * @param {readonly RoomEvent[]} page
+ * @param {readonly RoomEvent[]} shown
+ */
+const merge = (page, shown) => [...page, ...shown].sort((a, b) => a.revision - b.revision);
+
+const MAX_MESSAGES = 1000;
+const PAGE = 50;

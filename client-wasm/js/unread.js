@@ -1,0 +1,333 @@
+// Live unread counts. A room's count is the server's at some revision, plus the messages that arrived after it. The
+// server counts again only if a marker or a deletion falls among the messages that the client has not seen.
+
+import { TEMPORARY_CODES, checkRange, failure, invalid, readStrictOptions, toName, toNames } from "./arguments.js";
+import { countAll } from "./counts.js";
+import { bindHandle } from "./handle.js";
+import { Handlers } from "./handlers.js";
+import { Markers } from "./markers.js";
+import { subjectOf } from "./requests.js";
+import { join } from "./room.js";
+import { openRooms } from "./rooms_feed.js";
+
+/** @import { Failure } from "./arguments.js" */
+/** @typedef {Parameters<typeof join>[0]} Client */
+/** @typedef {{ count: number, at_least: boolean, marker: number, error?: Failure }} Count */
+/**
+ * @typedef {object} Tally
+ * @property {{ after: number, at: number, last: number, count: number, isCapped: boolean }} [counted] The server's count of the messages from `after` to `at`, the newest of which is `last`.
+ * @property {number[]} live The revisions of the newest messages after those.
+ * @property {boolean} [isStale]
+ * @property {Failure} [error]
+ */
+
+/**
+ * @param {Client} client
+ * @param {unknown} given
+ * @param {unknown} options
+ */
+export async function unread(client, given, options) {
+  const rooms = toNames(given, "rooms");
+  const { markers, as, max = DEFAULT_MAX } = readStrictOptions("unread", options, ["markers", "as", "max"]);
+  const [room, cap] = [toName("markers", markers), checkRange("max", max, 1, 100)];
+  const name = toName("as", as ?? (await subjectOf(client, "as")));
+  // Without tokens, all of a user's clients would ask for the same device.
+  const device = client.device === "default" ? `unread-${Math.random().toString(36).slice(2)}` : undefined;
+  const joining = join(client, room, { as: name, device, state: true });
+  const listening = openRooms(client, rooms, { filter: { messages: 0, presence: false, transient: false }, isPartial: true, isCounting: true });
+  let handle;
+  try {
+    handle = new Unread(client, ...(await Promise.all([joining, listening])), name, cap);
+    await handle[START](rooms);
+    return handle;
+  } catch (error) {
+    handle?.leave();
+    for (const opening of [joining, listening]) opening.then((opened) => opened.leave()).catch(() => {});
+    throw error;
+  }
+}
+
+const START = Symbol();
+
+class Unread {
+  #client;
+  #room;
+  #feed;
+  #name;
+  #max;
+  #markers;
+  #cluster;
+  /** @type {Map<string, Tally>} */
+  #tallies = new Map();
+  /** @type {Record<string, Count>} */
+  #counts = Object.create(null);
+  /** @type {Set<string>} The rooms whose entry in `#counts` may be outdated. */
+  #touched = new Set();
+  #isNoticeDue = false;
+  #handlers = new Handlers(["change", "error"]);
+  /** @type {Promise<unknown>} The last change of the rooms or recount. Only one runs at a time. */
+  #work = Promise.resolve();
+  /** @type {ReturnType<typeof setTimeout> | undefined} Set from a recount until the end of the pause after it. */
+  #timer;
+  /** @type {Failure | undefined} */
+  #ended;
+  /** @type {Promise<void> | undefined} */
+  #left;
+
+  /**
+   * @param {Client} client
+   * @param {Awaited<ReturnType<typeof join>>} room
+   * @param {Awaited<ReturnType<typeof openRooms>>} feed
+   * @param {string} name
+   * @param {number} max
+   */
+  constructor(client, room, feed, name, max) {
+    this.#client = client;
+    this.#room = room;
+    this.#feed = feed;
+    this.#name = name;
+    this.#max = max;
+    this.#cluster = client.welcome?.cluster;
+    this.#markers = new Markers(room.state, this.#fail);
+    room.on("state", (/** @type {any} */ { key }) => this.#touch(key));
+    feed.on("message", (message) => this.#receive(message));
+    feed.on("deleted", (deletion) => this.#delete(deletion));
+    feed.on("lost", (/** @type {any} */ loss) => this.#lose(loss.room, loss.error));
+    for (const handle of [room, feed]) handle.on("error", (error) => this.#fail(/** @type {Failure} */ (error)));
+    client.on("resync", this.#handleGap);
+    client.on("state", this.#handleState);
+    bindHandle(this);
+  }
+
+  get counts() {
+    const changes = [...this.#touched].map((room) => /** @type {const} */ ([room, this.#countOf(room)]));
+    this.#touched.clear();
+    for (const [room, count] of changes) {
+      const old = this.#counts[room];
+      if (JSON.stringify(old) === JSON.stringify(count)) continue;
+      // The object has no prototype, because users choose the names.
+      this.#counts = Object.assign(Object.create(null), this.#counts);
+      if (count) this.#counts[room] = count;
+      else delete this.#counts[room];
+    }
+    return this.#counts;
+  }
+
+  get rooms() {
+    return [...this.#tallies.keys()];
+  }
+
+  /** @param {unknown} rooms */
+  async add(rooms) {
+    const names = toNames(rooms, "rooms");
+    await this.#run(() => this.#add(names));
+  }
+
+  /** @param {unknown} rooms */
+  async remove(rooms) {
+    const names = toNames(rooms, "rooms");
+    await this.#run(() => this.#remove(names));
+  }
+
+  /**
+   * @param {unknown} room
+   * @param {unknown} [revision]
+   */
+  async markRead(room, revision) {
+    const name = toName("room", room);
+    const given = revision === undefined ? undefined : checkRange("revision", revision, 0);
+    if (!this.#tallies.get(name)?.counted) await this.#work.catch(() => {});
+    const tally = this.#tallies.get(name);
+    const error = this.#ended ?? (tally ? tally.error : invalid("room", "must be one of this handle's rooms; call add(room) first"));
+    if (error || !tally) throw error;
+    this.#markers.advance(name, given ?? Math.max(tally.counted?.last ?? 0, ...tally.live));
+    this.#touch(name);
+    await this.#markers.stored(name);
+  }
+
+  /**
+   * @param {string} type
+   * @param {(event: any) => void} handler
+   */
+  on(type, handler) {
+    return this.#handlers.add(type, handler);
+  }
+
+  leave() {
+    return (this.#left ??= this.#end(failure("closed", "this handle has ended; call unread() for a new one"), true));
+  }
+
+  /** @param {string[]} names The feed's first rooms. It reports those that it was refused in a microtask. */
+  [START](names) {
+    for (const room of names) this.#tallies.set(room, { live: [], isStale: true });
+    return this.#run(() => this.#count());
+  }
+
+  /** @param {string[]} names */
+  async #add(names) {
+    const added = names.filter((room) => !this.#tallies.get(room)?.counted);
+    for (const room of added) this.#tallies.set(room, { live: [], isStale: true });
+    try {
+      await this.#feed.add(added);
+      await this.#count();
+    } catch (error) {
+      await this.#remove(added).catch(() => {});
+      throw error;
+    }
+  }
+
+  /** @param {string[]} names */
+  async #remove(names) {
+    for (const room of names) if (this.#tallies.delete(room)) this.#touch(room);
+    await this.#feed.remove(names);
+  }
+
+  /** @param {() => Promise<void>} work */
+  #run(work) {
+    const run = () => (this.#ended ? Promise.reject(this.#ended) : work());
+    return (this.#work = this.#work.then(run, run));
+  }
+
+  /** @param {any} message */
+  #receive({ room, name, revision }) {
+    const tally = this.#tallies.get(room);
+    if (!tally) return;
+    if (name === this.#name) this.#markers.advance(room, revision);
+    else if (revision > (tally.counted?.at ?? 0)) tally.live = [...tally.live, revision].slice(-this.#max);
+    this.#touch(room);
+  }
+
+  /** @param {any} deletion */
+  #delete({ room, deleted }) {
+    const tally = this.#tallies.get(room);
+    if (!tally || deleted <= this.#markers.get(room)) return;
+    // A full list may have dropped a message that now counts.
+    if (!tally.live.includes(deleted) || tally.live.length === this.#max) tally.isStale = true;
+    tally.live = tally.live.filter((revision) => revision !== deleted);
+    this.#touch(room);
+  }
+
+  /**
+   * @param {string} room
+   * @param {Failure} error
+   */
+  #lose(room, error) {
+    if (!this.#tallies.has(room)) return;
+    this.#tallies.set(room, { live: [], error });
+    this.#touch(room);
+  }
+
+  #handleGap = () => {
+    const { cluster } = this.#client.welcome ?? {};
+    // The revisions of another cluster incarnation mean nothing.
+    const isReset = cluster !== this.#cluster;
+    this.#cluster = cluster;
+    if (isReset) this.#markers.discard(failure("not_found", "the cluster was reset before the marker was stored"));
+    for (const [room, tally] of this.#tallies) {
+      if (tally.error) continue;
+      if (isReset) Object.assign(tally, { live: [], counted: { after: 0, at: 0, last: 0, count: 0, isCapped: false } });
+      tally.isStale = true;
+      this.#touch(room);
+    }
+  };
+
+  #handleState = (/** @type {any} */ { state }) => {
+    if (state === "closed") this.#left ??= this.#end(failure("closed", "the client was closed"), false);
+  };
+
+  /**
+   * Notes that a room's count may have changed, and has it counted again if necessary.
+   * @param {string} room
+   */
+  #touch(room) {
+    const tally = this.#tallies.get(room);
+    if (tally?.counted) {
+      const [marker, { after, last }] = [this.#markers.get(room), tally.counted];
+      if (marker < after || (marker > after && marker < last)) tally.isStale = true;
+      if (tally.isStale && !this.#timer && !this.#ended) this.#timer = setTimeout(() => this.#recount());
+    }
+    const before = this.#counts;
+    this.#touched.add(room);
+    if (this.#isNoticeDue) return;
+    this.#isNoticeDue = true;
+    queueMicrotask(() => {
+      this.#isNoticeDue = false;
+      if (this.counts !== before) this.#handlers.emit("change", this.counts, () => !this.#ended);
+    });
+  }
+
+  /**
+   * @param {string} room
+   * @returns {Count | undefined}
+   */
+  #countOf(room) {
+    const { counted, live = [], error } = this.#tallies.get(room) ?? {};
+    const marker = this.#markers.get(room);
+    if (error) return { count: 0, at_least: false, marker, error };
+    if (!counted) return undefined;
+    const isRead = marker >= counted.last;
+    const count = (isRead ? 0 : counted.count) + live.filter((revision) => revision > marker).length;
+    return { count: Math.min(count, this.#max), at_least: count >= this.#max || (!isRead && counted.isCapped), marker };
+  }
+
+  async #recount() {
+    await this.#run(() => this.#count()).catch((error) => TEMPORARY_CODES.includes(error.code) || this.#fail(error));
+    if (this.#ended) return;
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined;
+      if ([...this.#tallies.values()].some(({ isStale }) => isStale)) this.#timer = setTimeout(() => this.#recount());
+    }, PAUSE_MS);
+  }
+
+  /** @returns {Promise<void>} */
+  async #count() {
+    const stale = [...this.#tallies].filter(([, tally]) => tally.isStale);
+    if (stale.length === 0) return;
+    const counts = stale.map(([room]) => ({ room, after: this.#markers.get(room) || undefined }));
+    for (const [, tally] of stale) tally.isStale = false;
+    let pages;
+    try {
+      pages = await countAll({ counts, max: this.#max, by: this.#name }, (payload) => this.#client.sendRequest("GetRooms", payload));
+    } catch (thrown) {
+      const error = /** @type {Failure} */ (thrown);
+      for (const [, tally] of stale) tally.isStale = true;
+      const room = counts[Number(/^counts\[(\d+)/.exec(error.field ?? "")?.[1])]?.room;
+      if (error.code !== "forbidden" || room === undefined) throw error;
+      this.#lose(room, error);
+      await this.#feed.remove(room);
+      return this.#count();
+    }
+    const results = pages.flatMap(({ rooms, revision }) => rooms.map((room) => ({ ...room, at: revision })));
+    for (const [index, [room, tally]] of stale.entries()) {
+      const { count, at_least, own = 0, last = 0, at } = results[index];
+      // The server finds an own message only while it is in memory.
+      this.#markers.advance(room, own);
+      tally.counted = { after: Math.max(counts[index].after ?? 0, own), at, last, count, isCapped: Boolean(at_least) };
+      tally.live = tally.live.filter((revision) => revision > at);
+      this.#touch(room);
+    }
+  }
+
+  #fail = (/** @type {Failure} */ error) => {
+    if (this.#ended) return;
+    this.#left = this.#end(error, false);
+    this.#handlers.emit("error", error);
+  };
+
+  /**
+   * @param {Failure} error
+   * @param {boolean} flushes
+   */
+  async #end(error, flushes) {
+    this.#ended = error;
+    clearTimeout(this.#timer);
+    this.#client.off("resync", this.#handleGap);
+    this.#client.off("state", this.#handleState);
+    this.#feed.leave();
+    await this.#markers.stop(error, flushes);
+    await this.#room.leave().catch(() => {}); // The session repeats a leave that failed.
+  }
+}
+
+const DEFAULT_MAX = 99;
+const PAUSE_MS = 500;
