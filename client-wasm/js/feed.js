@@ -24,7 +24,7 @@ import { StateStore } from "./state.js";
 
 export const EVENT_TYPES = ["message", "joined", "updated", "left", "deleted", "edited", "reacted", "evicted", "state", "lost", "error"];
 /** The key of a feed's subscription, for the feed of several rooms that it is a part of. */
-export const WATCH = Symbol();
+export const WATCH = Symbol("rollcall.watch");
 
 /**
  * Reads a page for a handle's `history`.

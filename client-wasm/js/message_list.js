@@ -125,6 +125,7 @@ export class MessageList {
     const run = async () => {
       try {
         if (this.#stops.length === 0) throw failure("closed", "the message list is closed; call messageList() for a new one");
+        /** @type {RoomEvent[]} */
         const journal = (this.#journal = []);
         const start = this.#isPaged ? this.#view : afterLastGap(this.#view);
         const view = await read(start);

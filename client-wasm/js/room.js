@@ -90,7 +90,7 @@ function blameArgument(error, room) {
   return Object.assign(error, { field, message: `${field}: ${error.message}` });
 }
 
-class Room extends Feed {
+export class Room extends Feed {
   #client;
   #name;
   #membership;

@@ -41,9 +41,9 @@ export async function openRooms(client, rooms, settings) {
   return feed;
 }
 
-const START = Symbol();
+const START = Symbol("rollcall.start");
 
-class RoomsFeed {
+export class RoomsFeed {
   #client;
   #settings;
   /** @type {Set<Part>} */
@@ -88,7 +88,8 @@ class RoomsFeed {
 
   /** The oldest position of any part, so that resuming from it skips nothing. */
   get cursor() {
-    const cursors = [...this.#parts].map(({ feed, held }) => (this.#isDispatching ? undefined : held) ?? feed.cursor);
+    const unread = new Set(this.#isDispatching ? [] : this.#results.map(({ part }) => part));
+    const cursors = [...this.#parts].map((part) => (unread.has(part) && part.held) || part.feed.cursor);
     const revisionOf = (/** @type {string} */ cursor) => Number(cursor.split(":").pop());
     return cursors.sort((a, b) => revisionOf(a) - revisionOf(b))[0] ?? this.#cursor;
   }
@@ -215,7 +216,12 @@ class RoomsFeed {
     const chunks = rooms.length === 0 && user !== undefined ? [[]] : inChunks(rooms);
     /** @type {Loss[]} */
     const refused = [];
-    const results = await Promise.allSettled(chunks.map((chunk, at) => this.#subscribe(chunk, since, at === 0 ? user : undefined, refused)));
+    const start = (/** @type {string[]} */ chunk, /** @type {number} */ at) =>
+      this.#subscribe(chunk, since, at === 0 ? user : undefined, refused).catch((/** @type {Failure} */ error) => {
+        if (error.field?.startsWith("rooms[")) error.field = error.field.replace(/\d+/, (index) => String(names.indexOf(chunk[Number(index)])));
+        throw error;
+      });
+    const results = await Promise.allSettled(chunks.map(start));
     const started = results.flatMap((result) => (result.status === "fulfilled" && result.value) || []);
     const isEmpty = needsRoom && rooms.length > 0 && refused.length === rooms.length;
     const error = this.#ended ?? results.find((result) => result.status === "rejected")?.reason ?? (isEmpty && refused[refused.length - 1].error);
@@ -398,7 +404,13 @@ class RoomsFeed {
       };
       reading.then((result) => report({ value: Object(result).value }), (error) => report({ error }));
     }
-    return new Promise((resolve) => (this.#wake = () => resolve(undefined)));
+    const waking = new Promise((resolve) => (this.#wake = () => resolve(undefined)));
+    if (this.#parts.size > 0) return waking;
+    // No subscription would report that the client has closed.
+    const check = () => Object(this.#client).state === "closed" && this.leave();
+    this.#client.on("state", check);
+    check();
+    return waking.then(() => this.#client.off("state", check));
   }
 }
 

@@ -11,6 +11,8 @@ import { join } from "./room.js";
 import { openRooms } from "./rooms_feed.js";
 
 /** @import { Failure } from "./arguments.js" */
+/** @import { Room } from "./room.js" */
+/** @import { RoomsFeed } from "./rooms_feed.js" */
 /** @typedef {Parameters<typeof join>[0]} Client */
 /** @typedef {{ count: number, at_least: boolean, marker: number, error?: Failure }} Count */
 /**
@@ -47,7 +49,7 @@ export async function unread(client, given, options) {
   }
 }
 
-const START = Symbol();
+const START = Symbol("rollcall.start");
 
 class Unread {
   #client;
@@ -76,8 +78,8 @@ class Unread {
 
   /**
    * @param {Client} client
-   * @param {Awaited<ReturnType<typeof join>>} room
-   * @param {Awaited<ReturnType<typeof openRooms>>} feed
+   * @param {Room} room
+   * @param {RoomsFeed} feed
    * @param {string} name
    * @param {number} max
    */
@@ -100,16 +102,16 @@ class Unread {
   }
 
   get counts() {
-    const changes = [...this.#touched].map((room) => /** @type {const} */ ([room, this.#countOf(room)]));
-    this.#touched.clear();
-    for (const [room, count] of changes) {
-      const old = this.#counts[room];
-      if (JSON.stringify(old) === JSON.stringify(count)) continue;
+    const old = this.#counts;
+    for (const room of this.#touched) {
+      const count = this.#countOf(room);
+      if (JSON.stringify(old[room]) === JSON.stringify(count)) continue;
       // The object has no prototype, because users choose the names.
-      this.#counts = Object.assign(Object.create(null), this.#counts);
+      if (this.#counts === old) this.#counts = Object.assign(Object.create(null), old);
       if (count) this.#counts[room] = count;
       else delete this.#counts[room];
     }
+    this.#touched.clear();
     return this.#counts;
   }
 

@@ -524,7 +524,7 @@ export interface Welcome {
     publish?: string[];
     publish_users?: string[];
     rooms?: string[];
-    revoke?: boolean; send?: string[]; write?: Record<string, string[]>;
+    revoke?: boolean; send?: string[]; edit?: string[]; react?: string[]; write?: Record<string, string[]>;
   };
   /** The optional features that the whole cluster supports. Older servers omit them. */
   features?: string[];

@@ -20,6 +20,7 @@ export async function messages(rollcall: Rollcall, room: Room): Promise<void> {
   await room.send({ kind: "chat", text: "hello" });
   await rollcall.publish({ room: "a", data: { kind: "typing" }, store: false });
   room.on("message", ({ data }) => data.kind === "chat" && exactly<string>()(data.text));
+  exactly<Chat | Typing | undefined>()((await rollcall.listen("a", { reactions: true })).messageList().messages[0]?.data);
   for await (const event of await rollcall.listen(["a"])) if (event.type === "message") exactly<Chat | Typing>()(event.data);
   for await (const change of await rollcall.subscribe({ all: true })) if (change.type === "Message") exactly<Chat | Typing>()(change.data);
   (await rollcall.notifications()).on("edited", ({ data }) => exactly<Chat | Typing>()(data));

@@ -20,7 +20,7 @@ export type OfRollcall = Holds<Equal<keyof Rollcall,
   | "connectUser" | "disconnectUser" | "getUserAddress" | "getSequenceNumber" | "subscribe" | "getStatus" | "ping"
   | "sendMessage" | "join" | "endSession"
   | "listen" | "notifications" | "publish" | "getMessages" | "getRooms" | "deleteMessage" | "refreshToken"
-  | "editMessage" | "commit" | "getState" | "wake"
+  | "editMessage" | "commit" | "getState" | "wake" | "getCounts" | "unread" | "react" | "unreact"
   | "welcome" | "state" | "on" | "off" | "close" | "free" | typeof Symbol.dispose>>;
 export type OfWatch = Holds<Equal<keyof Watch,
   | "cursor" | "recovered" | "gaps" | "truncated"
@@ -185,7 +185,7 @@ function inWords(change: Change): string {
 // Rooms and messages ------------------------------------------------------------------------------------------------
 
 export type OfRoom = Holds<Equal<keyof Room,
-  | "name" | "state" | "cursor" | "recovered" | "truncated" | "edit" | "delete"
+  | "name" | "state" | "cursor" | "recovered" | "truncated" | "edit" | "delete" | "react" | "unreact" | "messageList"
   | "history" | "members" | "on" | "update" | "send" | "next" | "return" | "leave" | typeof Symbol.asyncIterator>>;
 export type SentIs = Holds<Equal<Sent, { revision: number; ordered?: boolean }>>;
 
@@ -418,7 +418,7 @@ export type WelcomeIs = Holds<Equal<Welcome, {
   rights?: {
     register: string[]; look_up: string[]; watch: string[]; numbers: boolean; admin: boolean;
     publish?: string[]; publish_users?: string[]; rooms?: string[]; revoke?: boolean;
-    send?: string[]; write?: Record<string, string[]>;
+    send?: string[]; edit?: string[]; react?: string[]; write?: Record<string, string[]>;
   };
   features?: string[]; subject?: string;
   token_expires_in_ms?: number;

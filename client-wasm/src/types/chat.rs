@@ -9,14 +9,14 @@ const SECTION: &str = r#"
 /// <reference lib="es2018.asynciterable" />
 /// <reference lib="esnext.disposable" />
 
-/** The argument of `getToken`. Its properties are not enumerable. */
+/** The argument of `getToken`. Its properties are not enumerable. The client always passes all three. */
 export interface TokenRequest {
   /** The callback must bypass its cache. */
   refresh: boolean;
   /** The rooms of the requests that were forbidden recently. Authorize each before adding it to the token. */
-  readonly refused: string[];
+  readonly refused?: string[];
   /** The other rooms that the client has open or is opening. Those that the token omits will end. */
-  readonly open: string[];
+  readonly open?: string[];
 }
 
 export interface PublicationSettings {

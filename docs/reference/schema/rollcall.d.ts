@@ -122,6 +122,8 @@ export type ClientMessage = {
     prefix?: Prefix;
     /** Whether to deliver the online users and their presence events; defaults to true. */
     presence?: boolean;
+    /** Whether to deliver `MessageReacted` events, and the `reactions` of the messages from the history; defaults to false. */
+    reactions?: boolean;
     /** Subscribe to exactly this room, without nested rooms. */
     room?: RoomName;
     /** Subscribe to these 1 to 256 rooms as one stream. May be combined with `user`. */
@@ -132,6 +134,8 @@ export type ClientMessage = {
     state?: boolean;
     /** With `state`: deliver only the keys that start with one of these 1 to 64 prefixes, in each room. */
     state_prefixes?: StateKey[];
+    /** Whether to deliver messages with `store: false`; defaults to true. `false` cannot be combined with `inbox`. */
+    transient?: boolean;
     /** Subscribe to the messages published to this subject, which must be the client's own. */
     user?: Subject;
     /** Subscribe to these 1 to 1000 usernames. Specify one of `usernames`, `prefix`, `all`, `room`, `rooms` and `user`, or only `inbox`. */
@@ -204,12 +208,16 @@ export type ClientMessage = {
   payload: {
     /** The message content. */
     data: unknown;
+    /** Whether the member named by `from` may edit and delete the message as its author; defaults to false. */
+    editable?: boolean;
     /** `base64` if the message's `data` is a string that encodes bytes. */
     encoding?: "base64";
     /** An application-defined event name, such as `typing`, that labels the message. */
     event?: EventName;
     /** The sender's name that subscribers see, without a slash; defaults to `server`. */
     from?: Username;
+    /** For an imported message: the past time that readers see as `sent_at_ms`, in Unix milliseconds. */
+    original_sent_at_ms?: number;
     /** The room to publish to. Specify either `room` or `user`. */
     room?: RoomName;
     /** Whether to retain the message in the history; defaults to true. */
@@ -229,6 +237,8 @@ export type ClientMessage = {
     before?: Revision;
     /** The maximum number of messages to return, 1 to 1000; defaults to 50. */
     limit?: number;
+    /** Whether to include each message's `reactions`; defaults to false. */
+    reactions?: boolean;
     /** The room. Exactly one of `room` and `user` is present. */
     room?: RoomName;
     /** The token subject that the messages were published to. */
@@ -242,8 +252,14 @@ export type ClientMessage = {
   payload?: {
     /** Return only rooms after this one, which is usually the last room of the previous page. */
     after?: RoomName;
+    /** With `counts`: the reader's name, without a room. Its own recent message counts as a read marker. */
+    by?: Username;
+    /** Instead of listing rooms, count the stored messages after a revision in each of these 1 to 256 distinct rooms. */
+    counts?: CountAfter[];
     /** The maximum number of rooms to return, 1 to 1000; defaults to 50. */
     limit?: number;
+    /** With `counts`: the highest count, 1 to 100; defaults to 99. */
+    max?: number;
     /** Return only rooms whose name, followed by a slash, has this prefix. */
     prefix?: Prefix;
     /** Whether to report each room's `usage`, and to also list rooms that have messages but no members. Requires the `admin` permission. */
@@ -317,6 +333,25 @@ export type ClientMessage = {
     /** Also report the size of the room's state and its limit. A server that supports this responds with `limit_bytes`. */
     usage?: boolean;
   };
+} | {
+  type: "React";
+  /** Apply the message only if this earlier write of the session has a result. */
+  after?: number;
+  id: number;
+  origin?: string;
+  /** Payload of `React`. */
+  payload: {
+    /** The name of the member that reacts, without the room. */
+    by: Username;
+    /** The reaction, usually an emoji. */
+    key: ReactionKey;
+    /** `false` removes the reaction; defaults to true. */
+    on?: boolean;
+    /** The revision that identifies the message. */
+    revision: Revision;
+    /** The room whose history holds the message. */
+    room: RoomName;
+  };
 };
 
 /** A `Sent`, a full `Message` or a short `Message`, sent only after a `Hello` with `compact`. */
@@ -332,6 +367,14 @@ export type Condition = {
   /** The expected revision of the state entry's last change, or 0 if the entry must be absent. */
   revision: Revision;
   /** The room whose state holds the entry to check. */
+  room: RoomName;
+};
+
+/** A room whose messages are counted. */
+export type CountAfter = {
+  /** Count the messages above this revision, usually a read marker; defaults to 0. */
+  after?: Revision;
+  /** The room's name. */
   room: RoomName;
 };
 
@@ -409,6 +452,10 @@ export type Message = {
   device: Device;
   /** The revision of the message's last edit, if it was edited. */
   edit_revision?: Revision;
+  /** `true` if the sender of a published message may edit and delete it; otherwise absent. */
+  editable?: boolean;
+  /** `true` if the message's sender made its last edit, without the `publish` permission; otherwise absent. */
+  edited_by_author?: boolean;
   /** `base64` if the message's `data` is a string that encodes bytes. */
   encoding?: "base64";
   /** An application-defined event name, such as `typing`, that labels the message. */
@@ -417,6 +464,8 @@ export type Message = {
   ordered?: boolean;
   /** Whether the message was sent with a `Publish` request rather than by a registered user. */
   published?: boolean;
+  /** The reactions of a message from the history, if it has any and the request had `reactions`. */
+  reactions?: { [key: string]: string[] };
   /** The message's position in the global order of events. */
   revision: Revision;
   /** When the message was sent, in Unix milliseconds. */
@@ -441,12 +490,16 @@ export type Prefix = string;
 export type Publish = {
   /** The message content. */
   data: unknown;
+  /** Whether the member named by `from` may edit and delete the message as its author; defaults to false. */
+  editable?: boolean;
   /** `base64` if the message's `data` is a string that encodes bytes. */
   encoding?: "base64";
   /** An application-defined event name, such as `typing`, that labels the message. */
   event?: EventName;
   /** The sender's name that subscribers see, without a slash; defaults to `server`. */
   from?: Username;
+  /** For an imported message: the past time that readers see as `sent_at_ms`, in Unix milliseconds. */
+  original_sent_at_ms?: number;
   /** The room to publish to. Specify either `room` or `user`. */
   room?: RoomName;
   /** Whether to retain the message in the history; defaults to true. */
@@ -454,6 +507,9 @@ export type Publish = {
   /** The token subject (user) to publish to. */
   user?: Subject;
 };
+
+/** A reaction to a message, usually an emoji: 1 to 32 bytes of UTF-8 without control characters. */
+export type ReactionKey = string;
 
 /** Why a registration was removed. */
 export type Reason = "left" | "expired";
@@ -468,6 +524,8 @@ export type Revision = number;
 export type Rights = {
   /** Whether the client may perform administrative operations. */
   admin: boolean;
+  /** Rooms in which the client may edit and delete its own messages, whatever their rule's `members_edit`. */
+  edit?: string[];
   /** Usernames that the client may look up. */
   look_up: string[];
   /** Whether the client may allocate sequence numbers. */
@@ -476,6 +534,8 @@ export type Rights = {
   publish?: string[];
   /** Token subjects (users) that the client may publish notifications to. */
   publish_users?: string[];
+  /** Rooms in which the client may react as a member. If absent, it may react where it may send stored messages. */
+  react?: string[];
   /** Usernames that the client may register, unregister and send messages from. */
   register: string[];
   /** Whether the client may revoke tokens. */
@@ -493,10 +553,18 @@ export type Rights = {
 /** A server's role in its cluster. */
 export type Role = "leader" | "follower" | "candidate" | "blank";
 
-/** A room that has members or, in a listing with `usage`, messages. */
+/** A room that has members, or has messages in a listing with `usage`, or was named in `counts`. */
 export type Room = {
-  /** The number of usernames in the room, without nested rooms. */
+  /** `true` if there may be more messages than `count`; otherwise absent. */
+  at_least?: boolean;
+  /** The number of stored messages after the requested revision, without direct messages, if the request had `counts`. */
+  count?: number;
+  /** If `count` is above 0 or has `at_least`: a marker at this revision would leave nothing to count. */
+  last?: Revision;
+  /** The number of usernames in the room, without nested rooms. With `counts`, it is 0 unless the client may read the room's presence. */
   members: number;
+  /** The revision of a message from `by`, if `count` starts after it and not after the requested revision. */
+  own?: Revision;
   /** The room's name. */
   room: RoomName;
   /** The room's retained messages and last activity, if the request had `usage`. */
@@ -775,7 +843,9 @@ export type ServerMessage = {
   payload: {
     /** Whether more rooms follow this page. */
     more: boolean;
-    /** The rooms on this page, sorted by name. */
+    /** The revision at which the messages were counted, if the request had `counts`. */
+    revision?: Revision;
+    /** The rooms on this page, sorted by name, or in the order of `counts`. */
     rooms: Room[];
   };
 } | {
@@ -922,6 +992,10 @@ export type ServerMessage = {
     device: Device;
     /** The revision of the message's last edit, if it was edited. */
     edit_revision?: Revision;
+    /** `true` if the sender of a published message may edit and delete it; otherwise absent. */
+    editable?: boolean;
+    /** `true` if the message's sender made its last edit, without the `publish` permission; otherwise absent. */
+    edited_by_author?: boolean;
     /** `base64` if the message's `data` is a string that encodes bytes. */
     encoding?: "base64";
     /** An application-defined event name, such as `typing`, that labels the message. */
@@ -930,6 +1004,8 @@ export type ServerMessage = {
     ordered?: boolean;
     /** Whether the message was sent with a `Publish` request rather than by a registered user. */
     published?: boolean;
+    /** The reactions of a message from the history, if it has any and the request had `reactions`. */
+    reactions?: { [key: string]: string[] };
     /** The message's position in the global order of events. */
     revision: Revision;
     /** When the message was sent, in Unix milliseconds. */
@@ -970,11 +1046,33 @@ export type ServerMessage = {
     data: unknown;
     /** The revision that identifies the edited message. */
     edited: Revision;
+    /** `true` if the message's sender made the edit, without the `publish` permission; otherwise absent. */
+    edited_by_author?: boolean;
     /** `base64` if the message's `data` is a string that encodes bytes. */
     encoding?: "base64";
     /** The edit's position in the global order of events. */
     revision: Revision;
     /** The room whose history holds the edited message. */
+    room: RoomName;
+    /** The id of the subscription to cancel, from `Subscribed`. */
+    subscription: SubscriptionId;
+  };
+} | {
+  type: "MessageReacted";
+  origin: string;
+  /** Payload of `MessageReacted`, in addition to `subscription`. */
+  payload: {
+    /** The name of the member that reacted, without the room. */
+    by: Username;
+    /** The reaction, usually an emoji. */
+    key: ReactionKey;
+    /** Whether the reaction was added, rather than removed. */
+    on: boolean;
+    /** The revision that identifies the message. */
+    reacted: Revision;
+    /** The reaction's position in the global order of events. */
+    revision: Revision;
+    /** The room whose history holds the message. */
     room: RoomName;
     /** The id of the subscription to cancel, from `Subscribed`. */
     subscription: SubscriptionId;

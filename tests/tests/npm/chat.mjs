@@ -163,7 +163,7 @@ test("a feed keeps its notifications and its other rooms while rooms are refused
   const client = await connect(() => allowed);
   const next = async (feed) => (({ type, room, data }) => [type, room, data])((await feed.next()).value);
   const strict = await client.listen([]);
-  await assert.rejects(strict.add(["f1", "f4"]), { code: "forbidden" });
+  await assert.rejects(strict.add(["f1", "f1", "f4"]), { code: "forbidden", field: "rooms[2]" });
   assert.deepEqual(strict.rooms, []);
   const feed = await client.listen(["f1"], { partial: true, user: true });
   await feed.add(["f4"]);
@@ -178,6 +178,9 @@ test("a feed keeps its notifications and its other rooms while rooms are refused
   assert.deepEqual([await next(feed), feed.rooms], [["message", "f3", 2], ["f3"]]);
   await feed.leave();
   await assert.rejects(feed.add("f1"), { code: "closed" });
+  const end = strict.next();
+  client.close();
+  assert.equal((await end).done, true);
 });
 
 test("opening many documents takes one token, which keeps the rooms that are open", async () => {
