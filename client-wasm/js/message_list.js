@@ -124,6 +124,8 @@ export class MessageList {
     if (this.#last.kind === kind) return this.#last.done;
     const run = async () => {
       try {
+        // The initial history has arrived with the handle, and reaches the list before the next task.
+        if (!this.#isPaged && this.#missing > 0) await new Promise((resolve) => setTimeout(resolve));
         if (this.#stops.length === 0) throw failure("closed", "the message list is closed; call messageList() for a new one");
         /** @type {RoomEvent[]} */
         const journal = (this.#journal = []);

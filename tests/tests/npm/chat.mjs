@@ -62,7 +62,6 @@ function until(handle, isDone) {
 test("scrolling back leaves no hole when the list slides, and comes back to the newest message", async () => {
   await fill("slides", 0, 300);
   const list = (await (await connect()).join("slides", { history: 50 })).messageList();
-  await until(list, () => list.messages.length === 50);
   await Promise.all([list.loadOlder(), list.loadOlder()]);
   assert.deepEqual([shown(list), list.hasOlder], [range(200, 300), true]);
   await fill("slides", 300, 1442);

@@ -85,6 +85,8 @@ async function sidebar({ client, hooks, setRooms }) {
   await hooks.unread.markRead("q");
   setRooms({ sidebar: { names: ["q"] } });
   await shows("sidebar", "[q0] [q1]");
+  await client.refreshToken();
+  await until("the rooms for getToken", () => ["p", "q"].map((room) => window.tokenRequest.open.includes(room)).join(), "false,true");
 }
 
 async function scrollingBack({ client, hooks, setRooms }) {
