@@ -216,15 +216,16 @@ export class RoomsFeed {
     const chunks = rooms.length === 0 && user !== undefined ? [[]] : inChunks(rooms);
     /** @type {Loss[]} */
     const refused = [];
+    /** @type {Failure[]} Hermes has no `Promise.allSettled`. */
+    const errors = [];
     const start = (/** @type {string[]} */ chunk, /** @type {number} */ at) =>
       this.#subscribe(chunk, since, at === 0 ? user : undefined, refused).catch((/** @type {Failure} */ error) => {
         if (error.field?.startsWith("rooms[")) error.field = error.field.replace(/\d+/, (index) => String(names.indexOf(chunk[Number(index)])));
-        throw error;
+        errors.push(error);
       });
-    const results = await Promise.allSettled(chunks.map(start));
-    const started = results.flatMap((result) => (result.status === "fulfilled" && result.value) || []);
+    const started = (await Promise.all(chunks.map(start))).flatMap((part) => part ?? []);
     const isEmpty = needsRoom && rooms.length > 0 && refused.length === rooms.length;
-    const error = this.#ended ?? results.find((result) => result.status === "rejected")?.reason ?? (isEmpty && refused[refused.length - 1].error);
+    const error = this.#ended ?? errors[0] ?? (isEmpty && refused[refused.length - 1].error);
     if (error) {
       for (const { subscription } of started) subscription.watch.return();
       throw error;
