@@ -332,6 +332,7 @@ fn describe_event(event: &Event) -> String {
         Event::Change { change: WatchEvent::Change(change), .. } => describe_change(change),
         Event::Change { change: WatchEvent::Deleted(it), .. } => format!("deleted @{}", it.deleted),
         Event::Change { change: WatchEvent::Edited(it), .. } => format!("edited @{}", it.edited),
+        Event::Change { change: WatchEvent::Reacted(it), .. } => format!("reacted {}", it.reacted),
         Event::Change { change: WatchEvent::State(it), .. } => state::describe_update(it),
         Event::Change { change: WatchEvent::Lost(it), .. } => format!("lost {}", it.room),
         Event::UserChanged => "user changed".to_owned(),
