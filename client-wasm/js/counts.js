@@ -35,13 +35,15 @@ export function readCounts(given) {
  * @param {CountRequest} request
  * @param {(payload: Options) => Promise<CountPage>} send
  */
-export function countAll(request, send) {
+export async function countAll(request, send) {
   const sending = inChunks(request.counts).map((counts, at) =>
     send({ ...request, counts }).catch((/** @type {Failure} */ error) => {
       if (error.field) error.field = error.field.replace(/\d+/, (index) => String(Number(index) + at * ROOMS_PER_REQUEST));
       throw error;
     }),
   );
+  // The next token is to cover the refused rooms of all requests.
+  await Promise.all(sending.map((page) => page.catch(() => {})));
   return Promise.all(sending);
 }
 

@@ -11,7 +11,7 @@ import { MessageList } from "./message_list.js";
 import { Reader } from "./reader.js";
 import { Reloader } from "./reload.js";
 import { encodeData, getMessages } from "./requests.js";
-import { Roster } from "./roster.js";
+import { Roster, roomOf } from "./roster.js";
 import { StateStore } from "./state.js";
 
 /** @import { Failure } from "./arguments.js" */
@@ -25,6 +25,20 @@ import { StateStore } from "./state.js";
 export const EVENT_TYPES = ["message", "joined", "updated", "left", "deleted", "edited", "reacted", "evicted", "state", "lost", "error"];
 /** The key of a feed's subscription, for the feed of several rooms that it is a part of. */
 export const WATCH = Symbol("rollcall.watch");
+
+/** @type {WeakMap<Requester, Set<(room: string, revision: number) => void>>} */
+const OBSERVERS = new WeakMap();
+
+/**
+ * Reports each stored room message of the client's handles before their handlers get it. Returns a function that stops.
+ * @param {Requester} client
+ * @param {(room: string, revision: number) => void} observer
+ */
+export function observeMessages(client, observer) {
+  const observers = OBSERVERS.get(client) ?? new Set();
+  OBSERVERS.set(client, observers.add(observer));
+  return () => observers.delete(observer);
+}
 
 /**
  * Reads a page for a handle's `history`.
@@ -278,6 +292,9 @@ export class Feed {
   #receive(step) {
     const { change, event } = step;
     if (change) this.#reloader.observe(change);
+    if (change?.type === "Message" && change.store !== false && change.to === undefined && change.user === undefined) {
+      for (const observer of OBSERVERS.get(this.#client) ?? []) observer(roomOf(change.username), change.revision);
+    }
     if (event && this.#mustWait(event)) {
       // The handlers of deletions and edits do not wait for a message handler.
       if (isAmendment(event) && this.#backlog.phase === "waiting") this.#emit(event);

@@ -16,7 +16,7 @@ import { Handlers } from "./handlers.js";
 /**
  * @typedef {object} Source
  * @property {(type: string, handler: (event: any) => void) => () => void} on
- * @property {(options: object) => Promise<{ messages: RoomEvent[], more: boolean }>} history
+ * @property {(options: object) => Promise<{ messages: RoomEvent[], more: boolean, truncated?: boolean }>} history
  */
 
 export class MessageList {
@@ -27,6 +27,8 @@ export class MessageList {
   #missing;
   /** Until the first load, the list keeps the messages from before a gap. */
   #isPaged = false;
+  /** The revision of the first message after the last gap. That message may have been deleted since. */
+  #afterGap = 0;
   /** @type {RoomEvent[] | undefined} The events since the running load began. */
   #journal;
   /** @type {{ kind?: string, done: Promise<unknown> }} The last load, which the next one waits for. */
@@ -76,7 +78,9 @@ export class MessageList {
       if (!view.hasNewer) return view;
       const after = view.messages[view.messages.length - 1]?.revision;
       if (after === undefined) return this.#newest(limit, view);
-      const { messages, more } = await this.#source.history({ after, limit });
+      const { messages, more, truncated } = await this.#source.history({ after, limit });
+      // Eviction has removed the messages between the list and the page.
+      if (truncated) return viewOf(messages, true, more);
       return viewOf([...view.messages, ...messages], view.hasOlder, more);
     });
   }
@@ -129,7 +133,7 @@ export class MessageList {
         if (this.#stops.length === 0) throw failure("closed", "the message list is closed; call messageList() for a new one");
         /** @type {RoomEvent[]} */
         const journal = (this.#journal = []);
-        const start = this.#isPaged ? this.#view : afterLastGap(this.#view);
+        const start = this.#isPaged ? this.#view : afterLastGap(this.#view, this.#afterGap);
         const view = await read(start);
         this.#isPaged = true;
         this.#show(journal.reduce((next, event) => this.#apply(next, event), view));
@@ -147,6 +151,7 @@ export class MessageList {
   /** @param {RoomEvent} event */
   #receive(event) {
     if (event.store === false) return;
+    if (event.lost) this.#afterGap = event.revision;
     this.#journal?.push(event);
     const view = this.#apply(this.#view, event);
     this.#show(event.history && --this.#missing === 0 ? { ...view, hasOlder: true } : view);
@@ -185,10 +190,14 @@ function viewOf(all, hasOlder, hasNewer) {
   return { messages: all.slice(-MAX_MESSAGES), hasOlder: hasOlder || all.length > MAX_MESSAGES, hasNewer, floor: all[all.length - 1]?.revision ?? 0 };
 }
 
-/** @param {View} view */
-function afterLastGap(view) {
+/**
+ * @param {View} view
+ * @param {number} first The revision at which the list continued. A reset cluster reuses revisions, so `lost` is checked too.
+ */
+function afterLastGap(view, first) {
   const at = view.messages.map(({ lost }) => lost).lastIndexOf(true);
-  return at > 0 ? { ...view, messages: view.messages.slice(at) } : view;
+  const messages = view.messages.slice(Math.max(at, 0)).filter(({ revision }) => revision >= first);
+  return messages.length < view.messages.length ? { ...view, messages } : view;
 }
 
 /**

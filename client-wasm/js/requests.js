@@ -53,7 +53,7 @@ export async function getState(client, given) {
  */
 export async function getCounts(client, given) {
   const request = readCounts(given);
-  return joinCounts(await retryForbidden(client, () => countAll(request, (payload) => client.sendRequest("GetRooms", payload))));
+  return joinCounts(await retryForbidden(client, () => countAll(request, (payload) => client.sendRequest("GetRooms", payload)), false));
 }
 
 /**
@@ -147,8 +147,9 @@ export async function subjectOf(client, field) {
  * @template T
  * @param {Requester} client
  * @param {() => Promise<T>} attempt
+ * @param {boolean} opensRooms Otherwise `getToken` learns the rooms only from the refusal, and must be called after it.
  */
-export async function retryForbidden(client, attempt) {
+export async function retryForbidden(client, attempt, opensRooms = true) {
   const refreshes = REFRESHES.get(client) ?? {};
   REFRESHES.set(client, refreshes);
   const earlier = refreshes.last;
@@ -161,7 +162,7 @@ export async function retryForbidden(client, attempt) {
       delete refreshes.next;
       return (refreshes.last = client.refreshToken());
     };
-    const refreshing = refreshes.last === earlier ? (refreshes.next ??= Promise.resolve(earlier).then(start, start)) : refreshes.last;
+    const refreshing = refreshes.last === earlier || !opensRooms ? (refreshes.next ??= Promise.resolve(refreshes.last).then(start, start)) : refreshes.last;
     await refreshing?.catch(() => Promise.reject(error));
     if (subject !== undefined && subject !== client.welcome?.subject) throw userChanged();
     return attempt();

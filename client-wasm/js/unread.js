@@ -3,6 +3,7 @@
 
 import { TEMPORARY_CODES, checkRange, failure, invalid, readStrictOptions, toName, toNames } from "./arguments.js";
 import { countAll } from "./counts.js";
+import { observeMessages } from "./feed.js";
 import { bindHandle } from "./handle.js";
 import { Handlers } from "./handlers.js";
 import { Markers } from "./markers.js";
@@ -19,6 +20,8 @@ import { openRooms } from "./rooms_feed.js";
  * @typedef {object} Tally
  * @property {{ after: number, at: number, last: number, count: number, isCapped: boolean }} [counted] The server's count of the messages from `after` to `at`, the newest of which is `last`.
  * @property {number[]} live The revisions of the newest messages after those.
+ * @property {number} [seen] The newest message that any handle of the client has received.
+ * @property {number} [deletedAt] The revision of the last deletion. A count from before it is outdated.
  * @property {boolean} [isStale]
  * @property {Failure} [error]
  */
@@ -59,6 +62,7 @@ class Unread {
   #max;
   #markers;
   #cluster;
+  #stopObserving;
   /** @type {Map<string, Tally>} */
   #tallies = new Map();
   /** @type {Record<string, Count>} */
@@ -96,6 +100,11 @@ class Unread {
     feed.on("deleted", (deletion) => this.#delete(deletion));
     feed.on("lost", (/** @type {any} */ loss) => this.#lose(loss.room, loss.error));
     for (const handle of [room, feed]) handle.on("error", (error) => this.#fail(/** @type {Failure} */ (error)));
+    // The application may show a message, and mark it read, before it arrives on this handle's subscription.
+    this.#stopObserving = observeMessages(client, (name, revision) => {
+      const tally = this.#tallies.get(name);
+      if (tally) tally.seen = Math.max(tally.seen ?? 0, revision);
+    });
     client.on("resync", this.#handleGap);
     client.on("state", this.#handleState);
     bindHandle(this);
@@ -142,7 +151,7 @@ class Unread {
     const tally = this.#tallies.get(name);
     const error = this.#ended ?? (tally ? tally.error : invalid("room", "must be one of this handle's rooms; call add(room) first"));
     if (error || !tally) throw error;
-    this.#markers.advance(name, given ?? Math.max(tally.counted?.last ?? 0, ...tally.live));
+    this.#markers.advance(name, given ?? Math.max(tally.counted?.last ?? 0, tally.seen ?? 0, ...tally.live));
     this.#touch(name);
     await this.#markers.stored(name);
   }
@@ -200,9 +209,10 @@ class Unread {
   }
 
   /** @param {any} deletion */
-  #delete({ room, deleted }) {
+  #delete({ room, deleted, revision: at }) {
     const tally = this.#tallies.get(room);
     if (!tally || deleted <= this.#markers.get(room)) return;
+    tally.deletedAt = at;
     // A full list may have dropped a message that now counts.
     if (!tally.live.includes(deleted) || tally.live.length === this.#max) tally.isStale = true;
     tally.live = tally.live.filter((revision) => revision !== deleted);
@@ -227,7 +237,7 @@ class Unread {
     if (isReset) this.#markers.discard(failure("not_found", "the cluster was reset before the marker was stored"));
     for (const [room, tally] of this.#tallies) {
       if (tally.error) continue;
-      if (isReset) Object.assign(tally, { live: [], counted: { after: 0, at: 0, last: 0, count: 0, isCapped: false } });
+      if (isReset) Object.assign(tally, { live: [], seen: 0, deletedAt: 0, counted: { after: 0, at: 0, last: 0, count: 0, isCapped: false } });
       tally.isStale = true;
       this.#touch(room);
     }
@@ -292,7 +302,10 @@ class Unread {
       pages = await countAll({ counts, max: this.#max, by: this.#name }, (payload) => this.#client.sendRequest("GetRooms", payload));
     } catch (thrown) {
       const error = /** @type {Failure} */ (thrown);
-      for (const [, tally] of stale) tally.isStale = true;
+      for (const [room, tally] of stale) {
+        tally.isStale = true;
+        this.#touch(room);
+      }
       const room = counts[Number(/^counts\[(\d+)/.exec(error.field ?? "")?.[1])]?.room;
       if (error.code !== "forbidden" || room === undefined) throw error;
       this.#lose(room, error);
@@ -306,6 +319,7 @@ class Unread {
       this.#markers.advance(room, own);
       tally.counted = { after: Math.max(counts[index].after ?? 0, own), at, last, count, isCapped: Boolean(at_least) };
       tally.live = tally.live.filter((revision) => revision > at);
+      if ((tally.deletedAt ?? 0) > at) tally.isStale = true;
       this.#touch(room);
     }
   }
@@ -323,6 +337,7 @@ class Unread {
   async #end(error, flushes) {
     this.#ended = error;
     clearTimeout(this.#timer);
+    this.#stopObserving();
     this.#client.off("resync", this.#handleGap);
     this.#client.off("state", this.#handleState);
     this.#feed.leave();

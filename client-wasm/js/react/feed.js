@@ -117,7 +117,8 @@ export class Feed {
   }
 
   retry() {
-    if (this.#next.status !== "error") return;
+    // A hook that could not add a room is still connected.
+    if (this.#next.status !== "error") return void this.#syncRooms();
     this.#set(CONNECTING);
     this.#attempt = this.#start(MIN_RETRY_MS);
   }
@@ -181,7 +182,6 @@ export class Feed {
     if (JSON.stringify(rooms) === JSON.stringify(this.#rooms)) return;
     this.#rooms = rooms;
     this.retry();
-    this.#syncRooms();
   }
 
   /**
@@ -308,7 +308,9 @@ export class Feed {
     const isCurrent = () => Object.is(handle, this.#handle);
     try {
       await Promise.all([handle.remove(removed).then(() => isCurrent() && removed.length > 0 && this.#dropRooms(removed)), handle.add(added)]);
-      if (isCurrent() && this.#next.error) this.#set({ error: null });
+      // An overlapping change may have failed.
+      const synced = new Set(this.#syncedRooms);
+      if (isCurrent() && this.#next.error && this.#rooms.every((room) => synced.has(room))) this.#set({ error: null });
     } catch (thrown) {
       const error = /** @type {RollcallError} */ (thrown);
       if (!isCurrent()) return;

@@ -5,7 +5,9 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { afterEach, test } from "node:test";
+import { MessageList } from "../../../target/npm/rollcall-client/message_list.js";
 import { Rollcall } from "../../../target/npm/rollcall-client/node.js";
+import { Feed as HookFeed } from "../../../target/npm/rollcall-client/react/feed.js";
 import { RollcallServer } from "../../../target/npm/rollcall-client/server.js";
 
 const { SERVER, SECRET } = process.env;
@@ -115,6 +117,23 @@ test("a list opens at a message, and its pages get edits, deletions and reaction
   await assert.rejects(list.openAt("7"), { code: "invalid_argument", field: "revision" });
 });
 
+test("a list has no hole after an eviction, or after a gap whose first message was deleted", async () => {
+  const handlers = {};
+  const pages = [];
+  const list = new MessageList({ on: (type, handler) => ((handlers[type] = handler), () => {}), history: async () => pages.shift() }, 0, () => {});
+  const message = (revision, lost) => ({ type: "message", revision, data: revision, lost });
+  for (const event of [message(1), message(5, true), message(6)]) handlers.message(event);
+  handlers.deleted({ type: "deleted", deleted: 5, revision: 7 });
+  pages.push({ messages: [message(4)], more: true });
+  await list.loadOlder();
+  assert.deepEqual(shown(list), [4, 6]);
+
+  pages.push({ messages: [message(1)], more: false }, { messages: [message(2)], more: true }, { messages: [message(6)], more: false, truncated: true });
+  await list.openAt(1);
+  await list.loadNewer();
+  assert.deepEqual(shown(list), [6]);
+});
+
 test("a sidebar of 200 rooms is ready after three round trips and 30 kB, and writes its markers together", async (t) => {
   const rooms = range(0, 200).map((at) => `chat/${at}`);
   const read = await publishAll(rooms.map((room) => ({ room, data: 1 })));
@@ -135,6 +154,72 @@ test("a sidebar of 200 rooms is ready after three round trips and 30 kB, and wri
   await until(unread, () => unread.counts["chat/0"].at_least);
   await Promise.all(rooms.map((room) => unread.markRead(room)));
   assert.deepEqual([sent("Commit").length, sent("GetRooms").length, unread.counts["chat/7"].count], [1, 1, 0]);
+});
+
+/** Passes the result of the client's next request for counts through `change`. */
+function interceptCount(client, change) {
+  const { sendRequest } = client;
+  client.sendRequest = (type, payload) => {
+    if (type !== "GetRooms") return sendRequest(type, payload);
+    client.sendRequest = sendRequest;
+    return sendRequest(type, payload).then(change);
+  };
+}
+
+test("a deletion that overtakes a count is not counted", async () => {
+  const [first] = await fill("overtaken", 0, 2);
+  const client = await connect(() => ["overtaken", "read/overtaken"]);
+  const unread = await client.unread(["overtaken"], { markers: "read/overtaken" });
+  const hasCount = (count) => until(unread, () => unread.counts.overtaken.count === count);
+  const [live] = await fill("overtaken", 2, 3);
+  await hasCount(3);
+  interceptCount(client, async (page) => {
+    await api.deleteMessage({ room: "overtaken", revision: live });
+    await hasCount(2);
+    return page;
+  });
+  await api.deleteMessage({ room: "overtaken", revision: first });
+  await hasCount(1);
+});
+
+test("a message handler can mark its message read", async () => {
+  const client = await connect(() => ["shown", "read/shown"]);
+  const room = await client.listen("shown");
+  const unread = await client.unread(["shown"], { markers: "read/shown" });
+  const marked = new Promise((resolve) => room.on("message", () => resolve(unread.markRead("shown"))));
+  const [marker] = await fill("shown", 0, 1);
+  await marked;
+  assert.deepEqual(unread.counts.shown, { count: 0, at_least: false, marker });
+});
+
+test("a count that is refused after the token callback has started gets another token", async () => {
+  const client = await connect();
+  const { sendRequest } = client;
+  let previous = Promise.resolve();
+  // Each refusal arrives well after the one before.
+  client.sendRequest = (type, payload) => {
+    const sending = previous.then(() => client.ping()).then(() => sendRequest(type, payload));
+    previous = sending.catch(() => {});
+    return sending;
+  };
+  const count = async (rooms) => (await client.getCounts({ counts: rooms.map((room) => ({ room })) })).rooms.length;
+  assert.deepEqual(await Promise.all([count(["c1"]), count(["c2"])]), [1, 1]);
+  assert.equal(await count(range(0, 257)), 257);
+});
+
+test("a hook keeps the error of a room that it could not add, until a retry adds it", async () => {
+  const client = await connect(() => ["h1", "h2", "read/hook"]);
+  const feed = new HookFeed({ kind: "unread", options: { markers: "read/hook" }, history: 0 }, async () => client, () => {});
+  const hook = { onChange: (onChange) => feed.subscribe({ onChange }) };
+  await until(hook, () => feed.snapshot.status === "connected");
+  interceptCount(client, () => Promise.reject(Object.assign(new Error("refused"), { code: "internal" })));
+  feed.setRooms(["h1"]);
+  feed.setRooms(["h1", "h2"]);
+  await until(hook, () => feed.snapshot.counts.h2);
+  assert.deepEqual([feed.snapshot.error?.code, feed.snapshot.counts.h1], ["internal", undefined]);
+  feed.retry();
+  await until(hook, () => feed.snapshot.counts.h1 && !feed.snapshot.error);
+  feed.close();
 });
 
 test("a forbidden room has an error, and the other counts go on", async () => {
@@ -180,6 +265,25 @@ test("a feed keeps its notifications and its other rooms while rooms are refused
   const end = strict.next();
   client.close();
   assert.equal((await end).done, true);
+});
+
+test("a slow iterator gets each notification once when its room is removed, and a lost room's last messages", async () => {
+  let allowed = ["s1", "s2", "s3"];
+  const client = await connect(() => allowed);
+  const feed = await client.listen(["s1"], { partial: true, user: true });
+  const next = async () => (({ type, data }) => data ?? type)((await feed.next()).value);
+  await feed.add("s2");
+  await feed.add("s3");
+  await publishAll([1, 2].map((data) => ({ user: "ann", data })));
+  assert.equal(await next(), 1);
+  await feed.remove("s1");
+  await api.publish({ user: "ann", data: 3 });
+  assert.deepEqual([await next(), await next()], [2, 3]);
+  await fill("s2", 4, 7);
+  assert.equal(await next(), 4);
+  allowed = ["s3"];
+  await Promise.all([new Promise((resolve) => feed.on("lost", resolve)), client.refreshToken()]);
+  assert.deepEqual([await next(), await next(), await next()], [5, 6, "lost"]);
 });
 
 test("opening many documents takes one token, which keeps the rooms that are open", async () => {
