@@ -35,10 +35,11 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
 }
 
 /// The npm package's additional entry points, each with the name of its `.js` and `.d.ts` files in `client-wasm/js`.
-const ENTRIES: [(&str, &str); 5] = [
+const ENTRIES: [(&str, &str); 6] = [
     ("ai", "ai"),
     ("react", "react"),
     ("react-yjs", "react_yjs"),
+    ("socket.io", "socket_io"),
     ("yjs", "yjs"),
     ("order.js", "order"),
 ];
@@ -118,11 +119,12 @@ fn manifest() -> String {
   "sideEffects": [
     "./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js", "./server.js", "./server_browser.js"
   ],
-  "peerDependencies": {{ "ai": "*", "polywasm": "*", "react": "*", "y-protocols": "*", "yjs": "*" }},
+  "peerDependencies": {{ "ai": "*", "polywasm": "*", "react": "*", "socket.io-adapter": "*", "y-protocols": "*", "yjs": "*" }},
   "peerDependenciesMeta": {{
     "ai": {{ "optional": true }},
     "polywasm": {{ "optional": true }},
     "react": {{ "optional": true }},
+    "socket.io-adapter": {{ "optional": true }},
     "y-protocols": {{ "optional": true }},
     "yjs": {{ "optional": true }}
   }},

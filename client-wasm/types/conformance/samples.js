@@ -54,7 +54,7 @@ export async function createSamples() {
       "react-yjs YjsState": render(() => useYjs("a")),
     },
     /** @type {Record<string, unknown>} The arguments that are objects but not options, by parameter name. */
-    args: { api, room, doc: new Y.Doc(), stream: new ReadableStream(), chat: {}, request: {}, props: {} },
+    args: { api, room, rollcall: client, doc: new Y.Doc(), stream: new ReadableStream(), chat: {}, request: {}, props: {} },
     /** The base classes from other packages. Their members need no declaration. */
     foreignPrototypes: [Y.AbstractConnector.prototype, Object.getPrototypeOf(Y.AbstractConnector.prototype)],
     render,

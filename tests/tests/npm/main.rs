@@ -4,6 +4,7 @@
 //! `cargo xtask test packaged` builds the program from the sources in `client-wasm/packaged`.
 
 mod react_native;
+mod socket_io;
 
 use std::{fs, process::Stdio};
 

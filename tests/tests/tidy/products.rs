@@ -19,7 +19,7 @@ struct Product {
 }
 
 /// A file belongs to the first product that matches.
-static PRODUCTS: [Product; 5] = [
+static PRODUCTS: [Product; 6] = [
     Product {
         name: "server",
         entries: &["server", "server_browser"],
@@ -42,6 +42,18 @@ static PRODUCTS: [Product; 5] = [
         types: &["server", "npm:y-protocols"],
     },
     Product {
+        name: "socket.io",
+        entries: &["socket_io"],
+        modules: "socket_io/",
+        imports: &[
+            "npm:socket.io-adapter",
+            "npm:node:buffer",
+            "npm:node:crypto",
+            "npm:node:timers",
+        ],
+        types: &[],
+    },
+    Product {
         name: "react-yjs",
         entries: &["react_yjs"],
         modules: "react/yjs",
@@ -59,7 +71,7 @@ static PRODUCTS: [Product; 5] = [
 static CORE: Product =
     Product { name: "core", entries: &[], modules: "", imports: &["npm:polywasm"], types: &[] };
 
-const WITHOUT_WEBASSEMBLY: [&str; 3] = ["server", "ai", "yjs"];
+const WITHOUT_WEBASSEMBLY: [&str; 4] = ["server", "ai", "yjs", "socket.io"];
 /// The files that the build generates from the Rust code.
 const WEBASSEMBLY: [&str; 3] = ["rollcall_bindings.js", "rollcall_wasm.js", "rollcall_bg.wasm"];
 
@@ -84,6 +96,7 @@ fn wrong_javascript_imports_are_found() {
         ("react/yjs.js", r#"import "../yjs/log.js";"#, "yjs/log.js is private to yjs"),
         ("yjs/log.js", r#"import "y-protocols/awareness";"#, "may not import npm:y-protocols"),
         ("yjs/log.js", r#"import "rollcall-client";"#, "yjs/log.js loads WebAssembly"),
+        ("socket_io/codec.js", r#"import "socket.io";"#, "may not import npm:socket.io"),
         ("server/crypto.js", r#"import "../loader.js";"#, "server.js loads WebAssembly"),
         ("values.js", r#"import "./rollcall_wasm.js";"#, "ai.js loads WebAssembly"),
         ("room.js", r#"import "./gone.js";"#, "gone.js does not exist"),

@@ -1,0 +1,266 @@
+// The connection of one Socket.IO server to the room: its membership, and the stream of records that all namespaces share.
+
+import { randomBytes } from "./builtins.js";
+import { Assembler, EVENT, decode, unpack } from "./codec.js";
+import { adapterError, pause } from "./errors.js";
+import { Outbox } from "./outbox.js";
+import { Requests } from "./requests.js";
+import { Sessions } from "./sessions.js";
+import { WINDOW_BYTES, positionOf } from "./window.js";
+
+/** @import { Change, Message, Rollcall, RoomMessage, Watch } from "rollcall-client" */
+/** @import { AdapterRecord, Part } from "./codec.js" */
+/** @import { Report } from "./errors.js" */
+/** @import { Handlers } from "./requests.js" */
+/** @import { RecoveryWindow } from "./window.js" */
+/** @typedef {{ rollcall: Rollcall, room: string, report: Report, requestsTimeout: number, maxQueueBytes: number }} Settings */
+/**
+ * The adapter of one namespace.
+ * @typedef {object} Receiver
+ * @property {(record: AdapterRecord, sender: string, position: string) => void} receive
+ * @property {() => void} closeConnections
+ * @property {Map<string, unknown>} sids Its sockets.
+ */
+
+export class Channel {
+  name = randomBytes(8).toString("hex");
+  /** @type {Map<string, Receiver>} */
+  namespaces = new Map();
+  /** @type {Promise<void>} Resolves once the process reads the stream and is a member, or the channel is closed. */
+  ready;
+  outbox;
+  /** @type {Sessions | undefined} Only with connection state recovery. */
+  sessions;
+  isClosed = false;
+  #settings;
+  #requests = new Requests();
+  #assembler = new Assembler();
+  /** @type {Set<string>} The other processes. */
+  #peers = new Set();
+  /** @type {Watch | undefined} */
+  #watch;
+
+  /**
+   * @param {Settings} settings
+   * @param {number} [recoveryMs] Socket.IO's `maxDisconnectionDuration`.
+   */
+  constructor(settings, recoveryMs) {
+    this.#settings = settings;
+    this.outbox = new Outbox(settings, this.name, (id, error) => this.#guard(() => this.#requests.fail(id, error)));
+    if (recoveryMs !== undefined) this.sessions = new Sessions(settings, recoveryMs, (owner) => this.#sync(owner));
+    settings.rollcall.on("resync", this.#onResync);
+    this.ready = new Promise((resolve) => this.#run(resolve).finally(resolve));
+  }
+
+  serverCount() {
+    return this.ready.then(() => this.#peers.size + 1);
+  }
+
+  /**
+   * @param {AdapterRecord} record
+   * @param {number | undefined} timeout In milliseconds.
+   * @param {Handlers} handlers
+   */
+  request(record, timeout, handlers) {
+    this.#requests.add(this.outbox.add({ ...record, wantsResponse: true }), timeout ?? this.#settings.requestsTimeout, handlers);
+  }
+
+  /**
+   * @param {string} to
+   * @param {AdapterRecord} request
+   * @param {unknown} value
+   * @param {"response" | "ack"} type
+   */
+  respond(to, { id }, value, type = "response") {
+    const response = { type, to, request: id };
+    if (to === this.name) return this.#requests.receive(to, { ...response, value });
+    try {
+      this.outbox.add({ ...response, value });
+    } catch (error) {
+      this.#settings.report(Object.assign(adapterError("not_sent", "could not serialize a response", error), { packets: 1 }));
+      if (type === "response") this.outbox.add({ ...response, error: String(error) });
+    }
+  }
+
+  /** Sends the queue, saves the sessions, and leaves the room. */
+  async close() {
+    const { rollcall, room } = this.#settings;
+    this.isClosed = true;
+    rollcall.off("resync", this.#onResync);
+    await Promise.all([this.outbox.close(), this.sessions?.close()]);
+    this.#requests.failAll(new Error("the Socket.IO server is closed"));
+    this.#watch?.return();
+    // If this fails, the client repeats it, or the registration has ended already.
+    await rollcall.disconnectUser(`${room}/${this.name}`, { device: DEVICE }).catch(() => {});
+  }
+
+  /**
+   * Resolves once the process has read everything that was published before the call.
+   * @param {string} [owner] A claim on a session, which all processes then treat as superseded.
+   * @returns {Promise<void>}
+   */
+  #sync(owner) {
+    return new Promise((resolve, reject) => this.request({ type: "sync", value: owner }, SYNC_MS, { onEnd: (error) => (error ? reject(error) : resolve()) }));
+  }
+
+  // The client marks a gap only on the next message, so there must be one.
+  #onResync = () => void this.outbox.add({ type: "sync" });
+
+  /**
+   * Reads the stream until the channel or the client closes.
+   * The client handles reconnects, so an active subscription ends only if it is refused.
+   * @param {() => void} onReady
+   */
+  async #run(onReady) {
+    const { rollcall, room, report } = this.#settings;
+    let [hasRead, isReported] = [false, false];
+    while (!this.isClosed) {
+      try {
+        const watch = (this.#watch = await rollcall.subscribe({ room, messages: 0 }));
+        const { revision, users } = watch;
+        this.#peers.clear();
+        for (const { username, addresses } of users) for (const { device } of addresses) this.#setPeer(username, device, true);
+        if (this.sessions) await this.#load(this.sessions.window, revision);
+        if (this.isClosed) break;
+        await rollcall.connectUser(`${room}/${this.name}`, { device: DEVICE });
+        // Clients that connected during failed attempts have missed packets too.
+        if (hasRead || (isReported && [...this.namespaces.values()].some(({ sids }) => sids.size > 0))) this.#handleGap();
+        [hasRead, isReported] = [true, false];
+        this.outbox.start();
+        onReady();
+        for (let next = await watch.next(); !next.done; next = await watch.next()) this.#handle(next.value);
+        throw new Error("the subscription has ended");
+      } catch (error) {
+        if (this.isClosed) break;
+        if (!isReported) report(adapterError("unavailable", `cannot use the room "${room}"`, error));
+        isReported = true;
+        // Lets the outbox report its packets instead of holding them.
+        if (rollcall.state === "closed") return this.outbox.start();
+        // Loading the window again would move them past packets that they never got.
+        this.sessions?.endAll();
+        await pause();
+      } finally {
+        this.#watch?.return();
+      }
+    }
+  }
+
+  /**
+   * Fills the recovery window from the room's history.
+   * @param {RecoveryWindow} window
+   * @param {number} revision The subscription delivers what follows.
+   */
+  async #load(window, revision) {
+    const { rollcall, room } = this.#settings;
+    /** @type {RoomMessage[][]} */
+    const pages = [];
+    let [before, bytes, isWhole] = [revision + 1, 0, false];
+    for (let isNeeded = true; isNeeded && !this.isClosed; ) {
+      const { messages, more, truncated } = await rollcall.getMessages({ room, before, limit: 1000 });
+      // Such a page skips messages.
+      if (more && truncated) break;
+      pages.unshift(messages);
+      before = messages[0]?.revision ?? before;
+      for (const { data } of messages) bytes += Object(data).bytes?.length ?? 0;
+      isWhole = !more && !truncated;
+      isNeeded = more && bytes < WINDOW_BYTES && messages[0]?.sent_at_ms > Date.now() - window.ageMs;
+    }
+    this.#assembler = new Assembler();
+    window.reset(isWhole ? "" : positionOf(before - 1));
+    for (const message of pages.flat()) this.#guard(() => this.#read(message.name, message, false));
+    window.position = positionOf(revision);
+  }
+
+  /** @param {Change} change */
+  #handle(change) {
+    if (change.type !== "Message") return this.#guard(() => this.#setPeer(change.username, change.device, change.type !== "UserDisconnected"));
+    if (change.lost) {
+      this.sessions?.window.reset(positionOf(change.revision - 1));
+      this.#handleGap();
+    }
+    this.#guard(() => this.#read(this.#nameOf(change.username), change, true));
+  }
+
+  /**
+   * @param {string} sender
+   * @param {Message | RoomMessage} message
+   * @param {boolean} isLive
+   */
+  #read(sender, { published, event, data, revision, sent_at_ms }, isLive) {
+    // A member can choose any name and event, but cannot set `published`.
+    if (!published || event !== EVENT) return;
+    const window = this.sessions?.window;
+    const { pack, isUncertain } = this.#assembler.add(sender, /** @type {Part} */ (data));
+    if (isUncertain) window?.reset(positionOf(revision - (pack ? 1 : 0)));
+    for (const [index, bytes] of (pack ? unpack(pack) : []).entries()) {
+      this.#guard(() => {
+        const [record, position] = [decode(bytes), window ? positionOf(revision, index) : ""];
+        window?.add(position, record, bytes.length, sent_at_ms);
+        if (isLive) this.#dispatch(record, sender, position);
+      });
+    }
+  }
+
+  /**
+   * @param {AdapterRecord} record
+   * @param {string} sender
+   * @param {string} position
+   */
+  #dispatch(record, sender, position) {
+    const { type, id = 0, nsp = "", wantsResponse } = record;
+    if (sender === this.name) {
+      this.outbox.remove(id);
+      if (wantsResponse) this.#requests.start(id, type === "sync" ? [] : [this.name, ...this.#peers]);
+    }
+    if (type === "sync") return this.sessions?.supersede(record.value);
+    if (type === "response" || type === "ack") return record.to === this.name ? this.#requests.receive(sender, record) : undefined;
+    const receiver = this.namespaces.get(nsp);
+    // A dynamic namespace exists only in the processes that have had a client for it.
+    if (receiver) receiver.receive(record, sender, position);
+    else if (wantsResponse) this.respond(sender, record, undefined);
+  }
+
+  /** A client can learn that it has missed packets only by reconnecting without its session. */
+  #handleGap() {
+    this.outbox.removeSent();
+    this.sessions?.endAll();
+    for (const receiver of this.namespaces.values()) this.#guard(() => receiver.closeConnections());
+    const advice = "if it was stalled or disconnected, raise room_message_bytes in the room's rule";
+    this.#settings.report(adapterError("gap", `this process missed packets of the room "${this.#settings.room}" and closed its clients' connections; ${advice}`));
+  }
+
+  /**
+   * @param {string} username
+   * @param {string} device
+   * @param {boolean} isOnline
+   */
+  #setPeer(username, device, isOnline) {
+    const name = this.#nameOf(username);
+    if (device !== DEVICE || name === this.name) return;
+    if (isOnline) return void this.#peers.add(name);
+    this.#peers.delete(name);
+    this.#requests.removeResponder(name);
+  }
+
+  /** @param {string} username */
+  #nameOf(username) {
+    return username.slice(this.#settings.room.length + 1);
+  }
+
+  /**
+   * Keeps a malformed message, or an exception in the application's handler, from ending the stream.
+   * @param {() => void} action
+   */
+  #guard(action) {
+    try {
+      action();
+    } catch (error) {
+      this.#settings.report(adapterError("not_delivered", "could not handle a packet", error));
+    }
+  }
+}
+
+/** Tells the processes from other members, such as an operator in the console. */
+const DEVICE = "socket.io";
+/** Leaves a new process time to load the recovery window, within Socket.IO's default `connectTimeout`. */
+const SYNC_MS = 30_000;

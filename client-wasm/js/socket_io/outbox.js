@@ -1,0 +1,152 @@
+// The send queue of one process. It packs records into commits, and holds each record until the process has read it back.
+//
+// One commit is in flight at a time, so a retry cannot reorder records, and the records of a busy process share messages.
+
+import { Buffer, nextTurn } from "./builtins.js";
+import { EVENT, PART_BYTES, decode, encode, split } from "./codec.js";
+import { adapterError, isTemporary, pause } from "./errors.js";
+
+/** @import { Settings } from "./channel.js" */
+/** @import { AdapterRecord, Part } from "./codec.js" */
+/** @typedef {{ id: number, record: AdapterRecord, bytes: Buffer }} Item */
+
+export class Outbox {
+  #settings;
+  #name;
+  #onDrop;
+  /** @type {Map<number, Item>} By id, oldest first. */
+  #unread = new Map();
+  #unreadBytes = 0;
+  /** @type {Item[]} */
+  #unpacked = [];
+  #lastId = 0;
+  #nextSeq = 0;
+  /** @type {Promise<void> | undefined} */
+  #sending;
+  #isStarted = false;
+  #isClosing = false;
+  /** @type {Error | undefined} Why nothing can be sent any more. */
+  #end;
+  /** The records that were dropped since the last report. */
+  #dropped = 0;
+
+  /**
+   * @param {Settings} settings
+   * @param {string} name This process's name in the room.
+   * @param {(id: number, error: Error) => void} onDrop
+   */
+  constructor(settings, name, onDrop) {
+    this.#settings = settings;
+    this.#name = name;
+    this.#onDrop = onDrop;
+  }
+
+  /**
+   * Queues a record, and returns its id. It throws only if the record cannot be serialized.
+   * @param {AdapterRecord} record
+   */
+  add(record) {
+    const id = (record.id = ++this.#lastId);
+    const item = { id, record, bytes: encode(record) };
+    const { maxQueueBytes } = this.#settings;
+    if (this.#end || this.#unreadBytes + item.bytes.length > maxQueueBytes) {
+      this.#drop([item], this.#end ?? new Error(`${item.bytes.length} bytes do not fit into the send queue; emit less, or raise maxQueueBytes (${maxQueueBytes})`));
+      return id;
+    }
+    this.#unread.set(id, item);
+    this.#unreadBytes += item.bytes.length;
+    this.#unpacked.push(item);
+    this.#wake();
+    return id;
+  }
+
+  /** Allows sending. Before the process has subscribed, it would miss its own records. */
+  start() {
+    this.#isStarted = true;
+    this.#wake();
+  }
+
+  /** @param {number} id A record that was read back, or never will be. */
+  remove(id) {
+    this.#unreadBytes -= this.#unread.get(id)?.bytes.length ?? 0;
+    this.#unread.delete(id);
+  }
+
+  /** After a gap, the records that have left may never be read back. */
+  removeSent() {
+    for (const id of this.#unread.keys()) if (id < (this.#unpacked[0]?.id ?? Infinity)) this.remove(id);
+  }
+
+  /**
+   * The records that were not read back yet, with their content at the time of the call.
+   * @param {(record: AdapterRecord) => boolean} isWanted
+   * @returns {AdapterRecord[]}
+   */
+  unread(isWanted) {
+    return [...this.#unread.values()].filter(({ record }) => isWanted(record)).map(({ bytes }) => decode(bytes));
+  }
+
+  /** Sends the queue, and gives up at the first failure. */
+  async close() {
+    this.#isClosing = true;
+    this.start();
+    while (this.#sending) await this.#sending;
+    this.#end ??= new Error("the Socket.IO server is closed");
+  }
+
+  #wake() {
+    if (this.#isStarted && this.#unpacked.length > 0) this.#sending ??= this.#run();
+  }
+
+  async #run() {
+    do {
+      // Lets the emits of this turn of the event loop share a message.
+      await nextTurn();
+      let size = 0;
+      const count = this.#unpacked.findIndex(({ bytes }) => (size += bytes.length) > COMMIT_PARTS * PART_BYTES);
+      const items = this.#unpacked.splice(0, count === -1 ? Infinity : Math.max(count, 1));
+      const parts = split(Buffer.concat(items.map(({ bytes }) => bytes)), this.#nextSeq);
+      this.#nextSeq += parts.length;
+      try {
+        while (parts.length > 0) await this.#publish(parts.splice(0, COMMIT_PARTS));
+      } catch (error) {
+        if (this.#isClosing) this.#end = /** @type {Error} */ (error);
+        this.#drop(this.#end ? items.concat(this.#unpacked.splice(0)) : items, /** @type {Error} */ (error));
+      }
+    } while (this.#unpacked.length > 0);
+    this.#sending = undefined;
+  }
+
+  /** @param {Part[]} parts */
+  async #publish(parts) {
+    const { rollcall, room, report } = this.#settings;
+    for (let retry = false; ; retry = true) {
+      try {
+        return await rollcall.commit({ messages: parts.map((part) => ({ room, event: EVENT, from: this.#name, data: retry ? { ...part, retry } : part })) });
+      } catch (error) {
+        if (this.#isClosing || !isTemporary(error)) throw error;
+        if (!retry) report(adapterError("unavailable", "packets are waiting for Rollcall", error));
+        await pause();
+      }
+    }
+  }
+
+  /**
+   * Reports once for a burst, and after `add` has returned the id.
+   * @param {Item[]} items
+   * @param {Error} cause
+   */
+  #drop(items, cause) {
+    for (const { id } of items) this.remove(id);
+    this.#dropped += items.length;
+    queueMicrotask(() => {
+      const packets = this.#dropped;
+      this.#dropped = 0;
+      if (packets > 0) this.#settings.report(Object.assign(adapterError("not_sent", `could not send ${packets} packet(s)`, cause), { packets }));
+      for (const { id } of items) this.#onDrop(id, cause);
+    });
+  }
+}
+
+/** This many full parts fit into a request of 256 KiB. */
+const COMMIT_PARTS = 15;

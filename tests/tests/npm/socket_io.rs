@@ -1,0 +1,95 @@
+//! `rollcall-client/socket.io` from the packed package, with real Socket.IO servers and clients. The scripts in
+//! `socket_io` have the assertions.
+
+use std::{fs, os::unix::fs::symlink, path::Path};
+
+use rollcall_tests::{
+    cluster::Cluster,
+    program::Program,
+    server::{LONG_TIMEOUT_FLAGS, Server, new_directory},
+};
+use tempfile::TempDir;
+use tokio::process::Command;
+
+#[tokio::test]
+async fn the_adapter_connects_processes() {
+    passes("broadcasts.mjs").await;
+}
+
+#[tokio::test]
+async fn sessions_are_recovered() {
+    passes("recovery.mjs").await;
+}
+
+#[tokio::test]
+async fn limits_and_faults_lose_nothing_silently() {
+    passes("faults.mjs").await;
+}
+
+#[tokio::test]
+async fn killing_the_leader_and_a_process_loses_nothing() {
+    let (mut cluster, project) = (Cluster::start(3).await, project());
+    for id in cluster.running() {
+        cluster.wait_voting(id).await;
+    }
+    let servers: Vec<_> = cluster.running().into_iter().map(|id| cluster.url(id)).collect();
+    let mut script =
+        Program::start(node(&project).arg("failover.mjs").env("SERVERS", servers.join(",")));
+    assert_eq!(script.next_line().await.as_deref(), Some("kill the leader"));
+    let leader = cluster.leader().await;
+    cluster.kill9(leader);
+    script.send("").await;
+    assert_eq!(script.next_line().await.as_deref(), Some("passed"));
+    script.succeeds().await;
+}
+
+/// Runs a script against a server with tokens, the manual's rule, and the default limits for other rooms.
+async fn passes(script: &str) {
+    let rule = GUIDE.split("```").find_map(|it| it.strip_prefix("toml")).expect("a rule");
+    let config = format!(
+        "[auth]\nsecret_file = 'secret'\ndefault_rights = 'none'\n{rule}\
+         [[rooms]]\nprefix = 'full/'\nroom_state_bytes = '16KiB'\n"
+    );
+    let server = Server::with_auth(&config, &[("secret", SECRET)], LONG_TIMEOUT_FLAGS);
+    let project = project();
+    let mut node = node(&project);
+    node.args(["--test", "--test-timeout=300000", script]);
+    node.envs([("SERVERS", server.url().as_str()), ("SECRET", SECRET)]);
+    let output = node.output().await.expect("node starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+fn node(project: &TempDir) -> Command {
+    let mut node = Command::new(crate::command("node").as_std().get_program());
+    node.current_dir(project).kill_on_drop(true);
+    node
+}
+
+/// An application with the scripts and its packages. Node.js resolves a link's imports from its target, so ours is copied.
+fn project() -> TempDir {
+    let (project, tests) = (new_directory(), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let modules = project.path().join("node_modules");
+    copy(&tests.join("tests/npm/socket_io"), project.path());
+    copy(&tests.join("../target/npm/rollcall-client"), &modules.join("rollcall-client"));
+    for name in ["socket.io", "socket.io-adapter", "socket.io-client"] {
+        let package = tests.join("../target/tools/javascript/node_modules").join(name);
+        symlink(package, modules.join(name)).expect("the directory is writable");
+    }
+    fs::write(project.path().join("guide.md"), GUIDE).expect("the directory is writable");
+    project
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("the directory is writable");
+    for entry in fs::read_dir(from).expect("`cargo xtask npm` has written the package").flatten() {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).expect("the file is readable");
+        }
+    }
+}
+
+const GUIDE: &str = include_str!("../../../docs/guides/socket-io.md");
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
