@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, npm, tools};
+use crate::{dev, npm, tools, web};
 
 /// Prepares the servers and runs the comparison benchmark with `args`.
 pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
@@ -33,6 +33,25 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
     program.args(args).status(&workspace.root)
 }
 
+/// `cargo xtask bench-adapter`: runs `bench/socket_io` with `args`.
+pub(crate) fn adapter(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
+    let server = if let Some(path) = std::env::var_os("ROLLCALL_BIN") {
+        std::path::absolute(path)?
+    } else {
+        dev::build_release(workspace)?;
+        workspace.binary("release")
+    };
+    tools::server(workspace, "the comparison", "redis-server")?;
+    // The scripts import the packages by name, so they must be beside them.
+    let dir = packages(workspace)?.with_file_name("socket_io");
+    let scripts = ["app.mjs", "main.mjs", "systems.mjs"];
+    web::sync_dir(&dir, &web::read_all(&workspace.root.join("bench/socket_io"), &scripts)?)?;
+    Task::words("node main.mjs")
+        .args(args)
+        .env("ROLLCALL_BIN", server.display().to_string())
+        .status(&dir)
+}
+
 /// Installs the competitors from npm and our own package, and returns the `node_modules` directory.
 fn packages(workspace: &Workspace) -> Result<PathBuf> {
     tools::node(workspace)?;
@@ -47,6 +66,6 @@ fn packages(workspace: &Workspace) -> Result<PathBuf> {
 }
 
 /// Later versions of `@y/websocket-server` need a prerelease of Yjs 14, and no longer include LevelDB.
-const PACKAGES: &str = "socket.io@4.8.4 @socket.io/redis-adapter@8.3.0 redis@4.7.1 \
+const PACKAGES: &str = "socket.io@4.8.4 socket.io-client@4.8.4 @socket.io/redis-adapter@8.3.0 redis@4.7.1 \
     yjs@13.6.33 ws@8.23.3 y-websocket@3.1.0 @y/websocket-server@0.1.1 \
     @hocuspocus/server@4.7.0 @hocuspocus/provider@4.7.0 @hocuspocus/extension-database@4.7.0";

@@ -69,6 +69,9 @@ enum Command {
     /// Compare Rollcall with Socket.IO, NATS, Sockudo and Redis
     #[command(disable_help_flag = true)]
     Bench(Args),
+    /// Compare the Socket.IO adapter with the Redis adapter; ROLLCALL_BIN names a server to use instead of building one
+    #[command(disable_help_flag = true)]
+    BenchAdapter(Args),
     Fuzz(fuzz::Fuzz),
     /// Build the browser client to target/web/client
     Web,
@@ -109,6 +112,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Upgrade(upgrade) => upgrade.run(workspace),
         Command::Figures(Args { args }) => figures::run(workspace, args, &[]),
         Command::Bench(Args { args }) => bench::run(workspace, args),
+        Command::BenchAdapter(Args { args }) => bench::adapter(workspace, args),
         Command::Fuzz(fuzz) => fuzz.run(workspace),
         Command::Web => web::run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Dist(dist) => dist.run(workspace).map(|()| ExitCode::SUCCESS),
