@@ -93,18 +93,15 @@ class RollcallAdapter extends Adapter {
   constructor(namespace, channel) {
     super(namespace);
     this.#channel = channel;
-    channel.namespaces.set(namespace.name, this);
+    channel.attach(this, true);
   }
 
   init() {
     return this.#channel.ready;
   }
 
-  async close() {
-    const { namespaces } = this.#channel;
-    if (namespaces.get(this.nsp.name) !== this) return;
-    namespaces.delete(this.nsp.name);
-    if (namespaces.size === 0) await this.#channel.close();
+  close() {
+    return this.#channel.detach(this);
   }
 
   serverCount() {
@@ -143,7 +140,7 @@ class RollcallAdapter extends Adapter {
    * @param {BroadcastOptions} options
    */
   broadcast(packet, options) {
-    if (options.flags?.local) super.broadcast(packet, options);
+    if (options.flags?.local) super.broadcast(this.#keepOffset(packet), options);
     else this.#channel.outbox.add(this.#record("broadcast", options, packet));
   }
 
@@ -204,7 +201,7 @@ class RollcallAdapter extends Adapter {
     return new Promise((resolve, reject) => {
       /** @type {unknown[][]} */
       const lists = [];
-      this.#channel.request(this.#record("fetch", options), options.flags?.timeout, {
+      this.#channel.request({ ...this.#record("fetch", options), publicKey: this.#channel.sealer.publicKey }, options.flags?.timeout, {
         onResponse: (sockets) => lists.push(sockets),
         onEnd: (error) => (error ? reject(error) : resolve(lists.flat())),
       });
@@ -243,6 +240,7 @@ class RollcallAdapter extends Adapter {
    * @param {AdapterRecord} record
    * @param {string} sender
    * @param {string} position
+   * @returns {unknown} The number of clients for `ask`, and the sockets for `fetch`.
    */
   receive(record, sender, position) {
     const channel = this.#channel;
@@ -255,12 +253,15 @@ class RollcallAdapter extends Adapter {
       case "broadcast":
         // The id of an acknowledgement means nothing to a process that has taken over the socket.
         if (value.id !== undefined && !isOwn) return;
-        if (!channel.sessions || !hasOffset(record)) return super.broadcast(value, options);
+        if (!channel.sessions || !hasOffset(record)) return super.broadcast(this.#keepOffset(value), options);
         for (const { id } of this.#select(options)) channel.sessions.noteSent(id, position);
         return super.broadcast({ ...value, data: [...value.data, position] }, options);
-      case "ask":
-        super.broadcastWithAck(value, options, respond, (result) => respond(result, "ack"));
-        return forgetAcks(this.#select(options), value.id, flags?.timeout);
+      case "ask": {
+        let clients = 0;
+        super.broadcastWithAck(value, options, (count) => (clients = count), (result) => respond(result, "ack"));
+        forgetAcks(this.#select(options), value.id, flags?.timeout);
+        return clients;
+      }
       case "join":
         return super.addSockets(options, value);
       case "leave":
@@ -268,7 +269,7 @@ class RollcallAdapter extends Adapter {
       case "disconnect":
         return this.#disconnect(options, value);
       case "fetch":
-        return respond(isOwn ? this.#select(options) : this.#select(options).map(detailsOf));
+        return isOwn ? this.#select(options) : this.#select(options).map(detailsOf);
       case "emit":
         if (isOwn) return respond(undefined);
         return this.nsp._onServerSideEmit(record.wantsResponse ? [...value, once((result) => respond({ result }))] : value);
@@ -283,6 +284,8 @@ class RollcallAdapter extends Adapter {
   /** @param {Socket} socket */
   #connect(socket) {
     this.#connected.add(socket);
+    // Socket.IO closes an empty dynamic namespace even while a socket is connecting to it.
+    this.#channel.attach(this, false);
     const { disconnect } = socket;
     socket.disconnect = (close) => {
       // With `close`, Socket.IO calls this again without it, for each namespace.
@@ -306,8 +309,23 @@ class RollcallAdapter extends Adapter {
    * @param {Socket} socket
    */
   #sendUnread(socket) {
-    const isForSocket = (/** @type {AdapterRecord} */ record) => record.type === "broadcast" && record.nsp === this.nsp.name && selects(record, (room) => socket.rooms.has(room));
-    for (const { value } of this.#channel.outbox.unread(isForSocket)) socket.packet(value);
+    const rooms = new Set(socket.rooms);
+    for (const { record, read } of this.#channel.outbox.unread()) {
+      if (record.nsp !== this.nsp.name || !selects(record, (room) => rooms.has(room))) continue;
+      if (record.type === "disconnect") return;
+      if (record.type === "broadcast") socket.packet(read().value);
+      if (record.type === "join") for (const room of read().value) rooms.add(room);
+      if (record.type === "leave") for (const room of read().value) rooms.delete(room);
+    }
+  }
+
+  /**
+   * A client takes any final string for its offset, also from a packet that is not replayed.
+   * @param {Packet} packet
+   */
+  #keepOffset(packet) {
+    const { sessions } = this.#channel;
+    return sessions && packet.id === undefined && typeof packet.data.at(-1) === "string" ? { ...packet, data: [...packet.data, sessions.window.position] } : packet;
   }
 
   /**
@@ -345,7 +363,7 @@ class RollcallAdapter extends Adapter {
 }
 
 /**
- * The recovery id in `auth` must not reach the room. `sessionStore`, from express-session, can be circular.
+ * The recovery id in `auth` is a credential that other processes do not need. `sessionStore`, from express-session, can be circular.
  * @param {Socket} socket
  */
 function detailsOf({ id, handshake, rooms, data }) {

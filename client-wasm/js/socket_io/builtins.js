@@ -3,7 +3,7 @@
 // @ts-ignore
 export { Buffer } from "node:buffer";
 // @ts-ignore
-export { createHash, randomBytes, randomUUID } from "node:crypto";
+export { createCipheriv, createDecipheriv, createECDH, createHash, randomBytes, randomUUID } from "node:crypto";
 // @ts-ignore
 export { setInterval, setTimeout } from "node:timers";
 // @ts-ignore

@@ -5,6 +5,7 @@ import { Assembler, EVENT, decode, unpack } from "./codec.js";
 import { adapterError, pause } from "./errors.js";
 import { Outbox } from "./outbox.js";
 import { Requests } from "./requests.js";
+import { Sealer } from "./sealer.js";
 import { Sessions } from "./sessions.js";
 import { WINDOW_BYTES, positionOf } from "./window.js";
 
@@ -12,20 +13,19 @@ import { WINDOW_BYTES, positionOf } from "./window.js";
 /** @import { AdapterRecord, Part } from "./codec.js" */
 /** @import { Report } from "./errors.js" */
 /** @import { Handlers } from "./requests.js" */
-/** @import { RecoveryWindow } from "./window.js" */
 /** @typedef {{ rollcall: Rollcall, room: string, report: Report, requestsTimeout: number, maxQueueBytes: number }} Settings */
 /**
  * The adapter of one namespace.
  * @typedef {object} Receiver
- * @property {(record: AdapterRecord, sender: string, position: string) => void} receive
+ * @property {{ name: string }} nsp
+ * @property {(record: AdapterRecord, sender: string, position: string) => any} receive
  * @property {() => void} closeConnections
  * @property {Map<string, unknown>} sids Its sockets.
  */
 
 export class Channel {
   name = randomBytes(8).toString("hex");
-  /** @type {Map<string, Receiver>} */
-  namespaces = new Map();
+  sealer = new Sealer();
   /** @type {Promise<void>} Resolves once the process reads the stream and is a member, or the channel is closed. */
   ready;
   outbox;
@@ -33,6 +33,8 @@ export class Channel {
   sessions;
   isClosed = false;
   #settings;
+  /** @type {Map<string, Receiver[]>} By name. A dynamic namespace that Socket.IO has removed and replaced can still have sockets. */
+  #namespaces = new Map();
   #requests = new Requests();
   #assembler = new Assembler();
   /** @type {Set<string>} The other processes. */
@@ -50,6 +52,26 @@ export class Channel {
     if (recoveryMs !== undefined) this.sessions = new Sessions(settings, recoveryMs, (owner) => this.#sync(owner));
     settings.rollcall.on("resync", this.#onResync);
     this.ready = new Promise((resolve) => this.#run(resolve).finally(resolve));
+  }
+
+  /**
+   * @param {Receiver} receiver
+   * @param {boolean} isNew Only the newest namespace of a name receives server-side events.
+   */
+  attach(receiver, isNew) {
+    const { nsp } = receiver;
+    const receivers = this.#namespaces.get(nsp.name) ?? [];
+    if (receivers.includes(receiver)) return;
+    const others = receivers.filter((it) => it.nsp !== nsp);
+    this.#namespaces.set(nsp.name, isNew ? [...others, receiver] : [receiver, ...others]);
+  }
+
+  /** @param {Receiver} receiver The last one closes the channel. */
+  async detach(receiver) {
+    const { name } = receiver.nsp;
+    const rest = this.#namespaces.get(name)?.filter((it) => it !== receiver) ?? [];
+    if (rest.length > 0) this.#namespaces.set(name, rest);
+    else if (this.#namespaces.delete(name) && this.#namespaces.size === 0) await this.#close();
   }
 
   serverCount() {
@@ -71,11 +93,12 @@ export class Channel {
    * @param {unknown} value
    * @param {"response" | "ack"} type
    */
-  respond(to, { id }, value, type = "response") {
+  respond(to, { id, publicKey }, value, type = "response") {
     const response = { type, to, request: id };
     if (to === this.name) return this.#requests.receive(to, { ...response, value });
     try {
-      this.outbox.add({ ...response, value });
+      const content = publicKey && value ? { value: this.sealer.seal(value, publicKey), publicKey: this.sealer.publicKey } : { value };
+      this.outbox.add({ ...response, ...content });
     } catch (error) {
       this.#settings.report(Object.assign(adapterError("not_sent", "could not serialize a response", error), { packets: 1 }));
       if (type === "response") this.outbox.add({ ...response, error: String(error) });
@@ -83,7 +106,7 @@ export class Channel {
   }
 
   /** Sends the queue, saves the sessions, and leaves the room. */
-  async close() {
+  async #close() {
     const { rollcall, room } = this.#settings;
     this.isClosed = true;
     rollcall.off("resync", this.#onResync);
@@ -120,11 +143,11 @@ export class Channel {
         const { revision, users } = watch;
         this.#peers.clear();
         for (const { username, addresses } of users) for (const { device } of addresses) this.#setPeer(username, device, true);
-        if (this.sessions) await this.#load(this.sessions.window, revision);
+        if (this.sessions) await this.#load(this.sessions, revision);
         if (this.isClosed) break;
         await rollcall.connectUser(`${room}/${this.name}`, { device: DEVICE });
         // Clients that connected during failed attempts have missed packets too.
-        if (hasRead || (isReported && [...this.namespaces.values()].some(({ sids }) => sids.size > 0))) this.#handleGap();
+        if (hasRead || (isReported && [...this.#namespaces.values()].flat().some(({ sids }) => sids.size > 0))) this.#handleGap();
         [hasRead, isReported] = [true, false];
         this.outbox.start();
         onReady();
@@ -147,11 +170,11 @@ export class Channel {
 
   /**
    * Fills the recovery window from the room's history.
-   * @param {RecoveryWindow} window
+   * @param {Sessions} sessions
    * @param {number} revision The subscription delivers what follows.
    */
-  async #load(window, revision) {
-    const { rollcall, room } = this.#settings;
+  async #load(sessions, revision) {
+    const [{ rollcall, room }, { window }] = [this.#settings, sessions];
     /** @type {RoomMessage[][]} */
     const pages = [];
     let [before, bytes, isWhole] = [revision + 1, 0, false];
@@ -169,6 +192,7 @@ export class Channel {
     window.reset(isWhole ? "" : positionOf(before - 1));
     for (const message of pages.flat()) this.#guard(() => this.#read(message.name, message, false));
     window.position = positionOf(revision);
+    sessions.startEarly();
   }
 
   /** @param {Change} change */
@@ -213,18 +237,23 @@ export class Channel {
       if (wantsResponse) this.#requests.start(id, type === "sync" ? [] : [this.name, ...this.#peers]);
     }
     if (type === "sync") return this.sessions?.supersede(record.value);
-    if (type === "response" || type === "ack") return record.to === this.name ? this.#requests.receive(sender, record) : undefined;
-    const receiver = this.namespaces.get(nsp);
+    if (type === "response" || type === "ack") {
+      if (record.to !== this.name) return;
+      return this.#requests.receive(sender, record.publicKey ? { ...record, value: this.sealer.open(record.value, record.publicKey) } : record);
+    }
     // A dynamic namespace exists only in the processes that have had a client for it.
-    if (receiver) receiver.receive(record, sender, position);
-    else if (wantsResponse) this.respond(sender, record, undefined);
+    const receivers = this.#namespaces.get(nsp) ?? [];
+    if (type === "emit" && receivers.length > 0) return receivers.at(-1)?.receive(record, sender, position);
+    const results = receivers.flatMap((receiver) => receiver.receive(record, sender, position));
+    if (type === "ask") this.respond(sender, record, results.reduce((sum, clients) => sum + clients, 0));
+    else if (wantsResponse) this.respond(sender, record, results.length > 0 ? results : undefined);
   }
 
   /** A client can learn that it has missed packets only by reconnecting without its session. */
   #handleGap() {
     this.outbox.removeSent();
     this.sessions?.endAll();
-    for (const receiver of this.namespaces.values()) this.#guard(() => receiver.closeConnections());
+    for (const receiver of [...this.#namespaces.values()].flat()) this.#guard(() => receiver.closeConnections());
     const advice = "if it was stalled or disconnected, raise room_message_bytes in the room's rule";
     this.#settings.report(adapterError("gap", `this process missed packets of the room "${this.#settings.room}" and closed its clients' connections; ${advice}`));
   }

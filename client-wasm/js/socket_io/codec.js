@@ -20,6 +20,7 @@ import { Buffer, randomUUID } from "./builtins.js";
  * @property {string} [to]
  * @property {number} [request]
  * @property {string} [error]
+ * @property {string} [publicKey] The sender's, in a request that wants sealed responses and in each of these.
  */
 /**
  * The `data` of a message: one part of a pack. `seq` counts the sender's messages, and `retry` marks a possible duplicate.

@@ -78,12 +78,11 @@ export class Outbox {
   }
 
   /**
-   * The records that were not read back yet, with their content at the time of the call.
-   * @param {(record: AdapterRecord) => boolean} isWanted
-   * @returns {AdapterRecord[]}
+   * The records that were not read back yet. The application may have changed a `value` since, so `read` returns the original.
+   * @returns {{ record: AdapterRecord, read: () => AdapterRecord }[]}
    */
-  unread(isWanted) {
-    return [...this.#unread.values()].filter(({ record }) => isWanted(record)).map(({ bytes }) => decode(bytes));
+  unread() {
+    return [...this.#unread.values()].map(({ record, bytes }) => ({ record, read: () => decode(bytes) }));
   }
 
   /** Sends the queue, and gives up at the first failure. */

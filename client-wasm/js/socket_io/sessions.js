@@ -128,6 +128,15 @@ export class Sessions {
     else if (session?.state === "restoring") this.#finish(session, "closed");
   }
 
+  /** The sockets that connected before the window was loaded have no claim to its packets. */
+  startEarly() {
+    for (const session of this.#bySid.values()) {
+      if (session.state !== "open" || session.marks[0][1] !== "") continue;
+      session.marks = [["", this.window.position]];
+      this.#save(session);
+    }
+  }
+
   endAll() {
     for (const session of this.#bySid.values()) if (session.state !== "ended") this.#finish(session, "ended");
   }
@@ -197,6 +206,8 @@ export class Sessions {
       // A conflict with a write of the same owner is no reason to give up.
       if (!entry || entry.saved.owner !== (previous ??= entry.saved.owner)) break;
       const { isOpen, rooms, ...saved } = entry.saved;
+      // It was saved before `startEarly`, so nothing bounds its offset.
+      if (saved.marks[0][1] === "") break;
       if (offset < saved.min || offset < saved.used || (isOpen && offset === saved.used)) break;
       /** @type {Session} */
       const session = { ...saved, rooms: new Map(rooms), owner: newOwner(), used: offset, state: "restoring", key, revision: entry.revision };

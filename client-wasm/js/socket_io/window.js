@@ -18,6 +18,8 @@ export class RecoveryWindow {
   position = "";
   /** Every replayable record after this position is in `#entries`. */
   #floor = "";
+  /** The same for the records that change sessions: joins, leaves and disconnects. */
+  #changesFloor = "";
   /** @type {{ position: string, record: AdapterRecord, bytes: number, time: number }[]} */
   #entries = [];
   /** The evicted entries at the start of `#entries`, which are removed in bulk. */
@@ -31,7 +33,7 @@ export class RecoveryWindow {
 
   /** @param {string} position Records up to here are missing. */
   reset(position) {
-    this.position = this.#floor = position;
+    this.position = this.#floor = this.#changesFloor = position;
     this.#entries = [];
     this.#evicted = this.#bytes = 0;
   }
@@ -51,6 +53,7 @@ export class RecoveryWindow {
     }
     for (let oldest; (oldest = this.#entries[this.#evicted]) && (this.#bytes > WINDOW_BYTES || oldest.time < time - this.ageMs); ) {
       this.#floor = oldest.position;
+      if (oldest.record.type !== "broadcast") this.#changesFloor = oldest.position;
       this.#bytes -= oldest.bytes;
       delete this.#entries[this.#evicted++];
     }
@@ -65,12 +68,13 @@ export class RecoveryWindow {
    * @returns {unknown[][] | undefined} The arguments of its packets, unless some are unknown or the session was disconnected.
    */
   replay(nsp, session, after) {
-    if (after < this.#floor || after > this.position) return undefined;
+    if (after < this.#floor || after > this.position || session.at < this.#changesFloor) return undefined;
     const packets = [];
-    for (const { position, record } of this.#entries.slice(this.#indexAfter(after))) {
+    // The client chooses `after`, and may be ahead of a killed process's last save. Neither may skip a change of the session.
+    for (const { position, record } of this.#entries.slice(this.#indexAfter(after < session.at ? after : session.at))) {
       if (record.nsp !== nsp || !selects(record, (room) => (session.rooms.get(room) ?? position) < position)) continue;
       if (record.type === "broadcast") {
-        packets.push([...record.value.data, position]);
+        if (position > after) packets.push([...record.value.data, position]);
         session.last = position;
       } else if (position <= session.at) continue;
       else if (record.type === "disconnect") return undefined;

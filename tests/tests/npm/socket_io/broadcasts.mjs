@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { createAdapter } from "rollcall-client/socket.io";
 import { Server } from "socket.io";
-import { PATIENCE, cluster, connect, connectRollcall, drain, guide, newRoom, range, rightsFor, servers, sign, socketOf, until } from "./support.mjs";
+import { PATIENCE, cluster, connect, connectRollcall, drain, guide, historyOf, newRoom, range, rightsFor, servers, sign, socketOf, until } from "./support.mjs";
 
 /** Three servers with one client each. */
 async function start(t, options) {
@@ -98,9 +98,15 @@ test("a socket receives what was emitted before its disconnect, or the server's 
   const { nodes, io, clients, sockets } = await start(t);
   io.to(clients[0].id).emit("kicked");
   sockets[0].broadcast.emit("others");
+  sockets[0].join("left");
+  io.in("left").socketsJoin("joined");
+  io.socketsLeave("left");
+  for (const room of ["left", "joined"]) io.to(room).emit(room);
+  io.in("joined").disconnectSockets();
+  io.to("joined").emit("too late");
   sockets[0].disconnect(true);
   await once(clients[0], "disconnect");
-  deepEqual(clients[0].log, [["kicked"]]);
+  deepEqual(clients[0].log, [["kicked"], ["joined"]]);
   await drain(io, [clients[1]]);
   nodes[1].io.emit("restarting");
   await Promise.all([once(clients[1], "disconnect"), nodes[1].io.close()]);
@@ -124,6 +130,16 @@ test("fetchSockets returns local and remote sockets", async (t) => {
   sockets[2].data.self = sockets[2].data;
   await rejects(io.fetchSockets(), /a process could not respond/);
   await until(() => nodes[2].errors[0]?.code === "not_sent");
+});
+
+test("fetchSockets leaves no readable handshake in the history", async (t) => {
+  const nodes = await cluster(t, 2);
+  await connect(t, nodes[1].url, { auth: { token: "secret token" }, extraHeaders: { cookie: "secret cookie" } });
+  nodes[0].io.emit("readable");
+  const [{ handshake }] = await nodes[0].io.fetchSockets();
+  deepEqual([handshake.auth, handshake.headers.cookie], [{ token: "secret token" }, "secret cookie"]);
+  const history = await historyOf(nodes[0], nodes.room);
+  deepEqual([history.includes("readable"), history.includes("secret")], [true, false]);
 });
 
 test("serverSideEmit reaches the other servers, and survives a handler's exception", async (t) => {
@@ -167,6 +183,24 @@ test("namespaces share the room, also if some servers lack them", async (t) => {
   equal((await io.of("/team-1").fetchSockets()).length, 1);
   deepEqual(await io.of("/team-1").serverSideEmitWithAck("ask"), []);
   equal((await io.fetchSockets()).length, 3);
+});
+
+test("a socket stays reachable if its dynamic namespace is removed while it connects", async (t) => {
+  const [node, other] = await cluster(t, 2, { server: { cleanupEmptyChildNamespaces: true } });
+  let admit;
+  node.io.of(/^\/team$/).use(({ handshake }, next) => (handshake.auth.isSlow ? (admit = next) : next()));
+  const first = await connect(t, `${node.url}/team`);
+  const connecting = connect(t, `${node.url}/team`, { auth: { isSlow: true } });
+  await until(() => admit);
+  first.close();
+  await until(() => !node.io._nsps.has("/team"));
+  admit();
+  const clients = [await connecting, await connect(t, `${node.url}/team`)];
+  const team = other.io.of("/team");
+  equal((await team.fetchSockets()).length, 2);
+  for (const client of clients) client.on("ask", (ack) => ack(1));
+  deepEqual(await team.timeout(PATIENCE).emitWithAck("ask"), [1, 1]);
+  deepEqual(names(await drain(team, clients)), ["ask", "ask"]);
 });
 
 test("a server that does not listen can emit at once, and closing it sends its queue", async (t) => {

@@ -3,7 +3,7 @@
 import assert, { deepEqual, equal, notEqual } from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
-import { PATIENCE, cluster, connect, drain, newRoom, range, reconnect, socketOf, until } from "./support.mjs";
+import { PATIENCE, cluster, connect, drain, historyOf, newRoom, range, reconnect, serve, socketOf, until } from "./support.mjs";
 
 const recovery = { maxDisconnectionDuration: 10 * PATIENCE };
 const CLOSED = '"isOpen":false';
@@ -163,6 +163,68 @@ test("an old offset reveals nothing from before a join, and fails after a leave"
   equal(await reconnect(client, nodes[0]), false);
 });
 
+test("a later offset skips neither a socketsLeave nor a disconnectSockets", async (t) => {
+  const { nodes, io, client, socket, cut } = await start(t);
+  const witness = await connect(t, nodes[1].url);
+  const returnAfter = async (node, change) => {
+    await cut(node);
+    change(io.in(socket.id));
+    await drain(io, [witness]);
+    client._lastOffset = witness._lastOffset;
+    return reconnect(client, nodes[1]);
+  };
+  equal(await returnAfter(nodes[0], (target) => target.socketsLeave("a")), true);
+  deepEqual(socketOf(nodes[1], client).rooms, new Set([socket.id]));
+  equal(await returnAfter(nodes[1], (target) => target.disconnectSockets()), false);
+});
+
+test("a socketsJoin survives a process that could not save it", async (t) => {
+  let isDown = false;
+  const replace = (rollcall) => ({ commit: (commit) => (isDown && commit.changes ? Promise.reject(Object.assign(new Error("down"), { code: "timeout" })) : rollcall.commit(commit)) });
+  const { nodes, io, client, kill } = await start(t, { replace });
+  isDown = true;
+  io.socketsJoin("b");
+  await drain(io.to("b"), [client]);
+  await kill();
+  isDown = false;
+  io.to("b").emit("missed");
+  equal(await reconnect(client, nodes[1]), true);
+  deepEqual(await drain(io, [client]), [[["missed"]]]);
+});
+
+test("a final string in a volatile or local packet does not replace the offset", async (t) => {
+  const { nodes, io, client, cut } = await start(t);
+  for (const flag of ["volatile", "local"]) {
+    await until(() => socketOf(nodes[0], client).conn.transport.writable);
+    await Promise.all([once(client, "typing"), nodes[0].io[flag].emit("typing", "ann")]);
+    await cut();
+    io.emit("missed");
+    equal(await reconnect(client, nodes[0]), true);
+    deepEqual(await drain(io, [client]), [[["typing", "ann"], ["missed"]]]);
+  }
+});
+
+test("a client that connects while its process starts cannot recover earlier packets", async (t) => {
+  const { nodes, io, client } = await start(t);
+  const offset = client._lastOffset;
+  io.emit("earlier");
+  await drain(io, [client]);
+  let admit;
+  const gate = new Promise((resolve) => (admit = resolve));
+  const replace = (rollcall) => ({ subscribe: (filter) => gate.then(() => rollcall.subscribe(filter)) });
+  const starting = await serve({ room: nodes.room, recovery, replace, isAwaited: false });
+  t.after(starting.close);
+  const early = await connect(t, starting.url);
+  admit();
+  await starting.io.of("/").adapter.init();
+  starting.io.emit("later");
+  await drain(starting.io, [early]);
+  await Promise.all([once(early, "disconnect"), starting.close()]);
+  early._lastOffset = offset;
+  equal(await reconnect(early, nodes[1]), true);
+  deepEqual(early.log, [["later"], ["marker"]]);
+});
+
 test("a session is recovered once, and its previous socket is disconnected", async (t) => {
   const { nodes, io, client, socket, entries } = await start(t);
   const copies = await Promise.all(range(4).map((n) => copyOf(t, nodes[n % 2], client)));
@@ -194,9 +256,8 @@ test("the room reveals no recovery id, and guesses fail", async (t) => {
   notEqual((await copyOf(t, { url: `${nodes[1].url}/other` }, client)).id, socket.id);
   equal(await reconnect(client, nodes[0]), true);
   await io.fetchSockets();
-  const { messages } = await nodes[0].rollcall.getMessages({ room: nodes.room, limit: 1000 });
-  const texts = [...(await entries()).map(({ value }) => value), ...messages.map(({ data }) => data.bytes)];
-  const stored = JSON.stringify(await entries()) + texts.map((text) => Buffer.from(text, "base64")).join();
+  const values = (await entries()).map(({ value }) => Buffer.from(value, "base64"));
+  const stored = [JSON.stringify(await entries()), ...values, await historyOf(nodes[0], nodes.room)].join();
   assert(stored.includes(socket.id) && !stored.includes(client._pid));
   notEqual((await copyOf(t, nodes[1], client, { offset: "z".repeat(14) })).id, socket.id);
 });

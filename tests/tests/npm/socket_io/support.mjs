@@ -83,6 +83,12 @@ export async function connect(t, url, options = {}) {
   return client;
 }
 
+/** What a reader of the room's history can decode. */
+export async function historyOf({ rollcall }, room) {
+  const { messages } = await rollcall.getMessages({ room, limit: 1000 });
+  return Buffer.concat(messages.map(({ data }) => Buffer.from(data.bytes, "base64")));
+}
+
 export const socketOf = (node, client) => node.io.of(client.nsp).sockets.get(client.id);
 
 /** Returns and forgets what each client has received before a marker that `emitter` broadcasts now. */
