@@ -306,13 +306,13 @@ impl Registrations {
         None
     }
 
-    /// Whether no registration is held, pending or still to be removed.
     /// The usernames that the session holds or is registering.
     pub(super) fn usernames(&self) -> impl Iterator<Item = &Username> {
         let held = self.entries.iter().filter(|(_, it)| it.wanted.is_some() || it.busy);
         held.map(|((username, _), _)| username)
     }
 
+    /// Whether no registration is held, pending or still to be removed.
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
