@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rollcall_shared::client_session::Session;
 use rollcall_shared::id::ClientId;
 use rollcall_shared::limits;
 use rollcall_shared::session::{Config, Token};
@@ -45,7 +46,7 @@ pub(crate) struct DriverOptions {
 }
 
 pub(crate) type GetToken =
-    Arc<dyn Fn(TokenRequest) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+    Arc<dyn Fn(&mut Session) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// The argument of the callback of [`Builder::get_token_with`].
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +55,16 @@ pub struct TokenRequest {
     /// Whether the callback must bypass its cache, because the client's token is about to expire, was refused or
     /// lacks a permission.
     pub refresh: bool,
+}
+
+/// The rooms that the callback of [`Builder::get_token_for_rooms`] should cover. Both lists are sorted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TokenRooms {
+    /// The rooms of the joins, subscriptions and counts that were forbidden recently.
+    pub refused: Vec<String>,
+    /// The other rooms that the client has open or is opening. Those that the token omits will end.
+    pub open: Vec<String>,
 }
 
 impl fmt::Debug for DriverOptions {
@@ -94,14 +105,41 @@ impl Builder {
     }
 
     /// Like [`Builder::get_token`], for a callback that caches tokens and must know when to bypass its cache.
-    pub fn get_token_with<F, T, E>(mut self, get: F) -> Self
+    pub fn get_token_with<F, T, E>(self, get: F) -> Self
     where
         F: Fn(TokenRequest) -> T + Send + Sync + 'static,
         T: Future<Output = Result<String, E>> + Send + 'static,
         E: fmt::Display,
     {
-        let get =
-            move |request| get(request).map(|token| token.map_err(|it| it.to_string())).boxed();
+        self.ask_for_token(move |request, _| get(request))
+    }
+
+    /// Like [`Builder::get_token_with`], for a user with too many rooms to list in one token. If another room is opened
+    /// while the callback runs, the client discards its token and calls it again.
+    pub fn get_token_for_rooms<F, T, E>(self, get: F) -> Self
+    where
+        F: Fn(TokenRequest, TokenRooms) -> T + Send + Sync + 'static,
+        T: Future<Output = Result<String, E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        self.ask_for_token(move |request, session| {
+            let rooms = session.token_rooms();
+            let [refused, open] =
+                [rooms.refused, rooms.open].map(|it| it.iter().map(ToString::to_string).collect());
+            get(request, TokenRooms { refused, open })
+        })
+    }
+
+    fn ask_for_token<F, T, E>(mut self, get: F) -> Self
+    where
+        F: Fn(TokenRequest, &mut Session) -> T + Send + Sync + 'static,
+        T: Future<Output = Result<String, E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        let get = move |session: &mut Session| {
+            let request = TokenRequest { refresh: session.needs_fresh_token() };
+            get(request, session).map(|token| token.map_err(|it| it.to_string())).boxed()
+        };
         self.driver_options.get_token = Some(Arc::new(get));
         self.config.token = Token::Ask;
         self

@@ -14,11 +14,12 @@ use rollcall_shared::client_session::{
     CallId, Code, Config, Error, Event as SessionEvent, LinkId, Output, Session, State, WatchEvent,
     WatchId, WatchOptions,
 };
+use rollcall_shared::id::RoomName;
 use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{ConnectUser, ErrorCode, Request, Subscribe, User};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 
-use crate::builder::{self, DriverOptions, TokenRequest};
+use crate::builder::{self, DriverOptions};
 use crate::fork::Process;
 use crate::identity::Identity;
 use crate::inbox::{Feed, Inbox};
@@ -62,6 +63,10 @@ pub(crate) enum Command {
     Unsubscribe {
         watch: WatchId,
         done: Option<Done<()>>,
+    },
+    RemoveRoom {
+        watch: WatchId,
+        room: RoomName,
     },
     RefreshToken {
         done: Done<()>,
@@ -254,6 +259,7 @@ impl Driver {
                     self.waiting.insert(call, PendingCall::Unit(done));
                 }
             }
+            Command::RemoveRoom { watch, room } => self.session.remove_room(now, watch, &room),
             Command::RefreshToken { done } => {
                 self.waiting.insert(self.session.refresh_token(now), PendingCall::Refresh(done));
             }
@@ -286,8 +292,7 @@ impl Driver {
             match output {
                 Output::Token { link } => {
                     if let Some(get_token) = &self.options.get_token {
-                        let refresh = self.session.needs_fresh_token();
-                        let token = get_token(TokenRequest { refresh });
+                        let token = get_token(&mut self.session);
                         self.tokens.push(async move { (link, token.await) }.boxed());
                     }
                 }

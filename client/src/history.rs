@@ -57,6 +57,11 @@ impl GetMessages {
         Self { request: self.request.map(|it| it.limit(limit)), ..self }
     }
 
+    /// With `true`, each message has its [`RoomChange::reactions`].
+    pub fn reactions(self, reactions: bool) -> Self {
+        Self { request: self.request.map(|it| it.reactions(reactions.then_some(true))), ..self }
+    }
+
     async fn run(self) -> Result<History, Error> {
         let Messages { messages, more, truncated, .. } =
             self.client.call(Request::GetMessages(self.request?)).await?;
@@ -142,7 +147,7 @@ impl Client {
     ///
     /// # Errors
     /// `not_found` if the room retains no such message. `forbidden` without the `publish` permission, unless the
-    /// room's rule has `members_edit` and this client holds the author's name.
+    /// client holds the author's name, and has the `edit` permission or the room's rule has `members_edit`.
     pub async fn edit_message(
         &self,
         room: &str,

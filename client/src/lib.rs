@@ -51,6 +51,7 @@
 mod builder;
 mod commit;
 mod content;
+mod counts;
 mod driver;
 mod entries;
 mod event;
@@ -62,6 +63,7 @@ mod inbox;
 mod listen;
 mod lossless;
 mod memberships;
+mod message_list;
 mod optimistic;
 #[deprecated(
     since = "0.2.0",
@@ -71,6 +73,7 @@ mod optimistic;
 pub mod order;
 mod pending;
 mod publish;
+mod reactions;
 mod reasons;
 mod refresh;
 mod registration;
@@ -82,18 +85,22 @@ mod roots;
 mod short_event;
 mod socket;
 mod state;
+mod unread;
 mod watch;
 
-pub use builder::{Builder, TokenRequest};
+pub use builder::{Builder, TokenRequest, TokenRooms};
 pub use commit::{Commit, CommitError, StateChange, StateWrite};
 pub use content::Bytes;
+pub use counts::{GetCounts, RoomCount};
 pub use entries::{StateEntry, StateEvent};
 pub use event::Event;
 pub use handle::Client;
 pub use history::{GetMessages, History};
-pub use listen::Listen;
+pub use listen::{Listen, RoomFeed};
+pub use message_list::MessageList;
 pub use optimistic::OptimisticState;
 pub use publish::{Outgoing, Publish};
+pub use reactions::{Reaction, Reactions};
 pub use registration::Registration;
 pub use rollcall_shared::id::{ClientId, Device, NodeId, Prefix, Revision, Username};
 pub use rollcall_shared::message::{
@@ -112,4 +119,5 @@ pub use roots::{Roots, port_of};
 #[allow(deprecated, reason = "released programs use it")]
 pub use short_event::RoomEvent;
 pub use state::{GetState, SharedState, StatePage};
+pub use unread::{CountUnread, Unread, UnreadCount};
 pub use watch::{Change, Watch};

@@ -1,15 +1,19 @@
 //! Reads rooms or a user's notifications without a registration.
 
+mod feed;
+
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rollcall_shared::client_session::{self, RoomLost, WatchOptions};
 use rollcall_shared::id::Subject;
 use rollcall_shared::wire::{Filter, Request, RoomSet, Subscribe};
 
+pub use self::feed::RoomFeed;
+pub(crate) use self::feed::parse_rooms;
 use crate::registration::parse_name;
 use crate::room::check_history;
 use crate::state::parse_prefixes;
-use crate::{Client, Code, Cursor, Error, ErrorCode, RoomEvents};
+use crate::{Client, Code, Cursor, Error, ErrorCode, MessageList, RoomChange, RoomEvents};
 
 impl Client {
     /// Receives the messages of exactly this room without joining it. A public room needs no token.
@@ -18,6 +22,7 @@ impl Client {
     }
 
     /// Receives the messages of 1 to 256 rooms as one stream, in order and with one cursor. Each event has `room`.
+    /// [`Listen::into_feed`] allows more rooms, and changing them.
     pub fn listen_rooms(&self, rooms: impl IntoIterator<Item = impl Into<String>>) -> Listen {
         Listen::new(self, Source::Rooms(rooms.into_iter().map(Into::into).collect()))
     }
@@ -60,6 +65,10 @@ pub struct Listen {
     state: bool,
     state_prefixes: Option<Vec<String>>,
     partial: bool,
+    reactions: bool,
+    transient: bool,
+    /// Whether the feed serves unread counts, which outlive their last room and need no repair of messages.
+    is_counting: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -88,6 +97,9 @@ impl Listen {
             state: false,
             state_prefixes: None,
             partial: false,
+            reactions: false,
+            transient: true,
+            is_counting: false,
         }
     }
 
@@ -111,6 +123,19 @@ impl Listen {
     /// With `true`, the stream also yields edits of messages and deletions of notifications.
     pub const fn edits(mut self, edits: bool) -> Self {
         self.edits = edits;
+        self
+    }
+
+    /// With `true`, messages from the history have their reactions, and the stream yields
+    /// [`RoomEventKind::Reacted`](crate::RoomEventKind::Reacted).
+    pub const fn reactions(mut self, reactions: bool) -> Self {
+        self.reactions = reactions;
+        self
+    }
+
+    /// With `false`, leaves out the messages that were sent with `store(false)`.
+    pub const fn transient(mut self, transient: bool) -> Self {
+        self.transient = transient;
         self
     }
 
@@ -144,16 +169,51 @@ impl Listen {
         Self { user: Some(Recipient::User(user.to_owned())), ..self }
     }
 
-    async fn run(self) -> Result<RoomEvents, Error> {
-        check_history(self.history)?;
-        let user = match &self.user {
+    /// Subscribes to one room or to notifications, with a list of the messages that can scroll back.
+    ///
+    /// # Errors
+    /// `invalid_argument` for several sources, or the errors of awaiting the subscription.
+    pub async fn into_list(self) -> Result<MessageList, Error> {
+        let (pages, room) = match (&self.source, self.recipient().await?) {
+            (Source::Room(room), None) => {
+                (self.client.messages(room).reactions(self.reactions), Some(room.as_str()))
+            }
+            (Source::Notifications, Some(user)) => {
+                (self.client.messages_to_user(user.as_str()), None)
+            }
+            _ => {
+                let message = "a message list needs one history; use listen or notifications alone";
+                return Err(Error::invalid("rooms", message.to_owned()));
+            }
+        };
+        Ok(MessageList::new(&self.client, self.clone().await?, pages, room))
+    }
+
+    pub(crate) fn for_counting(self) -> Self {
+        Self { is_counting: true, partial: true, transient: false, ..self }
+    }
+
+    async fn recipient(&self) -> Result<Option<Subject>, Error> {
+        Ok(match &self.user {
             Some(Recipient::User(user)) => Some(parse_name("user", user)?),
             Some(Recipient::Subject) => {
                 Some(self.client.subject("user", "use notifications_for").await?)
             }
             None => None,
-        };
-        let (filter, prefix) = match (&self.source, user) {
+        })
+    }
+
+    async fn run(self) -> Result<RoomEvents, Error> {
+        let mut lost = Vec::new();
+        let mut events = self.open(&mut lost).await?;
+        events.pending.extend(lost.iter().map(RoomChange::loss));
+        Ok(events)
+    }
+
+    /// Subscribes, and adds the rooms that `partial` leaves out to `lost`.
+    async fn open(&self, lost: &mut Vec<RoomLost>) -> Result<RoomEvents, Error> {
+        check_history(self.history)?;
+        let (filter, prefix) = match (&self.source, self.recipient().await?) {
             (Source::Room(room), None) => {
                 (Filter::Room(parse_name("room", room)?), Some(format!("{room}/")))
             }
@@ -166,7 +226,9 @@ impl Listen {
             .messages(self.history)
             .presence(self.presence)
             .deletions(true)
-            .edits(true)
+            .edits(!self.is_counting)
+            .reactions(self.reactions.then_some(true))
+            .transient((!self.transient).then_some(false))
             .state(self.state.then_some(true))
             .state_prefixes(parse_prefixes(self.state_prefixes.as_deref())?);
         Request::Subscribe(subscription.clone()).checked().map_err(client_session::Error::from)?;
@@ -174,7 +236,6 @@ impl Listen {
         let options = WatchOptions::of_room_handle().partial(self.partial);
         let mut result =
             client.retry_forbidden(|| client.watch(&subscription, since, options)).await;
-        let mut lost = Vec::new();
         // A room is given up only after a new token has not helped.
         while self.partial
             && let Err(error) = &result
@@ -183,7 +244,9 @@ impl Listen {
             lost.push(room);
             result = client.watch(&subscription, since, options).await;
         }
-        let mut events = RoomEvents::listening(client, result?, prefix, &lost);
+        let mut events = RoomEvents::listening(client, result?, prefix);
+        events.reloads = !self.is_counting;
+        events.reloader.has_reactions = self.reactions;
         events.has_edits = self.edits;
         if self.state {
             events.load_state(client, subscription.state_prefixes).await?;
@@ -193,9 +256,7 @@ impl Listen {
 }
 
 fn room_set(rooms: &[String], user: Option<Subject>) -> Result<Filter, Error> {
-    let rooms =
-        rooms.iter().enumerate().map(|(at, room)| parse_name(&format!("rooms[{at}]"), room));
-    Ok(Filter::Rooms(RoomSet::new(rooms.collect::<Result<_, _>>()?).user(user)))
+    Ok(Filter::Rooms(RoomSet::new(parse_rooms(rooms)?).user(user)))
 }
 
 impl IntoFuture for Listen {

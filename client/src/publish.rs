@@ -57,6 +57,16 @@ impl Publish {
     pub fn store(self, store: bool) -> Self {
         Self { request: self.request.map(|it| it.store(store)), ..self }
     }
+
+    /// With `true`, the member named by [`Publish::from`] may edit and delete the message as its author.
+    pub fn editable(self, editable: bool) -> Self {
+        Self { request: self.request.map(|it| it.editable(editable.then_some(true))), ..self }
+    }
+
+    /// Imports a message: readers see this past time, in Unix milliseconds, as `sent_at_ms`.
+    pub fn original_sent_at_ms(self, time_ms: u64) -> Self {
+        Self { request: self.request.map(|it| it.original_sent_at_ms(time_ms)), ..self }
+    }
 }
 
 impl IntoFuture for Publish {

@@ -1,7 +1,7 @@
-//! Finds the deletions and edits that a stream missed during a gap, by comparing the last messages that it yielded
-//! with the history.
+//! Finds the deletions, edits and reactions that a stream missed during a gap, by comparing the last messages that it
+//! yielded with the history.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use rollcall_shared::wire::feature;
 use tokio::task::JoinSet;
 
-use crate::{Client, Error, Revision, RoomChange, RoomEventKind};
+use crate::{Client, Error, Reaction, Reactions, Revision, RoomChange, RoomEventKind};
 
 /// Remembers the last messages that a room's event stream has yielded. After missed events, it reads them from the
 /// history again to find edits and deletions.
@@ -22,6 +22,9 @@ pub(crate) struct Reloader {
     cluster: Option<String>,
     /// The task that is reading the remembered messages from the history again. Dropping the set aborts it.
     running: JoinSet<Vec<(Known, Fate)>>,
+    pub(crate) has_reactions: bool,
+    /// Whether a message list chooses the messages to remember, instead of the stream.
+    pub(crate) follows_list: bool,
 }
 
 /// The record of a message that the event stream has yielded to the application.
@@ -34,6 +37,9 @@ struct Known {
     version: Revision,
     /// Whether the message may be from an earlier cluster incarnation, whose revisions are reused.
     is_outdated: bool,
+    reactions: Reactions,
+    /// The keys and names of the reactions that changed during the running read, whose result may be older.
+    overtaken: BTreeSet<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,30 +58,36 @@ enum Fate {
 impl Reloader {
     pub(crate) fn new(client: &Arc<Client>) -> Self {
         let (cluster, known) = (client.welcome().map(|it| it.cluster), VecDeque::new());
-        Self { client: Arc::downgrade(client), known, cluster, running: JoinSet::new() }
+        Self {
+            client: Arc::downgrade(client),
+            known,
+            cluster,
+            running: JoinSet::new(),
+            has_reactions: false,
+            follows_list: false,
+        }
     }
 
     pub(crate) fn fork(&self) -> Self {
         let (client, known) = (Weak::clone(&self.client), self.known.clone());
-        Self { client, known, cluster: self.cluster.clone(), running: JoinSet::new() }
+        Self { client, known, cluster: self.cluster.clone(), running: JoinSet::new(), ..*self }
     }
 
     /// Updates the remembered messages with a room event. Returns `false` for an edit whose content the application has
     /// already received in an earlier event.
     pub(crate) fn observe(&mut self, change: &RoomChange) -> bool {
-        let history = change.user.clone().map(HistoryName::User);
         // Direct and transient messages are not in a room's history, so they are not remembered for reloading.
         if change.kind == RoomEventKind::Message && change.to.is_none() && !change.transient {
-            self.known.extend(history.or_else(|| change.room.clone().map(HistoryName::Room)).map(
-                |history| Known {
-                    history,
-                    revision: change.revision,
-                    sent_at_ms: change.sent_at_ms,
-                    version: change.edit_revision.unwrap_or(change.revision),
-                    is_outdated: false,
-                },
-            ));
-            self.known.drain(..self.known.len().saturating_sub(MAX_KNOWN));
+            if !self.follows_list {
+                self.remember(change);
+            }
+        } else if let Some(reaction) = &change.reaction
+            && let Some(known) = self.known.iter_mut().rfind(|it| it.revision == reaction.message)
+        {
+            reaction.apply(&mut known.reactions);
+            if !self.running.is_empty() {
+                known.overtaken.insert((reaction.key.clone(), reaction.by.clone()));
+            }
         } else if change.kind == RoomEventKind::Lost {
             let lost = change.room.clone().map(HistoryName::Room);
             self.known.retain(|it| Some(&it.history) != lost.as_ref());
@@ -91,6 +103,30 @@ impl Reloader {
         true
     }
 
+    pub(crate) fn remember(&mut self, message: &RoomChange) {
+        let history = message.user.clone().map(HistoryName::User);
+        let history = history.or_else(|| message.room.clone().map(HistoryName::Room));
+        self.known.extend(history.map(|history| Known {
+            history,
+            revision: message.revision,
+            sent_at_ms: message.sent_at_ms,
+            version: message.edit_revision.unwrap_or(message.revision),
+            is_outdated: false,
+            reactions: message.reactions.clone(),
+            overtaken: BTreeSet::new(),
+        }));
+        self.known.drain(..self.known.len().saturating_sub(MAX_KNOWN));
+    }
+
+    /// Remembers these messages instead. A running read starts again, because its result may be older than they are.
+    pub(crate) fn replace(&mut self, messages: &[RoomChange]) {
+        self.known.clear();
+        messages.iter().for_each(|it| self.remember(it));
+        if !self.running.is_empty() {
+            self.start();
+        }
+    }
+
     /// Starts reading all remembered messages from the history again, and aborts any such task that is still running.
     pub(crate) fn start(&mut self) {
         let Some(client) = self.client.upgrade() else { return };
@@ -98,64 +134,94 @@ impl Reloader {
         let mut histories = BTreeMap::<_, Vec<_>>::new();
         for known in &mut self.known {
             known.is_outdated |= cluster != self.cluster;
+            known.overtaken.clear();
             histories.entry(known.history.clone()).or_default().push(known.clone());
         }
         self.cluster = cluster;
         self.running = JoinSet::new();
-        self.running.spawn_on(reload(Weak::clone(&self.client), histories), &client.runtime);
+        let task = reload(Weak::clone(&self.client), histories, self.has_reactions);
+        self.running.spawn_on(task, &client.runtime);
     }
 
-    /// Returns the edits, deletions and evictions that were found by reading the history again, once that has finished.
-    /// Deletions get the revision `now`, because their own is unknown.
+    /// Returns the changes that were found by reading the history again, once that has finished. Deletions and
+    /// reactions get the revision `now`, because their own is unknown.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, now: Revision) -> Vec<RoomChange> {
         let Poll::Ready(Some(Ok(fates))) = self.running.poll_join_next(cx) else {
             return Vec::new();
         };
-        fates.into_iter().filter_map(|(known, fate)| self.settle(known, fate, now)).collect()
+        fates.into_iter().flat_map(|(known, fate)| self.settle(known, fate, now)).collect()
     }
 
-    fn settle(&mut self, message: Known, fate: Fate, now: Revision) -> Option<RoomChange> {
+    fn settle(&mut self, message: Known, fate: Fate, now: Revision) -> Vec<RoomChange> {
         let Known { history, revision, sent_at_ms, .. } = message;
         let is_message = |it: &Known| (it.revision, it.sent_at_ms) == (revision, sent_at_ms);
-        let at = self.known.iter().position(is_message)?;
-        let change = match fate {
-            Fate::Retained(current) => {
-                let known = &mut self.known[at];
-                known.is_outdated = false;
-                known.version = current.edit_revision.filter(|it| *it > known.version)?;
-                let RoomChange { data, bytes, .. } = *current;
-                let edit = RoomChange::empty(RoomEventKind::Edited, known.version);
-                RoomChange { edited: Some(revision), data, bytes, ..edit }
+        let Some(at) = self.known.iter().position(is_message) else { return Vec::new() };
+        let changes = match fate {
+            Fate::Retained(current) => self.known[at].update(*current, now),
+            Fate::Deleted => {
+                self.known.remove(at);
+                vec![RoomChange {
+                    deleted: Some(revision),
+                    ..RoomChange::empty(RoomEventKind::Deleted, now)
+                }]
             }
-            Fate::Deleted => RoomChange {
-                deleted: Some(revision),
-                ..RoomChange::empty(RoomEventKind::Deleted, now)
-            },
             Fate::Unknown => {
+                self.known.remove(at);
                 let eviction = RoomChange::empty(RoomEventKind::Evicted, now);
-                RoomChange { evicted: Some(revision), sent_at_ms, ..eviction }
+                vec![RoomChange { evicted: Some(revision), sent_at_ms, ..eviction }]
             }
         };
-        if change.edited.is_none() {
-            self.known.remove(at);
-        }
-        Some(match history {
+        let locate = |change| match history.clone() {
             HistoryName::Room(room) => RoomChange { room: Some(room), ..change },
             HistoryName::User(user) => RoomChange { user: Some(user), ..change },
-        })
+        };
+        changes.into_iter().map(locate).collect()
     }
+}
+
+impl Known {
+    /// Returns the edit and the reactions that lead to the message's `current` version.
+    fn update(&mut self, current: RoomChange, now: Revision) -> Vec<RoomChange> {
+        let RoomChange { data, bytes, edit_revision, edited_by_author, reactions, .. } = current;
+        let mut changes = Vec::new();
+        self.is_outdated = false;
+        if let Some(version) = edit_revision.filter(|it| *it > self.version) {
+            self.version = version;
+            let edit = RoomChange::empty(RoomEventKind::Edited, version);
+            changes.push(RoomChange {
+                edited: Some(self.revision),
+                data,
+                bytes,
+                edited_by_author,
+                ..edit
+            });
+        }
+        let overtaken = std::mem::take(&mut self.overtaken);
+        for reaction in Reaction::between(self.revision, &self.reactions, &reactions) {
+            if !overtaken.contains(&(reaction.key.clone(), reaction.by.clone())) {
+                reaction.apply(&mut self.reactions);
+                changes.push(RoomChange::of_reaction(reaction, now));
+            }
+        }
+        changes
+    }
+}
+
+pub(crate) fn is_temporary(error: &Error) -> bool {
+    TEMPORARY_CODES.contains(&error.code.as_str())
 }
 
 async fn reload(
     client: Weak<Client>,
     histories: BTreeMap<HistoryName, Vec<Known>>,
+    has_reactions: bool,
 ) -> Vec<(Known, Fate)> {
     let mut fates = Vec::new();
     for (name, messages) in histories {
         while let Some(client) = client.upgrade() {
-            match read(&client, &name, &messages).await {
+            match read(&client, &name, &messages, has_reactions).await {
                 Ok(found) => fates.extend(messages.into_iter().zip(found)),
-                Err(error) if TEMPORARY_CODES.contains(&error.code.as_str()) => {
+                Err(error) if is_temporary(&error) => {
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -172,9 +238,14 @@ async fn reload(
 
 /// Reads the history pages that cover these messages, newest first, and returns for each message whether it still
 /// exists and in which version.
-async fn read(client: &Client, name: &HistoryName, messages: &[Known]) -> Result<Vec<Fate>, Error> {
+async fn read(
+    client: &Client,
+    name: &HistoryName,
+    messages: &[Known],
+    has_reactions: bool,
+) -> Result<Vec<Fate>, Error> {
     let request = match name {
-        HistoryName::Room(room) => client.messages(room),
+        HistoryName::Room(room) => client.messages(room).reactions(has_reactions),
         HistoryName::User(user) => client.messages_to_user(user),
     };
     let request = request.limit(u32::try_from(messages.len()).unwrap_or(1));

@@ -28,8 +28,8 @@ use crate::registration::parse_name;
 use crate::room_events::by_name;
 use crate::state::parse_prefixes;
 use crate::{
-    Client, Code, Cursor, Error, ErrorCode, GetMessages, History, Listener, Outgoing, Registration,
-    Revision, RoomChange, RoomEventKind, RoomEvents, SharedState,
+    Client, Code, Cursor, Error, ErrorCode, GetMessages, History, Listener, MessageList, Outgoing,
+    Registration, Revision, RoomChange, RoomEventKind, RoomEvents, SharedState,
 };
 
 /// The options of [`Client::join`]. Await it to join the room.
@@ -44,6 +44,7 @@ pub struct Join {
     exact: bool,
     since: Option<Cursor>,
     edits: bool,
+    reactions: bool,
     state: bool,
     state_prefixes: Option<Vec<String>>,
     registration: Registration,
@@ -59,6 +60,7 @@ impl Join {
             exact: false,
             since: None,
             edits: false,
+            reactions: false,
             state: false,
             state_prefixes: None,
             registration: Registration::without_address(),
@@ -88,6 +90,13 @@ impl Join {
         self
     }
 
+    /// With `true`, messages from the history have their reactions, and the stream yields
+    /// [`RoomEventKind::Reacted`].
+    pub const fn reactions(mut self, reactions: bool) -> Self {
+        self.reactions = reactions;
+        self
+    }
+
     /// With `true`, loads and follows [`Room::state`]. This implies [`Join::exact`].
     pub const fn state(mut self, state: bool) -> Self {
         self.state = state;
@@ -109,7 +118,7 @@ impl Join {
 
     async fn run(self) -> Result<Room, Error> {
         let prefixes = parse_prefixes(self.state_prefixes.as_deref())?;
-        let Self { client, room, name, history, exact, since, edits, state, .. } = self;
+        let Self { client, room, name, history, exact, since, edits, reactions, state, .. } = self;
         let mut registration = self.registration;
         let exact = exact || state;
         let name = match name {
@@ -117,12 +126,7 @@ impl Join {
             None => client.subject("name", "pass a name to join").await?.to_string(),
         };
         registration.device.get_or_insert_with(|| client.device().as_str().to_owned());
-        parse_name::<Username>("room", &room)?;
-        parse_name::<Username>("name", &name)?;
-        if exact && name.contains('/') {
-            let message = format!("name {name:?} must not contain a slash in an exact join");
-            return Err(Error::invalid("name", message));
-        }
+        check_names(&room, &name, exact)?;
         let prefix = format!("{room}/");
         let longer = if room.len() > name.len() { "room" } else { "name" };
         let username: Username = parse_name(longer, &format!("{prefix}{name}"))?;
@@ -139,6 +143,7 @@ impl Join {
             .inbox(username)
             .deletions(true)
             .edits(true)
+            .reactions(reactions.then_some(true))
             .state(state.then_some(true))
             .state_prefixes(prefixes.clone());
         Request::Subscribe(subscription.clone()).checked().map_err(client_session::Error::from)?;
@@ -150,6 +155,7 @@ impl Join {
             prefix: prefix.clone(),
             device: me.device.clone(),
             membership: Arc::clone(&me),
+            has_reactions: reactions,
         });
         let client = &guard.0.client;
         let attempt = || {
@@ -168,14 +174,24 @@ impl Join {
         let feed = client.retry_forbidden(attempt).await;
         let feed = feed.map_err(|it| with_argument(client, it, &name))?;
         let client = client.clone();
-        let events = RoomEvents::joined(&client, feed.inbox, me, prefix, feed.users);
+        let mut events = RoomEvents::joined(&client, feed.inbox, me, prefix, feed.users);
+        (events.has_edits, events.reloader.has_reactions) = (edits, reactions);
         let mut room = Room { guard, watch: feed.id, events };
-        room.events.has_edits = edits;
         if state {
             room.events.load_state(&client, prefixes).await?;
         }
         Ok(room)
     }
+}
+
+fn check_names(room: &str, name: &str, exact: bool) -> Result<(), Error> {
+    parse_name::<Username>("room", room)?;
+    parse_name::<Username>("name", name)?;
+    if exact && name.contains('/') {
+        let message = format!("name {name:?} must not contain a slash in an exact join");
+        return Err(Error::invalid("name", message));
+    }
+    Ok(())
 }
 
 pub(crate) fn check_history(history: u32) -> Result<(), Error> {
@@ -247,6 +263,7 @@ pub struct Speaker {
     device: Device,
     /// This handle's reference to the client's registration in the room, which other handles may share.
     pub(crate) membership: Arc<Membership>,
+    has_reactions: bool,
 }
 
 impl Speaker {
@@ -285,7 +302,7 @@ impl Speaker {
 
     /// Builds a request for a page of this room's history. Unlike [`Speaker::history`], it can also page forwards.
     pub fn messages(&self) -> GetMessages {
-        let mut request = self.client.messages(self.room());
+        let mut request = self.client.messages(self.room()).reactions(self.has_reactions);
         request.me = Some(self.name().to_owned());
         request
     }
@@ -333,7 +350,7 @@ impl Speaker {
         self.membership.username.as_str().strip_prefix(&self.prefix).unwrap_or_default()
     }
 
-    fn room(&self) -> &str {
+    pub(crate) fn room(&self) -> &str {
         self.prefix.strip_suffix('/').unwrap_or_default()
     }
 
@@ -383,6 +400,12 @@ impl Room {
         self.events.fork()
     }
 
+    /// Like [`Room::events`], with a list of the messages that can scroll back.
+    #[must_use]
+    pub fn message_list(&self) -> MessageList {
+        MessageList::new(&self.client, self.events(), self.messages(), Some(self.room()))
+    }
+
     /// Calls `handler` for each of [`Room::events`] of one type, until the room is left.
     ///
     /// Each handler runs in its own task. Read a stream instead if the order across types matters.
@@ -393,8 +416,13 @@ impl Room {
     ) -> Listener {
         let mut events = self.events();
         events.has_edits = true;
-        events.reloads =
-            matches!(kind, RoomEventKind::Deleted | RoomEventKind::Edited | RoomEventKind::Evicted);
+        events.reloads = matches!(
+            kind,
+            RoomEventKind::Deleted
+                | RoomEventKind::Edited
+                | RoomEventKind::Evicted
+                | RoomEventKind::Reacted
+        );
         let task = self.client.runtime.spawn(async move {
             while let Some(change) = events.next().await {
                 if change.kind == kind {

@@ -1,11 +1,13 @@
 //! A room event with all its details.
 
 use rollcall_shared::client_session::{RoomLost, WatchChange};
-use rollcall_shared::wire::{Message, MessageDeleted, MessageEdited, Target};
+use rollcall_shared::wire::{Message, MessageDeleted, MessageEdited, MessageReacted, Target};
 use serde_json::Value;
 
 use crate::content::decode;
-use crate::{Bytes, Device, Error, Presence, Reason, Revision, StateEvent, Username};
+use crate::{
+    Bytes, Device, Error, Presence, Reaction, Reactions, Reason, Revision, StateEvent, Username,
+};
 
 /// The type of a [`RoomChange`], for [`Room::on`](crate::Room::on).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,6 +32,8 @@ pub enum RoomEventKind {
     State,
     /// The client may no longer read `room`, and the stream continues without it. Needs the option `partial`.
     Lost,
+    /// A reaction was added to a message, or removed. Needs the option `reactions`.
+    Reacted,
 }
 
 /// An event of a room. Fields that do not apply to its `kind` are empty.
@@ -87,6 +91,14 @@ pub struct RoomChange {
     pub state: Option<StateEvent>,
     /// Why the room was lost.
     pub error: Option<Error>,
+    /// Whether the sender of a published message may edit and delete it.
+    pub editable: bool,
+    /// Whether the message's sender made this edit, or the message's last one, without the `publish` permission.
+    pub edited_by_author: bool,
+    /// The reactions of a message from the history. Needs the option `reactions`.
+    pub reactions: Reactions,
+    /// The reaction that was added or removed.
+    pub reaction: Option<Reaction>,
 }
 
 impl RoomChange {
@@ -117,6 +129,10 @@ impl RoomChange {
             evicted: None,
             state: None,
             error: None,
+            editable: false,
+            edited_by_author: false,
+            reactions: Reactions::new(),
+            reaction: None,
         }
     }
 
@@ -152,6 +168,9 @@ impl RoomChange {
             ordered: change.ordered != Some(false),
             history,
             lost,
+            editable: change.editable == Some(true),
+            edited_by_author: change.edited_by_author == Some(true),
+            reactions: change.reactions.map(|it| it.0).unwrap_or_default(),
             ..Self::empty(kind, change.revision)
         }
     }
@@ -171,6 +190,9 @@ impl RoomChange {
             sent_at_ms: message.sent_at_ms,
             published: message.published == Some(true),
             history: true,
+            editable: message.editable == Some(true),
+            edited_by_author: message.edited_by_author == Some(true),
+            reactions: message.reactions.map(|it| it.0).unwrap_or_default(),
             ..Self::empty(RoomEventKind::Message, message.revision)
         }
     }
@@ -184,7 +206,26 @@ impl RoomChange {
     pub(crate) fn edit(it: &MessageEdited) -> Self {
         let (data, bytes) = decode(&it.data, it.encoding);
         let (room, edited) = (Some(it.room.to_string()), Some(it.edited));
-        Self { room, edited, data, bytes, ..Self::empty(RoomEventKind::Edited, it.revision) }
+        let edited_by_author = it.edited_by_author == Some(true);
+        Self {
+            room,
+            edited,
+            data,
+            bytes,
+            edited_by_author,
+            ..Self::empty(RoomEventKind::Edited, it.revision)
+        }
+    }
+
+    pub(crate) fn reacted(it: &MessageReacted) -> Self {
+        let (by, key) = (it.by.to_string(), it.key.to_string());
+        let reaction = Reaction { message: it.reacted, by, key, on: it.on };
+        Self { room: Some(it.room.to_string()), ..Self::of_reaction(reaction, it.revision) }
+    }
+
+    pub(crate) fn of_reaction(reaction: Reaction, revision: Revision) -> Self {
+        let empty = Self::empty(RoomEventKind::Reacted, revision);
+        Self { name: reaction.by.clone(), reaction: Some(reaction), ..empty }
     }
 
     pub(crate) fn loss(it: &RoomLost) -> Self {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::Stream;
-use rollcall_shared::client_session::{RoomLost, WatchChange, WatchEvent, WatchQueue};
-use rollcall_shared::id::StateKey;
+use rollcall_shared::client_session::{WatchChange, WatchEvent, WatchQueue};
+use rollcall_shared::id::{RoomName, StateKey};
 
+use crate::driver::Command;
 use crate::entries::Entries;
 use crate::inbox::Inbox;
 use crate::memberships::Membership;
@@ -40,7 +41,7 @@ pub struct RoomEvents {
     inbox: Arc<Inbox>,
     membership: Option<Arc<Membership>>,
     /// Keeps the subscription alive if there is no room handle to own it.
-    _watch: Option<Watch>,
+    watch: Option<Watch>,
     /// The strong reference to the client. This stream and its copies use weak references to it to reload messages
     /// after missed events. `None` in a copy.
     client: Option<Arc<Client>>,
@@ -54,14 +55,14 @@ pub struct RoomEvents {
     pub(crate) has_edits: bool,
     /// Whether the stream reads the history again after missed events, to report the deletions and edits among them.
     pub(crate) reloads: bool,
-    reloader: Reloader,
+    pub(crate) reloader: Reloader,
     gaps: u32,
     /// After missed events: how many queued events to yield before the history is read again. Those events may predate
     /// the missed ones.
     reload_after: Option<usize>,
     /// Events that are waiting to be yielded: the rest of a state commit, or the changes found by reading the history
     /// again.
-    pending: VecDeque<RoomChange>,
+    pub(crate) pending: VecDeque<RoomChange>,
 }
 
 impl RoomEvents {
@@ -72,7 +73,7 @@ impl RoomEvents {
             gaps: inbox.inspect(WatchQueue::gaps),
             inbox,
             membership: None,
-            _watch: None,
+            watch: None,
             reloader: Reloader::new(&client),
             client: Some(client),
             prefix,
@@ -97,14 +98,9 @@ impl RoomEvents {
         Self { membership: Some(membership), reloads: false, ..events }
     }
 
-    pub(crate) fn listening(
-        client: &Client,
-        watch: Watch,
-        prefix: Option<String>,
-        lost: &[RoomLost],
-    ) -> Self {
+    pub(crate) fn listening(client: &Client, watch: Watch, prefix: Option<String>) -> Self {
         let events = Self::new(client, Arc::clone(&watch.inbox), prefix, watch.users().to_vec());
-        Self { _watch: Some(watch), pending: lost.iter().map(RoomChange::loss).collect(), ..events }
+        Self { watch: Some(watch), ..events }
     }
 
     /// Takes the state snapshot, which is the first event of a subscription with `state`, and starts to follow it.
@@ -125,11 +121,18 @@ impl RoomEvents {
         Ok(())
     }
 
+    /// Continues a subscription to several rooms without this one, which is then lost.
+    pub(crate) fn remove_room(&self, room: RoomName) {
+        if let Some(Watch { id, client, .. }) = &self.watch {
+            client.try_send(Command::RemoveRoom { watch: *id, room });
+        }
+    }
+
     pub(crate) fn fork(&self) -> Self {
         Self {
             inbox: self.inbox.fork(),
             membership: self.membership.clone(),
-            _watch: None,
+            watch: None,
             client: None,
             prefix: self.prefix.clone(),
             members: self.members.clone(),
@@ -247,8 +250,7 @@ impl RoomEvents {
             WatchEvent::Change(it) => it,
             WatchEvent::Deleted(deletion) => return Some(RoomChange::deletion(&deletion)),
             WatchEvent::Edited(edit) => return Some(RoomChange::edit(&edit)),
-            // No handle asks for reactions.
-            WatchEvent::Reacted(_) => return None,
+            WatchEvent::Reacted(reaction) => return Some(RoomChange::reacted(&reaction)),
             WatchEvent::State(update) => {
                 let me = me.and_then(|me| me.as_str().rsplit('/').next());
                 let events = self.entries.apply(&update).into_iter();
@@ -331,7 +333,7 @@ impl Watch {
     /// To detect missed deletions, read [`RoomEvents::gaps`].
     #[must_use]
     pub fn into_events(self) -> RoomEvents {
-        let events = RoomEvents::listening(&self.client.clone(), self, None, &[]);
+        let events = RoomEvents::listening(&self.client.clone(), self, None);
         RoomEvents { has_edits: true, reloads: false, ..events }
     }
 }
@@ -343,7 +345,12 @@ impl Stream for RoomEvents {
         if self.left_because().is_some() {
             return Poll::Ready(None);
         }
-        while let Some(change) = ready!(self.poll_change(cx)) {
+        while let Some(mut change) = ready!(self.poll_change(cx)) {
+            if let (Some(me), Some(room), Some(it)) =
+                (&self.membership, &change.room, &change.reaction)
+            {
+                change.own = me.username.as_str().rsplit_once('/') == Some((room, &it.by));
+            }
             if self.has_edits || !change.needs_edits() {
                 return Poll::Ready(Some(change));
             }

@@ -89,6 +89,7 @@ impl RoomChange {
             RoomEventKind::Deleted
             | RoomEventKind::Edited
             | RoomEventKind::Evicted
+            | RoomEventKind::Reacted
             | RoomEventKind::State
             | RoomEventKind::Lost => return None,
         })

@@ -40,7 +40,7 @@ pub struct Change {
 /// Dropping a `Watch` unsubscribes.
 #[derive(Debug)]
 pub struct Watch {
-    id: WatchId,
+    pub(crate) id: WatchId,
     pub(crate) inbox: Arc<Inbox>,
     users: Vec<User>,
     revision: Revision,

@@ -3,6 +3,7 @@
 //! The session state machine has its own tests against a model; these check that client, sockets and servers work
 //! together. The `end_to_end` tests add browsers and longer runs.
 
+mod chat;
 mod drain;
 mod failover;
 mod heartbeats;

@@ -13,8 +13,7 @@ use crate::{
     relay::{self, Frame},
 };
 
-// Only the JavaScript client has these features so far.
-scenarios!(on [served, hermes]:
+scenarios!(
     counts_cover_more_rooms_than_one_request,
     unread_counts_follow_the_markers_of_all_devices,
     a_gap_leaves_counts_and_reactions_right,

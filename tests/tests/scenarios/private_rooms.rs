@@ -34,8 +34,7 @@ scenarios!(
     a_partial_feed_keeps_its_other_rooms_for_handlers = lose_rooms("on"),
 );
 scenarios!(on [served, hermes, python]: another_users_token_clears_the_state);
-// Only the JavaScript client has this feature so far.
-scenarios!(on [served, hermes]: the_token_callback_learns_the_refused_and_the_open_rooms);
+scenarios!(the_token_callback_learns_the_refused_and_the_open_rooms);
 
 async fn the_token_callback_learns_the_refused_and_the_open_rooms(language: Language) {
     let app = App::start(1).await;

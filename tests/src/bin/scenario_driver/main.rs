@@ -1,11 +1,12 @@
 //! Runs the Rust client for the scenario suite: JSON commands on standard input, results and events on standard output.
 
+mod chat;
+mod feed;
+
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
 use std::io::Write as _;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::ready;
@@ -15,13 +16,15 @@ use rollcall_client::api::{Filter, Subscribe};
 use rollcall_client::{
     Bytes, Change, Client, Commit, CommitError, Cursor, Error, Event, GetMessages, GetState,
     History, Join, Listen, Publish, Registration, Revision, Room, RoomChange, RoomEventKind,
-    RoomEvents, SharedState, Speaker, StateChange, StateEntry, StateWrite, Watch,
+    SharedState, Speaker, StateChange, StateEntry, StateWrite, TokenRequest, Unread, Watch,
 };
 use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::Mutex;
+
+use crate::feed::Feed;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -48,24 +51,7 @@ struct Driver {
     speakers: RefCell<HashMap<Value, Speaker>>,
     feeds: RefCell<HashMap<Value, Feed>>,
     states: RefCell<HashMap<Value, SharedState>>,
-}
-
-/// A stream of room events whose resume position can be read while another task forwards the events.
-#[derive(Clone)]
-struct Feed(Arc<std::sync::Mutex<RoomEvents>>);
-
-impl Feed {
-    fn lock(&self) -> std::sync::MutexGuard<'_, RoomEvents> {
-        self.0.lock().expect("no reader panics")
-    }
-}
-
-impl Stream for Feed {
-    type Item = RoomChange;
-
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RoomChange>> {
-        self.lock().poll_next_unpin(cx)
-    }
+    unread: RefCell<HashMap<Value, Rc<Unread>>>,
 }
 
 /// The payload in a test command's `data` or `value` field: JSON or bytes.
@@ -199,7 +185,7 @@ impl Driver {
                 None => return page(self.client().messages(room()), command).await,
             },
             "get_state" => return self.get_state(command).await,
-            "position" => return Ok(position_json(&self.feeds.borrow()[handle].lock())),
+            "position" => return Ok(self.feeds.borrow()[handle].position()),
             "get_rooms" => {
                 let (prefix, after) = (command["prefix"].as_str(), command["after"].as_str());
                 return Ok(json!(self.client().get_rooms(prefix, after, limit).await?));
@@ -220,7 +206,7 @@ impl Driver {
             "token_requests" => return Ok(TOKEN_REQUESTS.with_borrow(|it| json!(it))),
             "read" => self.read(handle),
             "update" => drop(speaker().update(registration(command)).await?),
-            "leave" => {
+            "leave" if !self.unread.borrow().contains_key(handle) => {
                 let room = self.rooms.lock().await.remove(handle);
                 if let Some(room) = room {
                     room.leave().await?;
@@ -228,7 +214,7 @@ impl Driver {
             }
             "members" => return Ok(self.members(handle).await),
             "subscribe" => return self.subscribe(command).await,
-            other => panic!("unknown operation {other}"),
+            _ => return self.run_chat(command).await,
         }
         Ok(Value::Null)
     }
@@ -255,10 +241,19 @@ impl Driver {
             builder = builder.token(token);
         }
         if let Some(file) = command["token_file"].as_str().map(str::to_owned) {
-            builder = builder.get_token_with(move |request| {
+            let get = move |request: TokenRequest| {
                 TOKEN_REQUESTS.with_borrow_mut(|it| it.push(request.refresh));
                 ready(std::fs::read_to_string(&file).map_err(|_| "token service is down"))
-            });
+            };
+            builder = if command["token_rooms"] == true {
+                builder.get_token_for_rooms(move |request, rooms| {
+                    let rooms = json!({ "refused": rooms.refused, "open": rooms.open });
+                    TOKEN_ROOMS.with_borrow_mut(|it| it.push(rooms));
+                    get(request)
+                })
+            } else {
+                builder.get_token_with(get)
+            };
         }
         let client = builder.lazy(command["lazy"] == true).connect().await?;
         forward(json!("client"), client.errors(), |_, error| error_json(&error), |_| None);
@@ -278,6 +273,7 @@ impl Driver {
             .exact(command["exact"] == true)
             .since(since(command)?)
             .edits(true)
+            .reactions(command["reactions"] == true)
             .state(has_state(command))
             .registration(registration(command))
             .await?;
@@ -286,7 +282,7 @@ impl Driver {
         if command["then_leave"] == true {
             return room.leave().await;
         }
-        self.follow(room.events(), room.state(), command);
+        self.follow(room.events().into(), room.state().ok(), command);
         self.rooms.lock().await.insert(handle.clone(), room);
         Ok(())
     }
@@ -296,16 +292,23 @@ impl Driver {
         let listen = listen.history(history).since(since(command)?).edits(true);
         let listen = listen.partial(command["partial"] == true);
         let listen = prefixes(command).into_iter().fold(listen, Listen::state_prefixes);
-        let events = listen.presence(command["presence"] == true).state(has_state(command)).await?;
-        let state = events.state();
-        self.follow(events, state, command);
+        let listen = listen.presence(command["presence"] == true).state(has_state(command));
+        let listen =
+            listen.reactions(command["reactions"] == true).transient(command["transient"] != false);
+        if command["room"].is_array() {
+            self.follow(Feed::Rooms(listen.into_feed().await?), None, command);
+        } else {
+            let events = listen.await?;
+            let state = events.state().ok();
+            self.follow(events.into(), state, command);
+        }
         Ok(())
     }
 
-    fn follow(&self, events: RoomEvents, state: Result<SharedState, Error>, command: &Value) {
+    fn follow(&self, feed: Feed, state: Option<SharedState>, command: &Value) {
         let handle = &command["handle"];
         self.states.borrow_mut().extend(state.map(|state| (handle.clone(), state)));
-        self.feeds.borrow_mut().insert(handle.clone(), Feed(Arc::new(events.into())));
+        self.feeds.borrow_mut().insert(handle.clone(), feed);
         if command["read"] != "none" {
             self.read(handle);
         }
@@ -313,7 +316,7 @@ impl Driver {
 
     fn read(&self, handle: &Value) {
         let feed = self.feeds.borrow()[handle].clone();
-        forward(handle.clone(), feed, |_, it| change_json(it), |feed| feed.lock().ended());
+        forward(handle.clone(), feed, |_, it| change_json(it), Feed::ended);
     }
 
     fn message(&self, command: &Value) -> Publish {
@@ -327,7 +330,11 @@ impl Driver {
         if let Some(event) = command["event"].as_str() {
             message = message.event(event);
         }
-        message.store(command["store"] != false)
+        message = command["original_sent_at_ms"]
+            .as_u64()
+            .into_iter()
+            .fold(message, Publish::original_sent_at_ms);
+        message.store(command["store"] != false).editable(command["editable"] == true)
     }
 
     fn publish_in_fork(&self, command: &Value) {
@@ -397,20 +404,27 @@ fn change_json(change: RoomChange) -> Value {
         RoomEventKind::Evicted => "evicted",
         RoomEventKind::State => "state",
         RoomEventKind::Lost => "lost",
+        RoomEventKind::Reacted => "reacted",
         _ => "deleted",
     };
     let mut json = json!({
         "type": kind, "deleted": change.deleted, "revision": change.revision, "meta": change.presence.meta,
         "event": change.event, "published": change.published, "store": !change.transient, "ordered": change.ordered,
         "room": change.room, "user": change.user, "edited": change.edited, "edit_revision": change.edit_revision,
-        "error": change.error.as_ref().map(error_json),
+        "error": change.error.as_ref().map(error_json), "editable": change.editable, "edited_by_author": change.edited_by_author,
     });
+    for (key, names) in &change.reactions {
+        json["reactions"][key] = json!(names);
+    }
     let data = content_json(&change.data, change.bytes.as_ref());
     let details = match &change.state {
         Some(it) => json!({
             "key": it.key, "append": it.append, "by": it.by, "more": it.more, "deleted": it.entry.is_none(),
             "value": it.entry.as_ref().map(|entry| content_json(&entry.value, entry.bytes.as_ref())),
         }),
+        None if let Some(it) = &change.reaction => {
+            json!({ "reacted": it.message, "by": it.by, "key": it.key, "on": it.on })
+        }
         #[expect(deprecated, reason = "it serializes like the other clients' events")]
         None => json!(change.into_event()),
     };
@@ -427,10 +441,6 @@ async fn page(request: GetMessages, command: &Value) -> Result<Value, Error> {
         request.limit(count(&command["limit"]).unwrap_or(50)).await?;
     let messages: Vec<_> = messages.into_iter().map(change_json).collect();
     Ok(json!({ "messages": messages, "more": more, "truncated": truncated }))
-}
-
-fn position_json(events: &RoomEvents) -> Value {
-    json!({ "cursor": events.cursor().text(), "recovered": events.recovered(), "truncated": events.truncated() })
 }
 
 fn content(value: &Value) -> Content<'_> {
@@ -518,4 +528,5 @@ fn print(line: &Value) {
 
 thread_local! {
     static TOKEN_REQUESTS: RefCell<Vec<bool>> = const { RefCell::new(Vec::new()) };
+    static TOKEN_ROOMS: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
 }

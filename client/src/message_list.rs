@@ -1,0 +1,206 @@
+//! A contiguous, bounded part of a history that follows a stream of events and is moved by loading pages.
+//!
+//! A load borrows the list, so the events that arrive meanwhile wait in the stream and are applied to its result.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures::future::try_join;
+use futures::{Stream, StreamExt as _};
+
+use crate::counts::check_range;
+use crate::{Client, Error, GetMessages, History, Revision, RoomChange, RoomEventKind, RoomEvents};
+
+/// At most 1,000 consecutive messages of one history, with their edits, deletions and reactions applied.
+///
+/// Read it as a [`Stream`] to keep it current: it yields each event after applying it. A load takes a `limit` of 1 to
+/// 500, and changes nothing if it fails or is cancelled.
+#[derive(Debug)]
+pub struct MessageList {
+    events: RoomEvents,
+    client: Client,
+    pages: GetMessages,
+    /// The room of the history, or `None` for notifications.
+    room: Option<String>,
+    messages: Vec<RoomChange>,
+    has_older: bool,
+    has_newer: bool,
+    /// The stream's messages up to this revision are left out, because a page has brought them.
+    floor: Revision,
+    /// The cluster incarnation that `floor` belongs to.
+    cluster: Option<String>,
+}
+
+impl MessageList {
+    pub(crate) fn new(
+        client: &Client,
+        mut events: RoomEvents,
+        pages: GetMessages,
+        room: Option<&str>,
+    ) -> Self {
+        events.has_edits = true;
+        events.reloader.follows_list = true;
+        Self {
+            events,
+            client: client.clone(),
+            pages,
+            room: room.map(str::to_owned),
+            messages: Vec::new(),
+            has_older: true,
+            has_newer: false,
+            floor: Revision(0),
+            cluster: None,
+        }
+    }
+
+    /// The messages, oldest first. As in the history, there are no transient or direct messages, and no nested rooms.
+    #[must_use]
+    pub fn messages(&self) -> &[RoomChange] {
+        &self.messages
+    }
+
+    /// Whether older messages may exist. It is `true` until a load has reached the start of the history.
+    #[must_use]
+    pub const fn has_older(&self) -> bool {
+        self.has_older
+    }
+
+    /// Whether the list ends before the newest message. New messages are not added meanwhile.
+    #[must_use]
+    pub const fn has_newer(&self) -> bool {
+        self.has_newer
+    }
+
+    /// The underlying stream, for its members, cursor and end.
+    #[must_use]
+    pub const fn events(&self) -> &RoomEvents {
+        &self.events
+    }
+
+    /// Adds older messages. A full list drops its newest.
+    ///
+    /// # Errors
+    /// As [`Client::get_messages`].
+    pub async fn load_older(&mut self, limit: u32) -> Result<(), Error> {
+        let pages = self.pages(limit)?;
+        let Some(first) = self.messages.first() else { return self.load_newest(limit).await };
+        if self.has_older {
+            let History { mut messages, more, .. } = pages.before(first.revision).await?;
+            messages.append(&mut self.messages);
+            let has_newer = self.has_newer || messages.len() > MAX_MESSAGES;
+            messages.truncate(MAX_MESSAGES);
+            self.show(messages, more, has_newer);
+        }
+        Ok(())
+    }
+
+    /// Adds newer messages. A full list drops its oldest.
+    ///
+    /// # Errors
+    /// As [`Client::get_messages`].
+    pub async fn load_newer(&mut self, limit: u32) -> Result<(), Error> {
+        let pages = self.pages(limit)?;
+        if self.has_newer {
+            let Some(last) = self.messages.last() else { return self.load_newest(limit).await };
+            let page = pages.after(last.revision).await?;
+            let messages = self.messages.drain(..).chain(page.messages).collect();
+            self.show(messages, self.has_older, page.more);
+        }
+        Ok(())
+    }
+
+    /// Replaces the list with the newest messages.
+    ///
+    /// # Errors
+    /// As [`Client::get_messages`].
+    pub async fn load_newest(&mut self, limit: u32) -> Result<(), Error> {
+        let page = self.pages(limit)?.await?;
+        self.show(page.messages, page.more, false);
+        Ok(())
+    }
+
+    /// Replaces the list with the messages around this one, and returns whether it exists.
+    ///
+    /// # Errors
+    /// As [`Client::get_messages`].
+    pub async fn open_at(&mut self, message: Revision, limit: u32) -> Result<bool, Error> {
+        let half = self.pages(limit)?.limit(limit.div_ceil(2));
+        let older = half.clone().before(Revision(message.0.saturating_add(1))).into_future();
+        let (mut older, newer) = try_join(older, half.after(message).into_future()).await?;
+        let exists = older.messages.last().is_some_and(|it| it.revision == message);
+        older.messages.extend(newer.messages);
+        self.show(older.messages, older.more, newer.more);
+        Ok(exists)
+    }
+
+    fn pages(&self, limit: u32) -> Result<GetMessages, Error> {
+        check_range("limit", limit, MAX_PAGE).map(|()| self.pages.clone().limit(limit))
+    }
+
+    /// Keeps the newest of these messages that fit.
+    fn show(&mut self, mut messages: Vec<RoomChange>, has_older: bool, has_newer: bool) {
+        let excess = messages.len().saturating_sub(MAX_MESSAGES);
+        messages.drain(..excess);
+        self.floor = messages.last().map_or(Revision(0), |it| it.revision);
+        self.cluster = self.client.welcome().map(|it| it.cluster);
+        self.events.reloader.replace(&messages);
+        (self.messages, self.has_older, self.has_newer) =
+            (messages, has_older || excess > 0, has_newer);
+    }
+
+    fn append(&mut self, message: &RoomChange) {
+        let is_paged = message.revision <= self.floor
+            && self.cluster == self.client.welcome().map(|it| it.cluster);
+        if self.has_newer || is_paged {
+            return;
+        }
+        if message.lost {
+            self.show(Vec::new(), true, false);
+        }
+        if message.transient || message.to.is_some() || message.room != self.room {
+            return;
+        }
+        if self.messages.len() == MAX_MESSAGES {
+            self.messages.remove(0);
+            self.has_older = true;
+        }
+        self.events.reloader.remember(message);
+        self.messages.push(message.clone());
+    }
+
+    /// Repeating an event changes nothing, because a page may already contain it.
+    fn amend(&mut self, change: &RoomChange) -> Option<()> {
+        let reacted = change.reaction.as_ref().map(|it| it.message);
+        let target = change.deleted.or(change.edited).or(change.evicted).or(reacted)?;
+        // A reset cluster reuses revisions.
+        let at = self.messages.iter().rposition(|it| {
+            it.revision == target
+                && (change.evicted.is_none() || it.sent_at_ms == change.sent_at_ms)
+        })?;
+        let message = &mut self.messages[at];
+        if let Some(reaction) = &change.reaction {
+            reaction.apply(&mut message.reactions);
+        } else if change.edited.is_none() {
+            self.messages.remove(at);
+        } else if message.edit_revision < Some(change.revision) {
+            (message.data, message.bytes) = (change.data.clone(), change.bytes.clone());
+            message.edit_revision = Some(change.revision);
+            message.edited_by_author = change.edited_by_author;
+        }
+        Some(())
+    }
+}
+
+impl Stream for MessageList {
+    type Item = RoomChange;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RoomChange>> {
+        Poll::Ready(ready!(self.events.poll_next_unpin(cx)).inspect(|change| match change.kind {
+            RoomEventKind::Message => self.append(change),
+            _ => _ = self.amend(change),
+        }))
+    }
+}
+
+const MAX_MESSAGES: usize = 1000;
+const MAX_PAGE: u32 = 500;

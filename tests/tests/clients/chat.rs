@@ -1,0 +1,147 @@
+//! The message list, and the parts of feeds and unread counts that the scenarios do not reach.
+
+use std::future::ready;
+use std::time::Duration;
+
+use futures::{StreamExt as _, future::join_all};
+use rollcall_client::{Client, MessageList, Revision, RoomEventKind};
+use rollcall_tests::{
+    proxy::Network,
+    server::Server,
+    tokens::{self, Issuer},
+    wire::within,
+};
+use serde_json::json;
+use tokio::sync::watch;
+
+#[tokio::test]
+async fn a_message_list_stays_contiguous_and_bounded() {
+    let server = Server::with_long_timeouts();
+    let client = connect(&server.url()).await;
+    let mut sent = Vec::new();
+    for _ in 0..11 {
+        sent.extend(join_all((0..100).map(|_| publish(&client, "a"))).await);
+    }
+    let room = client.join("a", "ann").history(10).await.unwrap();
+    let mut list = room.message_list();
+    // The unread initial history must not repeat what a page has brought.
+    list.load_older(500).await.unwrap();
+    sent.push(publish(&client, "a").await);
+    read_until(&mut list, sent[1100]).await;
+    assert_shows(&list, &sent[600..], (true, false));
+    list.load_older(500).await.unwrap();
+    assert_shows(&list, &sent[100..1100], (true, true));
+    list.load_older(500).await.unwrap();
+    sent.push(publish(&client, "a").await);
+    read_until(&mut list, sent[1101]).await;
+    assert_shows(&list, &sent[..1000], (false, true));
+    list.load_newer(500).await.unwrap();
+    sent.push(publish(&client, "a").await);
+    read_until(&mut list, sent[1102]).await;
+    assert_shows(&list, &sent[103..], (true, false));
+    assert!(list.open_at(sent[5], 4).await.unwrap());
+    assert_shows(&list, &sent[4..8], (true, true));
+    assert_eq!(list.load_older(501).await.unwrap_err().field.as_deref(), Some("limit"));
+}
+
+#[tokio::test]
+async fn loaded_messages_get_their_changes_live_and_after_a_gap() {
+    let network = Network::new();
+    let proxy = network.open();
+    let url = format!("ws://{}/ws", proxy.address());
+    let server = Server::advertised(&url, &["--history-changes", "0", "--heartbeat-ms", "120000"]);
+    proxy.set_target(server.address());
+    let mut app = rollcall_tests::wire::Client::new(&server).await;
+    let client = connect(&url).await;
+    let sent = join_all((0..3).map(|_| publish(&client, "a"))).await;
+    let mut list = client.listen("a").reactions(true).into_list().await.unwrap();
+    list.load_older(50).await.unwrap();
+    for (round, by) in ["ann", "bob"].into_iter().enumerate() {
+        if round == 1 {
+            proxy.stall();
+        }
+        app.call("DeleteMessage", json!({ "room": "a", "revision": sent[round] })).await;
+        app.call("EditMessage", json!({ "room": "a", "revision": sent[2], "data": by })).await;
+        app.call("React", json!({ "room": "a", "revision": sent[2], "by": by, "key": by })).await;
+        // Without a timely response, the client replaces the stalled connection.
+        client.get_status().await.unwrap();
+        within("three changes", list.by_ref().take(3).count()).await;
+        assert_shows(&list, &sent[round + 1..], (false, false));
+        let last = list.messages().last().unwrap();
+        assert_eq!(last.data, by);
+        assert_eq!(last.reactions[round..], [(by.to_owned(), vec![by.to_owned()])]);
+    }
+    assert_eq!(list.events().gaps(), 1);
+}
+
+#[tokio::test]
+async fn notifications_outlive_the_rooms_of_their_feed() {
+    let server = Server::with_long_timeouts();
+    let client = connect(&server.url()).await;
+    let listen = client.listen_rooms(["a"]).with_notifications_for("ann");
+    let mut feed = listen.into_feed().await.unwrap();
+    publish(&client, "a").await;
+    client.publish_to_user("ann", 1).await.unwrap();
+    feed.remove(["a"]).await.unwrap();
+    client.publish_to_user("ann", 2).await.unwrap();
+    for data in [1, 2] {
+        let event = within("a notification", feed.next()).await.unwrap();
+        assert_eq!((event.user.as_deref(), event.data), (Some("ann"), json!(data)));
+    }
+    let mut empty = client.listen_rooms([""; 0]).into_feed().await.unwrap();
+    client.close().await;
+    assert_eq!(within("the end", empty.next()).await, None);
+}
+
+#[tokio::test]
+async fn feeds_and_counts_continue_without_forbidden_rooms() {
+    let issuer = Issuer::new("chat");
+    let keys = [("keys.json", &*tokens::keys(&[&issuer]))];
+    let server = Server::with_auth("[auth]\nkeys = 'keys.json'\n", &keys, &[]);
+    let sign = |rooms: [&str; 3]| {
+        let rights = json!({ "rooms": rooms, "publish": ["b"] });
+        issuer.sign(&json!({ "sub": "ann", "exp": tokens::now() + 600, "rollcall": rights }))
+    };
+    let (token, tokens) = watch::channel(sign(["read", "a", "b"]));
+    let get_token = move || ready(Ok::<_, String>(tokens.borrow().clone()));
+    let client =
+        Client::builder().servers([server.url()]).get_token(get_token).connect().await.unwrap();
+    let strict = client.listen_rooms(["b"]).into_feed().await.unwrap();
+    let error = strict.add(["b", "a", "c"]).await.unwrap_err();
+    assert_eq!((error.field.as_deref(), strict.rooms().len()), (Some("rooms[2]"), 1));
+    let mut feed = client.listen_rooms(["a"]).partial(true).into_feed().await.unwrap();
+    feed.add(["b", "c"]).await.unwrap();
+    let unread = client.unread(["a", "b", "c"], "read").await.unwrap();
+    assert!(unread.counts()["c"].error.is_some());
+
+    token.send_replace(sign(["read", "b", "c"]));
+    client.refresh_token().await.unwrap();
+    for room in ["c", "a"] {
+        let event = within("a loss", feed.next()).await.unwrap();
+        assert_eq!((event.kind, event.room.as_deref()), (RoomEventKind::Lost, Some(room)));
+    }
+    unread.add(["c"]).await.unwrap();
+    let sent = publish(&client, "b").await;
+    assert_eq!(within("a message", feed.next()).await.unwrap().revision, sent);
+    let mut settled =
+        unread.changes().filter(|it| ready(it["a"].error.is_some() && it["b"].count == 1));
+    assert_eq!(within("the counts", settled.next()).await.unwrap()["c"].error, None);
+}
+
+async fn connect(url: &str) -> Client {
+    Client::builder().servers([url]).timeout(Duration::from_secs(20)).connect().await.unwrap()
+}
+
+async fn publish(client: &Client, room: &str) -> Revision {
+    client.publish(room, 0).await.unwrap().unwrap()
+}
+
+async fn read_until(list: &mut MessageList, revision: Revision) {
+    while within("a message", list.next()).await.unwrap().revision != revision {}
+}
+
+#[track_caller]
+fn assert_shows(list: &MessageList, revisions: &[Revision], older_and_newer: (bool, bool)) {
+    assert_eq!(list.messages().iter().map(|it| it.revision).collect::<Vec<_>>(), revisions);
+    assert_eq!((list.has_older(), list.has_newer()), older_and_newer);
+}
