@@ -51,16 +51,27 @@ def log_out() -> Response:
 
 @app.post("/api/token")
 def token() -> Response:
+    """Grants those of the rooms named by the client that the user belongs to."""
     # Read the clock first, so that a concurrent kick also revokes this token.
     issued_at = int(time.time())
-    rooms = [row["room"] for row in sql("SELECT room FROM members WHERE user = ?", me())]
-    return jsonify(realtime.sign_token(me(), {"rooms": rooms}, issued_at))
+    named = request.json.get("rooms") if isinstance(request.json, dict) else None
+    if not isinstance(named, list) or not all(isinstance(room, str) for room in named):
+        abort(400, "rooms must be a list of room names.")
+    rows = [row for row in sql("SELECT * FROM memberships WHERE user = ?", me()) if row["id"] in named]
+    unmuted = [row["id"] for row in rows if not row["muted"]]
+    markers = f"read/{me()}"
+    rights = {
+        "rooms": ["team", markers, *(row["id"] for row in rows)],
+        "send": unmuted,
+        "edit": unmuted,
+        "write": {markers: ["*"]},
+    }
+    return jsonify(realtime.sign_token(me(), rights, issued_at))
 
 
 @app.get("/api/rooms")
 def list_rooms() -> Response:
-    rooms = sql("SELECT rooms.* FROM rooms JOIN members ON room = id WHERE user = ? ORDER BY rooms.rowid", me())
-    return [dict(room) for room in rooms]
+    return [dict(room) for room in sql("SELECT * FROM memberships WHERE user = ? ORDER BY position", me())]
 
 
 @app.post("/api/rooms")
@@ -72,17 +83,31 @@ def create_room() -> Response:
     return {"id": room}
 
 
+@app.post("/api/directs")
+def start_direct() -> Response:
+    """A direct conversation is a room whose two members never change."""
+    name = account_field()
+    if name == me():
+        abort(400, "Enter a teammate's name.")
+    room = ".".join(["direct", *sorted([me(), name])])
+    sql("INSERT OR IGNORE INTO rooms VALUES (?, '', ?)", room, me())
+    sql("INSERT OR IGNORE INTO members VALUES (?, ?), (?, ?)", me(), room, name, room)
+    realtime.publish(
+        {"user": me(), "data": {"text": f"You started a conversation with {name}"}},
+        {"user": name, "data": {"text": f"{me()} started a conversation with you"}},
+    )
+    return {"id": room}
+
+
 @app.get("/api/rooms/<room>/members")
 def list_members(room: str) -> Response:
     my_room(room)
-    return [row["user"] for row in sql("SELECT user FROM members WHERE room = ? ORDER BY user", room)]
+    return [dict(row) for row in sql("SELECT user AS name, muted FROM memberships WHERE id = ? ORDER BY user", room)]
 
 
 @app.post("/api/rooms/<room>/members")
 def invite(room: str) -> Response:
-    title, name = my_room(room, as_owner=True)["title"], name_field()
-    if not sql("SELECT 1 FROM users WHERE name = ?", name):
-        abort(404, f"{name} has no account. Ask them to sign in first.")
+    title, name = my_room(room, as_owner=True)["title"], account_field()
     sql("INSERT OR IGNORE INTO members VALUES (?, ?)", name, room)
     realtime.publish(
         {"room": room, "data": {"text": f"{me()} invited {name}"}},
@@ -93,11 +118,8 @@ def invite(room: str) -> Response:
 
 @app.delete("/api/rooms/<room>/members/<name>")
 def kick(room: str, name: str) -> Response:
-    title = my_room(room, as_owner=True)["title"]
-    if name == me():
-        abort(400, "The owner cannot be removed.")
-    if not sql("DELETE FROM members WHERE user = ? AND room = ? RETURNING user", name, room):
-        abort(404, f"{name} is not a member.")
+    title = managed_member(room, name)["title"]
+    sql("DELETE FROM members WHERE user = ? AND room = ?", name, room)
     try:
         realtime.revoke(name)
     except Exception:
@@ -111,11 +133,37 @@ def kick(room: str, name: str) -> Response:
     return {}
 
 
+@app.route("/api/rooms/<room>/mutes/<name>", methods=["PUT", "DELETE"])
+def mute(room: str, name: str) -> Response:
+    member, is_muted = managed_member(room, name), request.method == "PUT"
+    set_muted(room, name, is_muted)
+    try:
+        realtime.revoke(name)
+    except Exception:
+        # The old token may still be valid, so keep the old state for another attempt.
+        set_muted(room, name, member["muted"])
+        raise
+    verb = "muted" if is_muted else "unmuted"
+    realtime.publish(
+        {"room": room, "data": {"text": f"{me()} {verb} {name}"}},
+        {"user": name, "data": {"text": f"{me()} {verb} you in {member['title']}"}},
+    )
+    return {}
+
+
 @app.get("/api/rooms/<room>/archive")
 def export_archive(room: str) -> Response:
     my_room(room)
-    rows = sql("SELECT message FROM archive WHERE room = ? ORDER BY rowid", room)
-    return [json.loads(row["message"]) for row in rows]
+    messages = {}
+    for row in sql("SELECT cluster, message FROM archive WHERE room = ? ORDER BY rowid", room):
+        event = json.loads(row["message"])
+        if event["type"] == "message":
+            messages[row["cluster"], event["revision"]] = event
+        elif event["type"] == "message.deleted":
+            messages.pop((row["cluster"], event["deleted"]), None)
+        elif original := messages.get((row["cluster"], event["edited"])):
+            original["data"] = event["data"]
+    return list(messages.values())
 
 
 @app.post("/webhook")
@@ -128,7 +176,8 @@ def archive_messages() -> Response:
         if event["type"] == "gap":
             app.logger.error("the archive lacks revisions %s to %s", event["from"], event["to"])
         else:
-            row = batch["cluster"], event["revision"], event["username"].rpartition("/")[0], json.dumps(event)
+            room = event.get("room") or event["username"].rpartition("/")[0]
+            row = batch["cluster"], event["revision"], room, json.dumps(event)
             sql("INSERT OR IGNORE INTO archive VALUES (?, ?, ?, ?)", *row)
     return {}
 
@@ -143,12 +192,35 @@ def me() -> str:
 
 
 def my_room(room: str, as_owner: bool = False) -> sqlite3.Row:
-    rooms = sql("SELECT rooms.* FROM rooms JOIN members ON room = id WHERE id = ? AND user = ?", room, me())
+    rooms = sql("SELECT * FROM memberships WHERE id = ? AND user = ?", room, me())
     if not rooms:
         abort(403, "You are not a member of this room.")
-    if as_owner and rooms[0]["owner"] != me():
-        abort(403, "Only the room's owner can change its members.")
+    if as_owner and (rooms[0]["direct"] or rooms[0]["owner"] != me()):
+        abort(403, "Only a channel's owner can change its members.")
     return rooms[0]
+
+
+def managed_member(room: str, name: str) -> sqlite3.Row:
+    """Returns a membership that the signed-in user may end or mute."""
+    my_room(room, as_owner=True)
+    if name == me():
+        abort(400, "The owner cannot be removed or muted.")
+    rows = sql("SELECT * FROM memberships WHERE id = ? AND user = ?", room, name)
+    return rows[0] if rows else abort(404, f"{name} is not a member.")
+
+
+def set_muted(room: str, name: str, is_muted: bool) -> None:
+    if is_muted:
+        sql("INSERT OR IGNORE INTO mutes VALUES (?, ?)", name, room)
+    else:
+        sql("DELETE FROM mutes WHERE user = ? AND room = ?", name, room)
+
+
+def account_field() -> str:
+    name = name_field()
+    if not sql("SELECT 1 FROM users WHERE name = ?", name):
+        abort(404, f"{name} has no account. Ask them to sign in first.")
+    return name
 
 
 def name_field() -> str:

@@ -57,7 +57,7 @@ def configure(data: Path, port: int) -> None:
     with closing(sqlite3.connect(app.config["DATABASE"])) as database:
         database.executescript((HERE / "schema.sql").read_text())
     config = data / "rollcall.toml"
-    config.write_text(Template((HERE / "rollcall.toml").read_text()).substitute(port=port))
+    config.write_text(Template((HERE / "rollcall.toml").read_text("utf-8")).substitute(port=port), "utf-8")
 
 
 def secret(file: Path, prefix: str = "") -> str:

@@ -15,6 +15,20 @@ CREATE TABLE IF NOT EXISTS members (
     PRIMARY KEY (user, room)
 );
 
+CREATE TABLE IF NOT EXISTS mutes (
+    user TEXT NOT NULL REFERENCES users,
+    room TEXT NOT NULL REFERENCES rooms,
+    PRIMARY KEY (user, room)
+);
+
+-- Each room as one of its members sees it. A direct conversation's title is the other member's name.
+CREATE VIEW IF NOT EXISTS memberships AS
+SELECT
+    user, id, owner, rooms.rowid AS position, id GLOB 'direct.*' AS direct,
+    (user, id) IN (SELECT user, room FROM mutes) AS muted,
+    coalesce(nullif(title, ''), (SELECT user FROM members WHERE room = id AND user != own.user)) AS title
+FROM rooms JOIN members AS own ON own.room = id;
+
 CREATE TABLE IF NOT EXISTS archive (
     cluster TEXT NOT NULL,
     revision INTEGER NOT NULL,

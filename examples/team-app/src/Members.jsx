@@ -1,41 +1,40 @@
-// A room's members from the database, with their presence from Rollcall. The owner can invite and remove them.
+// A room's members from the database, with their presence from Rollcall. A channel's owner can invite, mute and remove them.
 
-import { useRoom } from "rollcall-client/react";
 import { api, useList } from "./api.js";
 import { Avatar, Form } from "./widgets.jsx";
 
-/** @import { Member } from "rollcall-client" */
-/** @import { RoomOptions } from "rollcall-client/react" */
 /** @import { TeamRoom } from "./api.js" */
+/** @import { useTeam } from "./realtime.jsx" */
 
-/** @param {{ room: TeamRoom, options: RoomOptions }} props */
-export function Members({ room, options }) {
-  const { members, messages } = useRoom(room.id, options);
-  const path = `/rooms/${room.id}/members`;
-  /** @type {string[]} The back end announces every change to this list in the room. */
-  const names = useList(path, messages.findLast(({ published }) => published));
-  const isOwner = room.owner === options.as;
+/** @param {{ team: ReturnType<typeof useTeam>, room: TeamRoom, version: unknown }} props */
+export function Members({ team, room, version }) {
+  const path = `/rooms/${room.id}`;
+  /** @type {{ name: string, muted: 0 | 1 }[]} The back end announces every change to this list in the room. */
+  const members = useList(`${path}/members`, version);
+  const owner = room.direct ? undefined : room.owner;
   return (
     <aside className="members">
       <h2>Members</h2>
       <ul>
-        {names.map((name) => {
-          const presence = presenceOf(members.find((member) => member.name === name));
-          return (
-            <li key={name}>
-              <Avatar name={name} presence={presence} />
-              <p><b>{name}</b> <small>{presence}</small></p>
-              {name === room.owner ? <small>Owner</small> : isOwner && (
-                <Form className="kick" onSubmit={() => api("DELETE", `${path}/${name}`)}>
+        {members.map(({ name, muted }) => (
+          <li key={name}>
+            <Avatar name={name} presence={presenceOf(team, name)} />
+            <p><b>{name}</b> <small>{muted ? "muted" : presenceOf(team, name)}</small></p>
+            {name === owner ? <small>Owner</small> : team.user === owner && (
+              <>
+                <Form className="mute" onSubmit={() => api(muted ? "DELETE" : "PUT", `${path}/mutes/${name}`)}>
+                  <button aria-label={`${muted ? "Unmute" : "Mute"} ${name}`}>{muted ? "Unmute" : "Mute"}</button>
+                </Form>
+                <Form className="kick" onSubmit={() => api("DELETE", `${path}/members/${name}`)}>
                   <button aria-label={`Remove ${name}`}>Remove</button>
                 </Form>
-              )}
-            </li>
-          );
-        })}
+              </>
+            )}
+          </li>
+        ))}
       </ul>
-      {isOwner && (
-        <Form className="invite" onSubmit={(fields) => api("POST", path, fields)}>
+      {team.user === owner && (
+        <Form className="invite" onSubmit={(fields) => api("POST", `${path}/members`, fields)}>
           <input name="name" required placeholder="Name" aria-label="Name to invite" autoCapitalize="none" />
           <button>Invite</button>
         </Form>
@@ -46,9 +45,11 @@ export function Members({ room, options }) {
 
 /**
  * Each tab is one of the member's `addresses`.
- * @param {Member | undefined} member
+ * @param {ReturnType<typeof useTeam>} team
+ * @param {string} name
  */
-function presenceOf(member) {
+export function presenceOf({ online }, name) {
+  const member = online.find((it) => it.name === name);
   if (!member) return "offline";
   return member.addresses.every(({ meta }) => meta?.away) ? "away" : "online";
 }

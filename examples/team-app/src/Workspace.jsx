@@ -1,56 +1,75 @@
-// The signed-in page: the room list, notifications and the away status.
+// The signed-in page: the room lists with their unread badges, the latest notification and the away status.
 
 import { useState, useSyncExternalStore } from "react";
-import { useNotifications, useRoom } from "rollcall-client/react";
-import { api, useList } from "./api.js";
+import { api } from "./api.js";
 import { Chat } from "./Chat.jsx";
-import { Members } from "./Members.jsx";
+import { presenceOf } from "./Members.jsx";
+import { useTeam } from "./realtime.jsx";
 import { Avatar, Form, textOf, Time } from "./widgets.jsx";
 
-/** @import { RoomOptions } from "rollcall-client/react" */
+/** @import { UnreadCount } from "rollcall-client" */
 /** @import { TeamRoom } from "./api.js" */
 
 /** @param {{ user: string, onLogout: () => void }} props */
 export function Workspace({ user, onLogout }) {
-  const notifications = useNotifications({ history: 3 }).messages;
-  /** @type {TeamRoom[]} Every change to this list comes with a notification. */
-  const rooms = useList("/rooms", notifications.at(-1));
+  const [isSetAway, setAway] = useState(false);
+  const isHidden = useSyncExternalStore(onVisibilityChange, () => document.hidden);
+  const away = isHidden || isSetAway;
+  const team = useTeam({ user, away });
+  const { rooms, notification, unread } = team;
+
   const [selected, select] = useState("");
-  const room = rooms.find(({ id }) => id === selected) ?? rooms[0];
+  const room = selected ? rooms.find(({ id }) => id === selected) : rooms[0];
   // On a narrow screen, "rooms" or "members" takes the place of the chat.
   const [panel, setPanel] = useState("");
-  /** @param {string} id */
-  function open(id) {
+  /** @param {{ id: string }} room */
+  function open({ id }) {
     select(id);
     setPanel("");
   }
+  /** @param {Record<string, string>} fields */
+  async function openDirect({ name }) {
+    open(rooms.find(({ direct, title }) => direct && title === name.toLowerCase()) ?? (await api("POST", "/directs", { name })));
+  }
   /** @param {string} name */
   const toggle = (name) => ({ name, className: "toggle", "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? "" : name) });
-
-  const [isSetAway, setAway] = useState(false);
-  const away = useSyncExternalStore(onVisibilityChange, () => document.hidden) || isSetAway;
-  // The room list, the chat and the member list pass the same options to useRoom, so they share one join.
-  const options = { as: user, history: 100, keepOnReload: true, meta: { away } };
+  /** @param {TeamRoom} it */
+  const link = (it) => (
+    <li key={it.id}>
+      <button aria-current={it === room} onClick={() => open(it)}>
+        {it.direct ? <Avatar name={it.title} presence={presenceOf(team, it.title)} /> : <span className="hash" />}
+        <b>{it.title}</b> <Badge counts={[unread.counts[it.id]]} />
+      </button>
+    </li>
+  );
 
   return (
     <div className="workspace" data-panel={panel}>
       <nav>
         <div className="brand">
           <h1>Team</h1>
-          <button {...toggle("rooms")}>Rooms</button>
+          <button {...toggle("rooms")}>Chats <Badge counts={Object.values(unread.counts)} /></button>
           {room && <button {...toggle("members")}>Members</button>}
         </div>
-        <h2>Rooms</h2>
-        <ul className="rooms">
-          {rooms.map((it) => <RoomLink key={it.id} room={it} options={options} isOpen={it === room} onOpen={open} />)}
-        </ul>
-        <Form className="create" onSubmit={(fields) => api("POST", "/rooms", fields).then(({ id }) => open(id))}>
-          <input name="title" required maxLength={40} placeholder="New room" aria-label="New room" />
-          <button>Add</button>
-        </Form>
+        <section className="rooms channels">
+          <h2>Channels</h2>
+          <ul>{rooms.filter(({ direct }) => !direct).map(link)}</ul>
+          <Form className="create" onSubmit={(fields) => api("POST", "/rooms", fields).then(open)}>
+            <input name="title" required maxLength={40} placeholder="New channel" aria-label="New channel" />
+            <button aria-label="Add the channel">+</button>
+          </Form>
+        </section>
+        <section className="rooms directs">
+          <h2>Direct messages</h2>
+          <ul>{rooms.filter(({ direct }) => direct).map(link)}</ul>
+          <Form className="start" onSubmit={openDirect}>
+            <input name="name" required placeholder="Teammate's name" aria-label="Teammate's name" autoCapitalize="none" />
+            <button aria-label="Start the conversation">+</button>
+          </Form>
+        </section>
+        {unread.status === "error" && <p role="alert">{unread.error?.message} <button onClick={unread.retry}>Retry</button></p>}
         <section className="notifications" aria-live="polite">
-          {notifications.length > 0 && <h2>Notifications</h2>}
-          {notifications.slice(-3).map((it) => <div key={it.revision}><p>{textOf(it)}</p><Time of={it} /></div>)}
+          {notification && <div><p>{textOf(notification)}</p><Time of={notification} /></div>}
         </section>
         <footer>
           <Avatar name={user} presence={away ? "away" : "online"} />
@@ -60,27 +79,18 @@ export function Workspace({ user, onLogout }) {
         </footer>
       </nav>
       {room ? (
-        <main key={room.id} className="room">
-          <Chat room={room} options={options} />
-          <Members room={room} options={options} />
-        </main>
+        <Chat key={room.id} team={team} room={room} isVisible={!isHidden && !panel} />
       ) : (
-        <main className="welcome muted">Create a room, or ask a teammate to invite you.</main>
+        <main className="welcome muted">Open a channel, create one, or message a teammate.</main>
       )}
     </div>
   );
 }
 
-/** @param {{ room: TeamRoom, options: RoomOptions, isOpen: boolean, onOpen: (id: string) => void }} props */
-function RoomLink({ room, options, isOpen, onOpen }) {
-  const { members } = useRoom(room.id, options);
-  return (
-    <li>
-      <button aria-current={isOpen} onClick={() => onOpen(room.id)}>
-        <b>{room.title}</b> {members.length > 0 && <small>{members.length} online</small>}
-      </button>
-    </li>
-  );
+/** @param {{ counts: (UnreadCount | undefined)[] }} props */
+function Badge({ counts }) {
+  const total = counts.reduce((sum, it) => sum + (it?.count ?? 0), 0);
+  return total > 0 && <span className="badge" title="Unread messages">{total}{counts.some((it) => it?.at_least) && "+"}</span>;
 }
 
 /** @param {() => void} listener */

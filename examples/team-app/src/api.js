@@ -3,7 +3,7 @@
 import { useEffect, useState } from "react";
 
 /** @typedef {{ user: string | null, servers: string[] }} Session */
-/** @typedef {{ id: string, title: string, owner: string }} TeamRoom */
+/** @typedef {{ id: string, title: string, owner: string, direct: 0 | 1, muted: 0 | 1 }} TeamRoom */
 
 /**
  * @param {string} method

@@ -2,8 +2,8 @@
 
 import { StrictMode, useState } from "react";
 import { createRoot } from "react-dom/client";
-import { RollcallProvider } from "rollcall-client/react";
 import { api } from "./api.js";
+import { Realtime } from "./realtime.jsx";
 import { Form } from "./widgets.jsx";
 import { Workspace } from "./Workspace.jsx";
 
@@ -14,9 +14,9 @@ function App({ initial }) {
   const [{ user, servers }, setSession] = useState(initial);
   if (!user) return <Login onLogin={setSession} />;
   return (
-    <RollcallProvider servers={servers} getToken={() => api("POST", "/token")}>
+    <Realtime servers={servers}>
       <Workspace user={user} onLogout={() => api("DELETE", "/session").then(setSession)} />
-    </RollcallProvider>
+    </Realtime>
   );
 }
 
@@ -26,7 +26,7 @@ function Login({ onLogin }) {
     <main className="welcome">
       <Form className="login" onSubmit={(fields) => api("POST", "/session", fields).then(onLogin)}>
         <h1>Team</h1>
-        <p className="muted">Private rooms for your team. Signing in with a new name creates an account.</p>
+        <p className="muted">Channels and conversations for your team. Signing in with a new name creates an account.</p>
         <label>Name <input name="name" required autoFocus autoComplete="username" autoCapitalize="none" /></label>
         <label>Password <input name="password" type="password" required minLength={8} /></label>
         <button className="primary">Sign in</button>

@@ -21,7 +21,7 @@ export function Form({ className, onSubmit, children }) {
     try {
       await onSubmit(fields);
     } catch (cause) {
-      for (const input of inputs) input.value = fields[input.name] + input.value;
+      for (const input of inputs) input.value = fields[input.name] + (input.value === input.defaultValue ? "" : input.value);
       setError(/** @type {Error} */ (cause).message);
     }
   }
@@ -43,8 +43,15 @@ export function Avatar({ name, presence }) {
 /** @param {{ of: RoomMessage }} props */
 export function Time({ of }) {
   const date = new Date(of.sent_at_ms);
-  return <time title={date.toLocaleString()}>{date.toLocaleTimeString([], { timeStyle: "short" })}</time>;
+  const dateStyle = date.toDateString() === new Date().toDateString() ? undefined : "medium";
+  return <time title={date.toLocaleString()}>{date.toLocaleString([], { dateStyle, timeStyle: "short" })}</time>;
 }
+
+/**
+ * Only the back end can set `published`. Its own messages have the default sender.
+ * @param {RoomMessage} message
+ */
+export const isAnnouncement = ({ published, name }) => Boolean(published) && name === "server";
 
 /**
  * Members can send any JSON, so check its shape before rendering it.

@@ -55,7 +55,7 @@ function next(room, type, matches = () => true) {
   return new Promise((resolve) => room.on(type, (event) => matches(event) && resolve(event)));
 }
 
-test("a newcomer's message reaches the room only through the check", async (t) => {
+test("a newcomer's message reaches the room only through the check, and is editable once they are trusted", async (t) => {
   const { join, post } = await start(t);
   const eve = { id: "eve" };
   const [{ room, client }, reader] = [await join(eve), await join({ id: "bob" })];
@@ -67,61 +67,51 @@ test("a newcomer's message reaches the room only through the check", async (t) =
   const { name, data, published, revision } = await first;
   assert.deepEqual([name, data, published], ["eve", { text: "hello" }, true]);
   await assert.rejects(room.edit(revision, { text: "spam" }), forbidden);
+  await room.react(revision, "👍");
+  await assert.rejects(room.react(revision, "spam"), forbidden);
+
+  eve.trusted = true;
+  await client.refreshToken();
+  const edited = next(reader.room, "edited");
+  await room.edit(revision, { text: "hello again" });
+  assert.equal((await edited).edited_by_author, true);
 });
 
-test("a muted user stays, reads and marks, but cannot send, edit or react", async (t) => {
-  const { join, post, mute, react, markRead } = await start(t);
+test("a muted user stays and reads, but cannot send, edit or react", async (t) => {
+  const { join, post, setMuted } = await start(t);
   const user = { id: "max", trusted: true };
-  const [{ room, client }, reader] = [await join(user), await join({ id: "bob" })];
+  const [{ room }, reader] = [await join(user), await join({ id: "bob" })];
   const leaves = [];
   reader.room.on("left", ({ name }) => leaves.push(name));
   const own = next(room, "message");
   await room.send({ text: "hello" });
   const message = await own;
-  await mute(user);
+  await room.react(message.revision, "🎉");
+  await setMuted(user, true);
   const later = [room, reader.room].map((it) => next(it, "message", ({ data }) => data.text === "later"));
   await post({ id: "bob" }, "later");
   await Promise.all(later);
   await assert.rejects(room.send({ text: "spam" }), forbidden);
   await assert.rejects(room.edit(message.revision, { text: "spam" }), forbidden);
-  await assert.rejects(react(room, message, "👍"), forbidden);
+  await assert.rejects(room.react(message.revision, "👍"), forbidden);
   await assert.rejects(post(user, "hello"), /refused/);
-  await markRead(room, message);
-  user.muted = false;
-  await client.refreshToken();
+  await setMuted(user, false);
+  const again = next(room, "message", ({ data }) => data.text === "welcome back");
+  await post({ id: "bob" }, "welcome back");
+  await again;
+  await room.edit(message.revision, { text: "sorry" });
   await room.send({ text: "sorry" });
   assert.ok(!leaves.includes("max"));
 });
 
-test("a user has one reaction, which ends with its message", async (t) => {
-  const { join, post, react, reactionsTo, remove } = await start(t);
-  const [{ room: ann }, { room: bob }] = [await join({ id: "ann" }), await join({ id: "bob" })];
-  const received = next(ann, "message");
-  await post({ id: "ann" }, "hello");
-  const message = await received;
-  const prefix = `reactions/${message.revision}/`;
-  await react(ann, message, "👍");
-  await assert.rejects(bob.state.delete(`${prefix}ann`), forbidden);
-  await bob.state.set(`${prefix}extra/bob`, "👍");
-  await react(bob, message, "spam");
-  assert.deepEqual(reactionsTo(bob, message), [{ name: "ann", emoji: "👍" }]);
-
-  const cleared = next(bob, "state", ({ deleted, more }) => deleted && !more);
-  await remove(message);
-  await cleared;
-  assert.deepEqual(bob.state.entries(prefix), []);
-
-  const expired = next(bob, "state", ({ key, deleted }) => deleted && key === "reactions/1/ann");
-  await react(ann, { revision: 1, sent_at_ms: message.sent_at_ms - 86400_000 }, "🎉");
-  await expired;
-});
-
-test("a user writes their own read marker and none of the back end's keys", async (t) => {
-  const { join, markRead } = await start(t);
-  const { room } = await join({ id: "pins" });
-  for (const revision of [7, 5]) await markRead(room, { revision });
-  assert.equal(room.state.get("read/pins"), 7);
-  for (const key of ["read/ann", "read/pins2", "pins/1"]) await assert.rejects(room.state.set(key, 1), forbidden);
+test("an author cannot undo a redaction", async (t) => {
+  const { join, redact } = await start(t);
+  const { room } = await join({ id: "ann", trusted: true });
+  const { revision } = await room.send({ text: "spam" });
+  await room.edit(revision, { text: "more spam" });
+  await redact(revision);
+  await assert.rejects(room.edit(revision, { text: "spam" }), forbidden);
+  assert.deepEqual((await room.history({ limit: 1 })).messages[0].data, { text: "[removed]" });
 });
 
 test("under the rule own, only keys without a slash are the back end's", async (t) => {

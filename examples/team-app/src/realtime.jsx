@@ -1,0 +1,46 @@
+// All of the page's real-time code. The other components render what these hooks return, and call their functions.
+
+import { useEffect, useRef, useState } from "react";
+import { RollcallProvider, useNotifications, useRoom, useUnread } from "rollcall-client/react";
+import { api, useList } from "./api.js";
+
+/** @param {{ servers: string[], children: import("react").ReactNode }} props */
+export const Realtime = ({ servers, children }) => (
+  <RollcallProvider servers={servers} getToken={({ open = [], refused = [] }) => api("POST", "/token", { rooms: [...open, ...refused] })}>
+    {children}
+  </RollcallProvider>
+);
+
+/** @param {{ user: string, away: boolean }} options */
+export function useTeam({ user, away }) {
+  const notification = useNotifications({ history: 1 }).messages.at(-1);
+  /** @type {import("./api.js").TeamRoom[]} Every change to this list comes with a notification. */
+  const rooms = useList("/rooms", notification);
+  const unread = useUnread(rooms.map(({ id }) => id), { markers: `read/${user}` });
+  const { members } = useRoom("team", { as: user, keepOnReload: true, meta: { away } });
+  return { user, notification, rooms, unread, online: members };
+}
+
+/** @param {{ team: ReturnType<typeof useTeam>, id: string, isReading: boolean }} options */
+export function useConversation({ team: { user, unread: { counts, markRead } }, id, isReading }) {
+  const [typing, setTyping] = useState(/** @type {import("rollcall-client").RoomMessage[]} */ ([]));
+  const room = useRoom(id, { as: user, history: 50, reactions: true, onMessage(message) {
+    setTyping((all) => all.filter(({ name }) => name !== message.name));
+    if (message.event !== "typing" || message.name === user) return;
+    setTyping((all) => [...all, message]);
+    setTimeout(() => setTyping((all) => all.filter((it) => it !== message)), 3000);
+  } });
+
+  const typedAt = useRef(0);
+  function sendTyping() {
+    if (Date.now() - typedAt.current < 1000) return;
+    typedAt.current = Date.now();
+    room.send({}, { event: "typing", store: false }).catch(console.warn);
+  }
+
+  const seesNewest = isReading && room.status === "connected" && !room.hasNewer;
+  useEffect(() => {
+    if (seesNewest && counts[id]?.count) markRead(id).catch(console.warn);
+  }, [seesNewest, counts, markRead, id]);
+  return { ...room, sendTyping, typists: typing.map(({ name }) => name).sort() };
+}
