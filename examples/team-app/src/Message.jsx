@@ -43,7 +43,7 @@ export function Message({ message, previous, user, isMuted, chat, attempt }) {
             <button type="button" name="delete" onClick={() => attempt(chat.deleteMessage(revision))}>Delete</button>
           </Form>
         ) : (
-          <><p>{textOf(message)}</p>{message.edit_revision && <small className="edited">(edited)</small>}</>
+          <><p>{textOf(message)}</p> {message.edit_revision && <small className="edited">(edited)</small>}</>
         )}
         {Object.keys(reactions).length > 0 && (
           <div className="reactions">

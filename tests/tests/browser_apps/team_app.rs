@@ -117,7 +117,9 @@ async fn invite_and_chat(ann: &Browser, bob: &Browser) -> Vec<String> {
     bob.click("[name=away]").await;
     let mut messages = vec!["ann invited bob".to_owned()];
     for (page, text) in [
-        (ann, "The release candidate is on staging."),
+        (bob, "Morning! What is left for the release?"),
+        (ann, "Only a last check. The candidate is on staging."),
+        (ann, "Could you try the checkout on your phone?"),
         (bob, "Checkout works. Is the changelog done?"),
         (ann, "Yes. We ship after the failover drill."),
     ] {
@@ -281,7 +283,7 @@ async fn send_while_the_leader_dies(
          setInterval(() => { if (sent < limit) { form.text.value = ++sent; form.requestSubmit() } }, 30)",
     )
     .await;
-    let has_started = "return document.querySelectorAll('.messages li').length > 9";
+    let has_started = "return document.querySelectorAll('.messages li').length > 12";
     bob.wait_true("the first messages", has_started).await;
     send_signal(servers.remove(leader).pid, Signal::KILL);
     ann.value("limit = 60").await;
