@@ -59,5 +59,48 @@ class Partial(unittest.IsolatedAsyncioTestCase):
             await backend.publish(1, room="z")
             self.assertEqual([(await handled.get()).room for _ in range(3)], ["x", "y", "z"])
 
+    async def test_an_added_room_is_refused_lost_and_added_again(self):
+        rooms = ["p"]
+        client = await self.connect(lambda: sign("ann", rooms=rooms))
+        strict, feed = await client.listen("p"), await client.listen("p", partial=True)
+        with self.assertRaises(RollcallError) as raised:
+            await strict.add(["p", "q", "r"])
+        self.assertEqual((raised.exception.field, strict.rooms), ("rooms[1]", ("p",)))
+        await feed.add("q")
+        self.assertEqual(((await anext(feed)).room, list(feed.lost)), ("q", ["q"]))
+        rooms.append("q")
+        await feed.add("q")
+        self.assertEqual((feed.rooms, feed.lost), (("p", "q"), {}))
+        rooms.remove("p")
+        await client.refresh_token()
+        self.assertEqual(((await anext(feed)).room, feed.rooms), ("p", ("q",)))
+        rooms[:] = ["other"]
+        await client.refresh_token()
+        with self.assertRaisesRegex(RollcallError, "forbidden"):
+            await anext(feed)
+
+    async def test_a_forbidden_room_has_no_count_until_it_is_added_again(self):
+        rooms = ["read/ann"]
+        client = await self.connect(lambda: sign("ann", rooms=rooms, write={"read/ann": ["*"]}))
+        unread = await client.unread("u", markers="read/ann")
+        self.assertEqual(unread.counts["u"].error.code, "forbidden")
+        rooms.append("u")
+        await unread.add("u")
+        self.assertIsNone(unread.counts["u"].error)
+
+    async def test_a_token_is_made_again_for_a_room_that_was_opened_meanwhile(self):
+        calls, opens = [], []
+
+        async def get_token(refused, open):
+            calls.append((refused, open))
+            if opens:
+                await client.listen(opens.pop())
+            return sign("ann", rooms=["first", *refused, *open])
+
+        client = await self.connect(get_token)
+        opens.append("first")
+        await client.get_counts({"counted": 0})
+        self.assertEqual(calls, [([], []), (["counted"], []), (["counted"], ["first"])])
+
 
 suite.run()

@@ -190,6 +190,23 @@ class SharedToken(unittest.TestCase):
         tokens.fetched("b")
         self.assertEqual([tokens.refused(1, "b"), tokens.refused(1, "b"), tokens.usable(1).value], [True, False, "a"])
 
+    def test_a_callback_receives_only_the_rooms_that_it_names(self):
+        self.assertEqual(call_back(lambda open, **others: (open, others), True, ["a"], ["b"]), (["b"], {}))
+
+    def test_an_older_cluster_is_not_sent_fields_that_it_would_ignore(self):
+        for kind, payload in (
+            ("GetRooms", {"counts": []}),
+            ("GetMessages", {"reactions": True}),
+            ("Publish", {"editable": True}),
+            ("Commit", {"messages": [{}, {"original_sent_at_ms": 1}]}),
+        ):
+            play, features = Play(), ["publish", "history", "rooms", "state"]
+            link = play.welcome(1, members=MEMBERS[:1], features=features)
+            call = play.call(kind, payload)
+            play.answer(link, "Hello", "Welcome", play.session.welcome)
+            play.wait(2)
+            self.assertRegex(str(play.done[call]), "unknown_type.*0.5.0")
+
     def test_only_a_callback_that_names_refresh_receives_it(self):
         callbacks = [lambda: 0, lambda user="ann": user, lambda **options: options, lambda *, refresh: refresh, str]
         self.assertEqual([call_back(it, True) for it in callbacks], [0, "ann", {}, True, ""])

@@ -59,6 +59,12 @@ class Sync(unittest.TestCase):
             self.addCleanup(cleanup)
         return client
 
+    def test_an_import_is_not_sent_to_a_server_that_would_ignore_its_time(self):
+        client = self.serve(refusal(404, "not_found", reason="unknown_route"))
+        with self.assertRaisesRegex(RollcallError, '"import".*0.5.0'):
+            client.publish_batch([Publication(1, room="r", original_sent_at_ms=1)])
+        self.assertEqual([it.path for it in self.server.requests], ["/realtime/v1/counts"])
+
     def error(self, call, *args, **options):
         with self.assertRaises(RollcallError) as raised:
             call(*args, **options)

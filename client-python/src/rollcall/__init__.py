@@ -5,9 +5,12 @@ Start with `Rollcall.connect` in asyncio programs, and with `SyncRollcall` elsew
 
 from ._client import Rollcall
 from ._commits import Committed, Condition, StateChange
-from ._listener import Listener, PartialListener
+from ._counts import Counts, RoomCount
+from ._listener import Listener
+from ._message_list import MessageList
 from ._optimistic import OptimisticState
 from ._room import Room
+from ._rooms_listener import PartialListener, RoomsListener
 from ._signing import Rights, sign_token
 from ._state import SharedState
 from ._streams import Subscription
@@ -30,6 +33,7 @@ from ._types import (
     MemberList,
     Message,
     Publication,
+    Reacted,
     RegistrationLost,
     RegistrationRenewed,
     Resync,
@@ -52,6 +56,7 @@ from ._types import (
     UserDisconnected,
     UserUpdated,
 )
+from ._unread import Unread, UnreadCount
 from ._webhooks import WebhookBatch, WebhookEvent, verify_webhook
 
 __all__ = [
@@ -59,6 +64,7 @@ __all__ = [
     "Change",
     "Committed",
     "Condition",
+    "Counts",
     "Deleted",
     "Edited",
     "ErrorOccurred",
@@ -74,9 +80,11 @@ __all__ = [
     "Member",
     "MemberList",
     "Message",
+    "MessageList",
     "OptimisticState",
     "PartialListener",
     "Publication",
+    "Reacted",
     "RegistrationLost",
     "RegistrationRenewed",
     "Resync",
@@ -84,9 +92,11 @@ __all__ = [
     "Rollcall",
     "RollcallError",
     "Room",
+    "RoomCount",
     "RoomEvent",
     "RoomInfo",
     "RoomList",
+    "RoomsListener",
     "Said",
     "SessionReplaced",
     "SharedState",
@@ -98,6 +108,8 @@ __all__ = [
     "StatePage",
     "Subscription",
     "SyncRollcall",
+    "Unread",
+    "UnreadCount",
     "Updated",
     "User",
     "UserAddress",

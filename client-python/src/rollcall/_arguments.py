@@ -61,8 +61,18 @@ def name_part(argument: str, value: object) -> str:
 
 
 def history(value: object) -> int:
-    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value <= MOST_MESSAGES:
-        raise invalid("history", f"an integer from 0 to {MOST_MESSAGES}", value)
+    return integer("history", value, 0, MOST_MESSAGES)
+
+
+def integer(argument: str, value: object, least: int = 0, most: int = 2**53 - 1) -> int:
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+        raise invalid(argument, f"an integer from {least} to {most}", value)
+    return value
+
+
+def flag(argument: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise invalid(argument, "True or False", value)
     return value
 
 
@@ -79,9 +89,16 @@ def target(room: object, user: object) -> dict[str, Any]:
     return {"room": name("room", room)} if user is None else {"user": name("user", user)}
 
 
-def page(room: object, user: object, before: object, after: object, limit: object) -> dict[str, Any]:
+def page(room: object, user: object, before: object, after: object, limit: object, reactions: object) -> dict[str, Any]:
     """Returns the payload of a `GetMessages`."""
-    return without_none({**target(room, user), "before": before, "after": after, "limit": limit})
+    options = {"before": before, "after": after, "limit": limit, "reactions": flag("reactions", reactions) or None}
+    return without_none({**target(room, user), **options})
+
+
+def reaction(room: object, number: object, key: object, by: object, on: bool) -> dict[str, Any]:
+    """Returns the payload of a `React`."""
+    names = {"room": name("room", room), "key": name("key", key), "by": name("by", by)}
+    return {**names, "revision": revision("revision", number), "on": on}
 
 
 def edit(room: object, number: object, data: object, lock: object = None) -> dict[str, Any]:
@@ -98,16 +115,25 @@ def patch(data: object, lock: object) -> dict[str, Any]:
 
 def message_options(event: object, store: object) -> dict[str, object]:
     """Returns only the fields that differ from their defaults, so that older servers accept a plain message."""
-    if not isinstance(store, bool):
-        raise invalid("store", "True or False", store)
-    return without_none({"event": event, "store": None if store else False})
+    return without_none({"event": event, "store": None if flag("store", store) else False})
 
 
 def publication(
-    data: object, room: object, user: object, event: object, from_: object, store: object
+    data: object,
+    room: object,
+    user: object,
+    event: object,
+    from_: object,
+    store: object,
+    editable: object,
+    original_sent_at_ms: object,
 ) -> dict[str, object]:
     """Returns the payload of a `Publish`."""
+    if original_sent_at_ms is not None:
+        integer("original_sent_at_ms", original_sent_at_ms)
     fields = {
+        "editable": flag("editable", editable) or None,
+        "original_sent_at_ms": original_sent_at_ms,
         "room": optional_name("room", room),
         "user": optional_name("user", user),
         "from": optional_name("from_", from_),

@@ -37,6 +37,8 @@ class Call:
     """The feature that a server without this route lacks."""
     is_repeatable: bool = True
     """Whether another attempt may follow one that a server may have applied."""
+    is_read: bool = False
+    """It changes nothing, although its method is not `GET`."""
 
 
 class Attempts:
@@ -48,6 +50,7 @@ class Attempts:
         self.deadline = now + timeout_s + call.hold_s
         self.may_be_applied = False
         self._call = call
+        self._is_write = call.method != "GET" and not call.is_read
         self._servers = servers
         self._timeout_s = timeout_s
         self._random = random
@@ -71,7 +74,7 @@ class Attempts:
 
     def handle_failure(self, now: float, why: str, was_sent: bool, is_timeout: bool = False) -> None:
         """Takes an attempt that got no response from Rollcall."""
-        self.may_be_applied |= was_sent and self._call.method != "GET"
+        self.may_be_applied |= was_sent and self._is_write
         self._patience_s *= 2 if is_timeout else 1
         if was_sent and not (is_timeout or self._call.is_repeatable):
             self._error = RollcallError("outcome_unknown", why)
@@ -98,7 +101,7 @@ class Attempts:
         if reason == "archive_damaged":
             raise error  # A lost object: nothing was applied, and every server would say the same.
         is_uncertain = error.code in UNCERTAIN_CODES or (reason == "partly_applied" and bool(payload["retry"]))
-        self.may_be_applied |= is_uncertain and self._call.method != "GET"
+        self.may_be_applied |= is_uncertain and self._is_write
         if self.may_be_applied and error.code == self._call.done_code and not lacks_route:
             return {}
         if error.code == "rate_limited":  # Moving to another server would evade the limit.

@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
-from typing import Any, overload
+from typing import Any, TypeVar, overload
 
 from . import _arguments as arguments
 from ._arguments import Name
 from ._connections import USER_CHANGED
+from ._counts import Counts, read_counts
 from ._driver import Driver, NoToken
 from ._feed import Cursor
 from ._streams import Subscription
@@ -18,6 +19,8 @@ from ._tokens import callback_error
 from ._types import RollcallError, State
 from ._values import value_fields
 from ._wire import without_none
+
+Result = TypeVar("Result")
 
 
 class BaseClient(Driver):
@@ -119,7 +122,12 @@ class BaseClient(Driver):
             raise
         return subscription
 
-    async def _retry_forbidden(self, attempt: Callable[[], Awaitable[Subscription]]) -> Subscription:
+    async def _count(self, payloads: list[dict[str, Any]]) -> Counts:
+        """Awaits every request, so that the next token learns of all refused rooms."""
+        calls = (self._call("GetRooms", it) for it in payloads)
+        return read_counts(await asyncio.gather(*calls, return_exceptions=True))
+
+    async def _retry_forbidden(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
         """Repeats a forbidden attempt once, with a token that was fetched after the attempt began."""
         earlier, user_changes = self._last_refresh, self._session.user_changes
         try:

@@ -7,7 +7,7 @@ import secrets
 import ssl
 import time
 import zlib
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from copy import copy
 from random import SystemRandom
 from types import TracebackType
@@ -18,14 +18,17 @@ from . import _commits as commits
 from ._arguments import Name
 from ._base import BaseClient
 from ._commits import Changes, Conditions, Messages
+from ._counts import MAX_COUNT, Counts, count_requests
 from ._driver import CLOSE_S, GetToken
 from ._feed import read_users, users
-from ._listener import Listener, PartialListener
+from ._listener import Listener
 from ._room import Room
+from ._rooms_listener import PartialListener, RoomsListener, room_names
 from ._scope import Scope, read_history
 from ._session import Session
 from ._streams import Subscription
 from ._types import Event, History, RollcallError, RoomInfo, RoomList, StateChanged, StatePage, UserAddress
+from ._unread import Unread
 from ._values import JsonEncoder, default_of
 from ._wire import unsupported, without_none
 
@@ -119,13 +122,16 @@ class Rollcall(BaseClient):
         event: str | None = None,
         from_: Name | None = None,
         store: bool = True,
+        editable: bool = False,
+        original_sent_at_ms: int | None = None,
     ) -> int | None:
         """Publishes a JSON value or bytes to a room or to a token subject, without joining. Returns the revision.
 
         `event` names the message, and `from_` its sender (by default `server`). With `store=False`, only live
         subscribers receive it, and it is dropped instead of queued or retried: the result is then `None`.
+        `editable` makes `from_` the author, who may edit it. `original_sent_at_ms` dates an imported message.
         """
-        payload = arguments.publication(data, room, user, event, from_, store)
+        payload = arguments.publication(data, room, user, event, from_, store, editable, original_sent_at_ms)
         return (await self._call("Publish", payload)).get("revision")
 
     async def get_messages(
@@ -136,13 +142,46 @@ class Rollcall(BaseClient):
         before: int | None = None,
         after: int | None = None,
         limit: int = 50,
+        reactions: bool = False,
     ) -> History:
         """Returns messages of exactly this room, or the notifications of `user`, without subscribing.
 
         The page has the newest messages below the revision `before`, or the oldest ones above `after`.
         """
-        query = arguments.page(room, user, before, after, limit)
+        query = arguments.page(room, user, before, after, limit, reactions)
         return read_history(query, await self._call("GetMessages", query))
+
+    async def get_counts(
+        self, counts: Mapping[Any, int | None], *, max: int = MAX_COUNT, by: Name | None = None
+    ) -> Counts:
+        """Counts up to `max` stored messages in each room of `counts`, after the revision that it maps to.
+
+        A recent message from the name `by` counts as a read marker.
+        """
+        payloads = count_requests(counts, max, by)
+        return await self._retry_forbidden(lambda: self._count(payloads))
+
+    async def unread(
+        self, rooms: Name | Iterable[Name], *, markers: Name, as_: Name | None = None, max: int = MAX_COUNT
+    ) -> Unread:
+        """Keeps the unread counts of these rooms, up to `max`. The state of the room `markers` holds the read markers.
+
+        `as_` is the name under which the user sends, by default the token's subject.
+        """
+        names, markers = room_names("rooms", rooms), arguments.name_part("markers", markers)
+        max = arguments.integer("max", max, 1, 100)
+        name = arguments.name_part("as_", await self._subject("as_") if as_ is None else as_)
+        # Without tokens, all of a user's clients would ask for the same device.
+        device = f"unread-{secrets.token_hex(4)}" if self._device == "default" else None
+        return await Unread(self, name, max)._start(self.join(markers, as_=name, device=device, state=True), names)
+
+    async def react(self, room: Name, revision: int, key: str, *, by: Name) -> int:
+        """Adds a reaction to a message. Returns the revision. Requires `publish`, unless `by` is a joined member."""
+        return await self._react(arguments.reaction(room, revision, key, by, True))
+
+    async def unreact(self, room: Name, revision: int, key: str, *, by: Name) -> int:
+        """Removes a reaction, which may be absent. Returns the revision."""
+        return await self._react(arguments.reaction(room, revision, key, by, False))
 
     async def get_rooms(self, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50) -> RoomList:
         """Lists the rooms that have members, by name. `after` is the last room of the previous page."""
@@ -242,6 +281,8 @@ class Rollcall(BaseClient):
         state: bool = ...,
         state_prefixes: Name | Iterable[Name] | None = ...,
         user: Name | bool | None = ...,
+        reactions: bool = ...,
+        transient: bool = ...,
         partial: Literal[True],
     ) -> PartialListener: ...
     @overload
@@ -255,8 +296,10 @@ class Rollcall(BaseClient):
         state: bool = ...,
         state_prefixes: Name | Iterable[Name] | None = ...,
         user: Name | bool | None = ...,
+        reactions: bool = ...,
+        transient: bool = ...,
         partial: bool = ...,
-    ) -> Listener: ...
+    ) -> RoomsListener: ...
 
     async def listen(
         self,
@@ -268,33 +311,27 @@ class Rollcall(BaseClient):
         state: bool = False,
         state_prefixes: Name | Iterable[Name] | None = None,
         user: Name | bool | None = None,
+        reactions: bool = False,
+        transient: bool = True,
         partial: bool = False,
-    ) -> Listener:
-        """Reads exactly this room, or up to 256 rooms as one ordered stream, without joining.
+    ) -> RoomsListener:
+        """Reads exactly this room, or several rooms as one stream, without joining. The handle can change its rooms.
 
         `presence` adds the members, which a public room does not allow. `user` adds the notifications of a subject, or
         with `True` those of the token's. `since`, `state` and `state_prefixes` are as in `join`. With `partial`, a
         room that the client may not read yields a `Lost` event instead of ending the feed, unless it is the last one.
+        `reactions` is as in `join`, and `transient=False` leaves out the messages that are not stored.
         """
-        rooms = [arguments.name_part("room", it) for it in arguments.names("room", room)]
-        if not rooms:
-            raise arguments.invalid("room", "a name or a non-empty list of names", room)
-        wanted, cursor = reading(history, state, state_prefixes), arguments.cursor(since)
+        rooms = room_names("room", room)
+        wanted, cursor = reading(history, state, state_prefixes, reactions), arguments.cursor(since)
+        wanted["presence"] = None if presence else False
+        wanted["transient"] = None if arguments.flag("transient", transient) else False
         if user is True:
             user = await self._subject("user")
         subject = None if user is False else arguments.optional_name("user", user)
-        wanted.update({"room": rooms[0]} if len(rooms) == 1 and subject is None else {"rooms": rooms, "user": subject})
-        wanted["presence"] = None if presence else False
-        try:
-            subscription = await self._retry_forbidden(lambda: self._subscribe(wanted, cursor))
-        except RollcallError as error:
-            if not partial or error.code != "forbidden":
-                raise
-            # A room is given up only after a new token has not helped.
-            subscription = await self._subscribe(wanted, cursor, is_partial=True)
-        subscription._feed.is_partial = partial
-        kind = PartialListener if partial else Listener
-        return kind(self, Scope(tuple(dict.fromkeys(rooms)), subject))._start(subscription)
+        listener = (PartialListener if partial else RoomsListener)(self, without_none(wanted), subject)
+        await listener._add(rooms, cursor)
+        return listener
 
     async def notifications(
         self, *, history: int = 0, user: Name | None = None, since: str | int | None = None
@@ -321,6 +358,7 @@ class Rollcall(BaseClient):
         port: int | None = None,
         device: Name | None = None,
         meta: dict[str, Any] | None = None,
+        reactions: bool = False,
     ) -> Room:
         """Joins a room as `as_`, by default the token's subject. Its events start with the last `history` messages.
 
@@ -329,9 +367,11 @@ class Rollcall(BaseClient):
         `since` resumes from an earlier `cursor` instead of loading the history; check `recovered`.
         `state` loads and follows the room's state, and implies `exact`.
         `state_prefixes` does so for only the keys with one of these prefixes. Reading another key raises an error.
+        `reactions` adds them to the messages from the history, and passes their changes to `reacted` handlers.
         """
         room, exact = arguments.name_part("room", room), exact or state or state_prefixes is not None
-        wanted = {**reading(history, state, state_prefixes), **({"room": room} if exact else {"prefix": f"{room}/"})}
+        wanted = reading(history, state, state_prefixes, reactions)
+        wanted.update({"room": room} if exact else {"prefix": f"{room}/"})
         cursor = arguments.cursor(since)
         as_ = arguments.name_part("as_", await self._subject("as_") if as_ is None else as_)
         if exact and "/" in as_:
@@ -393,6 +433,11 @@ class Rollcall(BaseClient):
     ) -> None:
         await self.close()
 
+    async def _react(self, payload: dict[str, Any]) -> int:
+        username = f"{payload['room']}/{payload['by']}"
+        author = next((key for key in self._memberships if key[0] == username), None)
+        return int((await self._call("React", payload, author))["revision"])
+
     async def _welcome(self) -> dict[str, Any]:
         if not self._session.welcome:
             await self.get_status()  # Waits for a connection.
@@ -405,9 +450,10 @@ class Rollcall(BaseClient):
         return subject
 
 
-def reading(history: int, state: bool, prefixes: object = None) -> dict[str, Any]:
+def reading(history: int, state: bool, prefixes: object = None, reactions: bool = False) -> dict[str, Any]:
     """The `Subscribe` fields of every handle. Servers without edits ignore that field."""
     wanted: dict[str, Any] = {"messages": arguments.history(history), "deletions": True, "edits": True}
+    wanted["reactions"] = arguments.flag("reactions", reactions) or None
     if prefixes is not None:
         return {**wanted, "state": True, "state_prefixes": arguments.state_prefixes(prefixes)}
     return {**wanted, "state": True if state else None}

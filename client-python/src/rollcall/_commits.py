@@ -46,7 +46,7 @@ class Committed(list[int]):
 Conditions = Iterable[Condition]
 Changes = Iterable[StateChange]
 Messages = Iterable[Publication | Mapping[str, Any]]
-MESSAGE_FIELDS = ("data", "room", "user", "event", "from", "store")
+MESSAGE_FIELDS = ("data", "room", "user", "event", "from", "store", "editable", "original_sent_at_ms")
 
 
 def commit(
@@ -102,9 +102,10 @@ def message(item: object, room: str | None) -> dict[str, Any]:
     fields = known_fields(item, MESSAGE_FIELDS)
     if "data" not in fields:
         raise RollcallError("invalid_argument", "data is required; pass None for a message without content", "data")
-    data, target, user, event, from_ = map(fields.get, MESSAGE_FIELDS[:-1])
+    data, target, user, event, from_ = map(fields.get, MESSAGE_FIELDS[:5])
     target = room if target is None and user is None else target
-    return arguments.publication(data, target, user, event, from_, fields.get("store", True))
+    options = fields.get("store", True), fields.get("editable", False), fields.get("original_sent_at_ms")
+    return arguments.publication(data, target, user, event, from_, *options)
 
 
 def known_fields(item: object, known: Iterable[str]) -> dict[str, Any]:

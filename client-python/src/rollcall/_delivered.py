@@ -1,23 +1,27 @@
-"""Finds the deletions and edits that a subscription missed during a gap, by comparing with pages of the history."""
+"""Finds the deletions, edits and reactions that a subscription missed during a gap, by comparing with the history."""
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ._types import Amendment, Change, Deleted, Edited, Evicted, EvictedMessage, Message
+from ._amendments import react, reactions_only_in
+from ._types import Amendment, Change, Deleted, Edited, Evicted, EvictedMessage, Message, Reacted, Reactions
 
 MOST_REMEMBERED = 1000
+MOST_DOUBTED = 4000
+"""The limit while the messages of lists are compared, which the messages after a gap must not displace."""
 
 
 class Known(NamedTuple):
-    """A message's history, which is a room's or a user's, its time and its last edit."""
+    """A message's history, which is a room's or a user's, its time, its last edit and its reactions."""
 
     room: str
     user: str | None
     sent_at_ms: int
     edit_revision: int
+    reactions: Reactions
     is_outdated: bool = False
     """The message is from an earlier cluster incarnation."""
 
@@ -25,7 +29,13 @@ class Known(NamedTuple):
 class Delivered:
     """The newest stored messages that a subscription has received, or that its handle has read in pages."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_reactions: bool) -> None:
+        self.is_enabled = True
+        self.lists: list[Callable[[], dict[int, Known]]] = []
+        """Each returns what a message list shows, which may be older than the remembered messages."""
+        self._has_reactions = has_reactions
+        self._overtaken: set[tuple[int, str, str]] = set()
+        """The reactions that changed since the page in flight was requested."""
         self._messages: OrderedDict[int, Known] = OrderedDict()
         """By revision, in the order in which they are forgotten."""
         self._doubted: set[int] = set()
@@ -34,7 +44,8 @@ class Delivered:
         """The messages that the page in flight is for. A further gap empties the list, as the page may predate it."""
 
     def copy(self) -> Delivered:
-        copy = Delivered()
+        copy = Delivered(self._has_reactions)
+        copy.is_enabled, copy.lists = self.is_enabled, self.lists
         copy._messages, copy._doubted = self._messages.copy(), self._doubted.copy()
         return copy
 
@@ -44,10 +55,14 @@ class Delivered:
             self._forget(change.deleted)
         elif isinstance(change, Edited) and (before := self._messages.get(change.edited)):
             self._messages[change.edited] = before._replace(edit_revision=change.revision)
-        elif isinstance(change, Message) and change.store and change.to is None:
+        elif isinstance(change, Reacted) and (before := self._messages.get(change.reacted)):
+            self._messages[change.reacted] = before._replace(reactions=react(before.reactions, change))
+            if self._asked:
+                self._overtaken.add((change.reacted, change.key, change.by))
+        elif isinstance(change, Message) and change.store and change.to is None and self.is_enabled:
             before = self._forget(change.revision)
             self._messages[change.revision] = known(change)
-            if len(self._messages) > MOST_REMEMBERED:
+            while len(self._messages) > (MOST_DOUBTED if self.lists and self._doubted else MOST_REMEMBERED):
                 self._forget(next(iter(self._messages)))
             if before and before.sent_at_ms != change.sent_at_ms:
                 return Evicted((EvictedMessage(change.revision, before.sent_at_ms),))
@@ -62,6 +77,8 @@ class Delivered:
 
     def doubt(self, is_new_cluster: bool = False) -> None:
         """Starts comparing all messages."""
+        for shown in self.lists:
+            self._messages = OrderedDict({**shown(), **self._messages})
         self._doubted = set(self._messages)
         self._asked = None if self._asked is None else []
         if is_new_cluster:
@@ -74,7 +91,11 @@ class Delivered:
         newest = max(self._doubted)
         room, user = history = self._messages[newest][:2]
         self._asked = sorted(it for it in self._doubted if self._messages[it][:2] == history)
-        return {**({"room": room} if user is None else {"user": user}), "before": newest + 1, "limit": len(self._asked)}
+        self._overtaken.clear()
+        query = {"before": newest + 1, "limit": min(len(self._asked), MOST_REMEMBERED)}
+        if user is not None:
+            return {"user": user, **query}
+        return {"room": room, **query, **({"reactions": True} if self._has_reactions else {})}
 
     def take_page(self, page: Sequence[Message], more: bool, is_whole: bool, revision: int) -> list[Amendment]:
         """Returns what a subscription at `revision` has missed. `is_whole` means that the history has no evictions.
@@ -94,7 +115,9 @@ class Delivered:
             if current and current.sent_at_ms == before.sent_at_ms:
                 # An edit after `revision` arrives as a push.
                 if current.edit_revision and before.edit_revision < current.edit_revision <= revision:
-                    missed.append(Edited(before.room, at, current.data, current.edit_revision))
+                    edit = (before.room, at, current.data, current.edit_revision)
+                    missed.append(Edited(*edit, edited_by_author=current.edited_by_author))
+                missed += self._missed_reactions(before, current, revision)
                 continue
             self._forget(at)
             if current or before.is_outdated or not (is_covered or is_whole):
@@ -112,6 +135,15 @@ class Delivered:
         self._doubted.difference_update(self._asked or ())
         self._asked = None
 
+    def _missed_reactions(self, before: Known, current: Message, revision: int) -> Iterator[Reacted]:
+        for on, some, others in (
+            (False, before.reactions, current.reactions),
+            (True, current.reactions, before.reactions),
+        ):
+            for key, by in reactions_only_in(some, others):
+                if (current.revision, key, by) not in self._overtaken:
+                    yield Reacted(before.room, current.revision, by, key, on, revision)
+
     def _forget(self, revision: int) -> Known | None:
         self._doubted.discard(revision)
         return self._messages.pop(revision, None)
@@ -119,4 +151,4 @@ class Delivered:
 
 def known(message: Message) -> Known:
     room = message.username.rpartition("/")[0] if message.user is None else ""
-    return Known(room, message.user, message.sent_at_ms, message.edit_revision or 0)
+    return Known(room, message.user, message.sent_at_ms, message.edit_revision or 0, message.reactions)

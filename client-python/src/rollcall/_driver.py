@@ -28,7 +28,7 @@ from ._links import OPEN_S
 from ._membership import Membership
 from ._requests import Key
 from ._session import ASLEEP_S, Session
-from ._tokens import call_back, describe
+from ._tokens import call_back, describe, parameters
 from ._types import Event, RegistrationLost, RollcallError, SessionReplaced, StateChanged
 from ._values import Default
 
@@ -38,9 +38,11 @@ CLOSE_S = 1.0
 """So long a server may take to answer the end of a link."""
 TOKEN_S = OPEN_S - 0.1
 """The timeout of `get_token`. It expires before the connection attempt does, so that the cause is reported."""
+MOST_REPEATS = 4
+"""How often a token that lacks a newly opened room is discarded. An application may never stop opening rooms."""
 
 GetToken = Callable[..., str | None | Awaitable[str | None]]
-"""Receives the keyword argument `refresh` if it has a parameter of that name."""
+"""Receives those of the keyword arguments `refresh`, `refused` and `open` that it names as parameters."""
 
 
 class Driver:
@@ -62,6 +64,7 @@ class Driver:
         self._listeners: dict[int, Callable[[], None]] = {}
         """By feed: called when it has changes or has ended."""
         self._readers: set[asyncio.Queue[Event]] = set()
+        self._observers: set[Callable[[Event], None]] = set()
         self._memberships: dict[tuple[str, str], Membership] = {}
         self._owner = Owner(self._forked)
         self._clock_offset = time.time() - self._loop.time()
@@ -224,6 +227,8 @@ class Driver:
                 why = RollcallError("not_owner", f"another session has taken over {event.username}")
                 for room in list(membership.handles):
                     room._end(event.error if isinstance(event, RegistrationLost) else why)
+        for observer in list(self._observers):
+            observer(event)
         for reader in self._readers:
             if reader.full():
                 reader.get_nowait()
@@ -317,9 +322,7 @@ class Driver:
         session, self._fetches = self._session, self._fetches + 1
         number = self._fetches
         try:
-            token = call_back(self._get_token, session.tokens.refresh)
-            if inspect.isawaitable(token):
-                token = await asyncio.wait_for(token, TOKEN_S)
+            token = await self._ask(self._get_token)
             if token is not None and not isinstance(token, str):
                 raise TypeError(f"get_token must return a string, got {type(token).__name__}")
         except Exception as error:
@@ -334,6 +337,19 @@ class Driver:
             else:
                 session.token_fetched(token)
                 self._has_fetched.set()
+        return token
+
+    async def _ask(self, get_token: GetToken) -> object:
+        """Calls the callback, and again if its token would end a room that was opened meanwhile."""
+        session, reads_rooms = self._session, parameters(get_token) & {"refused", "open"}
+        for repeats in range(MOST_REPEATS + 1):
+            refused, opened = session.token_rooms(self._now()) if reads_rooms else ([], [])
+            token = call_back(get_token, session.tokens.refresh or repeats > 0, refused, opened)
+            if inspect.isawaitable(token):
+                token = await asyncio.wait_for(token, TOKEN_S)
+            is_replacing = reads_rooms and token is not None and session.tokens.usable(self._now()) is not None
+            if not is_replacing or session.open_rooms() <= {*refused, *opened}:
+                break
         return token
 
 

@@ -6,7 +6,7 @@ A feed outlives links, on each of which it has another number. Owns no request.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -21,6 +21,7 @@ from ._types import (
     Evicted,
     Lost,
     Message,
+    Reacted,
     RollcallError,
     User,
     UserConnected,
@@ -74,6 +75,12 @@ class Feed:
         self.wanted = wanted
         self.is_partial = False
         """Whether the feed continues after the loss of one of its rooms."""
+        self.outlives: Callable[[str], bool] = lambda _: True
+        """Whether a partial feed also continues after the loss of this room, its last one."""
+        self.is_idle = wanted.get("rooms") == []
+        """It has nothing to subscribe to, and stays only for its unread events and to learn of the client's end."""
+        self.is_outdated = False
+        """Rooms were removed since the latest `Subscribe`."""
         self.place: tuple[int, int] | None = None
         """The link that it is subscribed on, and its number there."""
         self.asked_on: int | None = None
@@ -88,7 +95,7 @@ class Feed:
         """A link whose server did not know what came after this revision: the present one does."""
         self.must_renew = False
         """Its inbox ended with the name, which is held again."""
-        self.delivered = Delivered()
+        self.delivered = Delivered("reactions" in wanted)
         self.repeats_to = 0
         """An earlier fork has passed on the events up to this revision."""
         self.state = StateUpdates()
@@ -182,8 +189,11 @@ class Feed:
 
     def take_push(self, now: float, kind: str, payload: dict[str, Any]) -> bool:
         """Takes a push of this subscription. Returns false for a duplicate."""
+        # An older server ignores `transient`.
+        is_unwanted = payload.get("store") is False and self.wanted.get("transient") is False
         if payload.get("ordered") is False:
-            return self._take_unordered(now, read_message(payload))
+            return not is_unwanted and self._take_unordered(now, read_message(payload))
+        kind = "Progress" if is_unwanted else kind
         revision: int = payload["revision"]
         if revision <= (self.revision or 0):
             return False
@@ -198,16 +208,34 @@ class Feed:
 
     def lose_room(self, error: RollcallError) -> bool:
         """Takes a refused `Subscribe`. Returns whether to subscribe again, without the room that it names."""
-        rooms = self.wanted.get("rooms", ())
-        room = next((it for index, it in enumerate(rooms) if error.field == f"rooms[{index}]"), None)
-        remaining = [it for it in rooms if it != room]
-        if not self.is_partial or error.code != "forbidden" or room is None or not remaining:
+        rooms = rooms_of(self.wanted)
+        room = next((it for index, it in enumerate(rooms) if error.field in ("room", f"rooms[{index}]")), None)
+        if not self.is_partial or error.code != "forbidden" or room is None:
             return False
-        self.wanted, self.asked_on = {**self.wanted, "rooms": remaining}, None
-        self.delivered.forget_room(room)
-        self._tell_state(self.state.forget_room(room), None)
+        if len(rooms) == 1 and not self.outlives(room):
+            return False
+        self._narrow({room})
         self._queue(Lost(room, error), None, applies=True)
         return True
+
+    def remove_rooms(self, rooms: set[str]) -> None:
+        """Drops these rooms, with their members and unread events."""
+        self._narrow(rooms)
+        self.is_outdated = True
+        kept = [it for it in zip(self.waiting, self._effects, strict=True) if room_of(it[0]) not in rooms]
+        self.waiting, self._effects = deque(it[0] for it in kept), deque(it[1] for it in kept)
+        self.here = {key: it for key, it in self.here.items() if key[0].rpartition("/")[0] not in rooms}
+
+    def _narrow(self, without: set[str]) -> None:
+        remaining = [it for it in rooms_of(self.wanted) if it not in without]
+        dropped = () if remaining else ("room", "rooms", "state", "state_prefixes")
+        self.wanted = {name: it for name, it in self.wanted.items() if name not in dropped}
+        if "rooms" in self.wanted:
+            self.wanted["rooms"] = remaining
+        self.is_idle = not remaining and "user" not in self.wanted
+        for room in without:
+            self.delivered.forget_room(room)
+            self._tell_state(self.state.forget_room(room), None)
 
     def take_page(self, page: dict[str, Any] | RollcallError, reports_truncation: bool) -> None:
         """Takes the response to `delivered.request`."""
@@ -260,7 +288,7 @@ class Feed:
         """
         source = ahead or self
         fork = Feed(number, source.wanted)
-        fork.is_partial = self.is_partial
+        fork.is_partial, fork.outlives, fork.is_idle = self.is_partial, self.outlives, source.is_idle
         fork.cluster, fork.revision, fork.is_lossy = self.cluster, self.revision, self.is_lossy
         fork.here, fork.tap, source.tap = source.latest(), source.tap, None
         fork.delivered, fork.unordered_ms = self.delivered.copy(), source.unordered_ms
@@ -347,6 +375,16 @@ class Feed:
             self.early_state.append(update)
 
 
+def rooms_of(wanted: dict[str, Any]) -> list[str]:
+    return [wanted["room"]] if "room" in wanted else list(wanted.get("rooms", ()))
+
+
+def room_of(event: FeedEvent) -> str | None:
+    if isinstance(event, Evicted) or (isinstance(event, Message) and event.user is not None):
+        return None
+    return event.room if isinstance(event, (Deleted, Edited, Reacted, Lost)) else event.username.rpartition("/")[0]
+
+
 def apply(here: Here, change: FeedEvent) -> None:
     """Carries out a change on a set of who is there."""
     if isinstance(change, (UserConnected, UserUpdated)):
@@ -418,6 +456,9 @@ def read_message(payload: dict[str, Any], history: bool = False) -> Message:
         user=payload.get("user"),
         edit_revision=payload.get("edit_revision"),
         ordered=payload.get("ordered", True),
+        editable=payload.get("editable", False),
+        edited_by_author=payload.get("edited_by_author", False),
+        reactions={key: tuple(names) for key, names in payload.get("reactions", {}).items()},
     )
 
 
@@ -425,7 +466,10 @@ def read_change(kind: str, payload: dict[str, Any]) -> Change | Amendment:
     if kind == "MessageDeleted":
         return Deleted(payload.get("room", ""), payload["deleted"], payload["revision"], user=payload.get("user"))
     if kind == "MessageEdited":
-        return Edited(payload["room"], payload["edited"], read_value(payload, "data"), payload["revision"])
+        data, by_author = read_value(payload, "data"), payload.get("edited_by_author", False)
+        return Edited(payload["room"], payload["edited"], data, payload["revision"], edited_by_author=by_author)
+    if kind == "MessageReacted":
+        return Reacted(*(payload[it] for it in ("room", "reacted", "by", "key", "on", "revision")))
     username, revision = payload["username"], payload["revision"]
     if kind == "Message":
         return read_message(payload)
@@ -439,5 +483,5 @@ def read_change(kind: str, payload: dict[str, Any]) -> Change | Amendment:
 
 CHANGES = frozenset(
     ("UserConnected", "UserUpdated", "UserDisconnected", "Message", "MessageDeleted", "MessageEdited", "StateChanged")
-) | {"Progress"}
+) | {"MessageReacted", "Progress"}
 """The pushes that belong to a subscription."""

@@ -60,7 +60,7 @@ class Feeds:
     def misplaced(self, now: float, links: Links, home: Link) -> Iterator[Feed]:
         """Yields the feeds to subscribe on the primary connection now."""
         for feed in self:
-            if feed.is_paused or feed.asked_on is not None or feed.ask_at > now:
+            if feed.is_paused or feed.is_idle or feed.asked_on is not None or feed.ask_at > now:
                 continue
             place = links.get(feed.place[0]) if feed.place else None
             if place is None or feed.must_renew:

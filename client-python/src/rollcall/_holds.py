@@ -46,6 +46,10 @@ class Holds:
     def wanted(self) -> list[Key]:
         return [key for key in self._all if self.is_wanted(key)]
 
+    def usernames(self) -> list[str]:
+        """The names that are held or being registered."""
+        return [name for (name, _), it in self._all.items() if it.wanted is not None or it.is_busy]
+
     def begin(self, key: Key) -> bool:
         """A write about this device wants to go out. Returns whether it may."""
         hold = self._all.setdefault(key, Hold())

@@ -9,20 +9,22 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
-from dataclasses import replace
+from functools import reduce
 from types import TracebackType
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from . import _arguments as arguments
+from ._amendments import amend
 from ._arguments import Name
 from ._commits import Committed, read_committed
 from ._connections import USER_CHANGED
 from ._driver import Driver
 from ._feed import Arrival, Cursor, Feed, Here, read_message
+from ._message_list import MessageList
 from ._requests import Key
 from ._roster import Roster
 from ._scope import Scope, read_history
@@ -40,6 +42,7 @@ from ._types import (
     Lost,
     Member,
     Message,
+    Reacted,
     RollcallError,
     RoomEvent,
     Said,
@@ -47,7 +50,7 @@ from ._types import (
     Updated,
 )
 
-EVENT_TYPES = ("message", "lost", "joined", "updated", "left", "deleted", "edited", "evicted", "state", "error")
+EVENT_TYPES = "message lost reacted joined updated left deleted edited evicted state error".split()
 Handled = RoomEvent | Amendment | StateEvent | Lost
 Self = TypeVar("Self", bound="Listener")
 Value = TypeVar("Value")
@@ -101,6 +104,8 @@ class Listener:
         self._state_revision = 0
         self._state_changed = asyncio.Event()
         self._is_dispatching = False
+        self._news = asyncio.Event()
+        """Wakes the iterator."""
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -147,8 +152,7 @@ class Listener:
 
     def state_of(self, room: Name) -> SharedState:
         """The state of one of this handle's rooms. It is empty after `leave`."""
-        if not self._states:
-            raise RollcallError("invalid_argument", "this handle has no state; pass state=True", "state")
+        self._check_state()
         if (state := self._states.get(arguments.name("room", room))) is None:
             raise arguments.invalid("room", "one of this handle's rooms", room)
         if state._room in self._lost:
@@ -165,20 +169,31 @@ class Listener:
         user: Name | None = None,
     ) -> History:
         """Returns a page as `Rollcall.get_messages` does. A handle with several histories needs `room` or `user`."""
-        query = arguments.page(*self._history_or_default(room, user), before, after, limit)
-        gaps = {feed: feed.gaps for feed in (self._feed, self._fork) if feed is not None}
+        reactions = "reactions" in self._feed.wanted
+        query = arguments.page(*self._history_or_default(room, user), before, after, limit, reactions)
+        gaps = {feed: feed.gaps for feed in self._feeds()}
         page = await self._client._call("GetMessages", query)
         messages = [read_message(it) for it in page["messages"]]
-        for feed in filter(None, (self._feed, self._fork)):
+        for feed in self._feeds():
             feed.delivered.note_page(messages)
             if feed.gaps > gaps.get(feed, 0):  # The page may predate the gap.
                 self._client._recheck(feed)
         return self._scope.history(page) if self._scope.rooms == (query.get("room"),) else read_history(query, page)
 
+    def message_list(self) -> MessageList:
+        """Returns a list of the newest messages that can scroll back. Call it at once to include the `history`."""
+        room, _ = self._history_or_default(None, None)
+        if room is not None and self._scope.user is not None:
+            raise RollcallError("invalid_argument", "a message list needs a handle without notifications", "user")
+        feed = self._feed
+        has_start = self._read is None and "message" not in self._handlers and feed.since is None
+        received = sum(isinstance(it, Message) and it.history and it.to is None for it in feed.waiting)
+        return MessageList(self, has_older=not has_start or received >= feed.wanted["messages"])
+
     async def edit(self, revision: int, data: Any, *, room: Name | None = None, lock: bool | None = None) -> int:
         """Replaces the data of a message. Returns the revision of the edit.
 
-        Requires the `publish` permission, or for a member's own messages the rule `members_edit`.
+        Requires the `publish` permission, or for a member's own messages the `edit` permission or `members_edit`.
         """
         payload = arguments.edit(self._room_or_default(room), revision, data, lock)
         return int((await self._client._call("EditMessage", payload, self._author()))["revision"])
@@ -205,6 +220,8 @@ class Listener:
     @overload
     def on(self, type: Literal["edited"], handler: Callable[[Edited], object]) -> Callable[[], None]: ...
     @overload
+    def on(self, type: Literal["reacted"], handler: Callable[[Reacted], object]) -> Callable[[], None]: ...
+    @overload
     def on(self, type: Literal["evicted"], handler: Callable[[Evicted], object]) -> Callable[[], None]: ...
     @overload
     def on(self, type: Literal["state"], handler: Callable[[StateEvent], object]) -> Callable[[], None]: ...
@@ -223,18 +240,9 @@ class Listener:
             raise arguments.invalid("type", f"one of {', '.join(EVENT_TYPES)}", type)
         if not callable(handler):
             raise arguments.invalid("handler", "callable", handler)
-        if type == "state" and not self._states:
-            raise RollcallError("invalid_argument", "this handle has no state; pass state=True", "state")
-        if self._subscription is not None:
-            feed = self._subscription._feed
-            self._start_live_view(feed)
-            if type == "message" and type not in self._handlers:
-                self._replay_unread(feed)
-            elif type in ("deleted", "edited") and type not in self._handlers and feed.since is not None:
-                self._replay_amendments(feed, type)
-            elif type == "lost" and type not in self._handlers:
-                self._replay_losses(feed)
-            self._notify()
+        if type == "state":
+            self._check_state()
+        self._prepare_handler(type, is_first=type not in self._handlers)
         handlers, key = self._handlers.setdefault(type, {}), object()
         handlers[key] = handler
 
@@ -260,22 +268,42 @@ class Listener:
         await self.leave()
 
     async def _next(self) -> RoomEvent | Lost:
+        while (event := self._poll()) is None:
+            self._news.clear()
+            await self._news.wait()
+        return event
+
+    def _poll(self) -> RoomEvent | Lost | None:
+        """Returns the iterator's next event, if one has arrived. Raises at the end."""
         if (subscription := self._subscription) is not None:
-            if self._read is None:
-                self._read = self._new_roster(subscription._feed.here)
-                if not self._handlers and not self._states:
-                    self._stop_live_view(subscription._feed)
-            while isinstance(change := await subscription._next(), Amendment):
+            roster = self._start_reading()
+            while isinstance(change := subscription._poll(), Amendment):
                 pass  # Only handlers receive these.
             if change is not None:
                 if self._states:
                     self._dispatch()  # The state is never older than the event.
                 if isinstance(change, Lost):
-                    return self._lose(self._read, change)
-                return self._scope.apply(self._read, change, self._feed.read_is_new)
+                    return self._lose(roster, change)
+                return self._scope.apply(roster, change, self._feed.read_is_new)
+            if self._feed.ended is None:
+                return None
         if self._ended is not None:
             raise copy(self._ended)
         raise StopAsyncIteration
+
+    def _start_reading(self) -> Roster[Member]:
+        if self._read is None:
+            self._read = self._new_roster(self._feed.here)
+            if not self._handlers and not self._states:
+                self._stop_live_view(self._feed)
+        return self._read
+
+    def _check_state(self) -> None:
+        if not self._states:
+            raise RollcallError("invalid_argument", "this handle has no state; pass state=True", "state")
+
+    def _feeds(self) -> list[Feed]:
+        return [self._feed] if self._fork is None else [self._feed, self._fork]
 
     def _lose(self, roster: Roster[Member], lost: Lost) -> Lost:
         roster.remove_room(lost.room)
@@ -312,6 +340,7 @@ class Listener:
         for state in self._states.values():
             state._clear()
         self._state_changed.set()
+        self._news.set()
 
     def _fail(self, why: RollcallError) -> None:
         self._ended = why
@@ -371,20 +400,34 @@ class Listener:
         if self._live is None:
             self._live, self._live_cursor, feed.tap = self._new_roster(feed.latest()), feed.head, self._arrived
 
+    def _prepare_handler(self, type: str, is_first: bool) -> None:
+        if self._subscription is None:
+            return
+        self._start_live_view(self._feed)
+        if is_first and type == "message":
+            self._replay_unread(self._feed)
+        elif is_first and type in ("deleted", "edited", "reacted") and self._feed.since is not None:
+            self._replay_amendments(self._feed, type)
+        elif is_first and type == "lost":
+            self._replay_losses(self._feed)
+        self._notify()
+
     def _replay_unread(self, feed: Feed) -> None:
         """Gives the first message handler the unread messages. Those beyond the buffer come from the server again."""
         fork, live = self._fork, self._fork or feed
         is_behind = fork is not None and (feed.revision or 0) < (fork.revision or 0)
         others = [it for it in self._arrived if fork is None or not (isinstance(it.event, Message) and it.event.store)]
         deleted = {it.deleted for it in feed.waiting if isinstance(it, Deleted)}
-        edits = {it.edited: it for it in feed.waiting if isinstance(it, Edited)}
+        changes: dict[int, list[Edited | Reacted]] = {}
+        for it in feed.waiting:
+            if isinstance(it, (Edited, Reacted)):
+                changes.setdefault(it.edited if isinstance(it, Edited) else it.reacted, []).append(it)
         arrived = {id(it.event) for it in others}
         self._arrived.clear()
         self._live_cursor = feed.cursor
         for message, cursor, _ in feed.unread():
             if isinstance(message, Message) and message.store and id(message) not in arrived:
-                if (edit := edits.get(message.revision)) is not None:
-                    message = replace(message, data=edit.data, edit_revision=edit.revision)
+                message = reduce(amend, changes.get(message.revision, ()), message)
                 if message.revision not in deleted and message.revision <= (live.revision or 0):
                     self._arrived.append(Arrival(message, cursor))
         self._arrived.extend(others)
@@ -393,9 +436,9 @@ class Listener:
             self._client._end_subscription(fork)
 
     def _replay_amendments(self, feed: Feed, type: str) -> None:
-        """Gives the first handler the unread deletions or edits. They may concern messages from before a resume."""
+        """Gives the first handler the unread events of its type. They may concern messages from before a resume."""
         arrived = {id(it.event) for it in self._arrived}
-        missed = [it for it in feed.waiting if isinstance(it, (Deleted, Edited)) and id(it) not in arrived]
+        missed = [it for it in feed.waiting if isinstance(it, (Deleted, Edited, Reacted)) and id(it) not in arrived]
         self._arrived.extendleft(Arrival(it, None) for it in reversed(missed) if it.type == type)
 
     def _replay_losses(self, feed: Feed) -> None:
@@ -413,8 +456,7 @@ class Listener:
             self._client._end_subscription(fork)
 
     def _notify(self) -> None:
-        if self._subscription is not None:
-            self._subscription._news.set()
+        self._news.set()
         if self._live is not None:
             self._client._loop.call_soon(self._dispatch)
         if self._subscription is not None and (why := (self._fork or self._subscription._feed).ended):
@@ -490,15 +532,3 @@ class Listener:
 
     def _new_roster(self, here: Here) -> Roster[Member]:
         return Roster(here, self._scope.member)
-
-
-class PartialListener(Listener):
-    """A handle from `listen(..., partial=True)`. Its iterator also yields `Lost`."""
-
-    @property
-    def lost(self) -> Mapping[str, RollcallError]:
-        """The rooms that this handle no longer reads, each with the cause."""
-        return dict(self._lost)
-
-    async def __anext__(self) -> RoomEvent | Lost:  # type: ignore[override]
-        return await self._next()

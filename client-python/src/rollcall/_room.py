@@ -63,6 +63,14 @@ class Room(Listener):
             self._username, data, device=self.device, to=to, event=event, store=store
         )
 
+    async def react(self, revision: int, key: str) -> int:
+        """Adds this member's reaction to a message. Returns the revision. Repeating it changes nothing."""
+        return await self._react(revision, key, True)
+
+    async def unreact(self, revision: int, key: str) -> int:
+        """Removes this member's reaction, which may be absent. Returns the revision."""
+        return await self._react(revision, key, False)
+
     async def update(
         self, ip: str | None = None, port: int | None = None, *, meta: dict[str, Any] | None = None
     ) -> int:
@@ -89,6 +97,10 @@ class Room(Listener):
             except RollcallError as error:
                 if error.code not in ALREADY_GONE and self._client.state != "closed":
                     raise
+
+    async def _react(self, revision: int, key: str, on: bool) -> int:
+        payload = arguments.reaction(self._room, revision, key, self._username.removeprefix(self._prefix), on)
+        return int((await self._client._call("React", payload, self._author()))["revision"])
 
     # Joining and leaving.
 

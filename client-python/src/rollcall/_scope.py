@@ -61,6 +61,9 @@ class Scope:
             user=message.user,
             edit_revision=message.edit_revision,
             ordered=message.ordered,
+            editable=message.editable,
+            edited_by_author=message.edited_by_author,
+            reactions=message.reactions,
         )
 
     def history(self, page: dict[str, Any]) -> History:

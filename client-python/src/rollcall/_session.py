@@ -13,13 +13,14 @@ from random import Random
 from typing import Any
 
 from ._calls import Calls
-from ._connections import LARGEST_ID, SESSION_EXPIRED, USER_CHANGED, Connections
+from ._connections import LARGEST_ID, SESSION_EXPIRED, USER_CHANGED
 from ._feed import CHANGES, MOST_WAITING, Cursor, Feed
 from ._holds import Holds
 from ._links import LATE_S, REFUSING_S, Link, Links, delay_s
 from ._outputs import AskToken, Close, Done, News, Open
 from ._requests import Key, Request, Requests
-from ._types import Failover, RegistrationLost, Resync, RollcallError, SessionReplaced, UserChanged
+from ._subscriptions import Subscriptions
+from ._types import Failover, RegistrationLost, RollcallError, SessionReplaced, UserChanged
 from ._values import Default
 from ._wire import encode, read_error, read_members, required_feature, unsupported
 
@@ -36,7 +37,7 @@ DROPPED = {"revision": None}
 CLOSED = RollcallError("closed", "the client is closed")
 
 
-class Session(Connections):
+class Session(Subscriptions):
     """A client's session."""
 
     def __init__(
@@ -60,6 +61,7 @@ class Session(Connections):
         self._rate_limited_until = now
         self._last_call = 0
         self._holds = Holds()
+        self._refused = {}
         self._calls = Calls(timeout_s, json_default)
         self._settle()
 
@@ -104,6 +106,8 @@ class Session(Connections):
         if self._admit(call, wanted) is not None:
             self._calls.add(now, call, feed)
             self._feeds.add(feed)
+            if feed.is_idle:
+                self._done(call, {})
         self._settle()
         return call, feed
 
@@ -124,6 +128,13 @@ class Session(Connections):
         self._advance(now)
         feed.is_unwanted = True
         self._end_feed(feed, RollcallError("closed", "unsubscribed"))
+        self._settle()
+
+    def remove_rooms(self, now: float, feed: Feed, rooms: set[str]) -> None:
+        """Resumes a feed without these rooms."""
+        self._advance(now)
+        feed.remove_rooms(rooms)
+        self._move(feed, None)
         self._settle()
 
     def resume(self, now: float, feed: Feed) -> None:
@@ -292,20 +303,6 @@ class Session(Connections):
             if request.type == "ConnectUser":
                 self._start_subscriptions(home)
 
-    def _start_subscriptions(self, home: Link) -> None:
-        for feed in self._feeds.misplaced(self._now, self._links, home):
-            if self._calls.holds_back(feed, home.supports("pipelined_join")):
-                continue
-            inbox = feed.wanted.get("inbox")
-            subscribe = feed.request(self._cluster, feed.is_pipelined or (self._holds.standing(inbox) if inbox else None))
-            if subscribe is not None:
-                feed.asked_on, feed.must_renew = home.id, False
-                self._begin(Request.subscribing(feed, subscribe))
-
-    def _begin(self, request: Request) -> None:
-        request.id = self._next_id()
-        self._requests.insert(request)
-
     def _send(self, request: Request) -> None:
         """Sends a request on the best link on which it is not awaited yet, and was not refused."""
         refused = () if request.refusal is not None else request.refused_on
@@ -453,6 +450,7 @@ class Session(Connections):
     def _complete(self, request: Request, result: dict[str, Any] | RollcallError) -> None:
         """A request has its outcome."""
         self._requests.remove(request)
+        self._note_access(request, result)
         if request.key is not None:
             self._calls.wake(request.key)
         if request.key is not None and request.type in ("ConnectUser", "DisconnectUser"):
@@ -474,38 +472,6 @@ class Session(Connections):
         else:
             for call, own in self._calls.results(request, result):
                 self._done(call, own)
-
-    def _take_subscribed(self, request: Request, feed: Feed, result: dict[str, Any] | RollcallError) -> None:
-        """A subscription was granted or refused."""
-        is_alive = feed in self._feeds
-        if isinstance(result, RollcallError):
-            if not (is_alive and feed.lose_room(result)):
-                return self._end_feed(feed, result)
-            self._move(feed, None)
-            return self.outputs.append(News(feed))
-        link = request.answer[0] if request.answer is not None else 0
-        place, feed.asked_on = (link, result["subscription"]), None
-        present = self._links.get(feed.place[0]) if feed.place is not None else None
-        may_stay = present is not None and present.serves_well(self._now)
-        is_new, gaps = feed.revision is None, feed.gaps
-        if not is_alive or feed.is_paused or not feed.take_answer(self._cluster, result, may_stay):
-            if feed.revision is not None:
-                feed.stays = (link, feed.revision)
-            return self._unsubscribe(place)
-        self._move(feed, place)
-        if feed.gaps > gaps and not is_new:
-            self.outputs.append(Resync())
-        if is_new:
-            self._done(feed.number, {})
-        else:
-            self.outputs.append(News(feed))
-
-    def _end_feed(self, feed: Feed, why: RollcallError) -> None:
-        if self._feeds.remove(feed):
-            self._move(feed, None)
-            feed.ended = why
-            self._done(feed.number, why)
-            self.outputs.append(News(feed))
 
     def _give_up(self, call: int) -> RollcallError:
         """A call is not waited for any more. Returns how it stands."""
@@ -537,13 +503,10 @@ class Session(Connections):
         self._complete(request, error)
         return error
 
-    def _done(self, call: int, result: dict[str, Any] | RollcallError) -> None:
-        if self._calls.remove(call):
-            self.outputs.append(Done(call, result))
-
     def _switch_user(self) -> None:
         """Ends everything of the previous user. Their registrations are removed over the old connections."""
         self.user_changes += 1
+        self._refused = {}
         self.welcome, self._subject, self._switch_until = {}, None, self._now + GOODBYE_S
         self.tokens.forget_previous_user()
         self.outputs.append(UserChanged())

@@ -28,6 +28,8 @@ class Rights(TypedDict, total=False):
 
     rooms: Sequence[Name]
     send: Sequence[str]
+    edit: Sequence[str]
+    react: Sequence[str]
     write: Mapping[str, Sequence[str]]
     register: Sequence[str]
     look_up: Sequence[str]

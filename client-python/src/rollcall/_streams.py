@@ -10,7 +10,7 @@ from ._connections import USER_CHANGED
 from ._driver import Driver
 from ._feed import Feed, FeedEvent
 from ._roster import Roster
-from ._types import Change, Deleted, Edited, Evicted, Lost, Message, User, UserDisconnected
+from ._types import Change, Deleted, Edited, Evicted, Lost, Message, Reacted, User, UserDisconnected
 
 
 class Subscription:
@@ -63,7 +63,7 @@ class Subscription:
     async def next_event(self) -> Change | Deleted | None:
         """Returns the next event, or `None` at the end. Unlike iteration, this includes requested deletions."""
         change = await self._next()
-        while isinstance(change, (Edited, Evicted, Lost)):  # Only room handles pass these on.
+        while isinstance(change, (Edited, Reacted, Evicted, Lost)):  # Only room handles pass these on.
             change = await self._next()
         if change is not None and self._users is not None and not isinstance(change, (Message, Deleted)):
             device = change.device if isinstance(change, UserDisconnected) else change.address.device
@@ -82,17 +82,19 @@ class Subscription:
         await self.unsubscribe()
 
     async def _next(self) -> FeedEvent | None:
-        while True:
-            if self._feed.ended is None:
-                self._client._check_usable()
-            if (change := self._client._read(self._feed)) is not None:
-                return change
-            if self._feed.ended is not None:
-                if self._feed.is_unwanted:
-                    return None
-                raise copy(self._feed.ended)
+        while (change := self._poll()) is None and self._feed.ended is None:
             self._news.clear()
             await self._news.wait()
+        return change
+
+    def _poll(self) -> FeedEvent | None:
+        """Returns the next event, if one has arrived. After the last one, raises the error that ended the feed."""
+        if self._feed.ended is None:
+            self._client._check_usable()
+        change = self._client._read(self._feed)
+        if change is None and self._feed.ended is not None and not self._feed.is_unwanted:
+            raise copy(self._feed.ended)
+        return change
 
     def _close(self) -> None:
         self._feed.discard()

@@ -16,6 +16,7 @@ from . import _commits as commits
 from ._arguments import Name
 from ._attempts import Call
 from ._commits import Changes, Conditions, Messages
+from ._counts import MAX_COUNT, Counts, count_requests, read_counts
 from ._feed import read_users, users
 from ._http import Address
 from ._scope import read_history
@@ -34,7 +35,7 @@ from ._types import (
     User,
 )
 from ._values import JsonEncoder, default_of, encode_checked, value_field
-from ._wire import reason_of, unsupported, without_none
+from ._wire import CHAT_FEATURES, reason_of, required_feature, unsupported, without_none
 
 LONGEST_TIMEOUT_S = 500
 """Servers remember an idempotency key for 600 s. A later retry would be applied again."""
@@ -86,7 +87,7 @@ class SyncRollcall:
             get_token()  # Reports an invalid subject or permission now.
         self._transport = Transport(addresses, token, get_token, timeout, tls)
         self._json_default = default_of(json_encoder)
-        self._reads_rooms = False
+        self._reads_rooms = self._has_chat = False
         self._has_published_bytes = False
 
     def publish(
@@ -98,6 +99,8 @@ class SyncRollcall:
         event: str | None = None,
         from_: Name | None = None,
         store: bool = True,
+        editable: bool = False,
+        original_sent_at_ms: int | None = None,
         idempotency_key: str | None = None,
         at_most_once: bool = False,
     ) -> int:
@@ -107,7 +110,7 @@ class SyncRollcall:
         no key is sent and a request that may have arrived is not repeated. That lets a message with `store=False`
         bypass the log where `unordered_transient` is enabled; its revision is then 0.
         """
-        payload = arguments.publication(data, room, user, event, from_, store)
+        payload = arguments.publication(data, room, user, event, from_, store, editable, original_sent_at_ms)
         key = key_header(idempotency_key, at_most_once)
         if not self._needs_commit([payload], key):
             return int(self._write("/v1/messages", payload, key)["revision"])
@@ -200,21 +203,42 @@ class SyncRollcall:
         before: int | None = None,
         after: int | None = None,
         limit: int = 50,
+        reactions: bool = False,
     ) -> History:
         """Returns messages of exactly this room, or the notifications of `user`.
 
         The page has the newest messages below the revision `before`, or the oldest ones above `after`.
         """
-        query = arguments.page(optional_room(room), user, before, after, limit)
+        query = arguments.page(optional_room(room), user, before, after, limit, reactions)
         for name in ("before", "after"):
             if name in query:  # The server would ignore an empty string.
                 arguments.revision(name, query[name])
         if user is not None or after is not None:
             self._require_read_rooms()
-        page = read_history(query, self._read("/v1/messages", **query))
+        self._require_chat("GetMessages", query)
+        page = read_history(query, self._read("/v1/messages", **{**query, "reactions": "true" if reactions else None}))
         if after is not None and room is not None and not self._starts_after(page, query["room"], after):
             raise unsupported("read_rooms")
         return page
+
+    def get_counts(self, counts: Mapping[Any, int | None], *, max: int = MAX_COUNT, by: Name | None = None) -> Counts:
+        """Counts the stored messages of each room after its revision, as `Rollcall.get_counts` does."""
+        pages: list[dict[str, Any] | BaseException] = []
+        for payload in count_requests(counts, max, by):
+            try:
+                pages.append(self._count(payload, "counts"))
+            except RollcallError as error:
+                pages.append(error)
+                break
+        return read_counts(pages)
+
+    def react(self, room: Name, revision: int, key: str, *, by: Name) -> int:
+        """Adds the reaction of the member `by` to a message. Returns the revision. Repeating it changes nothing."""
+        return self._react(arguments.reaction(room, revision, key, by, True))
+
+    def unreact(self, room: Name, revision: int, key: str, *, by: Name) -> int:
+        """Removes a reaction, which may be absent. Returns the revision."""
+        return self._react(arguments.reaction(room, revision, key, by, False))
 
     def get_rooms(self, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50) -> RoomList:
         """Lists the rooms that have members, by name. `after` is the last room of the previous page."""
@@ -295,7 +319,25 @@ class SyncRollcall:
     ) -> dict[str, Any]:
         """Posts to a route that applies each `Idempotency-Key` once. Without a key, it would apply a repetition."""
         call = Call("POST", path, self._body(payload), key, feature=feature, is_repeatable=key is not None)
+        self._require_chat("Commit", payload)
         return self._transport.run(call)
+
+    def _react(self, payload: dict[str, Any]) -> int:
+        call = Call("POST", "/v1/reactions", self._body(payload), feature="reactions")
+        return int(self._transport.run(call)["revision"])
+
+    def _count(self, payload: dict[str, Any], feature: str | None) -> dict[str, Any]:
+        return self._transport.run(Call("POST", "/v1/counts", self._body(payload), feature=feature, is_read=True))
+
+    def _require_chat(self, kind: str, payload: dict[str, Any]) -> None:
+        """An older server ignores the fields of these features. It also lacks counts, which is checked once."""
+        if not self._has_chat and (feature := required_feature(kind, payload)) in CHAT_FEATURES.values():
+            try:
+                self._count({}, feature)
+            except RollcallError as error:
+                if error.code != "invalid_argument":
+                    raise
+            self._has_chat = True
 
     def _commit_round(
         self, key: str, rounds: list[tuple[Any, dict[str, Any]]], header: bytes | None

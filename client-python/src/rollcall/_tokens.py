@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from random import Random
@@ -94,15 +94,20 @@ class Tokens:
         self.retry_at = now + delay_s(self._failures, self._random)
 
 
-def call_back(get_token: Callable[..., Any], refresh: bool) -> object:
-    """Passes `refresh` only to a callback that has a parameter of this name."""
+def call_back(
+    get_token: Callable[..., Any], refresh: bool, refused: Sequence[str] = (), open: Sequence[str] = ()
+) -> object:
+    """Passes only the arguments that the callback names."""
+    given, named = {"refresh": refresh, "refused": list(refused), "open": list(open)}, parameters(get_token)
+    return get_token(**{name: value for name, value in given.items() if name in named})
+
+
+def parameters(get_token: Callable[..., Any]) -> set[str]:
     try:
-        parameter = inspect.signature(get_token).parameters.get("refresh")
+        found = inspect.signature(get_token).parameters.values()
     except (TypeError, ValueError):
-        parameter = None
-    if parameter is None or parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
-        return get_token()
-    return get_token(refresh=refresh)
+        return set()
+    return {it.name for it in found if it.kind in (it.POSITIONAL_OR_KEYWORD, it.KEYWORD_ONLY)}
 
 
 def describe(error: Exception) -> str:

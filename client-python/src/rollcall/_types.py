@@ -5,12 +5,15 @@ Every event has a `type`. Type checkers narrow on it, as they do on `isinstance`
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, ClassVar, Literal
 from uuid import UUID
 
 Name = str | int | UUID
 """A name. Integers and UUIDs are converted to their string form."""
+Reactions = Mapping[str, tuple[str, ...]]
+"""Each key with the names that chose it, both oldest first."""
 
 
 class RollcallError(Exception):
@@ -125,6 +128,12 @@ class Message:
     """The revision of the last edit, if `data` was edited."""
     ordered: bool = field(default=True, compare=False, kw_only=True)
     """False if the message bypassed the log (`unordered_transient`). Its `revision` is then 0."""
+    editable: bool = field(default=False, compare=False, kw_only=True)
+    """The sender of this published message may edit and delete it."""
+    edited_by_author: bool = field(default=False, compare=False, kw_only=True)
+    """The sender made the last edit, without the `publish` permission."""
+    reactions: Reactions = field(default_factory=dict, compare=False, kw_only=True)
+    """Empty unless the message is from the history and `reactions` were requested."""
 
 
 @dataclass(frozen=True)
@@ -147,6 +156,20 @@ class Edited:
     room: str
     edited: int
     data: Any
+    revision: int
+    edited_by_author: bool = field(default=False, compare=False, kw_only=True)
+
+
+@dataclass(frozen=True)
+class Reacted:
+    """The member `by` added a reaction to the message `reacted`, or removed it unless `on`."""
+
+    type: ClassVar[Literal["reacted"]] = "reacted"
+    room: str
+    reacted: int
+    by: str
+    key: str
+    on: bool
     revision: int
 
 
@@ -175,7 +198,7 @@ class Lost:
     error: RollcallError
 
 
-Amendment = Deleted | Edited | Evicted
+Amendment = Deleted | Edited | Reacted | Evicted
 """An event about earlier messages. Iterators do not yield these."""
 
 
@@ -227,6 +250,8 @@ class Publication:
     event: str | None = None
     from_: Name | None = None
     store: bool = True
+    editable: bool = False
+    original_sent_at_ms: int | None = None
 
 
 Change = UserConnected | UserUpdated | UserDisconnected | Message
@@ -317,6 +342,12 @@ class Said:
     """The revision of the last edit, if `data` was edited."""
     ordered: bool = field(default=True, compare=False, kw_only=True)
     """False if the message bypassed the log (`unordered_transient`). Its `revision` is then 0."""
+    editable: bool = field(default=False, compare=False, kw_only=True)
+    """The sender of this published message may edit and delete it."""
+    edited_by_author: bool = field(default=False, compare=False, kw_only=True)
+    """The sender made the last edit, without the `publish` permission."""
+    reactions: Reactions = field(default_factory=dict, compare=False, kw_only=True)
+    """Empty unless the message is from the history and `reactions` were requested."""
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from ._types import RollcallError
 
 PART_BYTES = 4096
 """Servers split large responses into parts of this size, which makes a slow download's progress visible."""
-MESSAGES = frozenset(("SendMessage", "Publish", "EditMessage", "Commit"))
+MESSAGES = frozenset(("SendMessage", "Publish", "EditMessage", "Commit", "React"))
 """Writes that are applied in the order of their calls."""
 WRITES = MESSAGES | {"ConnectUser", "DisconnectUser", "GetSequenceNumber", "EndSession", "DeleteMessage"}
 """Requests that are applied once, however often they are sent."""
@@ -22,7 +22,18 @@ FEATURES = {
     "EditMessage": "edit",
     "Commit": "state",
     "GetState": "state",
+    "React": "reactions",
 }
+CHAT_FEATURES = {
+    "counts": "counts",
+    "reactions": "reactions",
+    "original_sent_at_ms": "import",
+    "editable": "author_edits",
+}
+"""By the field that needs them. A server that has one of these features has all older ones."""
+TEMPORARY_CODES = frozenset(
+    ("timeout", "unreachable", "no_quorum", "overloaded", "rate_limited", "outcome_unknown", "unauthenticated")
+)
 
 
 def encode(value: Any, default: Callable[[Any], Any] | None = None) -> str:
@@ -39,6 +50,9 @@ def hello(number: int, client_id: str, token: str | None, session: int | None) -
 
 def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
     """Returns the feature without which a server would refuse a request or ignore one of its fields."""
+    for fields in (payload, *(payload.get("messages", ()) if kind == "Commit" else ())):
+        if feature := next((it for name, it in CHAT_FEATURES.items() if name in fields), None):
+            return feature
     if "lock" in payload:
         return "edit_lock"
     if kind == "Commit" and any("increment" in it for it in payload.get("changes", ())):
@@ -64,6 +78,7 @@ def required_feature(kind: str, payload: dict[str, Any]) -> str | None:
 def unsupported(feature: str | None) -> RollcallError:
     release = "0.3.0" if feature in ("read_rooms", "edit", "bytes", "state") else "0.2.0"
     release = "0.4.0" if feature in ("edit_lock", "increment", "clear_state", "state_prefixes") else release
+    release = "0.5.0" if feature in CHAT_FEATURES.values() else release
     fix = f"upgrade all servers to {release} or later"
     return RollcallError("unknown_type", f'the cluster does not support the feature "{feature}"; {fix}')
 

@@ -78,6 +78,12 @@ async fn both_clients_resume_page_edit_and_share_state() {
 }
 
 #[tokio::test]
+async fn both_clients_have_the_features_of_a_chat() {
+    let server = Server::with(&["--history-changes", "0"]);
+    assert_suite_passes("chat.py", &[server.url()]).await;
+}
+
+#[tokio::test]
 async fn client_connects_over_tls_with_a_trusted_certificate() {
     let folder = certificates();
     let [cert, key] = [CERTIFICATE, KEY].map(|name| folder.path().join(name));

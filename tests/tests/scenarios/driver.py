@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from rollcall import Rollcall, RollcallError, Subscription
@@ -14,7 +15,9 @@ def emit(line):
 
 
 def to_json(value):
-    return {"$bytes": list(value)} if isinstance(value, bytes) else vars(value)
+    if isinstance(value, bytes):
+        return {"$bytes": list(value)}
+    return {name: it for name, it in vars(value).items() if name != "reactions" or it}
 
 
 def from_json(value):
@@ -39,6 +42,7 @@ class Driver:
     def __init__(self):
         self.client = None
         self.tokens = []
+        self.told_rooms = []
         self.rooms = {}
         self.tasks = set()
 
@@ -54,7 +58,7 @@ class Driver:
         except RollcallError as error:
             emit({"id": number, "error": error})
 
-    async def connect(self, servers, timeout_ms=None, token_file=None, **options):
+    async def connect(self, servers, timeout_ms=None, token_file=None, token_rooms=False, **options):
         def get_token(refresh):
             self.tokens.append(refresh)
             try:
@@ -62,9 +66,14 @@ class Driver:
             except OSError as error:
                 raise RuntimeError("token service is down") from error
 
+        def get_token_for_rooms(refresh, refused, open):
+            self.told_rooms.append({"refused": refused, "open": open})
+            return get_token(refresh)
+
+        callback = get_token_for_rooms if token_rooms else get_token
         if timeout_ms is not None:
             options["timeout"] = timeout_ms / 1000
-        self.client = await Rollcall.connect(servers, get_token=token_file and get_token, **options)
+        self.client = await Rollcall.connect(servers, get_token=token_file and callback, **options)
         self.start(forward("client", self.client.events()))
 
     async def status(self):
@@ -83,9 +92,9 @@ class Driver:
         if read == "iterate":
             self.start(forward(handle, room))
         elif read == "on":
-            for kind in ("joined", "updated", "left", "message", "deleted", "edited", "lost"):
+            for kind in ("joined", "updated", "left", "message", "deleted", "edited", "reacted", "lost"):
                 room.on(kind, lambda event: emit_event(handle, event))
-            if room._states:
+            with suppress(RollcallError):  # The handle may have no state.
                 room.on("state", lambda event: emit_event(handle, event))
             room.on("error", lambda it: emit({"from": handle, "type": "end", "code": it.code, "field": it.field}))
 
@@ -97,6 +106,35 @@ class Driver:
 
     async def notifications(self, handle, read="iterate", **options):
         self.follow(handle, await self.client.notifications(**options), read)
+
+    async def unread(self, handle, **options):
+        unread = self.rooms[handle] = await self.client.unread(as_=options.pop("as", None), **options)
+        unread.on("change", lambda _: emit({"from": handle, "type": "change"}))
+        unread.on("error", lambda it: emit({"from": handle, "type": "end", "code": it.code, "field": it.field}))
+
+    async def unread_counts(self, handle):
+        return self.rooms[handle].counts
+
+    async def mark_read(self, handle, **options):
+        await self.rooms[handle].mark_read(**options)
+
+    async def add_rooms(self, handle, rooms):
+        await self.rooms[handle].add(rooms)
+
+    async def remove_rooms(self, handle, rooms):
+        await self.rooms[handle].remove(rooms)
+
+    async def get_counts(self, counts, **options):
+        return await self.client.get_counts({it["room"]: it.get("after") for it in counts}, **options)
+
+    async def react(self, handle=None, **options):
+        return {"revision": await self.rooms.get(handle, self.client).react(**options)}
+
+    async def unreact(self, handle=None, **options):
+        return {"revision": await self.rooms.get(handle, self.client).unreact(**options)}
+
+    async def token_rooms(self):
+        return self.told_rooms
 
     async def position(self, handle):
         return {name: getattr(self.rooms[handle], name) for name in ("cursor", "recovered", "truncated")}

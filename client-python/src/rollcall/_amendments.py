@@ -1,0 +1,32 @@
+"""Applies edits and reactions to messages. Repeating an event changes nothing, as a page may contain it already."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TypeVar
+
+from ._types import Edited, Message, Reacted, Reactions, Said
+
+Amendable = TypeVar("Amendable", Message, Said)
+
+
+def amend(message: Amendable, event: Edited | Reacted) -> Amendable:
+    if isinstance(event, Reacted):
+        reactions = react(message.reactions, event)
+        return message if reactions is message.reactions else replace(message, reactions=reactions)
+    if event.revision <= (message.edit_revision or 0):
+        return message
+    return replace(message, data=event.data, edit_revision=event.revision, edited_by_author=event.edited_by_author)
+
+
+def react(reactions: Reactions, event: Reacted) -> Reactions:
+    names = reactions.get(event.key, ())
+    if (event.by in names) == event.on:
+        return reactions
+    names = (*names, event.by) if event.on else tuple(it for it in names if it != event.by)
+    return {key: it for key, it in {**reactions, event.key: names}.items() if it}
+
+
+def reactions_only_in(some: Reactions, others: Reactions) -> list[tuple[str, str]]:
+    """The keys and names that only the first of two versions has."""
+    return [(key, by) for key, names in some.items() for by in names if by not in others.get(key, ())]

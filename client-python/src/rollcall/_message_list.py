@@ -1,0 +1,214 @@
+"""A contiguous, bounded part of a history that follows a handle's events and can be moved by loading pages.
+
+A load notes the events that arrive while it waits, and applies them again to its result. A page therefore never undoes
+an event, and never ends next to a hole that the sliding list has left meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from functools import reduce
+from typing import NamedTuple, Protocol
+
+from . import _arguments as arguments
+from ._amendments import amend
+from ._callbacks import Callbacks
+from ._delivered import Known
+from ._driver import Driver
+from ._feed import MOST_MESSAGES, Feed
+from ._types import Amendment, Deleted, Edited, Evicted, EvictedMessage, History, RollcallError, Said
+
+PAGE = 50
+
+
+class Source(Protocol):
+    """A handle with one history."""
+
+    _client: Driver
+
+    @property
+    def on(self) -> Callable[..., Callable[[], None]]: ...
+    @property
+    def history(self) -> Callable[..., Awaitable[History]]: ...
+    def _feeds(self) -> list[Feed]: ...
+    def _dispatch(self) -> None: ...
+
+
+class View(NamedTuple):
+    """The list's contents. Live messages up to `floor` are left out, because a page has brought them."""
+
+    messages: tuple[Said, ...]
+    has_older: bool
+    has_newer: bool = False
+    floor: int = 0
+
+
+class MessageList:
+    """At most 1,000 consecutive messages, with edits, deletions and reactions applied. Loads run in call order."""
+
+    def __init__(self, source: Source, has_older: bool) -> None:
+        """Use `message_list` of a handle."""
+        self._source = source
+        self._view = View((), has_older)
+        self._is_paged = False
+        """Until the first load, the list keeps the messages from before a gap."""
+        self._journal: list[Said | Amendment] | None = None
+        self._loading = asyncio.Lock()
+        self._last: tuple[object, asyncio.Future[None]] | None = None
+        self._listeners = Callbacks()
+        self._stops = [source.on(it, self._receive) for it in ("message", "deleted", "edited", "reacted", "evicted")]
+        lists = source._feeds()[0].delivered.lists
+        lists.append(self._known)
+        self._stops.append(lambda: lists.remove(self._known))
+
+    @property
+    def messages(self) -> tuple[Said, ...]:
+        """Oldest first, without transient messages."""
+        return self._view.messages
+
+    @property
+    def has_older(self) -> bool:
+        return self._view.has_older
+
+    @property
+    def has_newer(self) -> bool:
+        """While this is true, new messages are not added."""
+        return self._view.has_newer
+
+    async def load_older(self, limit: int = PAGE) -> None:
+        """Adds up to `limit` older messages. A full list drops its newest."""
+
+        async def read(view: View) -> View:
+            if not view.has_older:
+                return view
+            before = next((it.revision for it in view.messages if it.to is None), None)  # Pages have no direct ones.
+            page = await self._source.history(before=before, limit=limit)
+            merged = sorted(page.messages + view.messages, key=lambda it: it.revision)
+            if before is None:
+                return view_of(merged, page.more, False)
+            has_newer = view.has_newer or len(merged) > MOST_MESSAGES
+            return View(tuple(merged[:MOST_MESSAGES]), page.more, has_newer, view.floor)
+
+        await self._load("older", limit, read)
+
+    async def load_newer(self, limit: int = PAGE) -> None:
+        """Adds up to `limit` newer messages. A full list drops its oldest."""
+
+        async def read(view: View) -> View:
+            if not view.has_newer:
+                return view
+            if not view.messages:
+                return await self._newest(limit)
+            page = await self._source.history(after=view.messages[-1].revision, limit=limit)
+            return view_of(view.messages + page.messages, view.has_older, page.more)
+
+        await self._load("newer", limit, read)
+
+    async def load_newest(self, limit: int = PAGE) -> None:
+        """Replaces the list with the newest messages."""
+        await self._load("newest", limit, lambda _: self._newest(limit))
+
+    async def open_at(self, revision: int, limit: int = PAGE) -> bool:
+        """Replaces the list with the messages around this one. Returns whether it exists."""
+
+        async def read(_: View) -> View:
+            history, half = self._source.history, (limit + 1) // 2
+            pages = history(before=revision + 1, limit=half), history(after=revision, limit=half)
+            older, newer = await asyncio.gather(*pages)
+            return view_of(older.messages + newer.messages, older.more, newer.more)
+
+        await self._load(arguments.integer("revision", revision, 1), limit, read)
+        return any(it.revision == revision for it in self.messages)
+
+    def on_change(self, listener: Callable[[], object]) -> Callable[[], None]:
+        """Calls `listener` after each change. Returns a function that removes it."""
+        return self._listeners.add("listener", listener)
+
+    def close(self) -> None:
+        """Stops updating the list."""
+        while self._stops:
+            self._stops.pop()()
+
+    async def _newest(self, limit: int) -> View:
+        page = await self._source.history(limit=limit)
+        return view_of(page.messages, page.more, False)
+
+    async def _load(self, name: object, limit: int, read: Callable[[View], Awaitable[View]]) -> None:
+        """A scroll handler repeats its call, so equal calls that overlap share one load."""
+        kind = name, arguments.integer("limit", limit, 1, MOST_MESSAGES // 2)
+        if self._last is None or self._last[0] != kind or self._last[1].done():
+            self._last = kind, asyncio.ensure_future(self._run(read))
+        await asyncio.shield(self._last[1])
+
+    async def _run(self, read: Callable[[View], Awaitable[View]]) -> None:
+        async with self._loading:
+            if not self._stops:
+                raise RollcallError("closed", "the message list is closed; call message_list() for a new one")
+            self._source._dispatch()  # The initial history may still be waiting.
+            view, gaps = self._view, {feed: feed.gaps for feed in self._source._feeds()}
+            if not self._is_paged:
+                start = max((at for at, it in enumerate(view.messages) if it.lost), default=0)
+                view = view._replace(messages=view.messages[start:])
+            journal: list[Said | Amendment] = []
+            self._journal = journal
+            try:
+                view = await read(view)
+            finally:
+                self._journal = None
+            self._is_paged = True
+            self._show(reduce(self._apply, journal, view))
+            for feed in self._source._feeds():
+                if feed.gaps > gaps.get(feed, 0):  # The page may predate the gap.
+                    self._source._client._recheck(feed)
+
+    def _receive(self, event: Said | Amendment) -> None:
+        if isinstance(event, Said) and not event.store:
+            return
+        if self._journal is not None:
+            self._journal.append(event)
+        self._show(self._apply(self._view, event))
+
+    def _apply(self, view: View, event: Said | Amendment) -> View:
+        if not isinstance(event, Said):
+            return view._replace(messages=amended(view.messages, event))
+        if view.has_newer:
+            return view
+        if event.lost and self._is_paged:
+            return view_of([event], True, False)
+        if event.revision <= view.floor and event.to is None:
+            return view
+        has_older = view.has_older or event.lost or len(view.messages) == MOST_MESSAGES
+        return view._replace(messages=(*view.messages[1 - MOST_MESSAGES :], event), has_older=has_older)
+
+    def _show(self, view: View) -> None:
+        old, self._view = self._view, view
+        if view.messages is not old.messages or (view.has_older, view.has_newer) != (old.has_older, old.has_newer):
+            self._listeners.emit()
+
+    def _known(self) -> dict[int, Known]:
+        def known(it: Said) -> Known:
+            room = "" if it.room is None else f"{it.room}/{it.name}".rpartition("/")[0]
+            return Known(room, it.user, it.sent_at_ms, it.edit_revision or 0, it.reactions)
+
+        return {it.revision: known(it) for it in self.messages if it.to is None}
+
+
+def view_of(messages: Iterable[Said], has_older: bool, has_newer: bool) -> View:
+    """Keeps the newest messages that fit."""
+    every = tuple(messages)
+    floor = max((it.revision for it in every if it.to is None), default=0)
+    return View(every[-MOST_MESSAGES:], has_older or len(every) > MOST_MESSAGES, has_newer, floor)
+
+
+def amended(messages: tuple[Said, ...], event: Amendment) -> tuple[Said, ...]:
+    """Returns the same tuple if the event changes nothing. `Said` cannot tell, as it does not compare every field."""
+    if isinstance(event, Evicted):
+        gone = set(event.messages)
+        result = [it for it in messages if EvictedMessage(it.revision, it.sent_at_ms) not in gone]
+    elif isinstance(event, Deleted):
+        result = [it for it in messages if it.revision != event.deleted]
+    else:
+        target = event.edited if isinstance(event, Edited) else event.reacted
+        result = [amend(it, event) if it.revision == target else it for it in messages]
+    return messages if list(map(id, result)) == list(map(id, messages)) else tuple(result)
