@@ -103,15 +103,15 @@ class Reading(Base):
             await self.client.publish("x" * size, room="small/gap")
         feed = await self.client.listen("small/gap", state=True)
         events, page = handled(feed, "deleted", "edited", "evicted"), (await feed.history()).messages
-        self.client._session._move(feed._feed, None)
-        feed._feed.is_paused = True  # As for a slow reader, but without a fork for the handlers.
+        self.client._session._move(feed._parts[0]._feed, None)
+        feed._parts[0]._feed.is_paused = True  # As for a slow reader, but without a fork for the handlers.
         await self.client.publish("x" * 16_000, room="small/gap")
         retained = (await self.client.get_messages("small/gap")).messages
         self.assertTrue(self.sync.get_messages("small/gap", after=0).truncated)
         edit = await self.client.edit_message("small/gap", page[-1].revision, "new")
         await self.client.delete_message("small/gap", page[-2].revision)
         await self.overflow_state_history("small/gap")
-        self.client._session.resume(self.client._now(), feed._feed)
+        self.client._session.resume(self.client._now(), feed._parts[0]._feed)
         self.client._carry_out()
         deleted, edited, evicted = await take(events, 3)
         gone = tuple(EvictedMessage(it.revision, it.sent_at_ms) for it in page if it.revision < retained[0].revision)

@@ -71,8 +71,8 @@ def in_chunks(items: list[Item]) -> list[list[Item]]:
 
 
 def renumbered(error: BaseException, convert: Callable[[int], int]) -> BaseException:
-    """Converts the index in the `field` of an error about one chunk."""
-    if not isinstance(error, RollcallError) or error.field is None:
+    """Converts the room's index in the `field` of an error about one chunk."""
+    if not isinstance(error, RollcallError) or not (error.field and error.field.startswith(("rooms[", "counts["))):
         return error
     field = re.sub(r"(?<=\[)\d+", lambda it: str(convert(int(it[0]))), error.field, count=1)
     return RollcallError(error.code, error.message.replace(error.field, field), field, error.reason)

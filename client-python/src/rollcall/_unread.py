@@ -91,9 +91,9 @@ class Unread:
         async with self._working:
             self._check_open()
             added = [it for it in names if it not in self._tallies or self._tallies[it].error]
+            await self._feed.add(added)
             self._tallies.update({room: Tally() for room in added})
             try:
-                await self._feed.add(added)
                 await self._count()
             except BaseException:
                 self._remove(added)
