@@ -149,12 +149,13 @@ function roleOf({ state, role }, told) {
 }
 
 /** What a missing server last said of itself tells nothing about now. */
-function figures({ epoch, lag, links }, role) {
+function figures({ epoch, lag, links, polling_links: polling }, role) {
   const parts = [];
   if (epoch !== undefined) parts.push(`epoch ${count(epoch)}`);
   // The leader is what the others are behind.
   if (lag !== undefined && role !== "leader") parts.push(lag === 0 ? "in sync" : `${plural(lag, "entry", "entries")} behind`);
   if (links !== undefined) parts.push(plural(links, "client"));
+  if (polling) parts.push(`${count(polling)} polling`);
   return parts.map((part) => part.replaceAll(" ", "\u00a0"));
 }
 

@@ -306,6 +306,7 @@ impl Setting {
         let value_name = self.arg.get_value_names().and_then(<[_]>::first).map(|it| it.as_str());
         match self.arg.get_action() {
             ArgAction::SetTrue => Kind::Boolean,
+            _ if is(TypeId::of::<bool>()) => Kind::Boolean,
             ArgAction::Append if self.key == "members" => Kind::Members,
             ArgAction::Append => Kind::Texts,
             _ if matches!(value_name, Some("BYTES" | "MS" | "SECONDS")) => Kind::Quantity,

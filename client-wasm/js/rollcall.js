@@ -14,6 +14,7 @@ import { load, source } from "./loader.js";
 import { Membership } from "./membership.js";
 import { PUBLISH_OPTIONS, encodeData, getMessages, getState, readCommit, retryForbidden } from "./requests.js";
 import { join } from "./room.js";
+import { Transport } from "./transport.js";
 
 // wasm-bindgen's class would let `new` make a client with nothing behind it.
 export function Rollcall() {
@@ -94,7 +95,7 @@ for (const [name, [type, fields]] of Object.entries(REQUESTS)) {
   };
 }
 
-const CONNECT_OPTIONS = ["servers", "token", "getToken", "key", "clientId", "timeout", "minReconnectDelay", "maxReconnectDelay", "lazy", "wasmUrl"];
+const CONNECT_OPTIONS = ["servers", "token", "getToken", "key", "clientId", "timeout", "minReconnectDelay", "maxReconnectDelay", "lazy", "transport", "wasmUrl"];
 
 let blocked;
 const SERVERS = new WeakMap();
@@ -102,14 +103,15 @@ const EXPLAINED = new WeakSet();
 
 Rollcall.connect = async function (given) {
   const options = readOptions("connect", given, CONNECT_OPTIONS);
+  const transport = new Transport(options);
   const loading = load(init, options.wasmUrl);
-  const earlySockets = source.isPresent ? source.sockets : new EarlySockets(options.servers);
+  const earlySockets = source.isPresent || options.transport === "polling" ? source.sockets : new EarlySockets(options.servers);
   const closeUnused = () => earlySockets?.close();
   let client;
   try {
-    const replacement = await loading;
+    const [replacement] = await Promise.all([loading, transport.prepare(earlySockets)]);
     if (replacement) return replacement.connect(given);
-    client = await start({ ...options, earlySockets, inflate: inflater() });
+    client = await start({ ...options, earlySockets: transport, inflate: inflater() });
     return client;
   } finally {
     // A lazy client may still be waiting for its token.

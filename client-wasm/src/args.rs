@@ -20,7 +20,7 @@ pub(crate) struct Options {
     pub(crate) client: Option<ClientId>,
     pub(crate) get_token: Option<Function>,
     pub(crate) lazy: bool,
-    /// The `EarlySockets` of `js/early_sockets.js`, which `rollcall.js` adds to the options.
+    /// The `Transport` of `js/transport.js`, which `rollcall.js` adds to the options.
     pub(crate) early_sockets: Option<JsValue>,
     /// `inflate` of `js/inflate.js`, if the runtime can decompress.
     pub(crate) inflate: Option<Function>,

@@ -120,7 +120,11 @@ pub(crate) fn connect(options: Options) -> Promise {
         }
         let driver = Driver::new(core);
         let page = Page::attach(driver.clone());
-        driver.post(|core, _| core.page = Some(page));
+        let client = Rollcall { driver: driver.clone() };
+        driver.post(|core, _| {
+            core.page = Some(page);
+            core.tell_transport("attach", &[client.into()]);
+        });
         if lazy {
             let client = Rollcall { driver };
             let _ = settle.resolve.call1(&JsValue::UNDEFINED, &client.into());
@@ -366,6 +370,7 @@ impl Core {
                         on_event,
                     ) {
                         Some(socket) => {
+                            self.session.set_polling(socket.is_polling());
                             self.sockets.insert(link, socket);
                         }
                         None => self.session.handle_closed(host::now(), link, NO_CLOSE_FRAME),
@@ -523,6 +528,7 @@ impl Core {
         self.connected(Err(error), None);
         self.identity = None;
         self.page = None;
+        self.tell_transport("stop", &[]);
     }
 
     /// Queues an event for its listeners. The event object is built only if there is a listener.

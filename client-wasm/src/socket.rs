@@ -84,6 +84,11 @@ impl Socket {
         Some(Self(inner))
     }
 
+    /// Whether this is the `HttpSocket` of `js/http_socket.js`.
+    pub(crate) fn is_polling(&self) -> bool {
+        host::property(&self.0.raw, "isPolling").is_truthy()
+    }
+
     /// Sends synchronously, so that messages sent while the page unloads still go out.
     pub(crate) fn send(&self, text: String) {
         // A closing socket drops the message, and Chromium also logs an error. The close event follows.

@@ -142,6 +142,8 @@ export interface ConnectOptions {
   key?: string | undefined;
   /** Resolve immediately instead of waiting for a connection. Calls then wait for one. */
   lazy?: boolean | undefined;
+  /** `"auto"`, the default, uses HTTP long polling while the network blocks WebSocket. */
+  transport?: "auto" | "websocket" | "polling" | undefined;
   /** The location of `rollcall_bg.wasm` (a string or a `URL`), for bundlers that do not copy it, such as esbuild. */
   wasmUrl?: string | { readonly href: string } | undefined;
 }

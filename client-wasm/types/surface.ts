@@ -27,7 +27,7 @@ export type OfWatch = Holds<Equal<keyof Watch,
   | "users" | "revision" | "next" | "return" | "unsubscribe" | "free" | typeof Symbol.dispose | typeof Symbol.asyncIterator>>;
 export type OfOptions = Holds<Equal<keyof ConnectOptions,
   "servers" | "clientId" | "timeout" | "minReconnectDelay" | "maxReconnectDelay" | "getToken" | "key" | "lazy"
-  | "token" | "wasmUrl">>;
+  | "token" | "transport" | "wasmUrl">>;
 export type OfEvents = Holds<Equal<keyof RollcallEvents,
   "state" | "failover" | "resync" | "sessionreplaced" | "registrationrenewed" | "registrationlost" | "userchanged"
   | "welcome" | "message" | "error">>;
@@ -47,6 +47,7 @@ export async function connecting(maybe: string | undefined): Promise<Rollcall> {
     key: "secret",
     lazy: true,
     token: "secret",
+    transport: "polling",
     wasmUrl: "/rollcall_bg.wasm",
   };
   await Rollcall.connect(options);

@@ -212,6 +212,11 @@ pub(crate) trait Backend: Send + Sync {
     /// The cluster's status as seen by this server.
     fn cluster(&self) -> Cluster;
 
+    /// The URLs at which other servers may reach this member itself, or `None` if it is no member.
+    fn direct_urls(&self, _: NodeId) -> Option<Vec<String>> {
+        None
+    }
+
     /// Transfers leadership if this server is the leader. Completes when another server leads or the transfer
     /// fails.
     fn hand_over(&self) -> BoxFuture<'_, ()>;

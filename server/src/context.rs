@@ -14,6 +14,8 @@ use crate::access::Access;
 use crate::config::{Config, archive};
 use crate::error::{StartError, first};
 use crate::net::cluster_secret::ClusterSecret;
+use crate::net::peer_pool::PeerPool;
+use crate::net::pipe::Pipes;
 use crate::runtime::clock;
 use crate::runtime::drain::Drain;
 use crate::telemetry::activity::{Activity, SWEEP_INTERVAL};
@@ -39,6 +41,10 @@ pub(crate) struct Context {
     pub(crate) throttled_log: ThrottledLog,
     pub(crate) pusher_activity: Activity,
     pub(crate) refusals: RefusedRequests,
+    /// The connections of this server's polling clients.
+    pub(crate) pipes: Pipes,
+    /// Carries the requests of other servers' polling clients to those servers.
+    pub(crate) peer_pool: PeerPool,
     /// Whether shutdown was requested. The server reports that it is not ready, but keeps serving briefly.
     pub(crate) leaving: AtomicBool,
     /// Whether the server is closing its connections and accepts no new ones.
@@ -71,6 +77,8 @@ impl Context {
             throttled_log: ThrottledLog::default(),
             pusher_activity: Activity::default(),
             refusals: RefusedRequests::default(),
+            pipes: Pipes::default(),
+            peer_pool: PeerPool::default(),
             leaving: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             started: clock::now(),

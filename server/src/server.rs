@@ -278,6 +278,7 @@ impl Server {
             never = reload_changed_files(&context) => match never {},
             never = context.throttled_log.report_suppressed() => match never {},
             never = context.expire_pusher_activity() => match never {},
+            never = context.peer_pool.close_unused() => match never {},
             () = leave => None,
             () = drained => None,
             _ = threads.next() => panic!("a server thread exited unexpectedly"),

@@ -24,6 +24,7 @@ mod login;
 mod outage;
 mod overload;
 mod partial;
+mod polling;
 mod primary;
 mod probes;
 mod registrations;
@@ -122,6 +123,7 @@ pub struct Session {
     is_compact: bool,
     is_state_compact: bool,
     can_inflate: bool,
+    is_polling: bool,
     random: Random,
     backoff: Backoff,
     servers: Servers,
@@ -194,6 +196,7 @@ impl Session {
             is_compact: false,
             is_state_compact: false,
             can_inflate: false,
+            is_polling: false,
             random,
             backoff: Backoff::new(config.min_reconnect_delay, config.max_reconnect_delay),
             servers: Servers::new(&config.servers, first),
@@ -437,6 +440,7 @@ impl Session {
         self.check_doubted_links();
         self.continue_switch();
         let failover = self.choose_primary();
+        self.close_surplus_links();
         if self.is_done_closing() {
             return self.end(closed_by_application());
         }

@@ -188,7 +188,8 @@ pub fn frame_header(first: u8, mask_bit: u8, length: u64) -> Vec<u8> {
     bytes
 }
 
-fn decode_frame(bytes: &[u8]) -> Option<(Frame, usize)> {
+/// Decodes a server's frame, if it is complete, and returns it with its length.
+pub fn decode_frame(bytes: &[u8]) -> Option<(Frame, usize)> {
     let (&first, &second) = (bytes.first()?, bytes.get(1)?);
     assert_eq!(first & 0x70, 0, "the server set a reserved bit");
     assert_eq!(second & 0x80, 0, "the server masked a frame");

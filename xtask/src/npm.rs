@@ -23,7 +23,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 /// Writes the package's tarball to `dir`.
 pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
     let mut files = web::modules(workspace)?;
-    files.remove("served.js");
+    files.retain(|name, _| !name.starts_with("served"));
     add(workspace, &mut files, "README.md", "client-wasm/README.md")?;
     add(workspace, &mut files, "protocol.d.ts", "docs/reference/schema/rollcall.d.ts")?;
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;

@@ -61,11 +61,19 @@ fn build(workspace: &Workspace) -> Result<Files> {
     let download = modules.get_mut("download.js").ok_or("download.js does not exist")?;
     *download = Script::parse("download.js", str::from_utf8(download)?)?.replace(&location)?.into();
     let mut bundler = Bundler::new(&modules);
-    let entry = with_types(&bundler.bundle("served.js")?, "rollcall");
     let standalone = with_types(&bundler.bundle("node.js")?, "rollcall");
+    // The served bundle loads the HTTP fallback on demand.
+    let polling = bundler.bundle("polling.js")?.into_bytes();
+    let polling_name = hashed_name("polling", &polling, "js");
+    let location = [("\"./polling.js\"".to_owned(), format!("\"./{polling_name}\""))];
+    let loader =
+        Script::parse("served_polling.js", str::from_utf8(&modules["served_polling.js"])?)?;
+    modules.insert("polling.js".to_owned(), loader.replace(&location)?.into());
+    let entry = with_types(&Bundler::new(&modules).bundle("served.js")?, "rollcall");
     let order = Script::parse("order.js", str::from_utf8(&modules["order.js"])?)?.minify()?;
     files.extend([
         (wasm_name, wasm),
+        (polling_name, polling),
         (hashed_name("rollcall", &entry, "js"), entry.clone()),
         ("rollcall.js".to_owned(), entry),
         ("rollcall.standalone.js".to_owned(), standalone),

@@ -391,6 +391,8 @@ export type MemberStatus = {
   links?: number;
   /** The id of this cluster member. */
   node: NodeId;
+  /** How many of the member's client connections use the HTTP fallback, if it reports any. */
+  polling_links?: number;
   /** The member's role in the cluster, if reported. */
   role?: Role;
   /** Whether the responding server can reach the cluster member. */

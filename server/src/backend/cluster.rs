@@ -186,6 +186,10 @@ impl Backend for MemberHandle {
         self.published.cluster()
     }
 
+    fn direct_urls(&self, node: NodeId) -> Option<Vec<String>> {
+        self.published.direct_urls(node)
+    }
+
     fn hand_over(&self) -> BoxFuture<'_, ()> {
         let (to, done) = oneshot::channel();
         // If the replica's task has stopped, there is no leadership to transfer, so ignore channel errors.

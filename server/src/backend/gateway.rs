@@ -327,6 +327,10 @@ impl Backend for GatewayHandle {
         self.published.cluster()
     }
 
+    fn direct_urls(&self, node: NodeId) -> Option<Vec<String>> {
+        self.published.direct_urls(node)
+    }
+
     /// Does nothing, because gateways have no leadership to transfer.
     fn hand_over(&self) -> BoxFuture<'_, ()> {
         std::future::ready(()).boxed()

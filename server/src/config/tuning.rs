@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Command, FromArgMatches};
+use clap::{ArgAction, Args, Command, FromArgMatches};
 use rollcall_archive::Location;
 use rollcall_config_files::units::Unit::{Bytes, Milliseconds, Retention, Seconds};
 use rollcall_replica::directory::Bounds;
@@ -65,6 +65,9 @@ pub struct Tuning {
     #[arg(id = "http_idle_ms", long = "http-idle-ms", value_name = "MS",
           default_value = "620s", value_parser = millis(100..=86_400_000))]
     pub(crate) http_idle: Duration,
+    /// Accept JavaScript clients over HTTP long polling if their network blocks WebSocket
+    #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
+    pub(crate) http_fallback: bool,
     /// Retain this many changes for subscribers that resume with `since`
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,
           value_parser = count(0..=100_000_000))]

@@ -1,9 +1,9 @@
 //! Connection limits derived from the open file limit, and the slots for plain HTTP connections, where idle
 //! connections are evicted for new ones.
 //!
-//! A connection gives up its slot when it upgrades to a WebSocket.
+//! A connection gives up its slot when it upgrades to a WebSocket, and while a polling client's request waits on it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -62,7 +62,9 @@ pub(crate) struct ConnectionSlots {
 #[derive(Debug)]
 pub(crate) struct Slot {
     slots: Arc<ConnectionSlots>,
-    _permit: OwnedSemaphorePermit,
+    permit: Mutex<OwnedSemaphorePermit>,
+    /// Notified when a connection that counted toward another limit takes an HTTP slot again.
+    restored: Notify,
 }
 
 impl ConnectionSlots {
@@ -82,7 +84,8 @@ impl ConnectionSlots {
         }
         // A slot was found, so cancel any eviction request that no connection has acted on yet.
         let _ = self.crowded.notified().now_or_never();
-        Slot { slots: Arc::clone(self), _permit: permit.expect("the loop ends only with a permit") }
+        let permit = Mutex::new(permit.expect("the loop ends only with a permit"));
+        Slot { slots: Arc::clone(self), permit, restored: Notify::new() }
     }
 }
 
@@ -99,7 +102,39 @@ impl Slot {
         if opened.elapsed() < EVICTION_GRACE {
             sleep_until(opened + EVICTION_GRACE).await;
         }
-        self.slots.crowded.notified().await;
+        loop {
+            self.slots.crowded.notified().await;
+            let restored = self.restored.notified();
+            if self.is_http() {
+                return;
+            }
+            // Closing this connection would free no HTTP slot.
+            self.slots.crowded.notify_one();
+            restored.await;
+        }
+    }
+
+    /// Frees the HTTP slot, and counts the connection toward the limit of `permit` until [`Self::restore`].
+    pub(crate) fn exchange(&self, permit: OwnedSemaphorePermit) {
+        *self.permit() = permit;
+    }
+
+    /// Counts the connection as a plain HTTP connection again. Returns `false` if no slot is free.
+    pub(crate) fn restore(&self) -> bool {
+        if !self.is_http() {
+            let Ok(permit) = Arc::clone(&self.slots.free).try_acquire_owned() else { return false };
+            *self.permit() = permit;
+            self.restored.notify_waiters();
+        }
+        true
+    }
+
+    fn is_http(&self) -> bool {
+        Arc::ptr_eq(self.permit().semaphore(), &self.slots.free)
+    }
+
+    fn permit(&self) -> MutexGuard<'_, OwnedSemaphorePermit> {
+        self.permit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -129,6 +164,23 @@ mod tests {
         assert_eq!(within(20_000), Some((17_409, 2_487)));
         assert_eq!(within(1024), Some((805, 115)));
         assert_eq!(within(64), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_poll_holds_no_slot_and_is_not_evicted() {
+        let (slots, links) = (ConnectionSlots::new(1), Arc::new(Semaphore::new(1)));
+        let stay = |slot: Arc<Slot>| tokio::spawn(async move { slot.evicted().await });
+        let poll = Arc::new(slots.acquire().await);
+        poll.exchange(Arc::clone(&links).try_acquire_owned().unwrap());
+        let (waiting, idle) = (stay(Arc::clone(&poll)), stay(Arc::new(slots.acquire().await)));
+        sleep(EVICTION_GRACE * 2).await;
+        let third = slots.acquire().await;
+        assert!(idle.is_finished() && !waiting.is_finished() && !poll.restore());
+        drop(third);
+        assert!(poll.restore() && links.available_permits() == 1);
+        drop(poll);
+        slots.acquire().await;
+        assert!(waiting.is_finished());
     }
 
     #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ pub(crate) struct Remote {
     pub(crate) is_inside: bool,
     pub(crate) channel: Channel,
     /// Keeps this connection counted against the limit on HTTP connections.
-    pub(crate) _slot: Arc<Slot>,
+    pub(crate) slot: Arc<Slot>,
     /// Counts the connection against its address's limit.
     pub(crate) permit: Arc<Option<ConnectionPermit>>,
 }

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::net::buffers::Records;
+use crate::net::pipe::DriverEnd;
 
 /// A plain or TLS connection.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream<Socket>>),
     /// A stream with input that was read from it and put back.
     Rewound(Box<(Bytes, Self)>),
+    /// The connection of a polling client. Its socket is closed, so that socket options and moves do nothing.
+    Pipe(Box<(DriverEnd, Socket)>),
 }
 
 /// The TCP socket that underlies a [`Stream`]. The `Default` value is a closed socket.
@@ -77,8 +80,11 @@ impl Stream {
         if input.is_empty() { self } else { Self::Rewound(Box::new((input, self))) }
     }
 
-    /// The bytes that TLS buffers in both directions, in addition to those of an idle connection.
+    /// The bytes that TLS or a pipe buffers in both directions, in addition to those of an idle connection.
     pub(crate) fn allocated(&mut self) -> usize {
+        if let Self::Pipe(pipe) = self {
+            return pipe.0.allocated();
+        }
         let Self::Tls(stream) = self else { return 0 };
         let TlsStream::Server(stream) = &mut **stream else { return 0 };
         let (socket, tls) = stream.get_mut();
@@ -119,6 +125,7 @@ impl Stream {
             Self::Plain(socket) => socket,
             Self::Tls(stream) => stream.get_mut().0,
             Self::Rewound(rewound) => rewound.1.socket(),
+            Self::Pipe(pipe) => &mut pipe.1,
         }
     }
 
@@ -127,6 +134,7 @@ impl Stream {
             Self::Plain(socket) => Pin::new(socket),
             Self::Tls(stream) => Pin::new(&mut **stream),
             Self::Rewound(rewound) => rewound.1.io(),
+            Self::Pipe(pipe) => Pin::new(&mut pipe.0),
         }
     }
 }

@@ -61,7 +61,7 @@ impl Service {
         let members = members.into_iter().map(|member| {
             let mut status = member.status.url(url_choice.choose(&member.urls));
             if !is_full {
-                (status.links, status.version) = (None, None);
+                (status.links, status.polling_links, status.version) = (None, None, None);
             }
             status
         });

@@ -38,6 +38,7 @@ pub(crate) struct Metrics {
     started: SystemTime,
     connections: Gauge<i64>,
     connections_total: Counter,
+    pub(crate) polling: Gauge<u64, AtomicU64>,
     closed: By<u16>,
     requests: By<&'static str, 2>,
     latency: Family<[(&'static str, &'static str); 1], Histogram>,
@@ -79,6 +80,7 @@ impl Metrics {
             started: SystemTime::now(),
             connections: Gauge::default(),
             connections_total: Counter::default(),
+            polling: Gauge::default(),
             closed: Family::default(),
             requests: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
@@ -118,6 +120,8 @@ impl Metrics {
         );
         let help = "Client WebSocket connections and event streams opened since startup";
         to.register("connections_opened", help, self.connections_total.clone());
+        let help = "Open client connections that use the HTTP fallback; rollcall_connections includes them";
+        to.register("polling_connections", help, self.polling.clone());
         let help = "Client connections closed by the server, by close code";
         to.register("links_closed", help, self.closed.clone());
         to.register("requests", "Completed requests, by type (unknown if unparsable) and outcome (ok or the error code)", self.requests.clone());
@@ -299,6 +303,11 @@ impl Metrics {
 
     pub(crate) fn connections(&self) -> u64 {
         u64::try_from(self.connections.get()).unwrap_or(0)
+    }
+
+    /// The number of connections that use the HTTP fallback, if any do.
+    pub(crate) fn polling_connections(&self) -> Option<u64> {
+        Some(self.polling.get()).filter(|count| *count > 0)
     }
 
     pub(crate) fn sessions(&self) -> u64 {

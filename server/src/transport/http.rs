@@ -23,6 +23,7 @@ mod messages;
 mod monitoring;
 mod new_folder;
 mod operators;
+mod polling;
 mod pusher;
 mod pusher_console;
 mod pusher_socket;
@@ -101,7 +102,7 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     };
     let Some((mut stream, channel)) = entered else { return };
     stream.limit_unsent(Some(UNSENT_BYTES));
-    let remote = Remote { peer, local, is_inside, channel, _slot: Arc::clone(&slot), permit };
+    let remote = Remote { peer, local, is_inside, channel, slot: Arc::clone(&slot), permit };
     serve_requests(Http { stream, remote, slot, opened, requests: 0 }, &host, host.first.as_ref())
         .await;
 }

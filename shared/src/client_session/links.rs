@@ -46,6 +46,7 @@ impl Session {
         matches!(self.lifecycle, Lifecycle::Running)
             && !self.lacks_token()
             && !self.login.is_switching()
+            && !self.has_enough_links()
     }
 
     pub(super) fn next_link(&self) -> LinkId {

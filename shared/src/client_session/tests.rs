@@ -15,6 +15,7 @@ mod login;
 mod messages;
 mod model;
 mod outages;
+mod polling;
 mod registrations;
 mod resume;
 mod servers;

@@ -76,6 +76,8 @@ objects! {
         pub links: Option<u64>,
         /// The member's software version, if reported.
         pub version: Option<String>,
+        /// How many of the member's client connections use the HTTP fallback, if it reports any.
+        pub polling_links: Option<u64>,
     }
 
     /// The delivery state of a webhook endpoint.

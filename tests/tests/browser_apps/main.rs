@@ -9,6 +9,7 @@ mod editors;
 mod example;
 mod handles;
 mod outbox;
+mod polling;
 mod react;
 mod team_app;
 mod yjs;

@@ -34,6 +34,7 @@ mod metrics;
 mod operators;
 mod origins;
 mod ownership;
+mod polling;
 mod publishing;
 mod pusher;
 mod pushes;

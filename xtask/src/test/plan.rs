@@ -184,7 +184,7 @@ const BUSY: &[(&str, Group, &[&str])] = &[
     (
         "browser_apps",
         Browser,
-        &["chromium", "javascript", "editors", "examples", "virtualenv", "postgresql"],
+        &["chromium", "javascript", "editors", "examples", "virtualenv", "postgresql", "nginx"],
     ),
     (
         "http_clients",

@@ -296,6 +296,7 @@ impl Published {
             role,
             epoch,
             links: self.context.metrics.connections(),
+            polling_links: self.context.metrics.polling_connections(),
             lags: self.lags(),
             urls: Vec::new(),
             further: self
@@ -392,6 +393,13 @@ impl Published {
         clock::now().as_micros() < self.readable_until.load(Ordering::Acquire)
     }
 
+    /// The peer URLs of a member.
+    pub(crate) fn direct_urls(&self, node: NodeId) -> Option<Vec<String>> {
+        let servers = self.servers.load();
+        let urls = servers.listed().filter(|(id, _)| *id == node).map(|(_, url)| url.clone());
+        Some(urls.collect::<Vec<_>>()).filter(|urls| !urls.is_empty())
+    }
+
     /// The cluster's status as seen by this server.
     pub(crate) fn cluster(&self) -> Cluster {
         let Leadership { role, leader, epoch, cluster, settings, .. } = **self.leadership.load();
@@ -410,6 +418,7 @@ impl Published {
             .epoch(report.as_ref().map(|report| report.epoch))
             .lag(lags.get(node).copied().filter(|_| is_up))
             .links(report.as_ref().map(|report| report.links))
+            .polling_links(report.as_ref().and_then(|report| report.polling_links))
             .version(report.and_then(|report| report.version));
             Member { urls: other.urls(), status }
         };
@@ -418,6 +427,7 @@ impl Published {
             .epoch(epoch)
             .lag(lags.get(&me).copied())
             .links(self.context.metrics.connections())
+            .polling_links(self.context.metrics.polling_connections())
             .version(VERSION.to_owned());
         let own = Member { urls: self.context.urls.clone(), status: own };
         let own = Some(own).filter(|_| servers.members.contains(me));
@@ -497,7 +507,17 @@ mod tests {
             of_others.map(|(node, url)| (NodeId(node), format!("{url}.example/ws"))).to_vec();
         let (role, lags) = (Role::Follower, vec![]);
         let version = Some("1.2.3".to_owned());
-        let report = Report { url, role, epoch: 7, links: 5, lags, urls, further: vec![], version };
+        let report = Report {
+            url,
+            role,
+            epoch: 7,
+            links: 5,
+            polling_links: None,
+            lags,
+            urls,
+            further: vec![],
+            version,
+        };
         let urls = || {
             let others = published.cluster().members.into_iter().skip(1);
             others.map(|member| member.urls.join(" ")).collect::<Vec<_>>()

@@ -19,6 +19,9 @@ pub(crate) struct Report {
     pub(crate) epoch: u64,
     /// The number of client connections.
     pub(crate) links: u64,
+    /// How many client connections use the HTTP fallback, if any do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) polling_links: Option<u64>,
     /// Set by the leader: how many entries each follower has not received.
     #[serde(default)]
     pub(crate) lags: Vec<(NodeId, u64)>,
@@ -66,8 +69,17 @@ mod tests {
         let urls = vec![(NodeId(3), "ws://three/ws".to_owned())];
         let further = urls.clone();
         let (url, version) = (None, Some("1.2.3".to_owned()));
-        let report =
-            Report { url, role: Role::Leader, epoch: 3, links: 5, lags, urls, further, version };
+        let report = Report {
+            url,
+            role: Role::Leader,
+            epoch: 3,
+            links: 5,
+            polling_links: Some(2),
+            lags,
+            urls,
+            further,
+            version,
+        };
         assert_eq!(Report::decode(&report.encode()), Some(report));
         let newer = r#"{"url":null,"role":"blank","epoch":1,"links":0,"mood":"fine"}"#;
         assert_eq!(Report::decode(newer).map(|report| report.role), Some(Role::Blank));

@@ -151,6 +151,18 @@ impl Published {
         clock::now().since(Instant::from_micros(self.current_as_of.load(Ordering::Relaxed)))
     }
 
+    /// A gateway's advertised URLs, without those that it shares with another, which lead to a load balancer.
+    pub(super) fn direct_urls(&self, node: NodeId) -> Option<Vec<String>> {
+        let gateways = &self.status.load().gateways;
+        let (.., about) = gateways.iter().find(|(id, ..)| *id == node)?;
+        // A crashed gateway stays listed for a while, so its successor may share all URLs with it.
+        let is_shared = |url: &String| {
+            gateways.iter().any(|(.., other)| other.urls != about.urls && other.urls.contains(url))
+        };
+        let is_balanced = |url: &String| is_shared(url) || self.context.urls.contains(url);
+        Some(about.urls.iter().filter(|url| !is_balanced(url)).cloned().collect())
+    }
+
     pub(super) fn cluster(&self) -> Cluster {
         let standing = self.status.load();
         let (me, links) = (self.context.node(), self.context.metrics.connections());
@@ -162,6 +174,7 @@ impl Published {
                 .role(role(*node))
                 .epoch(joined.0)
                 .links((*node == me).then_some(links))
+                .polling_links(self.context.metrics.polling_connections().filter(|_| *node == me))
                 .version(Token::split(&about.version).0.to_owned());
             Member { urls: about.urls.clone(), status }
         };

@@ -16,8 +16,8 @@ use super::destructive::{self, Scope};
 use super::exchange::Exchange;
 use super::{
     archive, backup, cors, drain, error, events, files, guards, handshake, members, messages,
-    monitoring, pusher, pusher_console, pusher_socket, refusals, revocations, rooms, sequence,
-    state, upgrade, users, webhooks,
+    monitoring, polling, pusher, pusher_console, pusher_socket, refusals, revocations, rooms,
+    sequence, state, upgrade, users, webhooks,
 };
 use crate::net::remote::Channel;
 use crate::net::reply::Reply;
@@ -71,8 +71,10 @@ fn routes() -> Routes {
         .public(guards::HEALTH_ALIAS, get(monitoring::health))
         .handshake("/", get(upgrade::client_or_console))
         .handshake("/ws", get(upgrade::client))
+        .handshake("/", post(polling::serve).route_layer(from_fn(cors::apply)))
+        .handshake("/ws", post(polling::serve).route_layer(from_fn(cors::apply)))
         .handshake("/app/{key}", any(pusher_socket::open))
-        .handshake(PEER, get(upgrade::peer))
+        .handshake(PEER, get(upgrade::peer).post(polling::serve_forwarded))
         .handshake("/apps/{*route}", any(pusher::serve))
         .handshake("/users/{*route}", any(pusher::serve))
 }

@@ -1,0 +1,132 @@
+// Decides when a client changes from WebSocket to HTTP polling, and back. It stores nothing, so each page starts with
+// WebSocket.
+
+import { SUBPROTOCOL } from "./early_sockets.js";
+import { HttpSocket } from "./http_socket.js";
+
+/** @import { Transport } from "./transport.js" */
+
+/**
+ * Asynchronous, like its counterpart in `served_polling.js`.
+ * @param {Transport} transport
+ * @param {boolean} isPolling Whether to poll from the start, and never try WebSocket.
+ */
+export async function createFallback(transport, isPolling) {
+  return new Fallback(transport, isPolling);
+}
+
+export class Fallback {
+  #transport;
+  /** @type {Set<HttpSocket>} The session's sockets. */
+  #sockets = new Set();
+  /** @type {Set<() => void>} Ends the trial connections. */
+  #trials = new Set();
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #timer;
+  #retries = 0;
+
+  /**
+   * @param {Transport} transport
+   * @param {boolean} isPolling
+   */
+  constructor(transport, isPolling) {
+    this.#transport = transport;
+    this.isPolling = isPolling;
+  }
+
+  /** @param {string} url */
+  open(url) {
+    const socket = new HttpSocket(url);
+    this.#sockets.add(socket);
+    socket.addEventListener("close", () => this.#sockets.delete(socket));
+    return socket;
+  }
+
+  /** Starts polling if a server answers over HTTP and a WebSocket then fails. An outage makes both fail. */
+  async check() {
+    const transport = this.#transport;
+    if (transport.isStopped) return;
+    const started = Date.now();
+    /** @type {string | undefined} */
+    const url = await new Promise((resolve) => {
+      const trials = transport.servers.map(async (url) => (await this.#succeeds(new HttpSocket(url), "open", TRIAL_MS)) && resolve(url));
+      Promise.all(trials).then(() => resolve(undefined));
+    });
+    // A WebSocket takes more round trips than that request did.
+    if (!url || (await this.#carriesMessages(url, Math.max(MIN_TRIAL_MS, 4 * (Date.now() - started))))) return;
+    if (transport.hasWorked || transport.isStopped) return;
+    this.isPolling = true;
+    for (const socket of [...transport.sockets]) {
+      socket.close();
+      // Behind a proxy that drops frames, the real event would wait for the closing handshake.
+      if (globalThis.CloseEvent && socket instanceof EventTarget) socket.dispatchEvent(new CloseEvent("close", { code: 1006 }));
+    }
+    transport.client?.wake();
+    this.#retryAfter(FIRST_RETRY_MS);
+  }
+
+  stop() {
+    clearTimeout(this.#timer);
+    for (const end of this.#trials) end();
+  }
+
+  /** @param {number} delayMs */
+  #retryAfter(delayMs) {
+    if (this.#transport.isStopped) return;
+    this.#timer = setTimeout(async () => {
+      const { servers, client } = this.#transport;
+      if (!(await this.#carriesMessages(servers[this.#retries++ % servers.length], TRIAL_MS))) return this.#retryAfter(RETRY_MS);
+      this.isPolling = false;
+      for (const socket of this.#sockets) socket.close();
+      // The session learns of the closed sockets in a microtask.
+      await Promise.resolve();
+      client?.wake();
+    }, delayMs);
+  }
+
+  /**
+   * Some proxies complete the upgrade and then drop the frames, so only a response proves that WebSocket works.
+   * @param {string} url
+   * @param {number} limitMs
+   */
+  async #carriesMessages(url, limitMs) {
+    if (this.#transport.isStopped) return false;
+    try {
+      const socket = new WebSocket(url, SUBPROTOCOL);
+      socket.addEventListener("open", () => socket.send('{"type":"Ping","id":1}'));
+      return await this.#succeeds(socket, "message", limitMs);
+    } catch {
+      return false;
+    }
+  }
+
+  /**
+   * Closes a trial connection, and resolves to whether `event` came first.
+   * @param {{ addEventListener(type: string, listener: () => void): void, close(): void }} socket
+   * @param {string} event
+   * @param {number} limitMs
+   * @returns {Promise<boolean>}
+   */
+  #succeeds(socket, event, limitMs) {
+    return new Promise((resolve) => {
+      const end = () => {
+        if (!this.#trials.delete(end)) return;
+        clearTimeout(timer);
+        socket.close();
+        resolve(false);
+      };
+      const timer = setTimeout(end, limitMs);
+      this.#trials.add(end);
+      socket.addEventListener(event, () => resolve(true));
+      for (const type of [event, "error", "close"]) socket.addEventListener(type, () => end());
+    });
+  }
+}
+
+/** The shortest time for the WebSocket that decides on the fallback. With it, `connect` ends within its default timeout. */
+const MIN_TRIAL_MS = 1000;
+/** The time for other trials. Browsers delay a WebSocket by some seconds after many have failed. */
+const TRIAL_MS = 10_000;
+/** The first retry comes early, to correct a fallback that a short fault has caused. */
+const FIRST_RETRY_MS = 5000;
+const RETRY_MS = 30_000;

@@ -1,0 +1,196 @@
+//! The HTTP fallback: `POST` requests that carry the bytes of a WebSocket (decision 0054).
+//!
+//! The ordinary WebSocket driver serves the connection, over a pipe. A connection id is a credential, so nothing here
+//! logs it.
+
+mod forward;
+mod line;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use hyper::{HeaderMap, Request, StatusCode};
+use rollcall_shared::wire::{Error, ErrorCode};
+use tokio::time::timeout;
+
+use super::error::ApiError;
+use super::exchange::Exchange;
+use super::keep_alive::Phase;
+use super::{body, guards, operators, upgrade};
+use crate::limits::quotas::Share;
+use crate::net::pipe::{PIPE_BYTES, Refusal, Transfer};
+use crate::net::remote::{Channel, FORWARDED_FOR, Remote};
+use crate::net::reply::{Reply, text};
+use crate::net::stream::{Socket, Stream};
+use crate::service::url_choice::UrlChoice;
+use crate::service::{Service, error_texts};
+use crate::telemetry::requests::{self, Transport};
+use crate::transport::placement::{Purpose, Upgraded};
+use line::{Id, Line};
+
+/// Serves a client's request. Only `open` and refused requests count toward its address's request limit, which the
+/// polls of one office would otherwise exhaust.
+pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
+    let (head, body) = request.into_parts();
+    let service = exchange.service();
+    let from = operators::address(&head.headers, &exchange.remote, service);
+    let charge = || {
+        let charged = service.quotas.charge_request(from);
+        charged.map_err(|wait| ApiError::from(guards::limited(service, wait)))
+    };
+    let body = body::read_up_to(BODY_BYTES, service, service.quotas.share(from), body).await;
+    let result = match body.as_deref().map(line::parse) {
+        Ok(Ok(Line::Open)) => {
+            let opened = charge().and_then(|()| open(&exchange, &head.headers, from));
+            return opened.unwrap_or_else(ApiError::into_text);
+        }
+        Ok(Ok(Line::Transfer(id, transfer))) => carry(&exchange, id, transfer, from).await,
+        Ok(Err(error)) => Err(error.into()),
+        Err(ApiError { status, error }) => Err(ApiError { status: *status, error: error.clone() }),
+    };
+    let reply = result.unwrap_or_else(|error| charge().err().unwrap_or(error).into_text());
+    restore_slot(&exchange.remote, reply)
+}
+
+/// Serves a request that another server has passed on. It is never passed on again.
+pub(super) async fn serve_forwarded(exchange: Exchange, request: Request<Body>) -> Reply {
+    let (remote, service) = (&exchange.remote, exchange.service());
+    let is_local = service.context.cluster_secret.is_none()
+        && remote.peer.ip().to_canonical().is_loopback()
+        && ![FORWARDED_FOR, ORIGIN].iter().any(|name| request.headers().contains_key(name));
+    if remote.channel != Channel::Peer && !is_local {
+        service.context.metrics.peer_refused("secret");
+        let why = "peer authentication required; clients use /ws\n";
+        return text(StatusCode::FORBIDDEN, why);
+    }
+    // The other server has charged the client's address. Its own must not be limited.
+    let from = IpAddr::from(Ipv4Addr::LOCALHOST);
+    let result = async {
+        let share = service.quotas.share(from);
+        let body = body::read_up_to(BODY_BYTES, service, share, request.into_body()).await?;
+        match line::parse(&body)? {
+            Line::Transfer(id, transfer) if id.node == service.context.node() => {
+                carry(&exchange, id, transfer, from).await
+            }
+            _ => Err(ApiError::invalid(
+                StatusCode::MISDIRECTED_REQUEST,
+                "ID",
+                "the connection belongs to another server",
+            )),
+        }
+    };
+    restore_slot(remote, result.await.unwrap_or_else(ApiError::into_text))
+}
+
+/// Starts a connection on this shard, and responds with its id.
+fn open(exchange: &Exchange, headers: &HeaderMap, from: IpAddr) -> Result<Reply, ApiError> {
+    let service = exchange.service();
+    let context = Arc::clone(&service.context);
+    // One HTTP connection can open many, so each needs its own place in the address's limit.
+    let remote = Remote { permit: Arc::new(None), ..exchange.remote.clone() };
+    let admitted = if context.config.tuning.http_fallback {
+        upgrade::admit(headers, &remote, service)
+    } else {
+        let why = "the HTTP fallback is off (http_fallback); connect with a WebSocket";
+        Err(Error::new(ErrorCode::Forbidden, why))
+    };
+    let admission = admitted.inspect_err(|error| {
+        context.refusals.record(Transport::Http.at(from), requests::CONNECTION, None, error);
+    })?;
+    let id = Id::random(context.node()).ok_or_else(error_texts::unexpected)?;
+    let (pipe, end) = context.pipes.open(id.secret);
+    let stream = Stream::Pipe(Box::new((end, Socket::default())));
+    let purpose = Purpose::WebSocket(UrlChoice::new(remote.local, &context, headers));
+    let link = Upgraded::new(stream, Bytes::new(), purpose, admission);
+    let (shard, mut share) = (Rc::clone(&exchange.host.shard), service.quotas.share(from));
+    context.metrics.polling.inc();
+    tokio::task::spawn_local(async move {
+        link.serve(shard).await;
+        context.metrics.polling.dec();
+        // The close frame may be waiting for the client's next request.
+        if share.set(pipe.allocated()) {
+            let _ = timeout(LINGER, pipe.finished()).await;
+        }
+        context.pipes.remove(id.secret);
+    });
+    Ok(text(StatusCode::OK, format!("{id}\n")))
+}
+
+/// Passes a request to its pipe, here or on another server.
+async fn carry(
+    exchange: &Exchange,
+    id: Id,
+    mut transfer: Transfer<'_>,
+    from: IpAddr,
+) -> Result<Reply, ApiError> {
+    let service = exchange.service();
+    if !transfer.wait.is_zero() {
+        transfer.wait = transfer.wait.min(allow_wait(&exchange.remote, service));
+    }
+    let bytes = if id.node == service.context.node() {
+        let pipe = service.context.pipes.find(id.secret).ok_or_else(|| gone(UNKNOWN))?;
+        let response = pipe.transfer(transfer).await.map_err(|refusal| match refusal {
+            Refusal::Closed => gone(UNKNOWN),
+            Refusal::Offset(name) => gone(&format!("{name} is beyond the connection's bytes")),
+        })?;
+        Bytes::from(response)
+    } else {
+        forward::to_owner(id, transfer, service).await?
+    };
+    let mut share = service.quotas.share(from);
+    if !share.set(bytes.len()) {
+        service.context.metrics.limited("buffer_bytes");
+        let message = "memory limit reached (`buffer_bytes`); repeat the request later";
+        return Err(Error::new(ErrorCode::Overloaded, message).into());
+    }
+    let mut reply = text(StatusCode::OK, Bytes::from_owner(Counted { bytes, _share: share }));
+    let headers = reply.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    Ok(reply)
+}
+
+/// Counts a waiting request toward `max_connections`, because the plain HTTP connections are few. Returns how long
+/// it may wait.
+fn allow_wait(remote: &Remote, service: &Service) -> Duration {
+    let Ok(permit) = Arc::clone(&service.links).try_acquire_owned() else { return CROWDED_WAIT };
+    remote.slot.exchange(permit);
+    Phase::Response.timeout(&service.context.config.tuning) / 2
+}
+
+fn restore_slot(remote: &Remote, mut reply: Reply) -> Reply {
+    if !remote.slot.restore() {
+        reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    reply
+}
+
+fn gone(cause: &str) -> ApiError {
+    let error = Error::new(ErrorCode::NotFound, format!("{cause}; open a new connection"));
+    ApiError { status: StatusCode::GONE, error }
+}
+
+/// A response body that counts toward `buffer_bytes` until it is sent.
+struct Counted {
+    bytes: Bytes,
+    _share: Share,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+const UNKNOWN: &str = "ID is unknown, or its connection has closed";
+/// The line, and as much input as a pipe holds.
+const BODY_BYTES: usize = line::LINE_BYTES + PIPE_BYTES;
+/// How long a pipe's last output stays available after its driver has ended.
+const LINGER: Duration = Duration::from_secs(5);
+/// The longest wait at `max_connections`, where a request keeps its slot among the plain HTTP connections.
+const CROWDED_WAIT: Duration = Duration::from_secs(1);

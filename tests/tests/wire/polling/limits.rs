@@ -1,0 +1,99 @@
+//! Tests that the limits on connections, requests and memory apply to polling clients.
+
+use rollcall_tests::{
+    http::{self, Connection, Metrics},
+    server::{Server, StorageMode},
+    wire::{Client, eventually},
+};
+use serde_json::json;
+
+use super::{GAUGE, Polled, parts, post};
+
+const TRUST: &str = "--trust-proxy=127.0.0.0/8";
+const ANN: &str = "X-Forwarded-For: 203.0.113.7\r\n";
+
+fn start(flags: &[&str]) -> Server {
+    Server::with_storage(StorageMode::Memory, flags)
+}
+
+#[tokio::test]
+async fn connections_and_waiting_polls_count_toward_max_connections() {
+    let server = start(&["--max-connections=2"]);
+    let mut link = Polled::open(&server, "").await;
+    // A poll that finds the limit reached ends early, so it is repeated.
+    let (via, body) = (link.via, link.body(25_000, b""));
+    let polling = async {
+        loop {
+            parts(&post(via, "", &body).await);
+        }
+    };
+    let is_full = eventually("the poll takes the second place", async || {
+        let status = http::upgrade(&server, "").await.status;
+        let metrics = Metrics::of(&server).await;
+        let found = (status, metrics.value("rollcall_connections"));
+        if found == (503, 1.0) { Ok(()) } else { Err(format!("{found:?}")) }
+    });
+    tokio::select! { () = is_full => {}, never = polling => never }
+    eventually("the place is free again", async || match post(via, "", b"open").await.status {
+        200 => Ok(()),
+        status => Err(status.to_string()),
+    })
+    .await;
+    assert_eq!(post(via, "", b"open").await.status, 503);
+    assert_eq!(link.call("Ping", json!({})).await["type"], "Pong");
+}
+
+#[tokio::test]
+async fn each_connection_counts_toward_its_address() {
+    let server = start(&[TRUST, "--address-connections=2"]);
+    let mut connection = Connection::open(&server).await;
+    for expected in [200, 200, 429] {
+        assert_eq!(connection.send("POST /ws", ANN, "open").await.status, expected);
+    }
+    let mut bob = Polled::open(&server, "X-Forwarded-For: 203.0.113.8\r\n").await;
+    assert_eq!(bob.call("Hello", json!({})).await["payload"]["observed"]["ip"], "203.0.113.8");
+}
+
+#[tokio::test]
+async fn only_opens_and_refusals_count_as_requests() {
+    let server = start(&[TRUST, "--address-requests-s=1"]);
+    let link = Polled::open(&server, ANN).await;
+    let unknown = format!("{}.{} 0 0 0\n", server.id(), "0".repeat(32));
+    for body in [unknown.as_bytes(), b"open"] {
+        eventually("the address is limited", async || {
+            match post(link.via, ANN, body).await.status {
+                429 => Ok(()),
+                status => Err(status.to_string()),
+            }
+        })
+        .await;
+    }
+    for _ in 0..10 {
+        parts(&post(link.via, ANN, &link.body(0, b"")).await);
+    }
+}
+
+#[tokio::test]
+async fn unread_output_is_bounded_and_counts_toward_the_buffer_budget() {
+    let server = start(&["--buffer-bytes=1MiB", "--link-queue-bytes=16MiB"]);
+    let (mut slow, mut writer) = (Polled::open(&server, "").await, Client::new(&server).await);
+    slow.call("Subscribe", json!({ "room": "hall", "messages": 0 })).await;
+    let mut publish = async || {
+        writer.call("Publish", json!({ "room": "hall", "data": "x".repeat(16_000) })).await
+    };
+    for _ in 0..5 {
+        publish().await;
+    }
+    eventually("the pipe is full", async || {
+        let length = parts(&post(slow.via, "", &slow.body(0, b"")).await).2.len();
+        if length == 64 * 1024 { Ok(()) } else { Err(length.to_string()) }
+    })
+    .await;
+    Metrics::wait_for(&server, "rollcall_buffered_bytes", |bytes| bytes >= 65_536.0).await;
+    let limited = "rollcall_limited_total{limit=\"buffer_bytes\"}";
+    while Metrics::of(&server).await.value(limited) == 0.0 {
+        publish().await;
+    }
+    Metrics::wait_for(&server, GAUGE, |count| count == 0.0).await;
+    assert_eq!(post(slow.via, "", &slow.body(0, b"")).await.status, 410);
+}
