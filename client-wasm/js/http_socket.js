@@ -24,7 +24,7 @@ export class HttpSocket {
   #expectsResponse = false;
   /** @type {number | undefined} */
   #roundTripMs;
-  /** Polls are short until this time, because a request has failed, and only its timeout reveals a lost poll. */
+  /** Polls are short until this time, because a request has failed. */
   #waryUntil = 0;
   /** @type {Set<AbortController>} */
   #requests = new Set();
@@ -80,8 +80,11 @@ export class HttpSocket {
     if (this.readyState !== CONNECTING || !/^\d+\.\w+$/.test(this.#id)) return this.#end(ABNORMAL);
     this.readyState = OPEN;
     this.#emit("open", {});
-    while (this.readyState === OPEN) {
-      this.#receive(await this.#request(() => this.#attempt(0, Date.now() < this.#waryUntil ? SHORT_WAIT_MS : LONG_WAIT_MS)));
+    // Only its timeout reveals a lost poll, so polls are short while output is arriving.
+    for (let isBusy = true; this.readyState === OPEN; ) {
+      const before = this.#down;
+      this.#receive(await this.#request(() => this.#attempt(0, isBusy || Date.now() < this.#waryUntil ? SHORT_WAIT_MS : LONG_WAIT_MS)));
+      isBusy = this.#down > before;
     }
   }
 

@@ -33,8 +33,9 @@ async fn tabs_poll_one_server_and_return_to_websocket() {
         .map((options) => tab.connect(options).catch(({ code, field }) => field ?? code)))";
     assert_eq!(page.value(refusals).await, json!(["unreachable", "transport"]));
 
-    let key = http::operator_key(&setup.servers[0]).await;
-    page.open_window(&format!("{}/#key={key}", setup.servers[0].http())).await;
+    page.open_window(&setup.servers[0].http()).await;
+    page.fill("#token-form [name=token]", &http::operator_key(&setup.servers[0]).await).await;
+    page.click("#token-form [type=submit]").await;
     let card =
         "return document.querySelector('.member .figures').textContent.includes('3\u{a0}polling')";
     page.wait_true("the console's count", card).await;
@@ -253,7 +254,9 @@ async fn project() -> TempDir {
         "--outfile=bundle.js",
         "--log-level=error",
     ]);
-    let bundled = esbuild.env("NODE_PATH", target("npm")).current_dir(&project).status().await;
+    let packages = std::env::join_paths(["npm", "tools/javascript/node_modules"].map(target));
+    esbuild.env("NODE_PATH", packages.expect("the paths have no colon"));
+    let bundled = esbuild.current_dir(&project).status().await;
     assert!(bundled.expect("esbuild starts").success());
     project
 }

@@ -33,6 +33,8 @@ tab.join = async (name, options) => {
   tab.client = await tab.connect(options);
   tab.room = await tab.client.join("hall", { as: name, state: true });
   tab.room.on("message", ({ data }) => {
+    // Yjs sends its awareness as messages too.
+    if (!data?.at) return;
     tab.messages.push(data.text);
     tab.worstMs = Math.max(tab.worstMs, Date.now() - data.at);
   });

@@ -77,13 +77,18 @@ async fn only_opens_and_refusals_count_as_requests() {
 async fn unread_output_is_bounded_and_counts_toward_the_buffer_budget() {
     let server = start(&["--buffer-bytes=1MiB", "--link-queue-bytes=16MiB"]);
     let (mut slow, mut writer) = (Polled::open(&server, "").await, Client::new(&server).await);
-    slow.call("Subscribe", json!({ "room": "hall", "messages": 0 })).await;
-    let mut publish = async || {
-        writer.call("Publish", json!({ "room": "hall", "data": "x".repeat(16_000) })).await
-    };
-    for _ in 0..5 {
-        publish().await;
+    for _ in 0..64 {
+        slow.call("Subscribe", json!({ "usernames": ["ann"] })).await;
     }
+    // Each update is a little more output than a pipe holds.
+    let mut port = 0;
+    let mut update = async || {
+        port += 1;
+        let meta = json!({ "k": "x".repeat(1000) });
+        let ann = json!({ "username": "ann", "ip": "192.0.2.1", "port": port, "meta": meta });
+        writer.call("ConnectUser", ann).await;
+    };
+    update().await;
     eventually("the pipe is full", async || {
         let length = parts(&post(slow.via, "", &slow.body(0, b"")).await).2.len();
         if length == 64 * 1024 { Ok(()) } else { Err(length.to_string()) }
@@ -91,9 +96,12 @@ async fn unread_output_is_bounded_and_counts_toward_the_buffer_budget() {
     .await;
     Metrics::wait_for(&server, "rollcall_buffered_bytes", |bytes| bytes >= 65_536.0).await;
     let limited = "rollcall_limited_total{limit=\"buffer_bytes\"}";
-    while Metrics::of(&server).await.value(limited) == 0.0 {
-        publish().await;
-    }
+    eventually("the budget is exceeded", async || {
+        update().await;
+        let count = Metrics::of(&server).await.value(limited);
+        if count > 0.0 { Ok(()) } else { Err("it is not".to_owned()) }
+    })
+    .await;
     Metrics::wait_for(&server, GAUGE, |count| count == 0.0).await;
     assert_eq!(post(slow.via, "", &slow.body(0, b"")).await.status, 410);
 }
