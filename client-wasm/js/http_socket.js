@@ -7,6 +7,9 @@
 /** @typedef {(event: any) => void} Listener */
 /** @typedef {{ body: Uint8Array<ArrayBuffer>, waitMs: number }} Attempt */
 
+/** @type {number | undefined} The smoothed round trip. Sockets share it, so that a new one also repeats a request soon. */
+let roundTripMs;
+
 export class HttpSocket {
   readyState = CONNECTING;
   isPolling = true;
@@ -22,8 +25,6 @@ export class HttpSocket {
   #down = 0;
   #isSending = false;
   #expectsResponse = false;
-  /** @type {number | undefined} */
-  #roundTripMs;
   /** Polls are short until this time, because a request has failed. */
   #waryUntil = 0;
   /** @type {Set<AbortController>} */
@@ -67,7 +68,7 @@ export class HttpSocket {
       this.#unsent.push(...frame(CLOSE, Uint8Array.of(code >> 8, code)));
       // Nothing repeats this request. If it is lost, the server's heartbeat ends the connection.
       const controller = new AbortController();
-      const timer = setTimeout(() => controller.abort(), CLOSE_MS);
+      const timer = setTimeout(() => controller.abort(), 2 * timeoutMs());
       this.#post(this.#attempt(SEND_BYTES, 0).body, controller, true).catch(() => {}).then(() => clearTimeout(timer));
     }
     this.#end(code);
@@ -113,7 +114,7 @@ export class HttpSocket {
     const poll = this.#longPoll;
     if (!this.#expectsResponse || this.#unsent.length > 0 || !poll) return;
     this.#expectsResponse = false;
-    this.#responseTimer ??= setTimeout(() => poll.abort(), 2 * this.#timeoutMs());
+    this.#responseTimer ??= setTimeout(() => poll.abort(), 2 * timeoutMs());
   }
 
   /**
@@ -132,10 +133,11 @@ export class HttpSocket {
    * @param {() => Attempt} prepare
    */
   async #request(prepare) {
-    for (let failures = 0; failures < ATTEMPTS && this.readyState !== CLOSED; failures++) {
+    for (let failures = 0; failures < PATIENCE.length && this.readyState !== CLOSED; failures++) {
       const [{ body, waitMs }, controller, started] = [prepare(), new AbortController(), Date.now()];
       const abort = () => controller.abort();
-      let timer = setTimeout(abort, waitMs + this.#timeoutMs() * 2 ** Math.max(0, failures - 1) + body.length / SLOW_BYTES_PER_MS);
+      const uploadMs = Math.max(0, body.length - SMALL_BYTES) / SLOW_BYTES_PER_MS;
+      let timer = setTimeout(abort, waitMs + (timeoutMs() + uploadMs) * PATIENCE[failures]);
       this.#requests.add(controller);
       if (waitMs === LONG_WAIT_MS) this.#longPoll = controller;
       try {
@@ -144,7 +146,7 @@ export class HttpSocket {
         clearTimeout(timer);
         timer = setTimeout(abort, LONG_WAIT_MS);
         const tookMs = Date.now() - started;
-        if (waitMs === 0) this.#roundTripMs = (3 * (this.#roundTripMs ?? tookMs) + tookMs) / 4;
+        if (waitMs === 0) roundTripMs = (3 * (roundTripMs ?? tookMs) + tookMs) / 4;
         const bytes = new Uint8Array(await response.arrayBuffer());
         if (response.ok) return bytes;
         // A server of an older release answers 405.
@@ -159,6 +161,8 @@ export class HttpSocket {
       this.#waryUntil = Date.now() + WARY_MS;
       if (!controller.signal.aborted) await new Promise((resolve) => setTimeout(resolve, failures * PAUSE_MS));
     }
+    // The network may have become slower.
+    if (this.readyState !== CLOSED) roundTripMs = undefined;
     return undefined;
   }
 
@@ -177,10 +181,6 @@ export class HttpSocket {
   async #post(body, { signal }, keepalive) {
     // A redirect would take the id elsewhere.
     return fetch(this.#url, { method: "POST", body, signal, keepalive, redirect: "error" });
-  }
-
-  #timeoutMs() {
-    return this.#roundTripMs === undefined ? FIRST_TIMEOUT_MS : Math.max(MIN_TIMEOUT_MS, 3 * this.#roundTripMs);
   }
 
   /** @param {Uint8Array} [body] A response. It may repeat bytes that the other request in flight has delivered. */
@@ -238,6 +238,10 @@ export class HttpSocket {
   }
 }
 
+function timeoutMs() {
+  return roundTripMs === undefined ? FIRST_TIMEOUT_MS : Math.max(MIN_TIMEOUT_MS, 3 * roundTripMs);
+}
+
 /**
  * The header and payload of a client's frame. Its masking key is zero, because no proxy takes a body for a request.
  * @param {number} opcode
@@ -272,14 +276,15 @@ const [TEXT, BINARY, CLOSE, PING, PONG] = [1, 2, 8, 9, 10];
 const ABNORMAL = 1006;
 /** Half of what a server accepts, so that it reports the progress of an upload on a slow line. */
 const SEND_BYTES = 32 * 1024;
-/** The upload speed that timeouts allow for. */
+/** Timeouts allow for this upload speed, beyond the bytes that fit into a round trip. */
 const SLOW_BYTES_PER_MS = 16;
+const SMALL_BYTES = 4096;
 const LONG_WAIT_MS = 25_000;
 const SHORT_WAIT_MS = 500;
 const WARY_MS = 15_000;
 const FIRST_TIMEOUT_MS = 1000;
 /** One repeat fits into the time after which the session counts a response as late. */
 const MIN_TIMEOUT_MS = 150;
-const ATTEMPTS = 5;
+/** The factor on each attempt's timeout. The first failures are probably the load balancer's choice, and later ones the network. */
+const PATIENCE = [1, 1, 1, 2, 4, 8];
 const PAUSE_MS = 50;
-const CLOSE_MS = 2000;

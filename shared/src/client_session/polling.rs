@@ -7,18 +7,23 @@ use super::{NORMAL_CLOSURE, Output, Session};
 
 impl Session {
     /// Reports whether the connection of the latest [`Output::Open`] uses HTTP polling instead of a WebSocket. If so,
-    /// the session holds further connections only while its primary is unhealthy.
+    /// the session holds a second connection only while its primary is unhealthy.
     pub const fn set_polling(&mut self, is_polling: bool) {
         self.is_polling = is_polling;
     }
 
     pub(super) fn has_enough_links(&self) -> bool {
+        self.has_healthy_poll()
+            || self.is_polling && self.primary.is_some() && self.links.iter().count() > 1
+    }
+
+    fn has_healthy_poll(&self) -> bool {
         self.is_polling && self.primary.is_some_and(|link| self.is_link_healthy(link))
     }
 
     /// Closes the connections that were opened to replace the primary, once one of them has, or it has recovered.
     pub(super) fn close_surplus_links(&mut self) {
-        if !self.has_enough_links() {
+        if !self.has_healthy_poll() {
             return;
         }
         for link in self.link_ids() {

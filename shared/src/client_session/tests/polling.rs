@@ -14,7 +14,7 @@ fn a_polling_session_has_a_second_connection_only_while_its_primary_is_silent() 
 
     rig.sequence();
     rig.advance(3100);
-    assert!(rig.session.link_ids().len() > 1);
+    assert_eq!(rig.session.link_ids(), [LinkId(1), LinkId(2)]);
     rig.open(2);
     rig.join(2, 2);
     assert_eq!((rig.primary(), rig.session.link_ids()), (Some(2), vec![LinkId(2)]));
