@@ -286,7 +286,7 @@ async fn hooks_follow_sign_in_a_login_switch_and_sign_out() {
 
 #[tokio::test]
 async fn a_room_behind_a_proxy_without_websockets_names_the_cause() {
-    let server = Server::with_long_timeouts();
+    let server = Server::with(&["--http-fallback=false"]);
     let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("ws://{}/ws", proxy.local_addr().expect("the socket is bound"));
     let address = server.address();

@@ -159,9 +159,10 @@ fn shortened(text: &str) -> String {
     text
 }
 
-/// A script that replaces `WebSocket` with a stub that never connects.
+/// A script that replaces `WebSocket` with a stub that never connects, and makes the HTTP fallback hang too.
 const SILENT: &str = "window.WebSocket = class { readyState = 0; addEventListener() {} removeEventListener() {} \
-    close() {} send() {} };";
+    close() {} send() {} }; \
+    window.fetch = ((real) => (url, init) => init?.method === 'POST' ? new Promise(() => {}) : real(url, init))(fetch);";
 
 const GREYED: &str = "return getComputedStyle(document.querySelector('.people')).filter";
 

@@ -224,7 +224,11 @@ async function showRoom(page, id, farewell) {
 class Line {
   isUp = true;
   #sockets = [];
-  route = (page) => page.routeWebSocket(server, (socket) => (this.isUp ? this.#connect(socket) : socket.close()));
+  route = async (page) => {
+    // The HTTP fallback would bypass a cut line, so its requests hang.
+    await page.route(server.replace("ws", "http"), () => {});
+    await page.routeWebSocket(server, (socket) => (this.isUp ? this.#connect(socket) : socket.close()));
+  };
 
   #connect(socket) {
     const upstream = socket.connectToServer();
