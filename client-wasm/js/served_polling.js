@@ -9,8 +9,9 @@ export async function createFallback(transport, isPolling) {
   const file = "./polling.js";
   // During an upgrade, only some servers have the file. Browsers remember a failed import, so each has its own URL.
   for (let attempt = 1; ; attempt++) {
+    const url = `${file}?${requests}`;
     try {
-      return (await import(`${file}?${requests}`)).createFallback(transport, isPolling);
+      return (await import(url)).createFallback(transport, isPolling);
     } catch (cause) {
       requests++;
       if (attempt === ATTEMPTS) throw failure("unreachable", `rollcall: could not load the HTTP fallback (${cause})`, cause);
