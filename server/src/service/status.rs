@@ -63,7 +63,7 @@ impl Service {
             if is_full {
                 status.address = own_address(member, &status.url, &members);
             } else {
-                (status.links, status.version) = (None, None);
+                (status.links, status.polling_links, status.version) = (None, None, None);
             }
             status
         });

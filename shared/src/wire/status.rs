@@ -78,6 +78,8 @@ objects! {
         pub version: Option<String>,
         /// The member's own host and port, for operators, if other members have the same `url`.
         pub address: Option<String>,
+        /// How many of the member's client connections use the HTTP fallback, if it reports any.
+        pub polling_links: Option<u64>,
     }
 
     /// The delivery state of a webhook endpoint.
