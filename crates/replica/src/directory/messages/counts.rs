@@ -69,7 +69,7 @@ impl Messages {
             (count, is_exact) = (count + archived.0, archived.1);
         }
         let at_least = count >= max || !is_exact;
-        let last = room.public().revisions.newest().unwrap_or(room.span(false).last);
+        let last = room.public().revisions.newest().unwrap_or_else(|| room.span(false).last);
         result
             .count(count.min(max) as u32)
             .at_least(at_least.then_some(true))

@@ -260,22 +260,16 @@ impl Builder {
                 database.archive.weights = archive::Weights::counting_until(uncounted);
             }
             Record::Stub(key, stub, position) => {
-                if !database.restore_stub(&key, position, Arc::unwrap_or_clone(stub)) {
-                    return Err(BadPiece::Order);
-                }
+                in_order(database.restore_stub(&key, position, Arc::unwrap_or_clone(stub)))?;
                 if key.1 == archive::Kind::State {
                     self.awaiting_stubs.remove(&key.0);
                 }
             }
             Record::Patch(id, patch) => {
-                if !database.change_messages(|it| it.restore_patch(id, *patch)) {
-                    return Err(BadPiece::Order);
-                }
+                in_order(database.change_messages(|it| it.restore_patch(id, *patch)))?;
             }
             Record::Newest(room, list) => {
-                if !database.change_messages(|it| it.restore_newest(room.history(), &list)) {
-                    return Err(BadPiece::Order);
-                }
+                in_order(database.change_messages(|it| it.restore_newest(room.history(), &list)))?;
             }
             Record::Loaded(key, at_ms) => database.archive.insert_load(key, at_ms),
             Record::Queued(name, types, recorded) => {
@@ -285,4 +279,9 @@ impl Builder {
         }
         if fits { Ok(()) } else { Err(BadPiece::Full) }
     }
+}
+
+/// Rejects a record that the earlier ones do not allow.
+const fn in_order(is_valid: bool) -> Result<(), BadPiece> {
+    if is_valid { Ok(()) } else { Err(BadPiece::Order) }
 }
