@@ -3,9 +3,11 @@
 import asyncio
 import sys
 import unittest
+from dataclasses import replace
+from unittest.mock import AsyncMock, patch
 
 import suite
-from rollcall import Publication, Rollcall, RollcallError, SyncRollcall
+from rollcall import Deleted, History, Publication, Rollcall, RollcallError, SyncRollcall
 
 
 async def until(messages, condition):
@@ -103,6 +105,47 @@ class Chat(unittest.IsolatedAsyncioTestCase):
         self.assertEqual([(await it).data for it in (handled.get(), anext(feed))], ["again"] * 2)
         await feed.remove(["b", "c"])
         self.assertEqual(await asyncio.gather(anext(feed, None), self.client.close()), [None, None])
+
+    async def test_a_list_has_no_hole_after_a_gap_an_eviction_or_a_reset(self):
+        sent = await self.fill("holes", range(6))
+        feed = await self.client.listen("holes")
+        messages, page = feed.message_list(), (await feed.history()).messages
+        for event in page[0], replace(page[3], lost=True), page[4], Deleted("holes", sent[3], sent[5] + 1):
+            messages._receive(event)
+        await messages.load_older(2)
+        self.assertEqual(shown(messages), ([2, 3, 4], True, False))
+        await messages.open_at(sent[0], 2)
+        with patch.object(messages._source, "history", return_value=History(page[3:4], True, truncated=True)):
+            await messages.load_newer()
+        self.assertEqual(shown(messages), ([3], True, True))
+        with patch.dict(self.client._session.welcome, cluster="reset"):
+            await messages.load_newer(1)
+        self.assertEqual(shown(messages), ([5], True, False))
+
+    async def test_a_message_can_be_marked_read_before_the_unread_handle_has_it(self):
+        room = await self.client.listen("shown")
+        unread = await self.client.unread("shown", markers="read/shown", as_="ann")
+        unread._feed._handlers["message"].clear()
+        [sent] = await self.fill("shown", [0])
+        await anext(room)
+        await unread.mark_read("shown")
+        self.assertEqual((unread.counts["shown"].count, unread.counts["shown"].marker), (0, sent))
+
+    async def test_only_the_refused_requests_of_a_count_are_repeated(self):
+        call, sizes = self.client._call, []
+
+        async def refuse_second(type, payload):
+            sizes.append(len(payload["counts"]))
+            if len(sizes) == 2:
+                raise RollcallError("forbidden", "not in the token", "counts[0].room")
+            return await call(type, payload)
+
+        with (
+            patch.multiple(self.client, _call=refuse_second, refresh_token=AsyncMock()),
+            patch.object(self.client._session, "renews_token", True),
+        ):
+            counts = await self.client.get_counts({f"c{it}": 0 for it in range(257)})
+        self.assertEqual((len(counts.rooms), sizes), (257, [256, 1, 1]))
 
     async def test_leaving_stores_the_markers(self):
         sent = await self.fill("news", range(2))

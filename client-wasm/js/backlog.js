@@ -7,6 +7,8 @@ import { amend } from "./amendments.js";
 export class Backlog {
   /** @type {"waiting" | "draining" | "closed"} Once it is closed, messages go directly to the handlers. */
   phase = "waiting";
+  /** How many messages of the initial history were deleted while they waited. */
+  deletedHistory = 0;
   /** @type {Step[]} */
   #steps = [];
   /** @type {Reader | undefined} */
@@ -41,6 +43,7 @@ export class Backlog {
   /** @param {FeedEvent} notice An event about earlier messages. */
   amend(notice) {
     const { deleted, edited, reacted } = notice;
+    if (this.#steps.some(({ event }) => event?.revision === deleted && Object(event).history)) this.deletedHistory++;
     this.#steps = this.#steps.filter(({ event }) => event?.revision !== deleted);
     const step = this.#steps.find(({ event }) => event?.revision === (edited ?? reacted));
     if (step) step.event = amend(/** @type {FeedEvent & { revision: number }} */ (step.event), notice);

@@ -42,7 +42,7 @@ export async function countAll(request, send) {
       throw error;
     }),
   );
-  // The next token is to cover the refused rooms of all requests.
+  // The error is that of the first room, whichever response arrives first.
   await Promise.all(sending.map((page) => page.catch(() => {})));
   return Promise.all(sending);
 }

@@ -174,7 +174,8 @@ export class Feed {
   messageList() {
     const { messages, since } = this.#filter;
     const hasStart = this.#backlog.phase === "waiting" && since === undefined && !this.truncated;
-    const list = new MessageList(this, hasStart ? Number(messages) : 0, () => this.#lists.delete(list));
+    const history = hasStart ? Math.max(Number(messages) - this.#backlog.deletedHistory, 0) : 0;
+    const list = new MessageList(this, history, () => this.#lists.delete(list), () => this.#client.welcome?.cluster);
     this.#lists.add(list);
     return list;
   }

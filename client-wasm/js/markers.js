@@ -1,7 +1,7 @@
 // A user's read markers: one state entry for each room, whose value is a revision. Each write is conditional, so a marker
 // never moves back when devices race, and all waiting markers share a commit.
 
-import { TEMPORARY_CODES } from "./arguments.js";
+import { TEMPORARY_CODES, failure } from "./arguments.js";
 
 /** @import { Failure, Options } from "./arguments.js" */
 /** @typedef {{ get(key: string): unknown, revision(key: string): number, commit(commit: Options): Promise<unknown> }} State */
@@ -12,7 +12,7 @@ export class Markers {
   #onRefused;
   /** @type {Map<string, { revision: number, outcome?: Outcome }>} The markers that are not stored yet. */
   #wanted = new Map();
-  /** @type {Promise<void> | undefined} */
+  /** @type {Promise<Failure | undefined> | undefined} */
   #writing;
   /** @type {ReturnType<typeof setTimeout> | undefined} The pause after a write. */
   #timer;
@@ -63,16 +63,19 @@ export class Markers {
   }
 
   /**
-   * Ends the writes, after a few last attempts if `flushes` is set.
+   * Ends the writes, after a few last attempts if `flushes` is set. Rejects if those leave a marker unstored.
    * @param {Failure} error For the markers that remain.
    * @param {boolean} flushes
    */
   async stop(error, flushes) {
     this.#isStopped = true;
     clearTimeout(this.#timer);
-    if (flushes) await this.#writing;
-    for (let left = LAST_WRITES; flushes && left > 0 && this.#wanted.size > 0; left--) await this.#write();
+    let cause = flushes ? await this.#writing : undefined;
+    const writes = flushes ? LAST_WRITES + Math.floor(this.#wanted.size / MAX_BATCH) : 0;
+    for (let left = writes; left > 0 && this.#wanted.size > 0; left--) cause = await this.#write();
+    const isLost = this.#wanted.size > 0 || (cause && isRefusal(cause));
     this.discard(error);
+    if (flushes && isLost) throw cause ?? failure("timeout", "the read markers could not be stored");
   }
 
   /** @param {string} room */
@@ -92,15 +95,17 @@ export class Markers {
     }, PAUSE_MS * (1 + Math.random() / 4));
   }
 
+  /** @returns {Promise<Failure | undefined>} */
   async #write() {
     const batch = [...this.#wanted].filter(([room, { revision }]) => revision > this.#stored(room)).slice(0, MAX_BATCH);
     const conditions = batch.map(([key]) => ({ key, revision: this.#state.revision(key) }));
     const changes = batch.map(([key, { revision }]) => ({ key, set: revision }));
     const error = batch.length > 0 ? await this.#state.commit({ conditions, changes }).then(() => undefined, (thrown) => thrown) : undefined;
     const isTemporary = TEMPORARY_CODES.includes(error?.code);
-    if (error && !isTemporary && error.code !== "conflict") {
+    if (error && isRefusal(error)) {
       this.discard(error);
-      return this.#onRefused(error);
+      this.#onRefused(error);
+      return error;
     }
     for (const [room, entry] of this.#wanted) {
       if (entry.revision <= this.#stored(room)) this.#wanted.delete(room);
@@ -108,8 +113,12 @@ export class Markers {
       else entry.outcome?.resolve();
       delete entry.outcome;
     }
+    return error;
   }
 }
+
+/** @param {Failure} error */
+const isRefusal = ({ code }) => code !== "conflict" && !TEMPORARY_CODES.includes(code);
 
 function createOutcome() {
   const outcome = /** @type {Outcome} */ ({});

@@ -29,6 +29,9 @@ export class MessageList {
   #isPaged = false;
   /** The revision of the first message after the last gap. That message may have been deleted since. */
   #afterGap = 0;
+  /** The cluster incarnation that the list's revisions belong to. */
+  #cluster;
+  #currentCluster;
   /** @type {RoomEvent[] | undefined} The events since the running load began. */
   #journal;
   /** @type {{ kind?: string, done: Promise<unknown> }} The last load, which the next one waits for. */
@@ -40,8 +43,11 @@ export class MessageList {
    * @param {Source} source
    * @param {number} history The size of the initial history that the list will receive, or 0 if it may start anywhere.
    * @param {() => void} onClose
+   * @param {() => unknown} currentCluster
    */
-  constructor(source, history, onClose) {
+  constructor(source, history, onClose, currentCluster) {
+    this.#currentCluster = currentCluster;
+    this.#cluster = currentCluster();
     this.#source = source;
     this.#missing = history;
     this.#view = { messages: [], hasOlder: history === 0, hasNewer: false, floor: 0 };
@@ -133,8 +139,10 @@ export class MessageList {
         if (this.#stops.length === 0) throw failure("closed", "the message list is closed; call messageList() for a new one");
         /** @type {RoomEvent[]} */
         const journal = (this.#journal = []);
+        const cluster = this.#currentCluster();
         const start = this.#isPaged ? this.#view : afterLastGap(this.#view, this.#afterGap);
-        const view = await read(start);
+        const view = await read(cluster === this.#cluster ? start : viewOf([], true, true));
+        if (!journal.some(({ lost }) => lost) || view.hasNewer) this.#cluster = cluster;
         this.#isPaged = true;
         this.#show(journal.reduce((next, event) => this.#apply(next, event), view));
       } finally {
@@ -152,6 +160,7 @@ export class MessageList {
   #receive(event) {
     if (event.store === false) return;
     if (event.lost) this.#afterGap = event.revision;
+    if (event.lost && !this.#view.hasNewer) this.#cluster = this.#currentCluster();
     this.#journal?.push(event);
     const view = this.#apply(this.#view, event);
     this.#show(event.history && --this.#missing === 0 ? { ...view, hasOlder: true } : view);

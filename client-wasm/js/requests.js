@@ -53,7 +53,8 @@ export async function getState(client, given) {
  */
 export async function getCounts(client, given) {
   const request = readCounts(given);
-  return joinCounts(await retryForbidden(client, () => countAll(request, (payload) => client.sendRequest("GetRooms", payload)), false));
+  // Only the refused requests are repeated, because the next token need not cover the rooms of the others.
+  return joinCounts(await countAll(request, (payload) => retryForbidden(client, () => client.sendRequest("GetRooms", payload), false)));
 }
 
 /**

@@ -46,7 +46,7 @@ export async function unread(client, given, options) {
     await handle[START](rooms);
     return handle;
   } catch (error) {
-    handle?.leave();
+    handle?.leave().catch(() => {});
     for (const opening of [joining, listening]) opening.then((opened) => opened.leave()).catch(() => {});
     throw error;
   }
@@ -341,8 +341,11 @@ class Unread {
     this.#client.off("resync", this.#handleGap);
     this.#client.off("state", this.#handleState);
     this.#feed.leave();
-    await this.#markers.stop(error, flushes);
-    await this.#room.leave().catch(() => {}); // The session repeats a leave that failed.
+    try {
+      await this.#markers.stop(error, flushes);
+    } finally {
+      await this.#room.leave().catch(() => {}); // The session repeats a leave that failed.
+    }
   }
 }
 

@@ -80,7 +80,7 @@ impl GetCounts {
         let pages = counts.chunks(limits::ROOMS).enumerate().map(|(at, chunk)| async move {
             let send =
                 || client.call::<Rooms>(Request::GetRooms(request.clone().counts(chunk.to_vec())));
-            let page = client.retry_forbidden(send).await;
+            let page = client.retry_refused(send).await;
             page.map_err(|it| renumber(it, "counts", |index| Some(index + at * limits::ROOMS)))
         });
         let mut rooms = Vec::new();

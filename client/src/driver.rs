@@ -3,7 +3,7 @@
 //! Owns the sockets and the pending calls, and makes no protocol decisions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -26,6 +26,7 @@ use crate::inbox::{Feed, Inbox};
 use crate::memberships::{Membership, Memberships};
 use crate::reasons::{self, Reasons};
 use crate::socket::{Socket, SocketEvent};
+use crate::unread::Seen;
 use crate::{Cursor, Event};
 
 /// A command from a `Client` handle to the driver task.
@@ -67,6 +68,10 @@ pub(crate) enum Command {
     RemoveRoom {
         watch: WatchId,
         room: RoomName,
+    },
+    ObserveMessages {
+        seen: Weak<Seen>,
+        done: Done<()>,
     },
     RefreshToken {
         done: Done<()>,
@@ -133,6 +138,7 @@ pub(crate) fn spawn(
         commands: inbox,
         waiting: HashMap::new(),
         watches: HashMap::new(),
+        observers: Vec::new(),
         unpaced: BTreeSet::new(),
         resumable: Arc::default(),
         memberships: Memberships::default(),
@@ -158,6 +164,7 @@ struct Driver {
     commands: mpsc::Receiver<Command>,
     waiting: HashMap<CallId, PendingCall>,
     watches: HashMap<WatchId, Arc<Inbox>>,
+    observers: Vec<Weak<Seen>>,
     /// The subscriptions with a reader that may have to be paused or resumed.
     unpaced: BTreeSet<WatchId>,
     /// Notified when a paused subscription reader has consumed enough of its buffer to be resumed.
@@ -260,6 +267,11 @@ impl Driver {
                 }
             }
             Command::RemoveRoom { watch, room } => self.session.remove_room(now, watch, &room),
+            Command::ObserveMessages { seen, done } => {
+                self.observers.retain(|it| it.strong_count() > 0);
+                self.observers.push(seen);
+                let _ = done.send(Ok(()));
+            }
             Command::RefreshToken { done } => {
                 self.waiting.insert(self.session.refresh_token(now), PendingCall::Refresh(done));
             }
@@ -344,6 +356,9 @@ impl Driver {
         let Some(inbox) = self.watches.get(&watch) else {
             return;
         };
+        for seen in self.observers.iter().filter_map(Weak::upgrade) {
+            seen.observe(&event);
+        }
         if inbox.push(source, event) {
             self.unpaced.insert(watch);
         }

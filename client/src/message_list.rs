@@ -27,7 +27,7 @@ pub struct MessageList {
     has_newer: bool,
     /// The stream's messages up to this revision are left out, because a page has brought them.
     floor: Revision,
-    /// The cluster incarnation that `floor` belongs to.
+    /// The cluster incarnation that the revisions belong to.
     cluster: Option<String>,
 }
 
@@ -49,7 +49,7 @@ impl MessageList {
             has_older: true,
             has_newer: false,
             floor: Revision(0),
-            cluster: None,
+            cluster: client.welcome().map(|it| it.cluster),
         }
     }
 
@@ -83,7 +83,9 @@ impl MessageList {
     /// As [`Client::get_messages`].
     pub async fn load_older(&mut self, limit: u32) -> Result<(), Error> {
         let pages = self.pages(limit)?;
-        let Some(first) = self.messages.first() else { return self.load_newest(limit).await };
+        let Some(first) = self.messages.first().filter(|_| !self.is_reset()) else {
+            return self.load_newest(limit).await;
+        };
         if self.has_older {
             let History { mut messages, more, .. } = pages.before(first.revision).await?;
             messages.append(&mut self.messages);
@@ -101,10 +103,16 @@ impl MessageList {
     pub async fn load_newer(&mut self, limit: u32) -> Result<(), Error> {
         let pages = self.pages(limit)?;
         if self.has_newer {
-            let Some(last) = self.messages.last() else { return self.load_newest(limit).await };
+            let Some(last) = self.messages.last().filter(|_| !self.is_reset()) else {
+                return self.load_newest(limit).await;
+            };
             let page = pages.after(last.revision).await?;
+            if page.truncated {
+                // Eviction has removed the messages between the list and the page.
+                self.messages.clear();
+            }
             let messages = self.messages.drain(..).chain(page.messages).collect();
-            self.show(messages, self.has_older, page.more);
+            self.show(messages, self.has_older || page.truncated, page.more);
         }
         Ok(())
     }
@@ -133,6 +141,10 @@ impl MessageList {
         Ok(exists)
     }
 
+    fn is_reset(&self) -> bool {
+        self.cluster != self.client.welcome().map(|it| it.cluster)
+    }
+
     fn pages(&self, limit: u32) -> Result<GetMessages, Error> {
         check_range("limit", limit, MAX_PAGE).map(|()| self.pages.clone().limit(limit))
     }
@@ -149,8 +161,7 @@ impl MessageList {
     }
 
     fn append(&mut self, message: &RoomChange) {
-        let is_paged = message.revision <= self.floor
-            && self.cluster == self.client.welcome().map(|it| it.cluster);
+        let is_paged = message.revision <= self.floor && !self.is_reset();
         if self.has_newer || is_paged {
             return;
         }

@@ -1,5 +1,6 @@
 //! Picks up new permissions without reconnecting: on demand, and after a forbidden join or subscription.
 
+use std::future::ready;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt as _;
@@ -31,9 +32,36 @@ impl Client {
         F: Future<Output = Result<T, Error>>,
     {
         let earlier = self.lock_last_refresh().clone();
+        self.retry_after(attempt, ready(earlier)).await
+    }
+
+    /// The same for a request that opens no room. The token callback learns its rooms only from the refusal, so the
+    /// token is fetched after that.
+    pub(crate) async fn retry_refused<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let running = async {
+            let last = self.lock_last_refresh().clone()?;
+            let _ = last.clone().await;
+            Some(last)
+        };
+        self.retry_after(attempt, running).await
+    }
+
+    /// After a refusal, awaits `earlier` for the last refresh that is too old to help.
+    async fn retry_after<T, F>(
+        &self,
+        attempt: impl Fn() -> F,
+        earlier: impl Future<Output = Option<Refresh>>,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
         let user = self.user_changes();
         match attempt().await {
             Err(error) if error.code == Code::Refused(ErrorCode::Forbidden) => {
+                let earlier = earlier.await;
                 match self.refresh_after(earlier.as_ref()).await {
                     Ok(Ok(())) if self.user_changes() == user => attempt().await,
                     Ok(Ok(())) => Err(client_session::Error::user_changed().into()),

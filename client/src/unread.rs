@@ -3,6 +3,7 @@
 //! The markers are state entries. Each write is conditional, so a marker never moves back when devices race.
 
 mod book;
+mod seen;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -20,9 +21,11 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::book::Book;
+pub(crate) use self::seen::Seen;
 use self::tally::Tally;
 pub use self::tally::UnreadCount;
 use crate::counts::{check_range, item_of};
+use crate::driver::Command;
 use crate::listen::parse_rooms;
 use crate::registration::parse_name;
 use crate::reload::is_temporary;
@@ -90,7 +93,12 @@ impl CountUnread {
         let join = client.join(&markers, &name).state(true).registration(registration);
         let listen = client.listen_rooms(&rooms).for_counting();
         let (room, feed) = try_join(join.into_future(), listen.into_feed()).await?;
+        let seen = Arc::new(Seen::default());
+        client
+            .execute(|done| Command::ObserveMessages { seen: Arc::downgrade(&seen), done })
+            .await?;
         let book = watch::Sender::new(Book {
+            seen,
             stored: room.state()?,
             max,
             tallies: rooms.iter().map(|room| (room.clone(), Tally::default())).collect(),
@@ -167,7 +175,7 @@ impl Unread {
             };
             let tally = book.tallies.get(room).ok_or_else(unknown)?;
             book.ended.as_ref().or(tally.error.as_ref()).cloned().map_or(Ok(()), Err)?;
-            let revision = revision.unwrap_or_else(|| tally.newest());
+            let revision = revision.unwrap_or_else(|| book.newest(room));
             book.advance(room, revision);
             Ok::<_, Error>((revision, book.failure.0))
         })?;
@@ -332,6 +340,7 @@ impl Counter {
         self.update(|book| {
             for (room, tally) in &mut book.tallies {
                 tally.is_subscribed = rooms.contains(room) && tally.error.is_none();
+                book.seen.lock().entry(room.clone()).or_default();
             }
             refused.into_iter().for_each(|(room, error)| book.lose(&room, error));
         });
@@ -342,7 +351,7 @@ impl Counter {
         loop {
             let (rooms, max) = self.update(|book| {
                 let rooms: BTreeMap<_, _> = book.outdated().collect();
-                book.set_stale(&rooms, false);
+                book.start_count(&rooms);
                 (rooms, book.max)
             });
             let error = match self.client.counts(rooms.clone()).max(max).by(&self.name).await {
@@ -352,7 +361,6 @@ impl Counter {
                     return Ok(());
                 }
             };
-            self.update(|book| book.set_stale(&rooms, true));
             let room = item_of(&error, "counts").and_then(|(at, _)| rooms.keys().nth(at));
             let Some(room) = room.filter(|_| error.code == Code::Refused(ErrorCode::Forbidden))
             else {
@@ -365,7 +373,10 @@ impl Counter {
 
     async fn remove(&self, rooms: &[String]) -> Result<(), Error> {
         self.feed.remove(rooms).await?;
-        self.update(|book| book.tallies.retain(|room, _| !rooms.contains(room)));
+        self.update(|book| {
+            book.tallies.retain(|room, _| !rooms.contains(room));
+            book.seen.lock().retain(|room, _| !rooms.contains(room));
+        });
         Ok(())
     }
 

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from typing import Any, TypeVar, overload
 
 from . import _arguments as arguments
@@ -122,9 +123,10 @@ class BaseClient(Driver):
             raise
         return subscription
 
-    async def _count(self, payloads: list[dict[str, Any]]) -> Counts:
-        """Awaits every request, so that the next token learns of all refused rooms."""
-        calls = (self._call("GetRooms", it) for it in payloads)
+    async def _count(self, payloads: list[dict[str, Any]], retries: bool = False) -> Counts:
+        """Repeats only the refused requests, because the next token need not cover the rooms of the others."""
+        attempts = [partial(self._call, "GetRooms", it) for it in payloads]
+        calls = (self._retry_forbidden(it) if retries else it() for it in attempts)
         return read_counts(await asyncio.gather(*calls, return_exceptions=True))
 
     async def _retry_forbidden(self, attempt: Callable[[], Awaitable[Result]]) -> Result:

@@ -158,8 +158,7 @@ class Rollcall(BaseClient):
 
         A recent message from the name `by` counts as a read marker.
         """
-        payloads = count_requests(counts, max, by)
-        return await self._retry_forbidden(lambda: self._count(payloads))
+        return await self._count(count_requests(counts, max, by), retries=True)
 
     async def unread(
         self, rooms: Name | Iterable[Name], *, markers: Name, as_: Name | None = None, max: int = MAX_COUNT

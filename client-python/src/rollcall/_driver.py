@@ -65,6 +65,8 @@ class Driver:
         """By feed: called when it has changes or has ended."""
         self._readers: set[asyncio.Queue[Event]] = set()
         self._observers: set[Callable[[Event], None]] = set()
+        self._message_observers: set[Callable[[str, int], None]] = set()
+        """Get the room and revision of each stored message before a handle passes it to the application."""
         self._memberships: dict[tuple[str, str], Membership] = {}
         self._owner = Owner(self._forked)
         self._clock_offset = time.time() - self._loop.time()

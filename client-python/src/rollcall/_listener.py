@@ -284,6 +284,7 @@ class Listener:
                     self._dispatch()  # The state is never older than the event.
                 if isinstance(change, Lost):
                     return self._lose(roster, change)
+                self._announce(change)
                 return self._scope.apply(roster, change, self._feed.read_is_new)
             if self._feed.ended is None:
                 return None
@@ -485,6 +486,7 @@ class Listener:
             elif isinstance(change, Lost):
                 self._emit(self._lose(self._live, change))
             else:
+                self._announce(change)
                 self._emit(self._scope.apply(self._live, change, is_new))
         if self._subscription is not None:
             self._live_cursor = (self._fork or self._feed).head
@@ -493,6 +495,11 @@ class Listener:
                 pass  # Its changes have reached the live view through the tap.
         elif self._subscription is not None and self._subscription._feed.is_paused:
             self._fork = self._client._fork(self._subscription._feed, self._notify)
+
+    def _announce(self, change: object) -> None:
+        if isinstance(change, Message) and change.store and change.to is None and change.user is None:
+            for observer in self._client._message_observers:
+                observer(change.username.rpartition("/")[0], change.revision)
 
     def _emit(self, event: Handled) -> None:
         handlers = self._handlers.get(event.type, {})

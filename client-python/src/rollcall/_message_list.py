@@ -53,6 +53,10 @@ class MessageList:
         self._view = View((), has_older)
         self._is_paged = False
         """Until the first load, the list keeps the messages from before a gap."""
+        self._after_gap = 0
+        """The revision of the first message after the last gap. That message may have been deleted since."""
+        self._cluster = self._current_cluster()
+        """The cluster incarnation that the list's revisions belong to."""
         self._journal: list[Said | Amendment] | None = None
         self._loading = asyncio.Lock()
         self._last: tuple[object, asyncio.Future[None]] | None = None
@@ -101,6 +105,8 @@ class MessageList:
             if not view.messages:
                 return await self._newest(limit)
             page = await self._source.history(after=view.messages[-1].revision, limit=limit)
+            if page.truncated:  # Eviction has removed the messages between the list and the page.
+                return view_of(page.messages, True, page.more)
             return view_of(view.messages + page.messages, view.has_older, page.more)
 
         await self._load("newer", limit, read)
@@ -149,7 +155,10 @@ class MessageList:
             view, gaps = self._view, {feed: feed.gaps for feed in self._source._feeds()}
             if not self._is_paged:
                 start = max((at for at, it in enumerate(view.messages) if it.lost), default=0)
-                view = view._replace(messages=view.messages[start:])
+                kept = tuple(it for it in view.messages[start:] if it.revision >= self._after_gap)
+                view = view._replace(messages=kept)
+            if (cluster := self._current_cluster()) != self._cluster:
+                view = View((), True, True)
             journal: list[Said | Amendment] = []
             self._journal = journal
             try:
@@ -157,14 +166,23 @@ class MessageList:
             finally:
                 self._journal = None
             self._is_paged = True
+            if view.has_newer or not any(isinstance(it, Said) and it.lost for it in journal):
+                self._cluster = cluster
             self._show(reduce(self._apply, journal, view))
             for feed in self._source._feeds():
                 if feed.gaps > gaps.get(feed, 0):  # The page may predate the gap.
                     self._source._client._recheck(feed)
 
+    def _current_cluster(self) -> object:
+        return self._source._client._session.welcome.get("cluster")
+
     def _receive(self, event: Said | Amendment) -> None:
         if isinstance(event, Said) and not event.store:
             return
+        if isinstance(event, Said) and event.lost:
+            self._after_gap = event.revision
+            if not self._view.has_newer:
+                self._cluster = self._current_cluster()
         if self._journal is not None:
             self._journal.append(event)
         self._show(self._apply(self._view, event))

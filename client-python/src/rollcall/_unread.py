@@ -46,6 +46,8 @@ class Tally:
     """The marker that `counted` starts from."""
     live: list[int] = field(default_factory=list)
     """The revisions of the newest messages after the counted ones."""
+    seen: int = 0
+    """The newest message that any handle of the client has received."""
     is_stale: bool = True
     is_counting: bool = False
     error: RollcallError | None = None
@@ -119,7 +121,7 @@ class Unread:
             raise arguments.invalid("room", "one of this handle's rooms; call add(room) first", room)
         if tally.error is not None:
             raise copy(tally.error)
-        self._markers.advance(room, max([tally.last, *tally.live]) if revision is None else revision)
+        self._markers.advance(room, max(tally.last, tally.seen, *tally.live) if revision is None else revision)
         self._update(room)
         await self._markers.stored(room)
 
@@ -170,6 +172,7 @@ class Unread:
         self._feed.on("lost", self._lose)
         self._feed.on("error", self._fail)
         self._client._observers.add(self._observe)
+        self._client._message_observers.add(self._see)
         try:
             await self._count()
             self._feed._check_open()
@@ -188,6 +191,11 @@ class Unread:
             self._tallies.pop(room, None)
             self._update(room)
         self._feed._remove(rooms)
+
+    def _see(self, room: str, revision: int) -> None:
+        """The application may show a message, and mark it read, before it arrives on this handle's subscription."""
+        if (tally := self._tallies.get(room)) is not None:
+            tally.seen = max(tally.seen, revision)
 
     def _receive(self, message: Said) -> None:
         room = message.room or ""
@@ -307,6 +315,7 @@ class Unread:
             return
         self._ended = error
         self._client._observers.discard(self._observe)
+        self._client._message_observers.discard(self._see)
         for task in self._tasks:
             task.cancel()
         self._markers.discard(error)

@@ -126,7 +126,7 @@ export interface Unread {
   on(type: "change", handler: (counts: UnreadCounts) => void): () => void;
   /** The handle ended. */
   on(type: "error", handler: (error: RollcallError) => void): () => void;
-  /** Stores the markers that are still waiting, and ends the handle. */
+  /** Ends the handle. It stores the waiting markers first, and rejects if it cannot. */
   leave(): Promise<void>;
 }
 

@@ -1,7 +1,9 @@
 //! The unread counts and read markers of all rooms, and how events change them. Sends no requests.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use super::Seen;
 use super::tally::{Tally, UnreadCount};
 use crate::{Code, Error, ErrorCode, Revision, RoomChange, RoomCount, RoomEventKind, SharedState};
 
@@ -11,6 +13,7 @@ pub(super) struct Book {
     pub(super) stored: SharedState,
     pub(super) max: u32,
     pub(super) tallies: BTreeMap<String, Tally>,
+    pub(super) seen: Arc<Seen>,
     /// The markers that may not be stored yet.
     pub(super) wanted: BTreeMap<String, Revision>,
     /// How often storing markers has failed, and the last cause.
@@ -25,6 +28,12 @@ impl Book {
 
     fn marker(&self, room: &str) -> Revision {
         self.stored(room).max(self.wanted.get(room).copied().unwrap_or_default())
+    }
+
+    /// The marker that leaves nothing unread.
+    pub(super) fn newest(&self, room: &str) -> Revision {
+        let seen = self.seen.lock().get(room).copied();
+        seen.max(self.tallies.get(room).map(Tally::newest)).unwrap_or_default()
     }
 
     pub(super) fn advance(&mut self, room: &str, revision: Revision) {
@@ -53,9 +62,9 @@ impl Book {
         self.tallies.iter().filter_map(count).collect()
     }
 
-    pub(super) fn set_stale(&mut self, rooms: &BTreeMap<String, Revision>, is_stale: bool) {
+    pub(super) fn start_count(&mut self, rooms: &BTreeMap<String, Revision>) {
         let tallies = self.tallies.iter_mut().filter(|it| rooms.contains_key(it.0));
-        tallies.for_each(|(_, tally)| tally.is_stale = is_stale);
+        tallies.for_each(|(_, tally)| tally.start_count());
     }
 
     pub(super) fn handle(&mut self, change: RoomChange, name: &str) -> Option<()> {
@@ -93,6 +102,7 @@ impl Book {
         if is_reset {
             self.tallies.values_mut().for_each(Tally::handle_reset);
             self.wanted.clear();
+            self.seen.lock().values_mut().for_each(|it| *it = Revision(0));
             let message = "the cluster was reset before the marker was stored";
             self.fail(Error::new(Code::Refused(ErrorCode::NotFound), message));
         }

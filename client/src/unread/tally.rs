@@ -30,6 +30,8 @@ pub(super) struct Tally {
     /// A count is useful only if all later events arrive.
     pub(super) is_subscribed: bool,
     pub(super) is_stale: bool,
+    /// Stays set if a count fails or is cancelled, so that it is repeated.
+    awaits_count: bool,
     pub(super) error: Option<Error>,
 }
 
@@ -49,7 +51,12 @@ impl Tally {
         self.last_deletion = revision;
     }
 
+    pub(super) const fn start_count(&mut self) {
+        (self.is_stale, self.awaits_count) = (false, true);
+    }
+
     pub(super) fn handle_count(&mut self, count: RoomCount, after: Revision) {
+        self.awaits_count = false;
         self.live.retain(|it| *it > count.revision);
         self.is_stale |= self.last_deletion > count.revision;
         self.counted = Some((count, after));
@@ -66,10 +73,9 @@ impl Tally {
         let is_outdated = self.counted.as_ref().is_none_or(|(count, after)| {
             marker < *after || (marker > *after && Some(marker) < count.last)
         });
-        self.is_subscribed && (self.is_stale || is_outdated)
+        self.is_subscribed && (self.is_stale || self.awaits_count || is_outdated)
     }
 
-    /// The marker that leaves nothing unread.
     pub(super) fn newest(&self) -> Revision {
         let counted = self.counted.as_ref().and_then(|it| it.0.last);
         counted.max(self.live.back().copied()).unwrap_or_default()
@@ -94,6 +100,16 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_count_that_never_returns_is_repeated() {
+        let mut tally = Tally { is_subscribed: true, is_stale: true, ..Tally::default() };
+        tally.handle_count(RoomCount::default(), Revision(0));
+        tally.start_count();
+        assert!(tally.needs_count(Revision(0)));
+        tally.handle_count(RoomCount::default(), Revision(0));
+        assert!(!tally.needs_count(Revision(0)));
+    }
 
     #[test]
     fn a_deletion_that_overtakes_a_count_causes_another_count() {

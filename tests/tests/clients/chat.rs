@@ -7,7 +7,7 @@ use futures::{StreamExt as _, future::join_all};
 use rollcall_client::{Client, MessageList, Revision, RoomEventKind};
 use rollcall_tests::{
     proxy::Network,
-    server::Server,
+    server::{Server, StorageMode},
     tokens::{self, Issuer},
     wire::within,
 };
@@ -75,6 +75,29 @@ async fn loaded_messages_get_their_changes_live_and_after_a_gap() {
 }
 
 #[tokio::test]
+async fn a_list_in_the_past_continues_after_an_eviction_and_a_cluster_reset() {
+    let mut server = Server::with_storage(StorageMode::Memory, &["--room-message-bytes=4000"]);
+    let client = connect(&server.url()).await;
+    let sent = join_all((0..3).map(|_| publish(&client, "a"))).await;
+    let mut list = client.listen("a").into_list().await.unwrap();
+    list.open_at(sent[0], 2).await.unwrap();
+    let sent = join_all((0..100).map(|_| publish(&client, "a"))).await;
+    list.load_newer(1).await.unwrap();
+    let oldest = client.messages("a").limit(100).await.unwrap().messages[0].revision;
+    assert_shows(&list, &[oldest], (true, true));
+    read_until(&mut list, sent[99]).await;
+
+    server.restart();
+    client.get_status().await.unwrap();
+    let first = publish(&client, "a").await;
+    read_until(&mut list, first).await;
+    list.load_newer(50).await.unwrap();
+    let second = publish(&client, "a").await;
+    read_until(&mut list, second).await;
+    assert_shows(&list, &[first, second], (false, false));
+}
+
+#[tokio::test]
 async fn notifications_outlive_the_rooms_of_their_feed() {
     let server = Server::with_long_timeouts();
     let client = connect(&server.url()).await;
@@ -126,6 +149,47 @@ async fn feeds_and_counts_continue_without_forbidden_rooms() {
     let mut settled =
         unread.changes().filter(|it| ready(it["a"].error.is_some() && it["b"].count == 1));
     assert_eq!(within("the counts", settled.next()).await.unwrap()["c"].error, None);
+}
+
+#[tokio::test]
+async fn a_message_can_be_marked_read_before_the_unread_handle_has_it() {
+    let server = Server::with_long_timeouts();
+    let client = connect(&server.url()).await;
+    let mut room = client.listen("a").await.unwrap();
+    let unread = client.unread(["a"], "read").name("ann").await.unwrap();
+    // The message wakes this task before the handle's, because the room subscribed first.
+    let read = async move {
+        let message = within("the message", room.next()).await.unwrap();
+        unread.mark_read("a", None).await.unwrap();
+        assert_eq!(unread.counts()["a"].marker, message.revision);
+    };
+    tokio::join!(tokio::spawn(read), publish(&client, "a")).0.unwrap();
+}
+
+#[tokio::test]
+async fn counts_get_a_token_for_their_refused_rooms() {
+    let issuer = Issuer::new("chat");
+    let keys = [("keys.json", &*tokens::keys(&[&issuer]))];
+    let server = Server::with_auth("[auth]\nkeys = 'keys.json'\n", &keys, &[]);
+    let builder = Client::builder().servers([server.url()]).timeout(Duration::from_secs(20));
+    let builder = builder.get_token_for_rooms(move |_, rooms| {
+        let rights = json!({ "rooms": rooms.refused });
+        let claims = json!({ "sub": "ann", "exp": tokens::now() + 600, "rollcall": rights });
+        ready(Ok::<_, String>(issuer.sign(&claims)))
+    });
+    let client = builder.connect().await.unwrap();
+    let count = |rooms: std::ops::Range<u32>| {
+        client.counts(rooms.map(|it| (format!("r{it}"), Revision(0)))).into_future()
+    };
+    // The second request is in flight when the refusal of the first asks for a token.
+    let (mut first, mut second) = (count(0..1), count(1..2));
+    assert!(futures::poll!(&mut first).is_pending());
+    client.ping().await.unwrap();
+    assert!(futures::poll!(&mut second).is_pending());
+    futures::future::try_join(first, second).await.unwrap();
+    for (rooms, expected) in [(10..610, 600), (1000..1256, 256), (1000..1257, 257)] {
+        assert_eq!(count(rooms).await.unwrap().len(), expected);
+    }
 }
 
 async fn connect(url: &str) -> Client {

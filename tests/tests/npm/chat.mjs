@@ -117,10 +117,11 @@ test("a list opens at a message, and its pages get edits, deletions and reaction
   await assert.rejects(list.openAt("7"), { code: "invalid_argument", field: "revision" });
 });
 
-test("a list has no hole after an eviction, or after a gap whose first message was deleted", async () => {
+test("a list has no hole after an eviction, a cluster reset, or a gap whose first message was deleted", async () => {
   const handlers = {};
   const pages = [];
-  const list = new MessageList({ on: (type, handler) => ((handlers[type] = handler), () => {}), history: async () => pages.shift() }, 0, () => {});
+  let cluster = "first";
+  const list = new MessageList({ on: (type, handler) => ((handlers[type] = handler), () => {}), history: async () => pages.shift() }, 0, () => {}, () => cluster);
   const message = (revision, lost) => ({ type: "message", revision, data: revision, lost });
   for (const event of [message(1), message(5, true), message(6)]) handlers.message(event);
   handlers.deleted({ type: "deleted", deleted: 5, revision: 7 });
@@ -132,6 +133,29 @@ test("a list has no hole after an eviction, or after a gap whose first message w
   await list.openAt(1);
   await list.loadNewer();
   assert.deepEqual(shown(list), [6]);
+
+  pages.push({ messages: [message(7)], more: true }, { messages: [message(8)], more: true }, { messages: [message(1)], more: false });
+  await list.openAt(7);
+  cluster = "second";
+  handlers.message(message(1, true));
+  await list.loadNewer();
+  handlers.message(message(2));
+  assert.deepEqual(shown(list), [1, 2]);
+});
+
+test("a list scrolls back although a message of its initial history was deleted before it received them", async () => {
+  const revisions = await fill("shortened", 0, 4);
+  const room = await (await connect()).listen("shortened", { history: 2 });
+  await Promise.all([new Promise((resolve) => room.on("deleted", resolve)), api.deleteMessage({ room: "shortened", revision: revisions[3] })]);
+  const list = room.messageList();
+  await list.loadOlder();
+  assert.deepEqual(shown(list), [0, 1, 2]);
+});
+
+test("leaving rejects if a waiting marker cannot be stored", async () => {
+  const client = await connect(() => ["unstored", "no-writes"]);
+  const unread = await client.unread(["unstored"], { markers: "no-writes" });
+  await Promise.all([unread.markRead("unstored", 1), unread.leave()].map((call) => assert.rejects(call, { code: "forbidden" })));
 });
 
 test("a sidebar of 200 rooms is ready after three round trips and 30 kB, and writes its markers together", async (t) => {
@@ -205,6 +229,9 @@ test("a count that is refused after the token callback has started gets another 
   const count = async (rooms) => (await client.getCounts({ counts: rooms.map((room) => ({ room })) })).rooms.length;
   assert.deepEqual(await Promise.all([count(["c1"]), count(["c2"])]), [1, 1]);
   assert.equal(await count(range(0, 257)), 257);
+  // The token covers the first request, but not the second.
+  assert.equal(await count(range(1000, 1256)), 256);
+  assert.equal(await count(range(1000, 1257)), 257);
 });
 
 test("a hook keeps the error of a room that it could not add, until a retry adds it", async () => {
