@@ -471,9 +471,9 @@ export interface Status {
     epoch?: number;
     /** Replication lag in log entries. */
     lag?: number;
-    /** The number of client connections. */
+    /** The number of client connections. `polling_links` of them use the HTTP fallback. */
     links?: number;
-    /** The software version. */
+    polling_links?: number;
     version?: string;
   }[];
   /** Milliseconds until shutdown, if the server is draining. */

@@ -53,7 +53,7 @@ async fn symlinked_package_gives_an_error_with_install_advice() {
 
 #[tokio::test]
 async fn csp_violation_is_named_in_the_error() {
-    let (server, mut gone) = (Server::start(), Server::start());
+    let (server, mut gone) = (without_fallback(), Server::start());
     let _port = kill_and_reserve_port(&mut gone);
     let (_site, page) = open("policy", &server, &[gone.url()]).await;
     let error = refused(&page, &server.http(), &server.url()).await;
@@ -67,7 +67,7 @@ async fn csp_violation_is_named_in_the_error() {
 
 #[tokio::test]
 async fn each_connection_attempt_forbidden_by_the_csp_fails_immediately() {
-    let server = Server::start();
+    let server = without_fallback();
     let (_site, page) = open("policy-tries", &server, &[]).await;
     // With an unresponsive server, only one or two attempts would fit into the call's timeout.
     let script = format!(
@@ -140,6 +140,11 @@ async fn connect(page: &Browser, http: &str, url: &str, timeout_ms: u64) -> Valu
            ({{ code, message }}) => [code, message])"
     );
     page.value(&script).await
+}
+
+/// A page's policy allows HTTP requests to the server of its client, so the client would otherwise poll.
+fn without_fallback() -> Server {
+    Server::with(&["--http-fallback=false"])
 }
 
 fn unreachable(reason: &str) -> Value {
