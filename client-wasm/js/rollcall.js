@@ -109,8 +109,9 @@ Rollcall.connect = async function (given) {
   const closeUnused = () => earlySockets?.close();
   let client;
   try {
-    const [replacement] = await Promise.all([loading, transport.prepare(earlySockets)]);
+    const replacement = await loading;
     if (replacement) return replacement.connect(given);
+    await transport.prepare(earlySockets);
     client = await start({ ...options, earlySockets: transport, inflate: inflater() });
     return client;
   } finally {
