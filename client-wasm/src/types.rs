@@ -3,6 +3,7 @@
 mod application;
 mod chat;
 mod state;
+mod status;
 
 use rollcall_shared::client_session::{Code, State, StateUpdate, WatchEvent};
 use rollcall_shared::id::{Device, Username};
@@ -446,94 +447,6 @@ export interface SessionEnded {
   username: string;
   device?: string;
   revision: number;
-}
-
-/** The status of one server and its view of the cluster. */
-export interface Status {
-  node: number;
-  /** The id of the cluster incarnation, or "" if the server does not know it yet. */
-  cluster: string;
-  /** A blank server has no state yet and waits for admission. */
-  role: "leader" | "follower" | "candidate" | "blank";
-  leader: number | null;
-  /** The leadership epoch. */
-  epoch: number;
-  /** Whether the server can currently serve reads locally. */
-  readable: boolean;
-  /** The index of the last log entry that the server knows to be committed. */
-  commit: number;
-  revision: number;
-  /** All servers as seen by this one. Unknown fields are omitted. */
-  members: {
-    node: number;
-    url: ServerUrl;
-    /** Whether the responding server can reach this member. */
-    state: "up" | "down";
-    role?: "leader" | "follower" | "candidate" | "blank";
-    epoch?: number;
-    /** Replication lag in log entries. */
-    lag?: number;
-    /** The number of client connections. `polling_links` of them use the HTTP fallback. */
-    links?: number;
-    polling_links?: number;
-    version?: string;
-  }[];
-  /** Milliseconds until shutdown, if the server is draining. */
-  ends_in_ms?: number;
-  /** The faults of the archive, if there are any. */
-  archive_faults?: { code: string; message: string }[];
-  /** This field and the following ones may be omitted for clients that are not operators. */
-  version?: string;
-  uptime_ms?: number;
-  connections?: number;
-  sessions?: number;
-  registrations?: number;
-  users?: number;
-  subscriptions?: number;
-}
-
-export interface Welcome {
-  node: number;
-  client: string;
-  version: number;
-  cluster: string;
-  session: number;
-  resumed: boolean;
-  next_id: number;
-  observed: { ip: string; port: number };
-  leader: number | null;
-  members: { node: number; url: ServerUrl }[];
-  limits: {
-    window: number;
-    message_bytes: number;
-    usernames: number;
-    sequence_count: number;
-    meta_bytes: number;
-    subscriptions: number;
-    devices: number;
-  };
-  session_grace_ms: number;
-  heartbeat_ms: number;
-  /** The heartbeat interval of standby connections. Older servers omit it. */
-  standby_heartbeat_ms?: number;
-  /** This client's permissions, as username patterns. Older servers omit them. */
-  rights?: {
-    register: string[];
-    look_up: string[];
-    watch: string[];
-    numbers: boolean;
-    admin: boolean;
-    publish?: string[];
-    publish_users?: string[];
-    rooms?: string[];
-    revoke?: boolean; send?: string[]; edit?: string[]; react?: string[]; write?: Record<string, string[]>;
-  };
-  /** The optional features that the whole cluster supports. Older servers omit them. */
-  features?: string[];
-  /** The subject of the token. */
-  subject?: string;
-  /** Only with a signed token. */
-  token_expires_in_ms?: number;
 }
 
 export type TokenResult = string | null | undefined | Promise<string | null | undefined>;

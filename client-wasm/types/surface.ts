@@ -401,7 +401,7 @@ export type StatusIs = Holds<Equal<Status, {
   readable: boolean; commit: number; revision: number;
   members: {
     node: number; url: ServerUrl; state: "up" | "down"; role?: "leader" | "follower" | "candidate" | "blank"; epoch?: number;
-    lag?: number; links?: number; polling_links?: number; version?: string;
+    lag?: number; links?: number; polling_links?: number; version?: string; address?: string;
   }[];
   ends_in_ms?: number; version?: string; uptime_ms?: number; connections?: number; sessions?: number; registrations?: number; users?: number;
   subscriptions?: number; archive_faults?: { code: string; message: string }[];
