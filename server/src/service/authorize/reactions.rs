@@ -44,7 +44,7 @@ pub(super) fn allow(
         None => "no [[rooms]] rule matches the room to set members_react".to_owned(),
     };
     let message = format!(
-        "members may not react with {:?}: {cause}; add the key there, or use a token that grants `publish`",
+        "members may not react with \"{}\": {cause}; add the key there, or use a token that grants `publish`",
         react.key
     );
     Err(Error::in_field("key", message).code(ErrorCode::Forbidden))

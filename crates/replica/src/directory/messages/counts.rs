@@ -1,5 +1,5 @@
-//! Counts a room's messages after a revision without reading an object. For that, each room keeps the revisions of its
-//! newest archived messages.
+//! Counts a room's messages after a revision without reading an object. For that, each room lists its newest
+//! archived messages.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,35 +12,51 @@ use crate::directory::archive::RoomKey;
 use crate::directory::count_visit;
 use crate::fault::{Fault, planted};
 
-/// The revisions of a room's newest archived public messages, as varint differences. From the first on, none is missing.
+/// A room's newest archived public messages, each revision as a varint difference. From the first on, none is missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Newest(Option<Arc<[u8]>>);
 
+/// A message's revision, and a hash of it and the sender's name. The hash is part of the stored format.
+pub(super) type Entry = (Revision, [u8; 4]);
+
+/// The entry of a message from `sender`, a name without its room. Because the revision is hashed too, no pair of names
+/// collides for more than a chance message.
+pub(super) fn entry(revision: Revision, sender: &str) -> Entry {
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let bytes = revision.0.to_le_bytes().into_iter().chain(sender.bytes());
+    (revision, bytes.fold(0x811c_9dc5, step).to_le_bytes())
+}
+
 impl Newest {
-    fn new(revisions: &[Revision]) -> Self {
-        let kept = &revisions[revisions.len().saturating_sub(limits::MAX_COUNT as usize)..];
+    fn new(entries: &[Entry]) -> Self {
+        let kept = &entries[entries.len().saturating_sub(limits::MAX_COUNT as usize)..];
         let mut last = 0;
-        let steps: Vec<_> =
-            kept.iter().map(|it| it.0 - std::mem::replace(&mut last, it.0)).collect();
+        let step = |(at, hash): &Entry| (at.0 - std::mem::replace(&mut last, at.0), *hash);
+        let steps: Vec<_> = kept.iter().map(step).collect();
         let encode = || postcard::to_extend(&steps, Vec::new()).expect("numbers can be encoded");
         Self((!steps.is_empty()).then(|| encode().into()))
     }
 
-    /// The revisions, oldest first.
-    fn to_vec(&self) -> Vec<Revision> {
-        let decode = |bytes| postcard::from_bytes(bytes).expect("`new` has encoded the list");
-        let (steps, mut last): (Vec<u64>, _) = (self.0.as_deref().map_or_else(Vec::new, decode), 0);
-        let sum = |step| {
-            last += step;
-            Revision(last)
-        };
-        steps.into_iter().map(sum).collect()
+    /// The entries, oldest first.
+    fn to_vec(&self) -> Vec<Entry> {
+        self.0.as_deref().map_or_else(Vec::new, decode)
     }
 }
 
+/// Invalid bytes give an empty list.
+fn decode(bytes: &[u8]) -> Vec<Entry> {
+    let mut entries: Vec<Entry> = postcard::from_bytes(bytes).unwrap_or_default();
+    let mut last = 0_u64;
+    for (revision, _) in &mut entries {
+        last = last.saturating_add(revision.0);
+        revision.0 = last;
+    }
+    entries
+}
+
 impl Messages {
-    /// Counts up to `max` public messages of a room after the revision `after`, or after a newer message in memory that
-    /// the member `by` sent. The result has no `members`.
+    /// Counts up to `max` public messages of a room after the revision `after`, or after a newer one among them that the
+    /// member `by` sent. The result has no `members`.
     #[must_use]
     pub fn count(
         &self,
@@ -51,24 +67,30 @@ impl Messages {
     ) -> wire::Room {
         let result = wire::Room::new(name.clone(), 0).count(0);
         let Some(room) = Scope::Room(name).named(&self.rooms, None).next() else { return result };
-        let is_own = |revision, by: &Username| {
-            self.listed(revision).message.username.as_str().get(room.key.len()..)
-                == Some(by.as_str())
-        };
-        let (mut count, mut own, mut is_exact, max) = (0, None, true, max as usize);
-        let newest = room.public().revisions.before(None).rev().map(|it| it.0);
-        for revision in newest.take_while(|it| *it > after).take(max).inspect(count_visit) {
-            if by.is_some_and(|by| is_own(revision, by)) {
-                own = Some(revision);
+        let (by, max) = (by.map(Username::as_str), max as usize);
+        let is_archived = room.span(false).last > after;
+        let listed = if is_archived { room.newest.to_vec() } else { Vec::new() };
+        let in_memory = room.public().revisions.before(None).rev().map(|&(revision, ())| {
+            let sender = || &self.listed(revision).message.username.as_str()[room.key.len()..];
+            (revision, by.is_some_and(|by| by == sender()))
+        });
+        let archived =
+            listed.iter().rev().map(|it| (it.0, by.is_some_and(|by| entry(it.0, by) == *it)));
+        let (mut count, mut own, mut is_complete) = (0, None, !is_archived);
+        for (revision, is_own) in in_memory.chain(archived).take(max).inspect(count_visit) {
+            if revision <= after || is_own {
+                (own, is_complete) = (Some(revision).filter(|it| *it > after), true);
                 break;
             }
             count += 1;
         }
-        if own.is_none() && count < max && room.span(false).last > after {
-            let archived = self.count_archived(room, after, max - count);
-            (count, is_exact) = (count + archived.0, archived.1);
+        if !is_complete && count < max {
+            let newer = count - listed.len();
+            let (certain, total) = self.count_segments(room, after, max - newer);
+            count = count.max(newer + certain);
+            is_complete = count == newer + total;
         }
-        let at_least = count >= max || !is_exact;
+        let at_least = count >= max || !is_complete;
         let last = room.public().revisions.newest().unwrap_or_else(|| room.span(false).last);
         result
             .count(count.min(max) as u32)
@@ -77,13 +99,8 @@ impl Messages {
             .own(own)
     }
 
-    /// A lower bound for the number of archived public messages after `after`, and whether it is exact.
-    fn count_archived(&self, room: &Room, after: Revision, max: usize) -> (usize, bool) {
-        let listed = room.newest.to_vec();
-        let count = listed.iter().filter(|it| **it > after).count();
-        if count < listed.len() || count >= max {
-            return (count, true);
-        }
+    /// A lower and an upper bound for the archived public messages after `after`. It stops once the lower reaches `max`.
+    fn count_segments(&self, room: &Room, after: Revision, max: usize) -> (usize, usize) {
         let (mut certain, mut total) = (0, 0);
         let segments = room.segments[room.segments.first_after(false, after)..].iter().rev();
         for stub in segments.inspect(count_visit) {
@@ -98,22 +115,18 @@ impl Messages {
                 )
             };
             if certain >= max {
-                return (certain, false);
+                break;
             }
         }
-        (count.max(certain), count.max(certain) == total)
+        (certain, total)
     }
 
     /// Changes a room's list of its newest archived messages. `change` must keep the list sorted.
-    pub(super) fn change_newest(
-        &mut self,
-        key: &str,
-        change: impl FnOnce(&Room, &mut Vec<Revision>),
-    ) {
+    pub(super) fn change_newest(&mut self, key: &str, change: impl FnOnce(&Room, &mut Vec<Entry>)) {
         let Some(room) = self.rooms.get(key) else { return };
-        let mut revisions = room.newest.to_vec();
-        change(room, &mut revisions);
-        let newest = Newest::new(&revisions);
+        let mut entries = room.newest.to_vec();
+        change(room, &mut entries);
+        let newest = Newest::new(&entries);
         if newest != room.newest {
             self.room_mut(key).newest = newest;
         }
@@ -122,13 +135,13 @@ impl Messages {
     /// Stops counting an archived message that was deleted.
     pub(super) fn uncount(&mut self, key: &str, revision: Revision) {
         if !planted(Fault::CountIncludesDeleted) {
-            self.change_newest(key, |_, list| list.retain(|it| *it != revision));
+            self.change_newest(key, |_, list| list.retain(|it| it.0 != revision));
         }
     }
 
     /// Forgets which archived messages a room has up to the revision `last`, because a recovery replaces them.
     pub(in crate::directory) fn forget_newest(&mut self, key: &str, last: Revision) {
-        self.change_newest(key, |_, list| list.retain(|it| *it > last));
+        self.change_newest(key, |_, list| list.retain(|it| it.0 > last));
     }
 
     /// The lists of the rooms after `after`, as a snapshot stores them.
@@ -145,17 +158,13 @@ impl Messages {
 
     /// Restores a list from a snapshot. Returns whether it is valid, and the room's segments cover it.
     pub(in crate::directory) fn restore_newest(&mut self, key: &str, bytes: &[u8]) -> bool {
-        let steps: Vec<u64> = postcard::from_bytes(bytes).unwrap_or_default();
-        let (segments, mut revisions) = (self.segments(key), Vec::<Revision>::new());
-        for step in steps {
-            let revision = Revision(revisions.last().map_or(0, |it| it.0).saturating_add(step));
-            if step == 0 || segments.covering(revision).is_none() {
-                return false;
-            }
-            revisions.push(revision);
+        let (entries, segments) = (decode(bytes), self.segments(key));
+        let is_valid = !entries.is_empty()
+            && entries.is_sorted_by(|one, next| one.0 < next.0)
+            && entries.iter().all(|it| segments.covering(it.0).is_some());
+        if is_valid {
+            self.change_newest(key, |_, list| *list = entries);
         }
-        let is_valid = !revisions.is_empty();
-        self.change_newest(key, |_, list| *list = revisions);
         is_valid
     }
 }

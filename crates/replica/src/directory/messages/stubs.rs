@@ -10,6 +10,7 @@ use imbl::OrdSet;
 use rollcall_shared::id::Revision;
 use smol_str::SmolStr;
 
+use super::counts::entry;
 use super::tree::{Date, Dated as _};
 use super::{Messages, Room, StoredMessage};
 use crate::directory::archive::{
@@ -161,7 +162,9 @@ impl Messages {
                 Some(it) => it.last_change() > Some(step.as_of),
                 None => !planted(Fault::FlushRevivesDeleted),
             };
-            archived.extend(stored.as_ref().filter(|it| !it.is_direct()).map(|_| copied));
+            let public = stored.as_ref().filter(|it| !it.is_direct());
+            archived
+                .extend(public.map(|it| entry(copied, &it.message.username.as_str()[key.len()..])));
             late.extend(is_changed.then_some((copied, stored, bytes)));
         }
         self.record_losses(key, step.evicted);
@@ -276,7 +279,7 @@ impl Messages {
             self.drop_uncovered(key, stub);
         }
         self.change_newest(key, |room, list| {
-            list.retain(|it| room.segments.covering(*it).is_some())
+            list.retain(|it| room.segments.covering(it.0).is_some())
         });
         if self.segments(key).last().is_some_and(|it| it.loaded.is_some()) {
             self.stubs.loading.insert(room.clone());

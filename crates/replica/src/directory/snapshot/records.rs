@@ -50,7 +50,7 @@ pub(super) enum Record {
     /// When an object was loaded, in Unix milliseconds.
     Loaded(#[serde(with = "OnlySince::<6>")] archive::Key, u64),
     Patch(#[serde(with = "OnlySince::<7>")] PatchId, Box<Patch<MessageItem>>),
-    /// The revisions of a room's newest archived messages, as a list of varint differences.
+    /// The list of a room's newest archived messages, as `messages/counts.rs` encodes it.
     Newest(#[serde(with = "OnlySince::<7>")] RoomKey, Vec<u8>),
 }
 

@@ -34,6 +34,22 @@ fn counts_are_exact_up_to_the_cap_without_an_object() {
 }
 
 #[test]
+fn a_readers_own_message_ends_the_count_also_in_the_archive() {
+    let mut rig = Rig::with_history(1 << 20, 150);
+    rig.publish("d/a/bob");
+    rig.say(40);
+    rig.app.restore();
+    assert!(rig.app.database().messages().get(Revision(151)).is_none());
+    let count = |after, by: &str| {
+        let by = by.parse().unwrap();
+        let room = rig.app.database().messages().count(&chat(), Revision(after), 99, Some(&by));
+        (room.count.unwrap(), room.own.map(|it| it.0))
+    };
+    assert_eq!([count(0, "bob"), count(151, "bob")], [(40, Some(151)), (40, None)]);
+    assert_eq!([count(0, "ann"), count(0, "cy")], [(0, Some(191)), (99, None)]);
+}
+
+#[test]
 fn a_room_from_format_6_has_a_lower_bound_until_its_marker_has_passed_the_old_object() {
     let mut rig = Rig::in_format(Format(6), archived(4000));
     rig.say(40);
