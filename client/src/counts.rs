@@ -91,7 +91,7 @@ impl GetCounts {
                 at_least: it.at_least == Some(true),
                 last: it.last,
                 own: it.own,
-                members: it.members.into(),
+                members: it.members,
                 revision: page.revision.unwrap_or_default(),
             }));
         }
