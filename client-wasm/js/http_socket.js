@@ -69,7 +69,7 @@ export class HttpSocket {
       // Nothing repeats this request. If it is lost, the server's heartbeat ends the connection.
       const controller = new AbortController();
       const timer = setTimeout(() => controller.abort(), 2 * timeoutMs());
-      this.#post(this.#attempt(SEND_BYTES, 0).body, controller, true).catch(() => {}).then(() => clearTimeout(timer));
+      this.#post(this.#attempt(CLOSE_BYTES, 0).body, controller, true).catch(() => {}).then(() => clearTimeout(timer));
     }
     this.#end(code);
   }
@@ -276,6 +276,8 @@ const [TEXT, BINARY, CLOSE, PING, PONG] = [1, 2, 8, 9, 10];
 const ABNORMAL = 1006;
 /** Half of what a server accepts, so that it reports the progress of an upload on a slow line. */
 const SEND_BYTES = 32 * 1024;
+/** The last request must fit into the 64 KiB that browsers allow for `keepalive`. */
+const CLOSE_BYTES = 60 * 1024;
 /** Timeouts allow for this upload speed, beyond the bytes that fit into a round trip. */
 const SLOW_BYTES_PER_MS = 16;
 const SMALL_BYTES = 4096;

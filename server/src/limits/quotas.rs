@@ -91,12 +91,24 @@ impl Quotas {
         self: &Arc<Self>,
         from: IpAddr,
     ) -> Result<Option<ConnectionPermit>, ()> {
+        self.admit(from, true)
+    }
+
+    /// Like [`Self::admit_connection`], for a place in `max_connections` that is not a new connection.
+    pub(crate) fn admit_place(
+        self: &Arc<Self>,
+        from: IpAddr,
+    ) -> Result<Option<ConnectionPermit>, ()> {
+        self.admit(from, false)
+    }
+
+    fn admit(self: &Arc<Self>, from: IpAddr, is_new: bool) -> Result<Option<ConnectionPermit>, ()> {
         let Some(from) = charged_address(from) else { return Ok(None) };
         let now = clock::now();
         let mut all = self.used();
         let used = used_by(&mut all, from, now);
         let has_capacity = used.connections < self.connections;
-        if !has_capacity || used.new.take(self.new, 1, now).is_err() {
+        if !has_capacity || is_new && used.new.take(self.new, 1, now).is_err() {
             return Err(());
         }
         used.connections += 1;
@@ -176,6 +188,12 @@ impl Quotas {
         let Some(from) = charged_address(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).requests.take(self.requests, 1, now)
+    }
+
+    /// Whether the address is within its request limit. Charges nothing.
+    pub(crate) fn may_request(&self, from: IpAddr) -> bool {
+        let account = charged_address(from).and_then(|ip| Some(self.used().get(&ip)?.requests));
+        account.is_none_or(|mut it| it.take(self.requests, 1, clock::now()).is_ok())
     }
 
     /// Charges a health check to its address, or returns how long to wait. Health checks have their own account, so
@@ -294,6 +312,15 @@ impl Drop for Share {
     }
 }
 
+impl ConnectionPermit {
+    /// Stops counting the connection, and takes back its charge to the rate of new connections.
+    pub(crate) fn refund(self) {
+        if let Some(used) = self.quotas.used().get_mut(&self.from) {
+            used.new.refund(self.quotas.new, 1);
+        }
+    }
+}
+
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let now = clock::now();
@@ -391,6 +418,28 @@ mod tests {
         let connect = |ip: &str| quotas.admit_connection(ip.parse().unwrap());
         assert_burst(10, 1, || connect("192.0.2.1").is_ok());
         assert!(connect("192.0.2.2").is_ok());
+    }
+
+    #[test]
+    fn refunded_connections_and_places_leave_the_rate_of_new_ones_alone() {
+        let quotas = quotas(|it| (it.address_connects_s, it.address_connections) = (1, 2));
+        let from = "192.0.2.1".parse().unwrap();
+        let _held = quotas.admit_place(from).unwrap();
+        for _ in 0..100 {
+            quotas.admit_connection(from).unwrap().unwrap().refund();
+            let _place = quotas.admit_place(from).unwrap();
+            assert!(quotas.admit_place(from).is_err());
+        }
+    }
+
+    #[test]
+    fn the_request_limit_can_be_checked_without_a_charge() {
+        let quotas = quotas(|tuning| tuning.address_requests_s = 1);
+        let from = "192.0.2.1".parse().unwrap();
+        quotas.charge_request(from).unwrap();
+        assert!((0..100).all(|_| quotas.may_request(from)));
+        quotas.used().get_mut(&from).unwrap().requests.charge(quotas.requests, 3600, clock::now());
+        assert!(!quotas.may_request(from));
     }
 
     #[test]

@@ -83,8 +83,8 @@ impl PeerPool {
         let response = connection.sender.send_request(request.map_err(io::Error::other)?).await;
         let (head, body) = response.map_err(io::Error::other)?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
-        let is_usable = matches!(head.status, StatusCode::OK | StatusCode::GONE)
-            && !connection.sender.is_closed();
+        let is_usable =
+            matches!(head.status.as_u16(), 200 | 410 | 429 | 503) && !connection.sender.is_closed();
         if is_usable && connection.place.is_some() {
             self.idle().entry(url.to_owned()).or_default().push((Instant::now(), connection));
         }

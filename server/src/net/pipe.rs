@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -14,13 +15,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::limits::account::{Account, Rate};
+use crate::runtime::clock;
+
 /// A server's pipes, by the secret part of their connection id.
 #[derive(Default)]
 pub(crate) struct Pipes(Mutex<HashMap<u128, Arc<Pipe>>>);
 
 impl Pipes {
-    pub(crate) fn open(&self, secret: u128) -> (Arc<Pipe>, DriverEnd) {
-        let pipe = Arc::<Pipe>::default();
+    pub(crate) fn open(&self, secret: u128, opener: IpAddr) -> (Arc<Pipe>, DriverEnd) {
+        let pipe = Arc::new(Pipe { opener, state: Mutex::default(), changed: Notify::new() });
         self.all().insert(secret, Arc::clone(&pipe));
         (Arc::clone(&pipe), DriverEnd(pipe))
     }
@@ -39,8 +43,10 @@ impl Pipes {
 }
 
 /// Two bounded buffers. Requests use them from any thread.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Pipe {
+    /// The address that the connection counts toward.
+    pub(crate) opener: IpAddr,
     state: Mutex<State>,
     /// Wakes the waiting requests.
     changed: Notify,
@@ -59,6 +65,9 @@ struct State {
     is_shut: bool,
     /// The number of requests so far that could wait: those without input, and those with it.
     waits: [u64; 2],
+    /// The output bytes in all responses that were not charged to `repeats`.
+    delivered: u64,
+    repeats: Account,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -82,6 +91,8 @@ pub(crate) enum Refusal {
     Closed,
     /// The offset with this name is beyond the known bytes.
     Offset(&'static str),
+    /// Too many requests have achieved nothing.
+    Repeated,
 }
 
 impl Pipe {
@@ -89,11 +100,12 @@ impl Pipe {
     /// output. A newer waiting request of the same kind ends the wait, so that a client cannot pile them up.
     pub(crate) async fn transfer(&self, transfer: Transfer<'_>) -> Result<Vec<u8>, Refusal> {
         let kind = usize::from(!transfer.input.is_empty());
-        let turn = {
+        let (turn, offsets) = {
             let mut state = self.state();
+            let offsets = state.offsets();
             state.acknowledge(&transfer)?;
             state.waits[kind] += u64::from(!transfer.wait.is_zero());
-            state.waits[kind]
+            (state.waits[kind], offsets)
         };
         self.changed.notify_waiters();
         let (mut expiry, mut has_expired) = (pin!(sleep(transfer.wait)), transfer.wait.is_zero());
@@ -107,6 +119,9 @@ impl Pipe {
                 let has_all = state.accept(&transfer);
                 let is_done = if kind == 0 { !state.output.is_empty() } else { has_all };
                 if is_done || has_expired || state.is_shut || state.waits[kind] != turn {
+                    let has_waited = has_expired && !transfer.wait.is_zero();
+                    let is_useful = has_waited || state.offsets() != offsets;
+                    state.charge(is_useful)?;
                     return Ok(state.response());
                 }
             }
@@ -168,6 +183,23 @@ impl State {
             wake(&mut self.reader);
         }
         count == new.len()
+    }
+
+    const fn offsets(&self) -> (u64, u64) {
+        (self.input_end, self.output_start)
+    }
+
+    /// Limits the rate of responses that repeat output too often, and of empty ones to useless requests. Advancing an
+    /// offset does not pay for output, because one byte would buy a full buffer.
+    fn charge(&mut self, is_useful: bool) -> Result<(), Refusal> {
+        let length = self.output.len() as u64;
+        let is_fresh = self.delivered + length <= FREE_COPIES * (self.output_start + length);
+        if is_fresh && (is_useful || length > 0) {
+            self.delivered += length;
+            return Ok(());
+        }
+        let now = clock::from_timer(clock::timer_now());
+        self.repeats.take(REPEATS, 1, now).map_err(|_| Refusal::Repeated)
     }
 
     fn response(&self) -> Vec<u8> {
@@ -280,6 +312,9 @@ fn wake(waker: &mut Option<Waker>) {
 
 /// The capacity of each direction. It is a power of two.
 pub(crate) const PIPE_BYTES: usize = 64 * 1024;
+/// How often output may be delivered on average. A poll and a send both carry it, and either may be lost.
+const FREE_COPIES: u64 = 4;
+const REPEATS: Rate = Rate::new(20, Duration::from_secs(5));
 
 #[cfg(test)]
 mod tests {
@@ -294,7 +329,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_full_pipe_blocks_each_writer_until_the_other_end_reads() {
-        let (pipe, mut end) = Pipes::default().open(1);
+        let (pipe, mut end) = Pipes::default().open(1, [192, 0, 2, 1].into());
         let bytes = vec![7; PIPE_BYTES + 1];
         assert_eq!(pipe.transfer(transfer(0, 0, 1, &bytes)).await.unwrap(), b"65536 0\n");
         let (response, _) = tokio::join!(pipe.transfer(transfer(0, 0, 1, &bytes)), end.read_u8());
@@ -308,7 +343,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_newer_poll_ends_the_older_one_and_a_send_does_not() {
-        let (pipe, _end) = Pipes::default().open(1);
+        let (pipe, _end) = Pipes::default().open(1, [192, 0, 2, 1].into());
         let mut older = pin!(pipe.transfer(transfer(0, 0, 25, &[])));
         assert!(older.as_mut().now_or_never().is_none());
         pipe.transfer(transfer(0, 0, 1, b"a")).await.unwrap();
@@ -317,12 +352,32 @@ mod tests {
         assert_eq!(older.now_or_never(), Some(Ok(b"1 0\n".to_vec())));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn only_repeated_requests_are_rate_limited() {
+        // An empty pipe, output that is never acknowledged, and output that is acknowledged byte by byte.
+        for (length, step) in [(0, 0), (4096, 0), (4096, 1)] {
+            let (pipe, mut end) = Pipes::default().open(1, [192, 0, 2, 1].into());
+            end.write_all(&vec![7; length]).await.unwrap();
+            let mut count = 0;
+            while pipe.transfer(transfer(0, count * step, 0, &[])).await.is_ok() {
+                count += 1;
+                assert!(count < 1000);
+            }
+            assert!(count >= 100);
+            for up in 0..200 {
+                end.write_all(b"a").await.unwrap();
+                pipe.transfer(transfer(up, length as u64 + up, 0, b"b")).await.unwrap();
+                pipe.transfer(transfer(up, length as u64 + up, 0, &[])).await.unwrap();
+            }
+        }
+    }
+
     #[tokio::test]
     async fn output_outlasts_the_driver_only_after_a_shutdown() {
         for (is_orderly, expected) in
             [(true, Ok(b"0 0\nbye".to_vec())), (false, Err(Refusal::Closed))]
         {
-            let (pipe, mut end) = Pipes::default().open(1);
+            let (pipe, mut end) = Pipes::default().open(1, [192, 0, 2, 1].into());
             end.write_all(b"bye").await.unwrap();
             if is_orderly {
                 end.shutdown().await.unwrap();

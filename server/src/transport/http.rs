@@ -65,7 +65,7 @@ use super::placement::{Connection, FirstShard, Http};
 use crate::config::Tuning;
 use crate::context::Context;
 use crate::limits::connections::Slot;
-use crate::net::remote::Remote;
+use crate::net::remote::{Channel, Remote};
 use events::Takeover;
 use exchange::Exchange;
 pub(crate) use exchange::Host;
@@ -87,7 +87,7 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     } else {
         shard.service.quotas.admit_connection(peer.ip())
     };
-    let Ok(permit) = permit.map(Arc::new) else {
+    let Ok(mut permit) = permit else {
         shard.context().metrics.limited("address_connections");
         // Try once to send the error response, without waiting for a client that is over its connection limit.
         let _ = stream.try_write(TOO_MANY);
@@ -102,6 +102,11 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     };
     let Some((mut stream, channel)) = entered else { return };
     stream.limit_unsent(Some(UNSENT_BYTES));
+    // Clients decide how many connections a server forwards over. They must not use up those for replication.
+    if let Some(permit) = permit.take_if(|_| channel == Channel::Peer) {
+        permit.refund();
+    }
+    let permit = Arc::new(permit);
     let remote = Remote { peer, local, is_inside, channel, slot: Arc::clone(&slot), permit };
     serve_requests(Http { stream, remote, slot, opened, requests: 0 }, &host, host.first.as_ref())
         .await;
@@ -139,7 +144,7 @@ async fn serve_requests(http: Http, host: &Rc<Host>, first: Option<&FirstShard>)
         let is_last = refused_body.get()
             || is_handshake
             || opened.elapsed() >= tuning.http_connection
-            || context.leaving.load(Ordering::Relaxed);
+            || remote.channel != Channel::Peer && context.leaving.load(Ordering::Relaxed);
         if is_last && reply.status() != StatusCode::SWITCHING_PROTOCOLS {
             reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -361,6 +366,42 @@ mod tests {
         let mut responses = String::new();
         client.read_to_string(&mut responses).unwrap();
         (responses, started.elapsed().as_secs())
+    }
+
+    #[tokio::test]
+    async fn a_proved_peer_counts_toward_no_address_and_stays_during_a_drain() {
+        use tokio::io::AsyncWriteExt as _;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "0123456789abcdef0123456789abcdef").unwrap();
+        let mut config = Config { cluster_secret: Some(file.path().into()), ..Config::default() };
+        config.tuning.address_connections = 1;
+        let context = Arc::new(Context::new(config, Vec::new()).unwrap());
+        context.leaving.store(true, Ordering::Relaxed);
+        let service = Service::new(Arc::clone(&context), InMemory::new(true));
+        let shard = Shard::new(Arc::clone(&service), 0, ChangeInterest::default());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        // Loopback is exempt, so the connection is attributed to another address.
+        let peer = SocketAddr::from(([192, 0, 2, 1], 1));
+        let slot = ConnectionSlots::new(1).acquire().await;
+        let host = Rc::new(Host { shard, first: None, peers: InMemory::new(true) });
+        let requests = async {
+            let secret = context.cluster_secret.as_ref().unwrap();
+            let mut client = secret.connect(client).await.unwrap();
+            client.write_all(b"POST /peer HTTP/1.1\r\nhost: rollcall\r\n\r\n").await.unwrap();
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(client.read_u8().await.unwrap().into());
+            }
+            assert!(!head.contains("connection: close"), "{head}");
+            assert!(service.quotas.admit_connection(peer.ip()).is_ok());
+        };
+        tokio::select! {
+            () = serve(Connection { stream, peer, is_inside: false, slot }, host) => panic!("closed"),
+            () = requests => {}
+        }
     }
 
     const GET: &str = "GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n";

@@ -212,16 +212,28 @@ async fn a_token_is_required_and_its_revocation_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn a_drain_refuses_new_connections_and_moves_the_others() {
+async fn a_drain_refuses_new_connections() {
     let server = Server::with_long_timeouts();
-    let mut links = [Polled::open(&server, "").await, Polled::open(&server, "").await];
+    let _links = drain_two(&server, 600_000).await;
+    assert_eq!(post(server.address(), "", b"open").await.status, 503);
+}
+
+/// Starts a drain of two connections. The server closes one after the other, and runs until the last.
+async fn drain_two(server: &Server, over_ms: u64) -> [Polled; 2] {
+    let mut links = [Polled::open(server, "").await, Polled::open(server, "").await];
     for link in &mut links {
         link.call("Hello", json!({})).await;
     }
-    // The server closes one connection after the other, and runs until the last.
-    let key = format!("Authorization: Bearer {}\r\n", http::operator_key(&server).await);
-    assert_eq!(http::request(&server, "POST", "/drain?over_ms=8000", &key).await.status, 202);
-    assert_eq!(post(server.address(), "", b"open").await.status, 503);
+    let key = format!("Authorization: Bearer {}\r\n", http::operator_key(server).await);
+    let path = format!("/drain?over_ms={over_ms}");
+    assert_eq!(http::request(server, "POST", &path, &key).await.status, 202);
+    links
+}
+
+#[tokio::test]
+async fn a_drain_moves_the_connections() {
+    let server = Server::with_long_timeouts();
+    let mut links = drain_two(&server, 8000).await;
     let moves = links.iter_mut().map(|link| {
         Box::pin(async move {
             assert_eq!(link.message().await["payload"]["reason"], "drain");

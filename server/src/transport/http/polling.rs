@@ -22,7 +22,7 @@ use super::error::ApiError;
 use super::exchange::Exchange;
 use super::keep_alive::Phase;
 use super::{body, guards, operators, upgrade};
-use crate::limits::quotas::Share;
+use crate::limits::quotas::{ConnectionPermit, Share};
 use crate::net::pipe::{PIPE_BYTES, Refusal, Transfer};
 use crate::net::remote::{Channel, FORWARDED_FOR, Remote};
 use crate::net::reply::{Reply, text};
@@ -103,7 +103,7 @@ fn open(exchange: &Exchange, headers: &HeaderMap, from: IpAddr) -> Result<Reply,
         context.refusals.record(Transport::Http.at(from), requests::CONNECTION, None, error);
     })?;
     let id = Id::random(context.node()).ok_or_else(error_texts::unexpected)?;
-    let (pipe, end) = context.pipes.open(id.secret);
+    let (pipe, end) = context.pipes.open(id.secret, from);
     let stream = Stream::Pipe(Box::new((end, Socket::default())));
     let purpose = Purpose::WebSocket(UrlChoice::new(remote.local, &context, headers));
     let link = Upgraded::new(stream, Bytes::new(), purpose, admission);
@@ -129,17 +129,25 @@ async fn carry(
     from: IpAddr,
 ) -> Result<Reply, ApiError> {
     let service = exchange.service();
-    if !transfer.wait.is_zero() {
-        transfer.wait = transfer.wait.min(allow_wait(&exchange.remote, service));
-    }
     let bytes = if id.node == service.context.node() {
         let pipe = service.context.pipes.find(id.secret).ok_or_else(|| gone(UNKNOWN))?;
+        let _permit = allow_wait(&mut transfer, exchange, pipe.opener)?;
         let response = pipe.transfer(transfer).await.map_err(|refusal| match refusal {
             Refusal::Closed => gone(UNKNOWN),
             Refusal::Offset(name) => gone(&format!("{name} is beyond the connection's bytes")),
+            Refusal::Repeated => {
+                service.context.metrics.limited("requests");
+                let message = "too many repeated requests; advance DOWN, or wait with WAIT_MS";
+                Error::new(ErrorCode::Overloaded, message).into()
+            }
         })?;
         Bytes::from(response)
     } else {
+        // Only the owner knows whether the id is real, and this address may have been sending false ones.
+        if !service.quotas.may_request(from) {
+            transfer.wait = Duration::ZERO;
+        }
+        let _permits = (admit_place(service, from)?, allow_wait(&mut transfer, exchange, from)?);
         forward::to_owner(id, transfer, service).await?
     };
     let mut share = service.quotas.share(from);
@@ -155,12 +163,32 @@ async fn carry(
     Ok(reply)
 }
 
-/// Counts a waiting request toward `max_connections`, because the plain HTTP connections are few. Returns how long
-/// it may wait.
-fn allow_wait(remote: &Remote, service: &Service) -> Duration {
-    let Ok(permit) = Arc::clone(&service.links).try_acquire_owned() else { return CROWDED_WAIT };
-    remote.slot.exchange(permit);
-    Phase::Response.timeout(&service.context.config.tuning) / 2
+/// Counts a waiting request toward `max_connections`, because the plain HTTP connections are few. Limits its wait.
+/// The address `payer` is charged if the HTTP connection is a proxy's or a server's, which counts toward no address.
+fn allow_wait(
+    transfer: &mut Transfer<'_>,
+    exchange: &Exchange,
+    payer: IpAddr,
+) -> Result<Option<ConnectionPermit>, Error> {
+    if transfer.wait.is_zero() {
+        return Ok(None);
+    }
+    let (remote, service) = (&exchange.remote, exchange.service());
+    let permit = if remote.permit.is_none() { admit_place(service, payer)? } else { None };
+    let longest = Arc::clone(&service.links).try_acquire_owned().map_or(CROWDED_WAIT, |place| {
+        remote.slot.exchange(place);
+        Phase::Response.timeout(&service.context.config.tuning) / 2
+    });
+    transfer.wait = transfer.wait.min(longest);
+    Ok(permit)
+}
+
+/// Counts a place in `max_connections` toward an address's limit.
+fn admit_place(service: &Service, payer: IpAddr) -> Result<Option<ConnectionPermit>, Error> {
+    service.quotas.admit_place(payer).map_err(|()| {
+        service.context.metrics.limited("address_connections");
+        Error::new(ErrorCode::RateLimited, "too many connections from your address")
+    })
 }
 
 fn restore_slot(remote: &Remote, mut reply: Reply) -> Reply {

@@ -55,6 +55,21 @@ async fn each_connection_counts_toward_its_address() {
 }
 
 #[tokio::test]
+async fn waits_and_forwards_behind_a_proxy_count_toward_the_address() {
+    let server = start(&[TRUST, "--address-connections=1"]);
+    let link = Polled::open(&server, ANN).await;
+    let elsewhere = format!("77.{} 0 0 0\n", "0".repeat(32)).into_bytes();
+    for (headers, body, status) in [
+        (ANN, link.body(0, b""), 200),
+        (ANN, link.body(1, b""), 429),
+        (ANN, elsewhere.clone(), 429),
+        ("X-Forwarded-For: 203.0.113.8\r\n", elsewhere, 410),
+    ] {
+        assert_eq!(post(link.via, headers, &body).await.status, status);
+    }
+}
+
+#[tokio::test]
 async fn only_opens_and_refusals_count_as_requests() {
     let server = start(&[TRUST, "--address-requests-s=1"]);
     let link = Polled::open(&server, ANN).await;
@@ -90,7 +105,8 @@ async fn unread_output_is_bounded_and_counts_toward_the_buffer_budget() {
     };
     update().await;
     eventually("the pipe is full", async || {
-        let length = parts(&post(slow.via, "", &slow.body(0, b"")).await).2.len();
+        let response = post(slow.via, "", &slow.body(0, b"")).await;
+        let length = if response.status == 503 { 0 } else { parts(&response).2.len() };
         if length == 64 * 1024 { Ok(()) } else { Err(length.to_string()) }
     })
     .await;

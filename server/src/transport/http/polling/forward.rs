@@ -29,9 +29,15 @@ pub(super) async fn to_owner(
         let posted = context.peer_pool.post(&url, body.clone(), secret, &service.links);
         cause = match timeout(transfer.wait + MARGIN, posted).await {
             Ok(Ok((StatusCode::OK, body))) => return Ok(body),
-            Ok(Ok((status @ (StatusCode::GONE | StatusCode::SERVICE_UNAVAILABLE), body))) => {
+            Ok(Ok((
+                status @ (StatusCode::GONE
+                | StatusCode::TOO_MANY_REQUESTS
+                | StatusCode::SERVICE_UNAVAILABLE),
+                body,
+            ))) => {
                 let code = match status {
                     StatusCode::GONE => ErrorCode::NotFound,
+                    StatusCode::TOO_MANY_REQUESTS => ErrorCode::RateLimited,
                     _ => ErrorCode::Overloaded,
                 };
                 let error = Error::new(code, String::from_utf8_lossy(&body).trim_end());
