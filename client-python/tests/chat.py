@@ -47,6 +47,8 @@ class Chat(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(shown(messages), (list(range(101, 1101)), True, False))
         self.assertTrue(await messages.open_at(sent[1], 6))
         self.assertEqual(shown(messages), ([0, 1, 2, 3, 4], False, True))
+        self.assertTrue(await messages.open_at(sent[1099], 1))
+        self.assertEqual(shown(messages), ([1099], True, True))
         await messages.load_newest(2)
         self.assertEqual(shown(messages), ([1099, 1100], True, False))
         with self.assertRaisesRegex(RollcallError, "limit"):
@@ -130,6 +132,15 @@ class Chat(unittest.IsolatedAsyncioTestCase):
         await anext(room)
         await unread.mark_read("shown")
         self.assertEqual((unread.counts["shown"].count, unread.counts["shown"].marker), (0, sent))
+
+    async def test_a_future_revision_cannot_be_marked_read(self):
+        unread = await self.client.unread("future", markers="read/future", as_="ann")
+        [unseen] = await self.fill("elsewhere", [0])
+        with self.assertRaises(RollcallError) as raised:
+            await unread.mark_read("future", unseen + 1000)
+        self.assertEqual((raised.exception.code, raised.exception.field), ("invalid_argument", "revision"))
+        await unread.mark_read("future", unseen)
+        self.assertEqual(unread.counts["future"].marker, unseen)
 
     async def test_only_the_refused_requests_of_a_count_are_repeated(self):
         call, sizes = self.client._call, []

@@ -101,7 +101,23 @@ export function checkJson(field, value) {
  * @param {unknown} value
  */
 export function toNames(value, field = "usernames") {
-  return (Array.isArray(value) ? value : [value]).map((name) => toName(field, name));
+  if (value instanceof Set) throw invalid(field, "must be an array or a single name, got a Set; pass [...set]");
+  if (!Array.isArray(value)) return [toName(field, value)];
+  try {
+    return value.map((name, index) => toName(`${field}[${index}]`, name));
+  } catch (error) {
+    // Only the message names the item, because released programs may compare `field`.
+    throw Object.assign(/** @type {Failure} */ (error), { field });
+  }
+}
+
+/**
+ * @param {string} field
+ * @param {unknown} value
+ */
+function checkTime(field, value) {
+  if (typeof value === "number" && Number.isSafeInteger(value) && value >= 0) return value;
+  throw invalid(field, `must be a whole number of milliseconds since 1970, such as date.getTime(), got ${describe(value)}`);
 }
 
 /**
@@ -181,6 +197,7 @@ export function readOptions(method, given, known) {
     if (name === "usernames") options[name] = toNames(value);
     else if (name === "rooms") options[name] = toNames(value, name);
     else if (name === "meta") options[name] = checkJson(name, value);
+    else if (name === "original_sent_at_ms") options[name] = checkTime(name, value);
     else if (name === "by" && method !== "commit") options[name] = toName(name, value);
     else if (name === "after" && method !== "getRooms" && method !== "getState") options[name] = value; // a revision
     else if (name === "user" && value === true && method === "listen") options[name] = value;

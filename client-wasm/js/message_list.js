@@ -101,7 +101,8 @@ export class MessageList {
     await this.#load(`at ${revision}`, limit, async () => {
       const half = Math.ceil(limit / 2);
       const [older, newer] = await Promise.all([{ before: revision + 1 }, { after: revision }].map((side) => this.#source.history({ ...side, limit: half })));
-      return viewOf([...older.messages, ...newer.messages], older.more, newer.more);
+      const all = [...older.messages, ...newer.messages];
+      return viewOf(all.slice(0, limit), older.more, newer.more || all.length > limit);
     });
     return this.messages.some((message) => message.revision === revision);
   }

@@ -34,6 +34,7 @@ import { openRooms } from "./rooms_feed.js";
 export async function unread(client, given, options) {
   const rooms = toNames(given, "rooms");
   const { markers, as, max = DEFAULT_MAX } = readStrictOptions("unread", options, ["markers", "as", "max"]);
+  if (markers === undefined) throw invalid("markers", 'is required: the name of the room that stores the read markers, as in { markers: "read/ann" }');
   const [room, cap] = [toName("markers", markers), checkRange("max", max, 1, 100)];
   const name = toName("as", as ?? (await subjectOf(client, "as")));
   // Without tokens, all of a user's clients would ask for the same device.
@@ -148,10 +149,15 @@ class Unread {
     const name = toName("room", room);
     const given = revision === undefined ? undefined : checkRange("revision", revision, 0);
     if (!this.#tallies.get(name)?.counted) await this.#work.catch(() => {});
-    const tally = this.#tallies.get(name);
-    const error = this.#ended ?? (tally ? tally.error : invalid("room", "must be one of this handle's rooms; call add(room) first"));
-    if (error || !tally) throw error;
-    this.#markers.advance(name, given ?? Math.max(tally.counted?.last ?? 0, tally.seen ?? 0, ...tally.live));
+    const { counted, seen = 0, live } = this.#tallyOf(name);
+    const newest = Math.max(counted?.last ?? 0, seen, ...live);
+    if (given !== undefined && given > Math.max(newest, counted?.at ?? 0)) {
+      // A marker never moves back, so one in the future would hide the room's messages on all devices.
+      const { revision: current } = await this.#client.sendRequest("GetRooms", { counts: [{ room: name }], max: 1 });
+      if (given > current) throw invalid("revision", `must be that of a message, at most the current ${current}, got ${given}`);
+      this.#tallyOf(name); // The room or the handle may have ended meanwhile.
+    }
+    this.#markers.advance(name, given ?? newest);
     this.#touch(name);
     await this.#markers.stored(name);
   }
@@ -172,6 +178,17 @@ class Unread {
   [START](names) {
     for (const room of names) this.#tallies.set(room, { live: [], isStale: true });
     return this.#run(() => this.#count());
+  }
+
+  /**
+   * Throws unless the room's marker can be moved.
+   * @param {string} room
+   */
+  #tallyOf(room) {
+    const tally = this.#tallies.get(room);
+    const error = this.#ended ?? (tally ? tally.error : invalid("room", "must be one of this handle's rooms; call add(room) first"));
+    if (error || !tally) throw error;
+    return tally;
   }
 
   /** @param {string[]} names */

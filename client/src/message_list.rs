@@ -127,7 +127,7 @@ impl MessageList {
         Ok(())
     }
 
-    /// Replaces the list with the messages around this one, and returns whether it exists.
+    /// Replaces the list with at most `limit` messages around this one, and returns whether it exists.
     ///
     /// # Errors
     /// As [`Client::get_messages`].
@@ -137,7 +137,9 @@ impl MessageList {
         let (mut older, newer) = try_join(older, half.after(message).into_future()).await?;
         let exists = older.messages.last().is_some_and(|it| it.revision == message);
         older.messages.extend(newer.messages);
-        self.show(older.messages, older.more, newer.more);
+        let has_newer = newer.more || older.messages.len() > limit as usize;
+        older.messages.truncate(limit as usize);
+        self.show(older.messages, older.more, has_newer);
         Ok(exists)
     }
 

@@ -17,7 +17,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use rollcall_shared::id::{Device, RoomName};
 use rollcall_shared::limits;
-use tokio::sync::{Mutex, oneshot, watch};
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::book::Book;
@@ -107,7 +107,7 @@ impl CountUnread {
             ended: None,
         });
         let cluster = client.welcome().map(|it| it.cluster);
-        let counter = Arc::new(Counter { client, name, feed, book, changing: Mutex::new(()) });
+        let counter = Arc::new(Counter { client, name, feed, book, changing: Arc::default() });
         counter.count_added().await?;
         let (stop, stopped) = oneshot::channel();
         let task = counter.client.runtime.spawn(Arc::clone(&counter).run(room, cluster, stopped));
@@ -156,7 +156,8 @@ impl Unread {
     /// call returns when the marker is stored.
     ///
     /// # Errors
-    /// `invalid_argument` for another room, the room's or the handle's error, or the common errors listed under `Client`.
+    /// `invalid_argument` for another room or a future revision, the room's or the handle's error, or the common errors
+    /// listed under `Client`.
     pub async fn mark_read(
         &self,
         room: &str,
@@ -166,15 +167,12 @@ impl Unread {
         if book.borrow().tallies.get(room).is_none_or(|it| it.counted.is_none()) {
             drop(changing.lock().await);
         }
+        let known = book.borrow().known(room)?;
+        if let Some(revision) = revision.filter(|it| *it > known) {
+            self.counter.check_reached(room, revision).await?;
+        }
         let (revision, failures) = self.counter.update(|book| {
-            let unknown = || {
-                Error::invalid(
-                    "room",
-                    format!("room {room:?} is not one of this handle's; add it first"),
-                )
-            };
-            let tally = book.tallies.get(room).ok_or_else(unknown)?;
-            book.ended.as_ref().or(tally.error.as_ref()).cloned().map_or(Ok(()), Err)?;
+            book.tally(room)?;
             let revision = revision.unwrap_or_else(|| book.newest(room));
             book.advance(room, revision);
             Ok::<_, Error>((revision, book.failure.0))
@@ -184,7 +182,8 @@ impl Unread {
         if book.stored(room) >= revision { Ok(()) } else { Err(book.failure.1.clone()) }
     }
 
-    /// Adds rooms, and returns when they are counted. A forbidden room gets an [`UnreadCount::error`].
+    /// Adds rooms, and returns when they are counted. A forbidden room gets an [`UnreadCount::error`]. A cancelled
+    /// call either changes nothing or finishes in the background.
     ///
     /// # Errors
     /// As [`RoomFeed::add`].
@@ -192,23 +191,13 @@ impl Unread {
         &self,
         rooms: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<(), Error> {
-        let (counter, mut rooms) =
-            (&self.counter, rooms.into_iter().map(Into::into).collect::<Vec<_>>());
+        let rooms: Vec<String> = rooms.into_iter().map(Into::into).collect();
         parse_rooms(&rooms)?;
-        let _changing = counter.changing.lock().await;
+        self.counter.client.process.check()?;
+        let changing = Arc::clone(&self.counter.changing).lock_owned().await;
         self.ended().map_or(Ok(()), Err)?;
-        counter.update(|book| {
-            rooms.retain(|room| book.tallies.get(room).is_none_or(|it| it.counted.is_none()));
-            book.tallies.extend(rooms.iter().map(|room| (room.clone(), Tally::default())));
-        });
-        let result = match counter.feed.add(&rooms).await {
-            Ok(()) => counter.count_added().await,
-            failed => failed,
-        };
-        if result.is_err() {
-            counter.remove(&rooms).await?;
-        }
-        result
+        let adding = Arc::clone(&self.counter).add(rooms, changing);
+        self.counter.client.runtime.spawn(adding).await.unwrap_or_else(|_| Err(closed()))
     }
 
     /// Removes rooms. Their markers stay stored.
@@ -250,7 +239,7 @@ struct Counter {
     feed: RoomFeed,
     book: watch::Sender<Book>,
     /// Held during a change of the rooms or a count.
-    changing: Mutex<()>,
+    changing: Arc<Mutex<()>>,
 }
 
 impl Counter {
@@ -332,6 +321,39 @@ impl Counter {
             }
         })
         .await
+    }
+
+    /// Runs as a task, because stopping halfway would leave rooms without a subscription.
+    async fn add(
+        self: Arc<Self>,
+        mut rooms: Vec<String>,
+        _changing: OwnedMutexGuard<()>,
+    ) -> Result<(), Error> {
+        self.update(|book| {
+            rooms.retain(|room| book.tallies.get(room).is_none_or(|it| it.counted.is_none()));
+            book.tallies.extend(rooms.iter().map(|room| (room.clone(), Tally::default())));
+        });
+        let result = match self.feed.add(rooms.clone()).await {
+            Ok(()) => self.count_added().await,
+            failed => failed,
+        };
+        if result.is_err() {
+            self.remove(&rooms).await?;
+        }
+        result
+    }
+
+    /// A marker never moves back, so one in the future would hide the room's messages on all devices.
+    async fn check_reached(&self, room: &str, revision: Revision) -> Result<(), Error> {
+        let counts = self.client.counts([(room.to_owned(), Revision(0))]).max(1).await?;
+        let (given, current) = (revision.0, counts.first().map_or(0, |it| it.revision.0));
+        if given > current {
+            let message = format!(
+                "revision must be that of a message, at most the current {current}, got {given}"
+            );
+            return Err(Error::invalid("revision", message));
+        }
+        Ok(())
     }
 
     /// Counts the rooms that the feed has just added.

@@ -122,7 +122,8 @@ class MessageList:
             history, half = self._source.history, (limit + 1) // 2
             pages = history(before=revision + 1, limit=half), history(after=revision, limit=half)
             older, newer = await asyncio.gather(*pages)
-            return view_of(older.messages + newer.messages, older.more, newer.more)
+            both = older.messages + newer.messages
+            return view_of(both[:limit], older.more, newer.more or len(both) > limit)
 
         await self._load(arguments.integer("revision", revision, 1), limit, read)
         return any(it.revision == revision for it in self.messages)

@@ -116,12 +116,15 @@ class Unread:
         if room not in self._counts:
             async with self._working:
                 pass  # The room may be about to be added.
-        self._check_open()
-        if (tally := self._tallies.get(room)) is None:
-            raise arguments.invalid("room", "one of this handle's rooms; call add(room) first", room)
-        if tally.error is not None:
-            raise copy(tally.error)
-        self._markers.advance(room, max(tally.last, tally.seen, *tally.live) if revision is None else revision)
+        tally = self._tally_of(room)
+        newest = max(tally.last, tally.seen, *tally.live)
+        if revision is not None and revision > max(newest, tally.counted.revision if tally.counted else 0):
+            # A marker never moves back, so one in the future would hide the room's messages on all devices.
+            current = (await self._client._count(count_requests({room: None}, 1, None))).revision
+            if revision > current:
+                raise arguments.invalid("revision", f"that of a message, at most the current {current}", revision)
+            self._tally_of(room)  # The room or the handle may have ended meanwhile.
+        self._markers.advance(room, newest if revision is None else revision)
         self._update(room)
         await self._markers.stored(room)
 
@@ -185,6 +188,15 @@ class Unread:
     def _check_open(self) -> None:
         if self._ended is not None:
             raise copy(self._ended)
+
+    def _tally_of(self, room: str) -> Tally:
+        """Raises unless the room's marker can be moved."""
+        self._check_open()
+        if (tally := self._tallies.get(room)) is None:
+            raise arguments.invalid("room", "one of this handle's rooms; call add(room) first", room)
+        if tally.error is not None:
+            raise copy(tally.error)
+        return tally
 
     def _remove(self, rooms: list[str]) -> None:
         for room in rooms:

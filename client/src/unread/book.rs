@@ -36,6 +36,20 @@ impl Book {
         seen.max(self.tallies.get(room).map(Tally::newest)).unwrap_or_default()
     }
 
+    /// The tally of a room whose marker can be moved.
+    pub(super) fn tally(&self, room: &str) -> Result<&Tally, Error> {
+        let Some(tally) = self.tallies.get(room) else {
+            let message = format!("room {room:?} is not one of this handle's; add it first");
+            return Err(Error::invalid("room", message));
+        };
+        self.ended.as_ref().or(tally.error.as_ref()).cloned().map_or(Ok(tally), Err)
+    }
+
+    /// The highest revision that needs no check by the server to become the room's marker.
+    pub(super) fn known(&self, room: &str) -> Result<Revision, Error> {
+        Ok(self.tally(room)?.counted_at().max(self.newest(room)))
+    }
+
     pub(super) fn advance(&mut self, room: &str, revision: Revision) {
         if revision > self.marker(room) {
             self.wanted.insert(room.to_owned(), revision);

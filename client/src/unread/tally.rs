@@ -92,7 +92,7 @@ impl Tally {
         Some(UnreadCount { count: count.min(max), at_least, marker, error: None })
     }
 
-    fn counted_at(&self) -> Revision {
+    pub(super) fn counted_at(&self) -> Revision {
         self.counted.as_ref().map_or(Revision(0), |it| it.0.revision)
     }
 }

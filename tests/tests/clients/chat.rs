@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::time::Duration;
 
-use futures::{StreamExt as _, future::join_all};
+use futures::{FutureExt as _, StreamExt as _, future::join_all};
 use rollcall_client::{Client, MessageList, Revision, RoomEventKind};
 use rollcall_tests::{
     proxy::Network,
@@ -41,6 +41,8 @@ async fn a_message_list_stays_contiguous_and_bounded() {
     assert_shows(&list, &sent[103..], (true, false));
     assert!(list.open_at(sent[5], 4).await.unwrap());
     assert_shows(&list, &sent[4..8], (true, true));
+    assert!(list.open_at(sent[1101], 1).await.unwrap());
+    assert_shows(&list, &sent[1101..1102], (true, true));
     assert_eq!(list.load_older(501).await.unwrap_err().field.as_deref(), Some("limit"));
 }
 
@@ -164,6 +166,29 @@ async fn a_message_can_be_marked_read_before_the_unread_handle_has_it() {
         assert_eq!(unread.counts()["a"].marker, message.revision);
     };
     tokio::join!(tokio::spawn(read), publish(&client, "a")).0.unwrap();
+}
+
+#[tokio::test]
+async fn a_future_revision_cannot_be_marked_read() {
+    let server = Server::with_long_timeouts();
+    let client = connect(&server.url()).await;
+    let unread = client.unread(["a"], "read").name("ann").await.unwrap();
+    let unseen = publish(&client, "b").await;
+    let error = unread.mark_read("a", Revision(unseen.0 + 1000)).await.unwrap_err();
+    assert_eq!((error.field.as_deref(), unread.counts()["a"].marker.0), (Some("revision"), 0));
+    unread.mark_read("a", unseen).await.unwrap();
+    assert_eq!(unread.counts()["a"].marker, unseen);
+}
+
+#[tokio::test]
+async fn rooms_are_counted_although_adding_them_was_cancelled() {
+    let server = Server::with_long_timeouts();
+    let client = connect(&server.url()).await;
+    let unread = client.unread(["a"], "read").name("ann").await.unwrap();
+    publish(&client, "b").await;
+    assert!(unread.add(["b"]).now_or_never().is_none());
+    let mut counted = unread.changes().filter(|it| ready(it.contains_key("b")));
+    assert_eq!(within("the count", counted.next()).await.unwrap()["b"].count, 1);
 }
 
 #[tokio::test]

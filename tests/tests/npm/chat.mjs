@@ -89,6 +89,8 @@ test("a list opens at a message, and its pages get edits, deletions and reaction
   // The handle then remembers only these newer messages.
   await fill("opens", 100, 1100);
   await until(list, () => shown(list).at(-1) === 1099);
+  assert.equal(await list.openAt(revisions[10], 1), true);
+  assert.deepEqual(shown(list), [10]);
   assert.equal(await list.openAt(revisions[10], 4), true);
   assert.deepEqual([shown(list), list.hasOlder, list.hasNewer], [[9, 10, 11, 12], true, true]);
   const message = (at) => ({ room: "opens", revision: revisions[at] });
@@ -214,6 +216,33 @@ test("a message handler can mark its message read", async () => {
   const [marker] = await fill("shown", 0, 1);
   await marked;
   assert.deepEqual(unread.counts.shown, { count: 0, at_least: false, marker });
+});
+
+test("a future revision cannot be marked read, and only an unseen one costs a request", async () => {
+  const client = await connect(() => ["future", "read/future"]);
+  const unread = await client.unread(["future"], { markers: "read/future" });
+  const [seen] = await fill("future", 0, 1);
+  await until(unread, () => unread.counts.future.count === 1);
+  await assert.rejects(unread.markRead("future", seen + 1000), { code: "invalid_argument", field: "revision" });
+  const [unseen] = await fill("elsewhere", 0, 1);
+  frames.length = 0;
+  await Promise.all([unread.markRead("future", seen), unread.markRead("future", unseen)]);
+  assert.deepEqual([sent("GetRooms").length, unread.counts.future.marker], [1, unseen]);
+});
+
+test("errors about times, markers and lists of rooms say what to pass", async () => {
+  const client = await connect();
+  for (const original_sent_at_ms of [-1, new Date(0), "2019-01-01"]) {
+    const message = { room: "times", data: 1, original_sent_at_ms };
+    for (const sender of [client, api]) {
+      await assert.rejects(sender.publish(message), { code: "invalid_argument", field: "original_sent_at_ms", message: /milliseconds.*getTime/ });
+      await assert.rejects(sender.commit({ messages: [message] }), { field: "messages[0].original_sent_at_ms", message: /milliseconds.*getTime/ });
+    }
+  }
+  await assert.rejects(client.unread(["a"]), { field: "markers", message: /is required: the name of the room/ });
+  const feed = await client.listen([]);
+  await assert.rejects(feed.add(["a", null]), { field: "rooms", message: /^rooms\[1\] must be a string/ });
+  await assert.rejects(feed.add(new Set()), { field: "rooms", message: /must be an array.*got a Set/ });
 });
 
 test("a count that is refused after the token callback has started gets another token", async () => {
