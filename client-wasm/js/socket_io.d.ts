@@ -14,7 +14,7 @@ export interface AdapterOptions {
 
 export interface AdapterError extends Error {
   /** What happened. `cause` has the underlying error, if there is one. */
-  code: "not_sent" | "unavailable" | "gap" | "session_failed" | "not_delivered";
+  code: "not_sent" | "unavailable" | "stopped" | "gap" | "session_failed" | "not_delivered";
   /** For `not_sent`, the number of packets that were dropped. */
   packets?: number;
 }

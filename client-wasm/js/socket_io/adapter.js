@@ -96,8 +96,9 @@ class RollcallAdapter extends Adapter {
     channel.attach(this, true);
   }
 
-  init() {
-    return this.#channel.ready;
+  async init() {
+    await this.#channel.ready;
+    if (this.#channel.failure) throw this.#channel.failure;
   }
 
   close() {
@@ -230,6 +231,7 @@ class RollcallAdapter extends Adapter {
    * @returns {Promise<any>}
    */
   async restoreSession(pid, offset) {
+    if (this.#channel.failure) return null;
     const session = await this.#channel.sessions?.restore(this.nsp.name, pid, offset);
     // Socket.IO would send `missedPackets` before its middlewares, and lose what follows until they finish.
     return session ? { sid: session.sid, pid, rooms: [...session.rooms.keys()], data: session.data, missedPackets: [] } : null;
@@ -284,6 +286,9 @@ class RollcallAdapter extends Adapter {
   /** @param {Socket} socket */
   #connect(socket) {
     this.#connected.add(socket);
+    // Socket.IO cleans up only after it has finished connecting.
+    const refuse = () => queueMicrotask(() => socket.conn.close());
+    if (this.#channel.failure) return refuse();
     // Socket.IO closes an empty dynamic namespace even while a socket is connecting to it.
     this.#channel.attach(this, false);
     const { disconnect } = socket;
@@ -296,8 +301,7 @@ class RollcallAdapter extends Adapter {
     // With a session, the client gets these packets from its next process.
     if (!sessions || !socket.pid) return void socket.on("disconnecting", (reason) => reason === "server shutting down" && this.#sendUnread(socket));
     const session = sessions.open(socket);
-    // Socket.IO cleans up only after it has finished connecting.
-    if (!session) return queueMicrotask(() => socket.conn.close());
+    if (!session) return refuse();
     // `socketsJoin` and `socketsLeave` may have changed the rooms during the middlewares.
     for (const room of [...socket.rooms]) if (!session.rooms.has(room)) super.del(socket.id, room);
     super.addAll(socket.id, session.rooms);

@@ -1,8 +1,9 @@
 // The connection of one Socket.IO server to the room: its membership, and the stream of records that all namespaces share.
 
+import { failure } from "../arguments.js";
 import { randomBytes } from "./builtins.js";
 import { Assembler, EVENT, decode, unpack } from "./codec.js";
-import { adapterError, pause } from "./errors.js";
+import { adapterError, isClientClosed, isTemporary, pause } from "./errors.js";
 import { Outbox } from "./outbox.js";
 import { Requests } from "./requests.js";
 import { Sealer } from "./sealer.js";
@@ -26,12 +27,14 @@ import { WINDOW_BYTES, positionOf } from "./window.js";
 export class Channel {
   name = randomBytes(8).toString("hex");
   sealer = new Sealer();
-  /** @type {Promise<void>} Resolves once the process reads the stream and is a member, or the channel is closed. */
+  /** @type {Promise<void>} Resolves once the process reads the stream and is a member, or the channel has closed or stopped. */
   ready;
   outbox;
   /** @type {Sessions | undefined} Only with connection state recovery. */
   sessions;
   isClosed = false;
+  /** @type {Error | undefined} Why the channel has stopped for good. */
+  failure;
   #settings;
   /** @type {Map<string, Receiver[]>} By name. A dynamic namespace that Socket.IO has removed and replaced can still have sockets. */
   #namespaces = new Map();
@@ -66,12 +69,13 @@ export class Channel {
     this.#namespaces.set(nsp.name, isNew ? [...others, receiver] : [receiver, ...others]);
   }
 
-  /** @param {Receiver} receiver The last one closes the channel. */
+  /** @param {Receiver} receiver Each one waits for the queue that all share, and the last one closes the channel. */
   async detach(receiver) {
     const { name } = receiver.nsp;
     const rest = this.#namespaces.get(name)?.filter((it) => it !== receiver) ?? [];
     if (rest.length > 0) this.#namespaces.set(name, rest);
-    else if (this.#namespaces.delete(name) && this.#namespaces.size === 0) await this.#close();
+    else if (this.#namespaces.delete(name) && this.#namespaces.size === 0) return this.#close();
+    await this.outbox.flush();
   }
 
   serverCount() {
@@ -118,6 +122,22 @@ export class Channel {
   }
 
   /**
+   * Gives up for good, and sends the clients to other processes.
+   * @param {unknown} cause
+   */
+  #stop(cause) {
+    const { rollcall, room, report } = this.#settings;
+    const error = (this.failure = adapterError("stopped", `this process has stopped using the room "${room}" and must be restarted`, cause));
+    // An emitter closes only the adapter of the main namespace before it closes the client.
+    if (this.#namespaces.has("/") || Object(cause).code !== "closed") report(error);
+    rollcall.off("resync", this.#onResync);
+    this.outbox.stop(error);
+    this.#guard(() => this.#requests.failAll(error));
+    this.sessions?.close();
+    this.#closeConnections();
+  }
+
+  /**
    * Resolves once the process has read everything that was published before the call.
    * @param {string} [owner] A claim on a session, which all processes then treat as superseded.
    * @returns {Promise<void>}
@@ -130,7 +150,7 @@ export class Channel {
   #onResync = () => void this.outbox.add({ type: "sync" });
 
   /**
-   * Reads the stream until the channel or the client closes.
+   * Reads the stream until the channel or the client closes, or Rollcall refuses the start.
    * The client handles reconnects, so an active subscription ends only if it is refused.
    * @param {() => void} onReady
    */
@@ -143,6 +163,8 @@ export class Channel {
         const { revision, users } = watch;
         this.#peers.clear();
         for (const { username, addresses } of users) for (const { device } of addresses) this.#setPeer(username, device, true);
+        // A member that cannot publish would never respond to requests.
+        await rollcall.publish({ room, event: PROBE_EVENT, from: this.name, data: {} });
         if (this.sessions) await this.#load(this.sessions, revision);
         if (this.isClosed) break;
         await rollcall.connectUser(`${room}/${this.name}`, { device: DEVICE });
@@ -152,13 +174,14 @@ export class Channel {
         this.outbox.start();
         onReady();
         for (let next = await watch.next(); !next.done; next = await watch.next()) this.#handle(next.value);
-        throw new Error("the subscription has ended");
+        // Only `close()` ends a subscription without an error.
+        throw failure("closed", "the application closed the Rollcall client");
       } catch (error) {
         if (this.isClosed) break;
+        if (isClientClosed(rollcall, error) || (!hasRead && !isTemporary(error))) return this.#stop(error);
         if (!isReported) report(adapterError("unavailable", `cannot use the room "${room}"`, error));
         isReported = true;
-        // Lets the outbox report its packets instead of holding them.
-        if (rollcall.state === "closed") return this.outbox.start();
+        this.outbox.endFlushes();
         // Loading the window again would move them past packets that they never got.
         this.sessions?.endAll();
         await pause();
@@ -253,9 +276,13 @@ export class Channel {
   #handleGap() {
     this.outbox.removeSent();
     this.sessions?.endAll();
-    for (const receiver of [...this.#namespaces.values()].flat()) this.#guard(() => receiver.closeConnections());
+    this.#closeConnections();
     const advice = "if it was stalled or disconnected, raise room_message_bytes in the room's rule";
     this.#settings.report(adapterError("gap", `this process missed packets of the room "${this.#settings.room}" and closed its clients' connections; ${advice}`));
+  }
+
+  #closeConnections() {
+    for (const receiver of [...this.#namespaces.values()].flat()) this.#guard(() => receiver.closeConnections());
   }
 
   /**
@@ -291,5 +318,7 @@ export class Channel {
 
 /** Tells the processes from other members, such as an operator in the console. */
 const DEVICE = "socket.io";
+/** Readers ignore this event. */
+const PROBE_EVENT = "socket.io/probe";
 /** Leaves a new process time to load the recovery window, within Socket.IO's default `connectTimeout`. */
 const SYNC_MS = 30_000;

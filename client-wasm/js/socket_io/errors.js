@@ -21,6 +21,13 @@ export function adapterError(code, message, cause) {
  */
 export const isTemporary = (error) => [...TEMPORARY_CODES, "stale_request", "internal"].includes(error.code);
 
+/**
+ * The client's `state` changes only after `close()` has failed its calls.
+ * @param {{ state: string }} rollcall
+ * @param {any} error
+ */
+export const isClientClosed = (rollcall, error) => error.code === "closed" || rollcall.state === "closed";
+
 /** Paces retries after errors that the client returns at once. */
 export const pause = () => sleep(RETRY_MS);
 

@@ -4,7 +4,7 @@
 
 import { Buffer, nextTurn } from "./builtins.js";
 import { EVENT, PART_BYTES, decode, encode, split } from "./codec.js";
-import { adapterError, isTemporary, pause } from "./errors.js";
+import { adapterError, isClientClosed, isTemporary, pause } from "./errors.js";
 
 /** @import { Settings } from "./channel.js" */
 /** @import { AdapterRecord, Part } from "./codec.js" */
@@ -23,6 +23,8 @@ export class Outbox {
   #nextSeq = 0;
   /** @type {Promise<void> | undefined} */
   #sending;
+  /** @type {{ id: number, resolve: () => void }[]} The calls of `flush`, each with its last record. */
+  #flushes = [];
   #isStarted = false;
   #isClosing = false;
   /** @type {Error | undefined} Why nothing can be sent any more. */
@@ -85,6 +87,23 @@ export class Outbox {
     return [...this.#unread.values()].map(({ record, bytes }) => ({ record, read: () => decode(bytes) }));
   }
 
+  /** Waits for the records that are queued now, or for the first failure. Unlike `close`, it leaves them in the queue then. */
+  async flush() {
+    if (this.#sending || this.#unpacked.length > 0) await new Promise((resolve) => this.#flushes.push({ id: this.#lastId, resolve: () => resolve(undefined) }));
+  }
+
+  /** Ends the calls of `flush` that wait only for records before this id. */
+  endFlushes(before = Infinity) {
+    while (this.#flushes[0]?.id < before) this.#flushes.shift()?.resolve();
+  }
+
+  /** @param {Error} error Why the queue and all later records are dropped. */
+  stop(error) {
+    this.#end = error;
+    this.#drop(this.#unpacked.splice(0), error);
+    this.endFlushes();
+  }
+
   /** Sends the queue, and gives up at the first failure. */
   async close() {
     this.#isClosing = true;
@@ -101,6 +120,7 @@ export class Outbox {
     do {
       // Lets the emits of this turn of the event loop share a message.
       await nextTurn();
+      if (this.#end) break;
       let size = 0;
       const count = this.#unpacked.findIndex(({ bytes }) => (size += bytes.length) > COMMIT_PARTS * PART_BYTES);
       const items = this.#unpacked.splice(0, count === -1 ? Infinity : Math.max(count, 1));
@@ -109,11 +129,13 @@ export class Outbox {
       try {
         while (parts.length > 0) await this.#publish(parts.splice(0, COMMIT_PARTS));
       } catch (error) {
-        if (this.#isClosing) this.#end = /** @type {Error} */ (error);
-        this.#drop(this.#end ? items.concat(this.#unpacked.splice(0)) : items, /** @type {Error} */ (error));
+        if (this.#isClosing) this.#end ??= /** @type {Error} */ (error);
+        this.#drop(this.#end ? items.concat(this.#unpacked.splice(0)) : items, this.#end ?? /** @type {Error} */ (error));
       }
+      this.endFlushes(this.#unpacked[0]?.id);
     } while (this.#unpacked.length > 0);
     this.#sending = undefined;
+    this.endFlushes();
   }
 
   /** @param {Part[]} parts */
@@ -123,8 +145,11 @@ export class Outbox {
       try {
         return await rollcall.commit({ messages: parts.map((part) => ({ room, event: EVENT, from: this.#name, data: retry ? { ...part, retry } : part })) });
       } catch (error) {
-        if (this.#isClosing || !isTemporary(error)) throw error;
-        if (!retry) report(adapterError("unavailable", "packets are waiting for Rollcall", error));
+        // If the client has closed, the channel is about to call `stop` with the cause.
+        const isStopping = isClientClosed(rollcall, error);
+        if (this.#isClosing || this.#end || !(isStopping || isTemporary(error))) throw error;
+        if (!retry && !isStopping) report(adapterError("unavailable", "packets are waiting for Rollcall", error));
+        this.endFlushes();
         await pause();
       }
     }

@@ -4,7 +4,7 @@
 
 import { Buffer, createHash, nextTurn } from "./builtins.js";
 import { PART_BYTES, decode, encode } from "./codec.js";
-import { adapterError, isTemporary, pause } from "./errors.js";
+import { adapterError, isClientClosed, isTemporary, pause } from "./errors.js";
 
 /** @import { Settings } from "./channel.js" */
 /** @import { Saved, Session } from "./sessions.js" */
@@ -176,6 +176,8 @@ export class SessionStore {
    * @returns {Promise<boolean>} Whether to give up on these writes.
    */
   async #handleFailure(error, writes, changes) {
+    // The channel reports this. The saved sessions remain, as after a killed process.
+    if (isClientClosed(this.#settings.rollcall, error)) return true;
     const isRetried = isTemporary(error) && !this.#isClosing;
     if (!isRetried || !this.#isFailing) this.#settings.report(adapterError(isRetried ? "unavailable" : "session_failed", "could not save sessions", error));
     this.#isFailing = isRetried;

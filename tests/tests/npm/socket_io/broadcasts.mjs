@@ -212,6 +212,32 @@ test("a server that does not listen can emit at once, and closing it sends its q
   equal(await nodes[0].io.of("/").adapter.serverCount(), 3);
 });
 
+test("closing one adapter of an emitter sends the packets of all namespaces", async (t) => {
+  const nodes = await cluster(t, 1);
+  const auction = nodes[0].io.of("/auction");
+  const client = await connect(t, `${nodes[0].url}/auction`);
+  const errors = [];
+  for (const isAwaited of [false, true]) {
+    const rollcall = await connectRollcall(rightsFor(nodes.room));
+    const emitter = new Server({ adapter: createAdapter(rollcall, { room: nodes.room, onError: (error) => errors.push(error) }) });
+    if (isAwaited) await emitter.of("/").adapter.init();
+    emitter.of("/auction").emit("x", 1);
+    await emitter.of("/").adapter.close();
+    rollcall.close();
+    deepEqual(await drain(auction, [client]), [[["x", 1]]]);
+  }
+  deepEqual(errors, []);
+});
+
+test("a socket that leaves after a broadcast gets it only by its id", async (t) => {
+  const { io, clients, sockets } = await start(t);
+  sockets[0].join("a");
+  io.to("a").emit("room");
+  io.to(["a", sockets[0].id]).emit("id");
+  sockets[0].leave("a");
+  deepEqual(names(await drain(io, clients)), ["id", "", ""]);
+});
+
 test("a member of the room can neither forge a packet nor count as a server", async (t) => {
   const { nodes, io, clients } = await start(t, { room: newRoom("plain") });
   const user = await connectRollcall({ rooms: [nodes.room] }, "ann");
@@ -219,7 +245,7 @@ test("a member of the room can neither forge a packet nor count as a server", as
   io.emit("real");
   await drain(io, clients);
   const room = await user.join(nodes.room);
-  const [{ data, event }] = (await room.history()).messages;
+  const { data, event } = (await room.history()).messages.find((message) => message.data.bytes);
   await room.send(data, { event });
   deepEqual(names(await drain(io, clients)), ["", "", ""]);
   equal(await io.of("/").adapter.serverCount(), 3);

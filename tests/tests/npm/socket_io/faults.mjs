@@ -5,10 +5,12 @@ import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { PATIENCE, cluster, connect, drain, newRoom, range, reconnect, rightsFor, serve, spawn, until } from "./support.mjs";
+import { Rollcall } from "rollcall-client";
+import { PATIENCE, cluster, connect, drain, newRoom, range, reconnect, rightsFor, serve, servers, sign, socketOf, spawn, until } from "./support.mjs";
 
 const failure = (code) => Object.assign(new Error(code), { code });
 const codes = ({ errors }) => errors.map(({ code }) => code);
+const isStoppedBy = (expected) => ({ code, cause, message }) => code === "stopped" && cause.code === expected && message.includes(cause.message);
 
 test("large packets, bursts and long lists fit the default limits", async (t) => {
   const nodes = await cluster(t, 2, { room: newRoom("plain"), recovery: {} });
@@ -68,26 +70,74 @@ test("the queue is bounded during an outage, and reports what it drops", async (
   deepEqual([node.errors.at(-1).code, node.errors.at(-1).packets], ["not_sent", 1]);
 });
 
-test("missing permissions and a closed client are reported", async (t) => {
-  const room = newRoom();
-  const [mute] = await cluster(t, 1, { room, rights: { ...rightsFor(room), publish: [] } });
-  mute.io.emit("refused");
-  await rejects(mute.io.fetchSockets(), { code: "forbidden" });
-  deepEqual(mute.errors.map(({ code, packets, cause }) => [code, packets, cause.code]), [["not_sent", 2, "forbidden"]]);
+test("closing one adapter during an outage neither hangs nor drops the queue", async (t) => {
+  let isDown = true;
+  const replace = (rollcall) => ({ commit: async (commit) => (isDown ? Promise.reject(failure("no_quorum")) : rollcall.commit(commit)) });
+  const [node] = await cluster(t, 1, { replace });
+  const client = await connect(t, node.url);
+  node.io.emit("kept");
+  await node.io.of("/other").adapter.close();
+  isDown = false;
+  deepEqual(await drain(node.io, [client]), [[["kept"]]]);
+  deepEqual(codes(node), ["unavailable"]);
+});
 
-  let isRefused = true;
-  const replace = (rollcall) => ({ subscribe: async (filter) => (isRefused ? Promise.reject(failure("forbidden")) : rollcall.subscribe(filter)) });
-  const late = await serve({ room, replace, isAwaited: false });
+test("a process that lacks a permission fails at the start, and does not count", async (t) => {
+  const room = newRoom();
+  const [{ io }] = await cluster(t, 1, { room });
+  const lacking = ["publish", "register", "watch"].map((right) => ({ ...rightsFor(room), [right]: [] }));
+  for (const rights of [...lacking, rightsFor(newRoom("other"))]) {
+    const node = await serve({ room, rights, recovery: {}, isAwaited: false });
+    t.after(node.close);
+    await rejects(node.io.of("/").adapter.init(), isStoppedBy("forbidden"));
+    deepEqual(codes(node), ["stopped"]);
+    await rejects(node.io.fetchSockets(), isStoppedBy("forbidden"));
+    deepEqual(await io.fetchSockets(), []);
+    equal(await io.of("/").adapter.serverCount(), 1);
+  }
+});
+
+test("a start is repeated after a temporary failure, and its early clients are closed", async (t) => {
+  let isDown = true;
+  const replace = (rollcall) => ({ subscribe: async (filter) => (isDown ? Promise.reject(failure("unreachable")) : rollcall.subscribe(filter)) });
+  const late = await serve({ room: newRoom(), replace, isAwaited: false });
   t.after(late.close);
   const client = await connect(t, late.url);
-  isRefused = false;
+  late.io.emit("queued");
+  await late.io.of("/other").adapter.close();
+  isDown = false;
   await once(client, "disconnect");
   deepEqual(codes(late), ["unavailable", "gap"]);
+});
 
-  const [closed] = await cluster(t, 1);
-  closed.rollcall.close();
-  closed.io.emit("late");
-  await until(() => codes(closed).includes("not_sent"));
+test("a closed client stops the process, whose clients recover elsewhere", async (t) => {
+  const nodes = await cluster(t, 2, { recovery: {} });
+  const [node, other] = nodes;
+  const client = await connect(t, node.url);
+  await socketOf(node, client).join("a");
+  await drain(node.io, [client]);
+  const [request, disconnect] = [node.io.fetchSockets(), once(client, "disconnect")];
+  node.rollcall.close();
+  await rejects(request, isStoppedBy("closed"));
+  equal((await disconnect)[0], "transport close");
+  other.io.to("a").emit("missed");
+  equal(await reconnect(client, other), true);
+  deepEqual(await drain(other.io, [client]), [[["missed"]]]);
+  const late = await connect(t, node.url);
+  await until(() => !late.connected);
+  await until(() => codes(node).includes("not_sent"));
+  deepEqual(codes(node), ["stopped", "not_sent"]);
+});
+
+test("an expired token is the cause of the stop", async (t) => {
+  const room = newRoom();
+  // The test holds wherever the expiry falls, also before the adapter has started.
+  const client = await Rollcall.connect({ servers, token: sign(rightsFor(room), "app", 3), timeout: PATIENCE, lazy: true });
+  const node = await serve({ room, client, isAwaited: false });
+  t.after(node.close);
+  await until(() => codes(node).includes("stopped"));
+  deepEqual(node.errors.map(isStoppedBy("unauthenticated")), [true]);
+  await rejects(node.io.fetchSockets(), isStoppedBy("unauthenticated"));
 });
 
 test("a gap without a later message is reported too", async (t) => {

@@ -20,12 +20,12 @@ export const range = (length) => Array.from({ length }, (_, at) => at);
 /** Only rooms below `socket.io/` have the manual's rule. */
 export const newRoom = (prefix = "socket.io") => `${prefix}/${randomUUID()}`;
 /** The manual's permissions, for the prefix of this room. */
-export const rightsFor = (room) => JSON.parse(guide.match(/a token with\s`(.*?)`/)[1].replaceAll("socket.io", room.split("/")[0]));
+export const rightsFor = (room) => JSON.parse(guide.match(/--rights '(.*?)'/)[1].replaceAll("socket.io", room.split("/")[0]));
 
-export function sign(rollcall, sub = "app") {
+export function sign(rollcall, sub = "app", lifetime = 3600) {
   if (!process.env.SECRET) return undefined;
   const iat = Math.floor(Date.now() / 1000);
-  const body = [{ alg: "HS256" }, { sub, iat, exp: iat + 3600, rollcall }].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
+  const body = [{ alg: "HS256" }, { sub, iat, exp: iat + lifetime, rollcall }].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
   return `${body}.${createHmac("sha256", process.env.SECRET).update(body).digest("base64url")}`;
 }
 
@@ -40,8 +40,8 @@ export async function until(check) {
 }
 
 /** `replace` returns methods that the adapter calls instead of the Rollcall client's. */
-export async function serve({ room, recovery, rights = rightsFor(room), replace, server, isAwaited = true, ...options }) {
-  const rollcall = await connectRollcall(rights);
+export async function serve({ room, recovery, rights = rightsFor(room), client: given, replace, server, isAwaited = true, ...options }) {
+  const rollcall = given ?? (await connectRollcall(rights));
   const [errors, replaced] = [[], replace?.(rollcall) ?? {}];
   const client = new Proxy({}, { get: (_, name) => replaced[name] ?? rollcall[name] });
   const http = createServer();
@@ -86,7 +86,7 @@ export async function connect(t, url, options = {}) {
 /** What a reader of the room's history can decode. */
 export async function historyOf({ rollcall }, room) {
   const { messages } = await rollcall.getMessages({ room, limit: 1000 });
-  return Buffer.concat(messages.map(({ data }) => Buffer.from(data.bytes, "base64")));
+  return Buffer.concat(messages.map(({ data }) => Buffer.from(data.bytes ?? "", "base64")));
 }
 
 export const socketOf = (node, client) => node.io.of(client.nsp).sockets.get(client.id);
