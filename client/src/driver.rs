@@ -25,8 +25,8 @@ use crate::identity::Identity;
 use crate::inbox::{Feed, Inbox};
 use crate::memberships::{Membership, Memberships};
 use crate::reasons::{self, Reasons};
+use crate::seen::Seen;
 use crate::socket::{Socket, SocketEvent};
-use crate::unread::Seen;
 use crate::{Cursor, Event};
 
 /// A command from a `Client` handle to the driver task.

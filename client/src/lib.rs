@@ -82,6 +82,7 @@ mod room;
 mod room_change;
 mod room_events;
 mod roots;
+mod seen;
 mod short_event;
 mod socket;
 mod state;

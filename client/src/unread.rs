@@ -3,7 +3,6 @@
 //! The markers are state entries. Each write is conditional, so a marker never moves back when devices race.
 
 mod book;
-mod seen;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -21,7 +20,6 @@ use tokio::sync::{Mutex, OwnedMutexGuard, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::book::Book;
-pub(crate) use self::seen::Seen;
 use self::tally::Tally;
 pub use self::tally::UnreadCount;
 use crate::counts::{check_range, item_of};
@@ -29,6 +27,7 @@ use crate::driver::Command;
 use crate::listen::parse_rooms;
 use crate::registration::parse_name;
 use crate::reload::is_temporary;
+use crate::seen::Seen;
 use crate::{
     Client, Code, CommitError, Error, ErrorCode, Registration, Revision, Room, RoomEvents,
     RoomFeed, StateChange,

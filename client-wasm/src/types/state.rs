@@ -207,13 +207,6 @@ export interface SharedState<Value = AppValue> {
   commit<Sets extends readonly unknown[] = JsonLike[], Sends extends readonly unknown[] = JsonLike[]>(commit: CheckedCommit<Value, { room?: string | undefined }, Sets, Sends>): Promise<Committed>;
 }
 
-export interface Welcome {
-  /** The limit on messages by which the client paces state writes. It is absent for the default of 50 a second. */
-  session_messages_s?: number;
-  /** The oldest earlier session of this client whose write results the cluster has kept. */
-  results_since?: number;
-}
-
 export interface Rollcall {
   /** Registers a user, through reconnects and failovers, until `disconnectUser`, `close` or a takeover by another session. */
   connectUser<Given = PlainObject>(username: string, registration?: Registration<Given>): Promise<Registered>;

@@ -101,5 +101,9 @@ export interface Welcome {
   subject?: string;
   /** Only with a signed token. */
   token_expires_in_ms?: number;
+  /** The limit on messages by which the client paces state writes. It is absent for the default of 50 a second. */
+  session_messages_s?: number;
+  /** The oldest earlier session of this client whose write results the cluster has kept. */
+  results_since?: number;
 }
 "#;

@@ -24,7 +24,7 @@ impl Seen {
         self.lock().get_mut(room).map(|newest| *newest = change.revision.max(*newest))
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Revision>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Revision>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
