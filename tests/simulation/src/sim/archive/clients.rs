@@ -155,6 +155,10 @@ impl World {
     /// Submits a write. Returns whether it has a result, or awaits one from the cluster.
     pub(super) fn attempt(&mut self, waiting: &Waiting) -> Result<bool, Failure> {
         let command = match waiting {
+            // A restore has returned the log to format 6, in which servers refuse reactions.
+            Waiting::Call(Call::React(_)) if self.database().format() < Format(7) => {
+                return Ok(true);
+            }
             Waiting::Call(call) if self.servers.is_some() => {
                 return self.submit(call.clone(), Caller::Client(call.clone()));
             }
