@@ -44,6 +44,8 @@ pub struct Source {
     pub id: ObjectId,
     /// The first and last revision of its public and of its direct messages.
     ranges: [Option<(Revision, Revision)>; 2],
+    /// The number of public messages.
+    items: usize,
 }
 
 /// The content that has been found for one stub.
@@ -133,7 +135,8 @@ impl Search {
         let ranges = object.timelines.each_ref().map(|timeline| {
             Some((timeline.first()?.message.revision, timeline.last()?.message.revision))
         });
-        sources.push(Source { age, modified_ms, revision, id, ranges });
+        let items = object.timelines[0].len();
+        sources.push(Source { age, modified_ms, revision, id, ranges, items });
     }
 
     /// The sources of a stub, newest first: those that were written after its object, or else before it.
@@ -148,12 +151,16 @@ impl Search {
     }
 
     /// Within one round, state counts as older if it lacks the stub's last revision. It may be newer, because a deletion
-    /// leaves no revision, but the storage's clock cannot prove that.
+    /// leaves no revision, but the storage's clock cannot prove that. A segment is older if it has more messages within the
+    /// stub's range, because the others were deleted since.
     fn is_older(&self, source: &Source, lost: &Archived) -> bool {
         let age = self.age(lost.id());
         let precedes_last_change =
             lost.kind == Kind::State && source.revision < lost.stub.spans[0].last;
-        source.age < age || source.age == age && precedes_last_change
+        let is_within = |(first, last)| lost.stub.covers(first) && lost.stub.covers(last);
+        let precedes_deletion =
+            source.ranges[0].is_some_and(is_within) && source.items > lost.stub.spans[0].items;
+        source.age < age || source.age == age && (precedes_last_change || precedes_deletion)
     }
 
     fn age(&self, id: ObjectId) -> Age {
