@@ -9,7 +9,7 @@ use crate::id::RoomName;
 use crate::time::Instant;
 use crate::wire::{Filter, Request};
 
-/// The rooms that a token callback is told about. Both lists are sorted, and no room is in both.
+/// The rooms that are passed to a token callback. Both lists are sorted, and no room is in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TokenRooms {
