@@ -37,7 +37,7 @@ const PAGES: &[&[&str]] = &[
         "docs/deployment/cluster.md",
         "docs/deployment/tls-and-reverse-proxy.md",
         "docs/deployment/configuration.md",
-        "docs/deployment/gateways-etcd.md",
+        "docs/deployment/gateways.md",
     ],
     &["docs/operations/authentication.md"],
     &["docs/operations/upgrades.md"],
