@@ -10,8 +10,10 @@ mod example;
 mod handles;
 mod outbox;
 mod polling;
+mod push;
 mod react;
 mod team_app;
+mod trigger;
 mod yjs;
 
 use std::{

@@ -138,7 +138,7 @@ impl App {
     }
 }
 
-fn python() -> Command {
+pub(crate) fn python() -> Command {
     let mut command = Command::new(target("tools/python/bin/python"));
     command.current_dir(example()).env("PYTHONPATH", "../../client-python/src").kill_on_drop(true);
     command
