@@ -7,6 +7,7 @@ mod compatibility;
 mod console;
 mod declarations;
 mod imports;
+mod manual;
 mod products;
 mod project;
 mod shell;
