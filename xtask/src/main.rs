@@ -13,6 +13,7 @@ mod javascript;
 mod lint;
 mod npm;
 mod packaged;
+mod pages;
 mod process;
 mod python;
 mod search;
@@ -78,7 +79,7 @@ enum Command {
     /// Write the JavaScript client's tarball to target/npm
     Npm,
     Dist(dist::Dist),
-    /// Write the documentation as a site to target/site, and check its links
+    /// Write the manual, the contributors' book and llms.txt to target/site, and check their links
     Site,
 }
 

@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::process::{Result, Task};
-use crate::tools;
 use crate::web::{self, Files};
 use crate::workspace::Workspace;
+use crate::{pages, tools};
 
 /// Writes the tarball, and unpacks it beside itself, so that tests and linters see exactly what is shipped.
 pub(crate) fn run(workspace: &Workspace) -> Result {
@@ -24,7 +24,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
     let mut files = web::modules(workspace)?;
     files.retain(|name, _| !name.starts_with("served"));
-    add(workspace, &mut files, "README.md", "client-wasm/README.md")?;
+    files.extend(pages::for_package(&workspace.root, "client-wasm/README.md", &PAGES)?);
     add(workspace, &mut files, "protocol.d.ts", "docs/reference/schema/rollcall.d.ts")?;
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
@@ -42,6 +42,17 @@ const ENTRIES: [(&str, &str); 6] = [
     ("socket.io", "socket_io"),
     ("yjs", "yjs"),
     ("order.js", "order"),
+];
+
+/// The pages that this package has besides those of every client package.
+const PAGES: [&str; 7] = [
+    "docs/clients/ai.md",
+    "docs/clients/react-native.md",
+    "docs/clients/react.md",
+    "docs/clients/typescript.md",
+    "docs/clients/vue-and-svelte.md",
+    "docs/clients/yjs.md",
+    "docs/guides/socket-io.md",
 ];
 
 /// The output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.

@@ -2,11 +2,12 @@
 //!
 //! The `python` integration test uses the same virtual environment to test the client against servers.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::process::{Result, Task};
-use crate::tools;
 use crate::workspace::Workspace;
+use crate::{pages, tools, web};
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
     let dir = workspace.root.join("client-python");
@@ -18,10 +19,22 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 }
 
 /// Writes the client's wheel to `dir`, and returns its path.
+///
+/// flit packs only the module's directory, so the wheel is built from a copy to which the manual's pages are added.
 pub(crate) fn build_wheel(workspace: &Workspace, dir: &Path) -> Result<PathBuf> {
+    let copy = dir.join("wheel-source");
+    let pages = pages::for_package(&workspace.root, "client-python/README.md", &PAGES)?;
+    web::sync_dir(&copy.join("src/rollcall"), &pages)?;
+    Task::words("cp -RL pyproject.toml README.md LICENSE-APACHE LICENSE-MIT src")
+        .arg(copy.display().to_string())
+        .run(&workspace.root.join("client-python"))?;
     Task::new(tools::flit(workspace)?)
-        .args(["-m", "flit_core.wheel", "client-python", "--outdir"])
+        .args(["-m", "flit_core.wheel", &copy.display().to_string(), "--outdir"])
         .arg(dir.display().to_string())
         .run(&workspace.root)?;
+    fs::remove_dir_all(copy)?;
     Ok(dir.join(concat!("rollcall_client-", env!("CARGO_PKG_VERSION"), "-py3-none-any.whl")))
 }
+
+/// The pages that this package has besides those of every client package.
+const PAGES: [&str; 1] = ["docs/clients/python.md"];

@@ -1,15 +1,19 @@
-//! `cargo xtask site`: builds the documentation with mdBook into `target/site`.
+//! `cargo xtask site`: builds the manual and the contributors' book with mdBook into `target/site`.
 //!
 //! The pages are the Markdown files that a code host displays. They and the files that they link to are copied with
-//! their paths intact, so links work the same in both. `docs/SUMMARY.md` orders the pages, and `docs/book.toml` has
-//! the settings.
+//! their paths intact, so links work the same in both. Each book has its own table of contents, and `docs/book.toml`
+//! has the settings. The site also serves every page as Markdown, and `llms.txt` lists those of the manual.
+
+mod redirects;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::pages::{self, Contents};
 use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
+use redirects::Redirects;
 
 /// The paths copied into the site: pages, and the files that they link to.
 const PARTS: [&str; 10] = [
@@ -37,44 +41,89 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
         .arg(source.display().to_string())
         .args(PARTS)
         .run(&workspace.root)?;
-    fs::rename(source.join("docs/book.toml"), source.join("book.toml"))?;
-    let summary = fs::read_to_string(source.join("docs/SUMMARY.md"))?;
-    fs::write(source.join("SUMMARY.md"), rebase_links(&summary))?;
-    fs::remove_file(source.join("docs/SUMMARY.md"))?;
-    tools::build_book(workspace, &source, &site)?;
-    check(&source, &site)?;
+    let manual = Contents::read(&source, pages::MANUAL)?;
+    let contributors = Contents::read(&source, pages::CONTRIBUTORS)?;
+    let settings = fs::read_to_string(source.join(SETTINGS))?;
+    for file in [pages::MANUAL, pages::CONTRIBUTORS, SETTINGS] {
+        fs::remove_file(source.join(file))?;
+    }
+    let (common, table) = settings.split_once(redirects::TABLE).ok_or("no table of redirects")?;
+    let redirects = Redirects::parse(table)?;
+    build_book(workspace, &manual, &settings, &source, &site)?;
+    add_contributors_book(workspace, &contributors, common, &source, &site)?;
+
+    let mut errors = redirects.check(&site);
+    for page in files(&source, "md")? {
+        let name = page.strip_prefix(&source)?;
+        fs::copy(&page, site.join(name))?;
+        errors.extend(check_page(&site, name, [&manual, &contributors])?);
+    }
+    redirects.write_markdown(&site)?;
+    fs::write(site.join("llms.txt"), manual.index(|page| Some(page.to_owned())))?;
+    if !errors.is_empty() {
+        return Err(errors.join("\n").into());
+    }
     eprintln!("wrote {}", site.join("index.html").display());
     Ok(())
 }
 
-/// Rewrites links that are relative to `docs` to be relative to the repository root.
-fn rebase_links(page: &str) -> String {
-    page.replace("](", "](docs/").replace("](docs/../", "](")
+const SETTINGS: &str = "docs/book.toml";
+
+/// Replaces the directory `output` with one book.
+fn build_book(
+    workspace: &Workspace,
+    contents: &Contents,
+    settings: &str,
+    source: &Path,
+    output: &Path,
+) -> Result {
+    fs::write(source.join("book.toml"), settings)?;
+    fs::write(source.join("SUMMARY.md"), contents.text())?;
+    tools::build_book(workspace, source, output)?;
+    Ok(fs::remove_file(source.join("SUMMARY.md"))?)
 }
 
-/// Fails with a list of all broken links and all pages missing from `docs/SUMMARY.md`.
-fn check(source: &Path, site: &Path) -> Result {
-    let mut errors = Vec::new();
-    for page in files(source, "md")? {
-        let name = page.strip_prefix(source)?.with_extension("html");
-        let Ok(html) = fs::read_to_string(site.join(&name)) else {
-            if page != source.join("SUMMARY.md") {
-                let name = name.with_extension("md");
-                errors.push(format!("{} is not in docs/SUMMARY.md", name.display()));
-            }
-            continue;
-        };
-        let page = site.join(&name);
-        let text = html.split("<main>").nth(1).ok_or("mdBook's pages have a <main>")?;
-        for link in links(text.split("</main>").next().unwrap_or_default()) {
-            if !link_resolves(&page, link) {
-                errors.push(format!("{} links to {link}, which is not there", name.display()));
-            }
-        }
+/// Builds the contributors' book and merges it into the manual's directory.
+///
+/// mdBook names the navigation script and the search index after their contents, so each book keeps its own.
+fn add_contributors_book(
+    workspace: &Workspace,
+    contents: &Contents,
+    settings: &str,
+    source: &Path,
+    site: &Path,
+) -> Result {
+    let book = site.with_file_name("site-contributors");
+    let settings = settings.replace("title = \"Rollcall", "title = \"Rollcall for contributors");
+    build_book(workspace, contents, &settings, source, &book)?;
+    for file in ["index.html", "book.toml"] {
+        fs::remove_file(book.join(file))?;
     }
+    // The navigation for browsers without JavaScript has the same name in both books.
+    fs::rename(book.join("toc.html"), book.join("toc-contributors.html"))?;
+    for page in files(&book, "html")? {
+        let html = fs::read_to_string(&page)?;
+        fs::write(page, html.replace("toc.html\"", "toc-contributors.html\""))?;
+    }
+    Task::words("cp --recursive .").arg(site.display().to_string()).run(&book)?;
+    Ok(fs::remove_dir_all(book)?)
+}
+
+/// Lists a page's broken links, or reports that the page is not in exactly one book.
+fn check_page(site: &Path, name: &Path, books: [&Contents; 2]) -> Result<Vec<String>> {
+    let page = site.join(name).with_extension("html");
+    let name = name.display().to_string();
+    if books.iter().filter(|book| book.lists(&name)).count() != 1 {
+        let (manual, contributors) = (pages::MANUAL, pages::CONTRIBUTORS);
+        return Ok(vec![format!("{name} must be in either {manual} or {contributors}")]);
+    }
+    let html = fs::read_to_string(&page)?;
+    let text = html.split("<main>").nth(1).ok_or("mdBook's pages have a <main>")?;
+    let mut broken = links(text.split("</main>").next().unwrap_or_default());
+    broken.retain(|link| !link_resolves(&page, link));
     // mdBook includes each image twice, inline and enlarged.
-    errors.dedup();
-    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
+    broken.dedup();
+    Ok(broken.iter().map(|link| format!("{name} links to {link}, which is not there")).collect())
 }
 
 /// The site-internal `href` and `src` targets in an HTML fragment.
@@ -108,11 +157,6 @@ fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn summary_links_are_rebased_to_the_repository_root() {
-        assert_eq!(rebase_links("[a](b.md) [c](../d.md)"), "[a](docs/b.md) [c](d.md)");
-    }
 
     #[test]
     fn external_links_are_not_checked() {

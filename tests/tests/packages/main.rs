@@ -3,6 +3,7 @@
 //! The packages are in `ROLLCALL_PACKAGES`, or else in `target/dist`.
 
 mod managers;
+mod pages;
 
 use std::{
     env, fs,
@@ -77,6 +78,7 @@ async fn pip_installs_the_client_wheel() {
     let file = succeed(python().args(["-c", script])).await;
     assert!(Path::new(file.trim()).starts_with(user.0.path()), "{file}");
     assert!(user.0.path().join("rollcall/py.typed").is_file());
+    pages::check(&user.0.path().join("rollcall"), "python.md");
 }
 
 #[tokio::test]
