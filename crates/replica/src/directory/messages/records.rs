@@ -33,8 +33,6 @@ pub(crate) struct Room {
     pub(super) marks: Marks,
     pub(super) segments: Segments,
     pub(super) newest: Newest,
-    /// Lets one walk over the records find the stubs of both kinds, in the order in which snapshots store them.
-    pub(super) has_state_stub: bool,
 }
 
 /// The revisions of a room's messages. It holds no `Arc`s to the messages, because every write copies the room's record,
@@ -61,6 +59,10 @@ pub(crate) struct Marks {
     unknown: Revision,
     has_members: bool,
     pub(super) has_state: bool,
+    /// Lets one walk over the records find the stubs of both kinds, in the order in which snapshots store them.
+    /// Restoring a stub sets it, so it is not stored. Beside the other flags, it takes no space.
+    #[serde(skip)]
+    pub(super) has_state_stub: bool,
     /// The room's position in [`Messages::droppable`], the queue of empty rooms, or 0 while it has messages, members or
     /// state.
     idle: u64,
@@ -137,7 +139,9 @@ impl Dated for Room {
         match date {
             Date::Message => self.public().revisions.newest().unwrap_or_default(),
             Date::Archived => self.span(false).last,
-            Date::Stubbed => Revision(u64::from(!self.segments.is_empty() || self.has_state_stub)),
+            Date::Stubbed => {
+                Revision(u64::from(!self.segments.is_empty() || self.marks.has_state_stub))
+            }
             Date::Evicted => self.evicted,
             Date::InUse => Revision(u64::from(!self.is_idle())),
             Date::Change(kind) => self.last_change(kind),
@@ -430,7 +434,7 @@ impl Messages {
         start: Bound<&str>,
     ) -> impl Iterator<Item = (&str, Revision, Marks)> + use<'_> {
         let rooms = self.rooms_from(start).filter(|it| self.is_fair || it.evicted > Revision(0));
-        rooms.map(|room| (&*room.key, room.evicted, room.marks))
+        rooms.map(|room| (&*room.key, room.evicted, Marks { has_state_stub: false, ..room.marks }))
     }
 
     /// Restores a room's record from a snapshot.
@@ -440,7 +444,8 @@ impl Messages {
         }
         self.last_lost = self.last_lost.max(evicted).max(marks.direct_evicted);
         let room = self.room_mut(key);
-        (room.evicted, room.marks) = (evicted, marks);
+        room.evicted = evicted;
+        room.marks = Marks { has_state_stub: room.marks.has_state_stub, ..marks };
         if marks.idle > 0 {
             let key = room.key.clone();
             self.droppable.insert(marks.idle, key);

@@ -298,7 +298,7 @@ impl Messages {
     pub(in crate::directory) fn mark_state(&mut self, key: &str, place: Option<StatePlace>) {
         self.update_record(key, |room| {
             room.marks.has_state = place.is_some();
-            room.has_state_stub = place == Some(StatePlace::Archive);
+            room.marks.has_state_stub = place == Some(StatePlace::Archive);
         });
     }
 
