@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::integration::{
-    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_OPTIMIZED, ON_RELEASE_ONLY, Server, cargo,
+    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, ON_UNOPTIMIZED, Server, cargo,
     integration_test, on_gateways, skip_args,
 };
 use super::step::Group::{self, Browser, Clients, Lint, Package, Quick, Search, Storage};
@@ -37,6 +37,9 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, is_all: bool) -
     steps.extend(checks(workspace));
     steps
         .extend(suites(workspace, optimized, shared).into_iter().map(|step| step.on(Lane::Suites)));
+    // `simulation` runs the same seeds, twenty times as fast.
+    steps
+        .retain(|step| !(is_all && ["build simulator", "short simulation"].contains(&&*step.name)));
     steps
 }
 
@@ -220,7 +223,7 @@ const WAITING: &[(&str, Group, &[&str])] = &[
 
 /// The suites, from the busiest to the one that waits most. Those in the middle start last.
 fn suites(workspace: &Workspace, optimized: Server, shared: Server) -> Vec<Step> {
-    let server = |name| if ON_OPTIMIZED.contains(&name) { shared } else { Server::UNOPTIMIZED };
+    let server = |name| if ON_UNOPTIMIZED.contains(&name) { Server::UNOPTIMIZED } else { shared };
     let listed = |list: &[(&'static str, Group, &[&'static str])]| -> Vec<Step> {
         list.iter()
             .map(|&(name, group, needs)| integration(name, group, needs, server(name)))
@@ -296,8 +299,8 @@ fn with_gateways(workspace: &Workspace, server: Server) -> [Step; 3] {
         task(
             Browser,
             "pages on gateways",
-            &["build", "etcd", "chromium", "packaged"],
-            on_gateways(workspace, Server::UNOPTIMIZED, "etcd", &["end_to_end"], &IN_BROWSERS),
+            &["build", server.step, "etcd", "chromium", "packaged"],
+            on_gateways(workspace, server, "etcd", &["end_to_end"], &IN_BROWSERS),
         )
         .with_targets("--test=end_to_end"),
         task(
