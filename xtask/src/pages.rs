@@ -16,7 +16,7 @@ pub(crate) const CONTRIBUTORS: &str = "docs/internals/SUMMARY.md";
 
 /// The pages in every client package: the behaviour of all clients, and what else a private chat needs. That includes
 /// the JavaScript client, which web pages use with any back end, and its server page, which defines a token's options.
-const COMMON: [&str; 20] = [
+const COMMON: [&str; 24] = [
     "docs/clients/chat.md",
     "docs/clients/javascript-server.md",
     "docs/clients/javascript.md",
@@ -31,10 +31,14 @@ const COMMON: [&str; 20] = [
     "docs/guarantees.md",
     "docs/guides/backend-integration.md",
     "docs/guides/chat.md",
+    "docs/guides/moderation.md",
     "docs/guides/team-app.md",
     "docs/operations/authentication.md",
     "docs/operations/authorization.md",
+    "docs/operations/troubleshooting.md",
+    "docs/reference/configuration.md",
     "docs/reference/errors-and-close-codes.md",
+    "docs/reference/http-api.md",
     "docs/reference/limits.md",
     "docs/reference/state.md",
 ];
@@ -80,7 +84,7 @@ impl Contents {
 
 /// A client package's `README.md` and `docs` directory, with the common pages, its `own` pages and an index.
 ///
-/// Links to anything else become plain text, because a reader may have only the package.
+/// Links to anything else become plain text and images are dropped, because a reader may have only the package.
 pub(crate) fn for_package(root: &Path, readme: &str, own: &[&str]) -> Result<Files> {
     let pages = [&COMMON, own].concat();
     let mut files = Files::new();
@@ -125,7 +129,8 @@ fn resolve(page: &str, link: &str) -> String {
     path.join("/")
 }
 
-/// Replaces the target of each relative link and image. Where `change` returns `None`, only the text remains.
+/// Replaces the target of each relative link and image. Where `change` returns `None`, a link becomes its text
+/// and an image is dropped.
 fn relink(page: &str, change: impl Fn(&str) -> Option<String>) -> String {
     // Code blocks and code spans match too, so that nothing inside them is taken for a link.
     static LINK: LazyLock<Regex> = LazyLock::new(|| {
@@ -134,7 +139,8 @@ fn relink(page: &str, change: impl Fn(&str) -> Option<String>) -> String {
     });
     let replace = |found: &Captures<'_>| match found.name("target").map(|it| change(it.as_str())) {
         Some(Some(target)) => format!("{}[{}]({target})", &found["image"], &found["text"]),
-        Some(None) => found["text"].to_owned(),
+        Some(None) if found["image"].is_empty() => found["text"].to_owned(),
+        Some(None) => String::new(),
         None => found[0].to_owned(),
     };
     LINK.replace_all(page, replace).into_owned()
@@ -151,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn relinking_keeps_code_and_external_links() {
+    fn relinking_keeps_code_and_external_links_and_drops_images() {
         let kept = "[a](a.md) `b[0](c)` [d](https://d.example)\n```js\ne[`f`](g);\n```\n";
-        let page = format!("{kept}[two\nlines](h.md#i), [`j[]`](j.md), ![k](k.png)");
+        let page = format!("{kept}[two\nlines](h.md#i), [`j[]`](j.md)![k](k.png).");
         let relinked = relink(&page, |link| (link == "a.md").then(|| link.to_owned()));
-        assert_eq!(relinked, format!("{kept}two\nlines, `j[]`, k"));
+        assert_eq!(relinked, format!("{kept}two\nlines, `j[]`."));
     }
 
     #[test]
