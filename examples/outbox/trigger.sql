@@ -1,4 +1,5 @@
 -- Records each change of a PostgreSQL table in the outbox, in the same transaction. The relay then publishes it.
+-- Needs PostgreSQL 14 or later. Each role that writes the table must be allowed to insert into the outbox.
 
 -- The trigger's arguments are the room and the name of the table's key column.
 CREATE OR REPLACE FUNCTION publish_change() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$

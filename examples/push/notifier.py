@@ -59,22 +59,40 @@ def enqueue(database: sqlite3.Connection, batch: WebhookBatch) -> None:
             database.execute(f"{update} WHERE latest < :revision", values)
 
 
-def notify(rollcall: SyncRollcall, push_url: str, member: sqlite3.Row) -> tuple[str, bool]:
-    """Sends one notification if the member needs it. Returns the outcome, and whether it is final."""
-    room, user = member["room"], member["user"]
+def notify(rollcall: SyncRollcall, push_url: str, member: sqlite3.Row) -> tuple[str, int | None]:
+    """Sends one notification if the member needs it. Returns the outcome and, if it is final, the new `handled`."""
+    room, user, latest = member["room"], member["user"], member["latest"]
     entries = rollcall.get_state(f"read/{user}", prefix=room, limit=1).entries
     marker = next((it.value for it in entries if it.key == room and type(it.value) is int and it.value > 0), 0)
     # With `by`, a count starts after the user's own last message, so the sender is not notified.
     if not rollcall.get_counts({room: max(marker, member["handled"])}, by=user).rooms[0].count:
-        return "nothing new", True
+        return "nothing new", latest
     if rollcall.get_user(f"online/{user}") is not None:
-        return "online", time.time() > member["received_at"] + RECHECK_S
-    unread = rollcall.get_counts({room: marker}, by=user).rooms[0].count
-    key = hashlib.sha256(f"{member['latest']}/{room}/{user}".encode()).hexdigest()
-    status = send_push(push_url, key, {"user": user, "room": room, "unread": unread})
+        return "online", latest if time.time() > member["received_at"] + RECHECK_S else None
+    unread = rollcall.get_counts({room: marker}, by=user).rooms[0]
+    if not unread.count:  # The user replied, or the message was deleted, since the first count.
+        return "nothing new", latest
+    # The count includes messages whose webhooks have not arrived yet. Those must not notify again.
+    newest = max(latest, unread.last or 0)
+    key = hashlib.sha256(f"{newest}/{room}/{user}".encode()).hexdigest()
+    status = send_push(push_url, key, {"user": user, "room": room, "unread": unread.count})
     if 200 <= status < 300:
-        return "sent", True
-    return f"push service returned {status}", status == HTTPStatus.GONE
+        return "sent", newest
+    return f"push service returned {status}", newest if status == HTTPStatus.GONE else None
+
+
+def record(database: sqlite3.Connection, member: sqlite3.Row, handled: int | None) -> None:
+    """Stores an attempt's result. A retry is delayed, unless a webhook arrived during the attempt."""
+    values = {**dict(member), "now": time.time(), "handled": handled}
+    row = "WHERE room = :room AND user = :user"
+    with database:
+        database.execute(f"UPDATE members SET handled = coalesce(:handled, handled), due_at = :now {row}", values)
+        if handled is None:
+            delay_s = min(2 ** member["attempts"], LONGEST_RETRY_S)
+            database.execute(
+                f"UPDATE members SET due_at = :now + :delay, attempts = attempts + :step {row} AND latest = :latest",
+                {**values, "delay": delay_s, "step": delay_s < LONGEST_RETRY_S},
+            )
 
 
 def work(database: sqlite3.Connection, rollcall: SyncRollcall, push_url: str) -> None:
@@ -86,16 +104,10 @@ def work(database: sqlite3.Connection, rollcall: SyncRollcall, push_url: str) ->
             time.sleep(POLL_S)
             continue
         try:
-            outcome, is_final = notify(rollcall, push_url, member)
+            outcome, handled = notify(rollcall, push_url, member)
         except (RollcallError, OSError, HTTPException) as error:
-            outcome, is_final = f"failed: {error}", False
-        delay_s = 0 if is_final else min(2 ** member["attempts"], LONGEST_RETRY_S)
-        handled = member["latest" if is_final else "handled"]
-        with database:
-            database.execute(
-                "UPDATE members SET handled = ?, due_at = ?, attempts = attempts + ? WHERE room = ? AND user = ?",
-                [handled, time.time() + delay_s, 0 < delay_s < LONGEST_RETRY_S, member["room"], member["user"]],
-            )
+            outcome, handled = f"failed: {error}", None
+        record(database, member, handled)
         print(f"{member['room']}/{member['user']}: {outcome}", flush=True)
 
 

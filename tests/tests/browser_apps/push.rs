@@ -82,12 +82,57 @@ async fn a_message_lost_in_a_gap_is_notified_and_status_410_is_final() {
     let mut notifier = app.notifier().await;
     prints(&mut notifier, &["alerts/dan: nothing new", "news/eve: push service returned 410"])
         .await;
-
-    let pending = "import sqlite3, sys\nprint(sqlite3.connect(sys.argv[1]).execute(\
-                   'SELECT count(*) FROM members WHERE latest > handled AND attempts').fetchone()[0])";
-    let database = app.directory.path().join("push.db");
-    assert_eq!(Program::start(python().args(["-c", pending]).arg(database)).line().await, "0");
+    assert_eq!(app.members_where("latest > handled AND attempts").await, "0");
 }
+
+#[tokio::test]
+async fn a_message_counted_before_its_webhook_arrives_is_notified_once() {
+    let mut app = App::start("");
+    // The notifier listens on another port, so it receives only the webhooks that the test delivers.
+    app.port = free_port();
+    let mut notifier = app.notifier().await;
+    let first = app.webhook_of(app.publish("alerts").await).await;
+    let second = app.webhook_of(app.publish("alerts").await).await;
+    assert_eq!(app.deliver(&first, &String::from_utf8_lossy(&first.body)).await, 204);
+    assert_eq!(notifier.line().await, "alerts/dan: sent");
+    assert_eq!(app.deliver(&second, &String::from_utf8_lossy(&second.body)).await, 204);
+
+    // A second push would be either pending or already sent.
+    assert_eq!(app.members_where("latest > handled").await, "0");
+    assert_eq!(app.pushes().await, [notification("dan", "alerts", 2)]);
+}
+
+#[tokio::test]
+async fn changes_during_an_attempt_cause_no_empty_push_and_no_delay() {
+    let mut command = python();
+    command.args(["-c", RACES]).env("PYTHONPATH", "../push:../../client-python/src");
+    Program::start(&mut command).succeeds().await;
+}
+
+/// Calls the notifier's functions directly, because these changes must happen between two of its steps.
+const RACES: &str = r#"
+from unittest.mock import Mock
+import notifier
+
+database = notifier.open_database(":memory:")
+database.execute(notifier.TABLE)
+database.execute("INSERT INTO members (room, user, latest) VALUES ('alerts', 'dan', 1)")
+row = lambda: database.execute("SELECT * FROM members").fetchone()
+notifier.time, notifier.send_push = Mock(time=lambda: 100), Mock(return_value=204)
+
+rollcall = Mock(get_user=lambda name: None)
+rollcall.get_state.return_value.entries = []
+rollcall.get_counts.side_effect = [Mock(rooms=[Mock(count=it, last=it or None)]) for it in (1, 0)]
+assert notifier.notify(rollcall, "", row()) == ("nothing new", 1)
+notifier.send_push.assert_not_called()
+
+notifier.record(database, row(), None)
+member = row()
+assert (member["due_at"], member["attempts"]) == (101, 1), dict(member)
+notifier.enqueue(database, {"events": [{"type": "message", "username": "alerts/ann", "revision": 2}]})
+notifier.record(database, member, None)
+assert (row()["due_at"], row()["attempts"], row()["handled"]) == (100, 0, 0), dict(row())
+"#;
 
 struct App {
     server: Server,
@@ -145,6 +190,20 @@ impl App {
         });
         let address = (Ipv4Addr::LOCALHOST, self.port).into();
         http::fetch(address, "POST /", &headers.concat(), body).await.status
+    }
+
+    /// Waits for the recorded webhook of the newest message, which has this revision.
+    async fn webhook_of(&self, revision: u64) -> Request {
+        self.recorder.events_through(revision).await;
+        self.recorder.requests(HEALTHY, 1).await.pop().expect("a webhook was recorded")
+    }
+
+    /// The number of rows in the notifier's table that meet an SQL condition.
+    async fn members_where(&self, condition: &str) -> String {
+        let code = "import sqlite3, sys\nprint(sqlite3.connect(sys.argv[1]).execute(\
+                    'SELECT count(*) FROM members WHERE ' + sys.argv[2]).fetchone()[0])";
+        let database = self.directory.path().join("push.db");
+        Program::start(python().args(["-c", code]).arg(database).arg(condition)).line().await
     }
 
     /// The notifications that the push service has accepted so far.

@@ -1,9 +1,13 @@
 //! `examples/outbox/trigger.sql`: each committed change of a table reaches a subscriber once, through the relay.
 
-use std::time::Duration;
+use std::{fs::File, time::Duration};
 
 use rollcall_tests::{
-    postgres::Postgres, program::Program, rng::SeededRng, server::Server, wire::Client,
+    postgres::{self, Postgres},
+    program::Program,
+    rng::SeededRng,
+    server::Server,
+    wire::Client,
 };
 use serde_json::{Value, json};
 
@@ -70,7 +74,7 @@ impl App {
                     for line in sys.stdin: print(it.execute(line), flush=True)";
         let mut session = Program::start(python().args(["-c", code, &url]));
         session.request("BEGIN").await;
-        postgres.execute(include_str!("../../../examples/outbox/trigger.sql"));
+        install_trigger(&url);
         let mut subscriber = Client::new(&server).await;
         subscriber.call("Subscribe", json!({ "prefix": "changes/orders/", "messages": 0 })).await;
         Self { session, subscriber, url, server, postgres }
@@ -123,6 +127,16 @@ impl App {
         let message = self.subscriber.expect_push("Message").await;
         assert_eq!((&message["event"], &message["data"]), (&json!(event), &data));
     }
+}
+
+/// Runs the recipe's command. The script is on standard input, because `psql` may run as a user who cannot open it.
+fn install_trigger(url: &str) {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/outbox/trigger.sql");
+    let script = File::open(path).expect("the example exists");
+    let mut psql = postgres::program("psql");
+    psql.args([url, "-X", "-v", "ON_ERROR_STOP=1", "-1", "-f", "-"]).current_dir("/");
+    let done = psql.stdin(script).output().expect("PostgreSQL is installed");
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 }
 
 fn order(id: i64, item: &str) -> Value {
