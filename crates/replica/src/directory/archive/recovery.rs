@@ -4,7 +4,7 @@
 //! A [`Search`] finds the sources of each stub, a [`Recovery`] merges them, and the log applies the [`Adoption`]. The
 //! caller makes the storage requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -27,7 +27,10 @@ pub struct Search {
     folders: Vec<Folder>,
     /// No object from before this age is wanted.
     oldest: Age,
-    found: BTreeMap<(RoomKey, Kind), Vec<Source>>,
+    /// The stubs of the lost objects, and the sources.
+    found: BTreeMap<(RoomKey, Kind), (Vec<Arc<Stub>>, Vec<Source>)>,
+    /// Pairs of a source and a lost segment in whose range the source has more public messages than the segment had.
+    fuller: BTreeSet<(ObjectId, ObjectId)>,
 }
 
 /// The position of an object's folder among the incarnations, and its round.
@@ -44,8 +47,6 @@ pub struct Source {
     pub id: ObjectId,
     /// The first and last revision of its public and of its direct messages.
     ranges: [Option<(Revision, Revision)>; 2],
-    /// The number of public messages.
-    items: usize,
 }
 
 /// The content that has been found for one stub.
@@ -103,11 +104,14 @@ impl Search {
         wants_older: bool,
     ) -> Self {
         let folders = database.archive.head.old_folders.clone();
-        let mut search = Self { folders, oldest: (usize::MAX, 0), found: BTreeMap::new() };
+        let (found, fuller) = Default::default();
+        let mut search = Self { folders, oldest: (usize::MAX, 0), found, fuller };
         for archived in lost {
             let age = if wants_older { (0, 0) } else { search.age(archived.id()) };
             search.oldest = search.oldest.min(age);
-            search.found.insert((archived.room.clone(), archived.kind), Vec::new());
+            let (stubs, _) =
+                search.found.entry((archived.room.clone(), archived.kind)).or_default();
+            stubs.push(Arc::clone(&archived.stub));
         }
         search
     }
@@ -127,7 +131,7 @@ impl Search {
     /// Identifies an object by the room name inside it. `modified_ms` is when it was stored, in Unix milliseconds.
     pub fn note(&mut self, id: ObjectId, modified_ms: u64, bytes: &[u8]) {
         let (Some(object), age) = (Object::decode(id, bytes), self.age(id)) else { return };
-        let Some(sources) = self.found.get_mut(object.key()) else { return };
+        let Some((stubs, sources)) = self.found.get_mut(object.key()) else { return };
         let messages = object.timelines.iter().flatten();
         let messages = messages.map(|it| it.last_change().unwrap_or(it.message.revision));
         let entries = object.entries.iter().map(|it| it.1.revision());
@@ -135,14 +139,24 @@ impl Search {
         let ranges = object.timelines.each_ref().map(|timeline| {
             Some((timeline.first()?.message.revision, timeline.last()?.message.revision))
         });
-        let items = object.timelines[0].len();
-        sources.push(Source { age, modified_ms, revision, id, ranges, items });
+        sources.push(Source { age, modified_ms, revision, id, ranges });
+        let public = &object.timelines[0];
+        for stub in stubs {
+            let start = public.partition_point(|it| it.message.revision < stub.first);
+            if public
+                .get(start + stub.spans[0].items)
+                .is_some_and(|it| stub.covers(it.message.revision))
+            {
+                self.fuller.insert((id, stub.id));
+            }
+        }
     }
 
     /// The sources of a stub, newest first: those that were written after its object, or else before it.
     #[must_use]
     pub fn sources(&self, lost: &Archived, are_older: bool) -> Vec<Source> {
-        let found = self.found.get(&(lost.room.clone(), lost.kind)).into_iter().flatten();
+        let found =
+            self.found.get(&(lost.room.clone(), lost.kind)).into_iter().flat_map(|it| &it.1);
         // The stub's own object is listed if it is corrupt.
         let is_source = |it: &&Source| it.id != lost.id() && self.is_older(it, lost) == are_older;
         let mut sources: Vec<_> = found.filter(is_source).copied().collect();
@@ -157,9 +171,7 @@ impl Search {
         let age = self.age(lost.id());
         let precedes_last_change =
             lost.kind == Kind::State && source.revision < lost.stub.spans[0].last;
-        let is_within = |(first, last)| lost.stub.covers(first) && lost.stub.covers(last);
-        let precedes_deletion =
-            source.ranges[0].is_some_and(is_within) && source.items > lost.stub.spans[0].items;
+        let precedes_deletion = self.fuller.contains(&(source.id, lost.id()));
         source.age < age || source.age == age && (precedes_last_change || precedes_deletion)
     }
 

@@ -218,3 +218,29 @@ fn earlier_state_of_the_same_round_counts_as_older() {
         assert_eq!(search.sources(&lost, is_older).len(), 1, "{modified_ms} {is_older}");
     }
 }
+
+#[test]
+fn a_segment_of_the_same_round_with_a_deleted_message_counts_as_older() {
+    // Deleting the first message also narrows the stub's range.
+    for deleted in [&[2][..], &[0, 2]] {
+        let mut rig = Rig::new(archived(4000));
+        rig.chat(20);
+        let segment = |rig: &Rig| rig.app.database().archived().next().unwrap();
+        let bytes = |rig: &Rig| rig.objects[&segment(rig).id().to_string()].clone();
+        let (earlier, revisions) = (bytes(&rig), rig.revisions().0);
+        for revision in deleted.iter().map(|at| revisions[*at]) {
+            let lift = segment(&rig).lift(&rig.fetch(&segment(&rig)), revision);
+            rig.app.call(lift);
+            rig.app.call(Call::Delete { room: "d/a".parse().unwrap(), revision });
+        }
+        rig.run(60);
+        assert_eq!(rig.app.database().patch_count(), 0);
+        let lost = segment(&rig);
+        let id = ObjectId { number: lost.id().number ^ 1, ..lost.id() };
+        for (bytes, is_older) in [(earlier, true), (bytes(&rig), false)] {
+            let mut search = Search::new(rig.app.database(), [&lost], true);
+            search.note(id, 0, &bytes);
+            assert_eq!(search.sources(&lost, is_older).len(), 1, "{deleted:?} {is_older}");
+        }
+    }
+}
