@@ -361,8 +361,10 @@ class RollcallAdapter extends Adapter {
    * @param {unknown} [value]
    * @returns {AdapterRecord}
    */
-  #record(type, { rooms, except = new Set(), flags: { volatile, compress, timeout } = {} }, value) {
-    return { type, nsp: this.nsp.name, rooms: [...rooms], except: [...except], flags: { volatile, compress, timeout }, value };
+  #record(type, { rooms, except, flags: { volatile, compress, timeout } = {} }, value) {
+    // Every process parses every record, so empty fields are left out.
+    const flags = (volatile ?? compress ?? timeout) === undefined ? undefined : { volatile, compress, timeout };
+    return { type, nsp: this.nsp.name, rooms: [...rooms], except: except?.size ? [...except] : undefined, flags, value };
   }
 }
 

@@ -266,6 +266,7 @@ export class Channel {
     }
     // A dynamic namespace exists only in the processes that have had a client for it.
     const receivers = this.#namespaces.get(nsp) ?? [];
+    if (type === "broadcast") return receivers.forEach((receiver) => receiver.receive(record, sender, position));
     if (type === "emit" && receivers.length > 0) return receivers.at(-1)?.receive(record, sender, position);
     const results = receivers.flatMap((receiver) => receiver.receive(record, sender, position));
     if (type === "ask") this.respond(sender, record, results.reduce((sum, clients) => sum + clients, 0));

@@ -2,7 +2,7 @@
 //
 // One commit is in flight at a time, so a retry cannot reorder records, and the records of a busy process share messages.
 
-import { Buffer, nextTurn } from "./builtins.js";
+import { Buffer, nextTurn, sleep } from "./builtins.js";
 import { EVENT, PART_BYTES, decode, encode, split } from "./codec.js";
 import { adapterError, isClientClosed, isTemporary, pause } from "./errors.js";
 
@@ -133,6 +133,7 @@ export class Outbox {
         this.#drop(this.#end ? items.concat(this.#unpacked.splice(0)) : items, this.#end ?? /** @type {Error} */ (error));
       }
       this.endFlushes(this.#unpacked[0]?.id);
+      if (count === -1 && this.#unpacked.length > 0) await sleep(LINGER_MS);
     } while (this.#unpacked.length > 0);
     this.#sending = undefined;
     this.endFlushes();
@@ -174,3 +175,5 @@ export class Outbox {
 
 /** This many full parts fit into a request of 256 KiB. */
 const COMMIT_PARTS = 15;
+/** A busy process waits this long for more records, because every server and process spends CPU time on each commit. */
+const LINGER_MS = 3;
