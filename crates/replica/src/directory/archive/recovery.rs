@@ -27,11 +27,13 @@ pub struct Search {
     folders: Vec<Folder>,
     /// No object from before this age is wanted.
     oldest: Age,
-    /// The stubs of the lost objects, and the sources.
-    found: BTreeMap<(RoomKey, Kind), (Vec<Arc<Stub>>, Vec<Source>)>,
+    found: BTreeMap<(RoomKey, Kind), Found>,
     /// Pairs of a source and a lost segment in whose range the source has more public messages than the segment had.
     fuller: BTreeSet<(ObjectId, ObjectId)>,
 }
+
+/// A room's lost stubs of one kind, and their sources.
+type Found = (Vec<Arc<Stub>>, Vec<Source>);
 
 /// The position of an object's folder among the incarnations, and its round.
 type Age = (usize, u32);
