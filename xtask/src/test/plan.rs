@@ -19,6 +19,10 @@ use crate::{
 const WITH_BENCH: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --no-default-features --features faults,test-support";
 
+/// The steps that only a group or a filter selects. `simulation` repeats the seeds of the short one. The checks for other
+/// systems compile every dependency once more, and test nothing that runs on Linux.
+const NOT_IN_ALL: [&str; 4] = ["build simulator", "short simulation", "macos", "xtask on Windows"];
+
 /// All steps of `cargo xtask test`, in order. `profile` is the cargo profile of the packages. Other steps share that
 /// build only if `is_all`, because compiling it takes longer than it saves in any one suite.
 pub(super) fn plan(workspace: &Workspace, profile: &'static str, is_all: bool) -> Vec<Step> {
@@ -37,9 +41,7 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, is_all: bool) -
     steps.extend(checks(workspace));
     steps
         .extend(suites(workspace, optimized, shared).into_iter().map(|step| step.on(Lane::Suites)));
-    // `simulation` runs the same seeds, twenty times as fast.
-    steps
-        .retain(|step| !(is_all && ["build simulator", "short simulation"].contains(&&*step.name)));
+    steps.retain(|step| !(is_all && NOT_IN_ALL.contains(&&*step.name)));
     steps
 }
 
@@ -132,7 +134,7 @@ fn builds(profile: &'static str) -> [Step; 11] {
         task(Lint, "xtask tests and clippy", &[], linted("test --locked --package xtask")),
         call(Lint, "xtask on Windows", &[], cross::xtask_on_windows)
             .installing("the Windows target (rustup); Zig from PyPI (in target/tools)"),
-        // This includes the hooks for planted faults. The step `macos` covers the code without them.
+        // This includes the hooks for planted faults. The optimized build and `macos` cover the code without them.
         task(Lint, "clippy", &["make"], linted(&format!("check {WITH_BENCH} --all-targets"))),
         call(Lint, "macos", &[], cross::macos)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
