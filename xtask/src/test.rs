@@ -162,7 +162,7 @@ mod tests {
             step.needs.contains(&"optimized build")
         };
         let (all, workspace) = (all(), workspace());
-        assert!(!waits(&all, "durability") && !waits(&all, "wire"));
+        assert!(!waits(&all, "cli") && !waits(&all, "wire"));
         for name in ["archive", "end_to_end", "scenarios"] {
             let alone = Test { filter: Some(format!("test {name}")), ..Test::default() };
             assert!(waits(&all, name) && !waits(&alone.select(&workspace).unwrap(), name));

@@ -99,10 +99,6 @@ pub(super) fn skip_args(names: impl IntoIterator<Item = &'static str>) -> Vec<&'
     names.into_iter().flat_map(|name| ["--skip", name]).collect()
 }
 
-/// The suites that keep the unoptimized server, and thus its debug assertions, as the quick ones do. `--all` runs the
-/// others on the optimized build, which it compiles anyway and which needs a fraction of the CPU time.
-pub(super) const ON_UNOPTIMIZED: [&str; 2] = ["cluster", "durability"];
-
 /// The `wire` and `clients` tests that are skipped on gateways, each with its reason. `docs/internals/gateways.md`
 /// describes how gateways differ.
 pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 25] = [

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::integration::{
-    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, ON_UNOPTIMIZED, Server, cargo,
-    integration_test, on_gateways, skip_args,
+    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, Server, cargo, integration_test,
+    on_gateways, skip_args,
 };
 use super::step::Group::{self, Browser, Clients, Lint, Package, Quick, Search, Storage};
 use super::step::{Lane, Step, call, task};
@@ -223,13 +223,11 @@ const WAITING: &[(&str, Group, &[&str])] = &[
     ("cluster", Quick, &[]),
 ];
 
-/// The suites, from the busiest to the one that waits most. Those in the middle start last.
+/// The suites, from the busiest to the one that waits most. Those in the middle start last. The listed ones use the
+/// `shared` server; the others always use the unoptimized one, which has debug assertions.
 fn suites(workspace: &Workspace, optimized: Server, shared: Server) -> Vec<Step> {
-    let server = |name| if ON_UNOPTIMIZED.contains(&name) { Server::UNOPTIMIZED } else { shared };
     let listed = |list: &[(&'static str, Group, &[&'static str])]| -> Vec<Step> {
-        list.iter()
-            .map(|&(name, group, needs)| integration(name, group, needs, server(name)))
-            .collect()
+        list.iter().map(|&(name, group, needs)| integration(name, group, needs, shared)).collect()
     };
     let is_listed = |name: &str| BUSY.iter().chain(WAITING).any(|it| it.0 == name);
     let quick = workspace.tests.iter().filter(|name| !is_listed(name) && *name != "packages");
