@@ -7,28 +7,35 @@ use std::path::Path;
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, tools};
+use crate::{lint, test, tools};
 
+/// Checks the product alone, so it also fails if the product relies on a feature that only the tests enable.
 pub(crate) fn macos(workspace: &Workspace) -> Result {
-    // Select the same packages as the development build, to reuse its compiled macros.
-    let packages = dev::PACKAGES.replace("--features faults", "--bin rollcall");
-    clippy(workspace, "aarch64-apple-darwin", &packages)
+    product(workspace, "check")?.run(&workspace.root)
+}
+
+/// Documents the product from the crates that [`macos`] has checked.
+pub(crate) fn docs(workspace: &Workspace) -> Result {
+    lint::docs(product(workspace, "doc")?).run(&workspace.root)
 }
 
 pub(crate) fn xtask_on_windows(workspace: &Workspace) -> Result {
     // Zig cannot compile libdeflate's AVX-512 code, so check for ARM.
-    clippy(workspace, "aarch64-pc-windows-gnullvm", "--locked --package xtask")
+    let check = cargo(workspace, "check", "aarch64-pc-windows-gnullvm")?;
+    check.args(["--package", "xtask"]).run(&workspace.root)
 }
 
-fn clippy(workspace: &Workspace, target: &str, selection: &str) -> Result {
+fn product(workspace: &Workspace, command: &str) -> Result<Task> {
+    // With this profile, the optimized build reuses the compiled macros.
+    Ok(cargo(workspace, command, "aarch64-apple-darwin")?.args(["--profile", test::OPTIMIZED]))
+}
+
+fn cargo(workspace: &Workspace, command: &str, target: &str) -> Result<Task> {
     tools::rust_target(workspace, target)?;
     let python =
         tools::virtualenv(workspace, "zig", &["cargo-zigbuild==0.24.1", "ziglang==0.15.2"])?;
-    Task::new(Path::new(&python).with_file_name("cargo-zigbuild").display().to_string())
-        .args(["clippy", "--target", target])
-        .args(selection.split_whitespace())
-        .args(["--", "-D", "warnings"])
-        .env("CARGO_INCREMENTAL", "0")
-        .env("CARGO_ZIGBUILD_PYTHON_PATH", python)
-        .run(&workspace.root)
+    let cargo =
+        Task::new(Path::new(&python).with_file_name("cargo-zigbuild").display().to_string());
+    let cargo = cargo.args([command, "--locked", "--target", target]);
+    Ok(lint::with_clippy(cargo).env("CARGO_ZIGBUILD_PYTHON_PATH", python))
 }

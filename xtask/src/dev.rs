@@ -14,14 +14,23 @@ use crate::{tools, web};
 pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --exclude rollcall-bench --no-default-features --features faults";
 
+/// The flag that names a server to run instead of building one.
+pub(crate) const BINARY: &str = "--binary=";
+
 pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCode> {
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;
-    let binary = workspace.binary(if is_release { "release" } else { "debug" });
+    let given = args.extract_if(.., |arg| arg.starts_with(BINARY)).last();
+    let binary = match &given {
+        Some(flag) => std::path::absolute(&flag[BINARY.len()..])?,
+        None => workspace.binary(if is_release { "release" } else { "debug" }),
+    };
     let hint = if binary.is_file() { "" } else { " (the first build takes a few minutes)" };
     eprintln!("[1/3] building the browser client{hint}");
     web::run(workspace)?;
     eprintln!("[2/3] building the server{hint}");
-    if is_release {
+    if given.is_some() {
+        eprintln!("note: using {} instead", binary.display());
+    } else if is_release {
         build_release(workspace)?;
     } else {
         build(workspace)?;
@@ -41,18 +50,12 @@ pub(crate) fn build(workspace: &Workspace) -> Result {
 
 /// Builds the `rollcall` binary with the release profile, statically linked if this machine can.
 pub(crate) fn build_release(workspace: &Workspace) -> Result {
-    build_optimized(workspace, "release")
-}
-
-/// Builds the `rollcall` binary with `release` or a profile that inherits from it.
-pub(crate) fn build_optimized(workspace: &Workspace, profile: &str) -> Result {
     tools::make(workspace)?;
     // The static linking flag applies only to the final link, so the compiled dependencies are shared with `cargo build
     // --release`.
     let linkage =
         tools::has_static_glibc(workspace).then_some(["--", "-Ctarget-feature=+crt-static"]);
-    Task::words("cargo rustc --locked --package rollcall-cli --bin rollcall --profile")
-        .arg(profile)
+    Task::words("cargo rustc --locked --package rollcall-cli --bin rollcall --release")
         .args(linkage.into_iter().flatten())
         .run(&workspace.root)
 }

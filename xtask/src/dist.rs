@@ -29,6 +29,7 @@ impl Dist {
             pack(workspace, &std::path::absolute(binary)?, &dist)?;
         } else {
             web::run(workspace)?;
+            dev::build_release(workspace)?;
             build(workspace, "release", &dist)?;
         }
         for entry in fs::read_dir(&dist)? {
@@ -42,9 +43,8 @@ impl Dist {
     }
 }
 
-/// Builds the binary with this cargo profile, and all packages of it in `dist`.
+/// Builds all packages in `dist`, from the existing binary of this cargo profile.
 fn build(workspace: &Workspace, profile: &str, dist: &Path) -> Result {
-    dev::build_optimized(workspace, profile)?;
     pack(workspace, &workspace.binary(profile), dist)?;
     let limit = if profile == "release" { PROGRAM_BYTES } else { PROGRAM_BYTES_WITHOUT_LTO };
     check_program(&dist.join(TREE).join("rollcall"), limit)?;

@@ -21,6 +21,32 @@ pub(crate) fn with_clippy(cargo: Task) -> Task {
         .env("CARGO_INCREMENTAL", "0")
 }
 
+/// Makes `cargo doc` document only the workspace's crates, and deny warnings.
+pub(crate) fn docs(cargo: Task) -> Task {
+    cargo.arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings")
+}
+
+/// Runs a cargo command, and fails with the compiler's messages if there are any.
+pub(crate) fn without_warnings(workspace: &Workspace, cargo: Task) -> Result {
+    // On an error, the command itself fails and shows the messages.
+    cargo.run(&workspace.root)?;
+    let report = cargo.args(["--quiet", "--message-format=json"]).output(&workspace.root)?;
+    let warnings = compiler_messages(&report)?;
+    if warnings.is_empty() { Ok(()) } else { Err(warnings.into()) }
+}
+
+/// The text of the diagnostics in cargo's JSON output.
+fn compiler_messages(report: &str) -> Result<String> {
+    let mut messages = String::new();
+    for line in report.lines() {
+        let event: serde_json::Value = serde_json::from_str(line)?;
+        if event["reason"] == "compiler-message" {
+            messages += event["message"]["rendered"].as_str().unwrap_or(line);
+        }
+    }
+    Ok(messages)
+}
+
 pub(crate) fn python(workspace: &Workspace) -> Result {
     let (python, files) = (tools::python(workspace)?, files(workspace, "*.py")?);
     Task::new(&python)
@@ -114,6 +140,15 @@ fn without_exempt(report: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_diagnostics_are_taken_from_the_report_of_cargo() {
+        let built = r#"{"reason":"compiler-artifact","fresh":true}"#;
+        let warning = r#"{"reason":"compiler-message","message":{"rendered":"warning: unused"}}"#;
+        assert_eq!(compiler_messages(built).unwrap(), "");
+        assert_eq!(compiler_messages(&format!("{built}\n{warning}\n")).unwrap(), "warning: unused");
+        assert!(compiler_messages("not JSON").is_err());
+    }
 
     #[test]
     fn only_type_errors_of_exempt_files_are_dropped() {

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use crate::process::{Result, Task};
+use crate::process::Task;
 
 /// The simulator and model checker packages. Their tests use the `search` profile, which is optimized but keeps all
 /// assertions.
@@ -21,29 +21,24 @@ pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Tas
 }
 
 /// Runs a fixed set of seeds, and a tenth of them again to check that runs are deterministic.
-pub(crate) fn check_seeds(root: &Path, target: &Path) -> Result {
-    // Build and run separately. `cargo run` selects only one package, so it would recompile `replica` instead of
-    // reusing the tests' build.
-    cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(root)?;
-    Task::new(target.join("search/simulate").display().to_string())
-        .args(["--seeds", "4000", "--repeat", "400"])
-        .env("GLIBC_TUNABLES", VECTOR_COPIES)
-        .run(root)
+pub(crate) fn check_seeds(simulate: &Path) -> Task {
+    tuned(Task::new(simulate.display().to_string()).args(["--seeds", "4000", "--repeat", "400"]))
 }
 
-/// The command that runs the simulator's and model checker's test targets with this name.
-pub(crate) fn test(name: &str) -> Task {
-    cargo("test", &PACKAGES).args(["--no-fail-fast", "--test", name, "--", "--nocapture"])
+/// Makes a `cargo test` command run the simulator's and model checker's test targets with this name.
+pub(crate) fn test(cargo: Task, name: &str) -> Task {
+    tuned(cargo.args(["--no-fail-fast", "--test", name, "--", "--nocapture"]))
 }
 
 /// Fault injection is always compiled in, so that the simulator and the model checker share one build. A fault is
 /// inactive until a test enables it.
-fn cargo(command: &str, packages: &[&str]) -> Task {
-    Task::words(&format!("cargo {command} --locked --profile search --features faults,mimalloc"))
-        .args(packages.iter().flat_map(|package| ["--package", package]))
-        .env("GLIBC_TUNABLES", VECTOR_COPIES)
+pub(crate) fn cargo(command: &str, packages: &[&str]) -> Task {
+    let cargo = format!("cargo {command} --locked --profile search --features faults,mimalloc");
+    tuned(Task::words(&cargo).args(packages.iter().flat_map(|package| ["--package", package])))
 }
 
 /// The model checker copies a server's state of a few KiB at each step. For that size, glibc can pick `rep movsb`,
 /// which is many times slower than vector instructions on some AMD processors.
-const VECTOR_COPIES: &str = "glibc.cpu.x86_rep_movsb_threshold=1048576";
+fn tuned(task: Task) -> Task {
+    task.env("GLIBC_TUNABLES", "glibc.cpu.x86_rep_movsb_threshold=1048576")
+}

@@ -5,6 +5,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, ChildStdout, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -21,10 +22,10 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// The time limit for one HTTP response.
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
 
-pub(crate) fn run(workspace: &Workspace) -> Result {
-    // Build first, so that the startup time limit does not include compilation.
-    dev::build(workspace)?;
-    let mut cluster = Cluster::start(workspace)?;
+/// The server must be built already, so that the startup time limit does not include compilation. Without `binary`, it
+/// is that of the development build.
+pub(crate) fn run(workspace: &Workspace, binary: Option<&Path>) -> Result {
+    let mut cluster = Cluster::start(workspace, binary)?;
     let servers = cluster.wait_until_ready()?;
     let ports: Vec<u16> = servers.iter().filter_map(|line| port_of(line)).collect();
     if ports.len() != 3 {
@@ -112,8 +113,9 @@ struct Cluster {
 
 impl Cluster {
     /// Starts the cluster on free ports, so that it does not conflict with one that the developer is running.
-    fn start(workspace: &Workspace) -> Result<Self> {
-        let task = Task::words("cargo xtask dev --base-port 0");
+    fn start(workspace: &Workspace, binary: Option<&Path>) -> Result<Self> {
+        let task = Task::words("cargo xtask dev --base-port 0")
+            .args(binary.map(|path| format!("{}{}", dev::BINARY, path.display())));
         eprintln!("$ {task}");
         let mut command = task.command(&workspace.root);
         command.stdin(Stdio::null()).stdout(Stdio::piped());

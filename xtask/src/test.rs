@@ -1,5 +1,6 @@
 //! `cargo xtask test`: selects steps, has them run and prints a report.
 
+mod build;
 mod integration;
 mod plan;
 mod run;
@@ -11,6 +12,8 @@ use std::process::ExitCode;
 use crate::process::Result;
 use crate::tools;
 use crate::workspace::Workspace;
+use build::Build;
+pub(crate) use build::OPTIMIZED;
 use run::{Report, Run};
 use step::{Group, Step};
 
@@ -66,8 +69,10 @@ impl Test {
 
     /// The requested steps and their prerequisites, in order.
     fn select(&self, workspace: &Workspace) -> Result<Vec<Step>> {
-        let profile = if self.shipped { "release" } else { "release-test" };
-        let steps = plan::plan(workspace, profile, self.all && self.filter.is_none());
+        let profile = if self.shipped { "release" } else { OPTIMIZED };
+        let is_all = self.all && self.filter.is_none();
+        let build = if is_all { Build::Optimized } else { Build::Development };
+        let steps = plan::plan(workspace, profile, build);
         let is_requested = |step: &Step| match &self.filter {
             Some(filter) => step.name.contains(filter),
             None => self.all || step.group == self.group.or(Some(Group::Quick)),
@@ -86,7 +91,7 @@ impl Test {
                 selected.insert(0, step);
             }
         }
-        plan::build_for(&mut selected);
+        plan::build_for(&mut selected, build);
         Ok(selected)
     }
 }
@@ -162,8 +167,7 @@ mod tests {
             step.needs.contains(&"optimized build")
         };
         let (all, workspace) = (all(), workspace());
-        assert!(!waits(&all, "cli") && !waits(&all, "wire"));
-        for name in ["archive", "end_to_end", "scenarios"] {
+        for name in ["archive", "end_to_end", "scenarios", "wire"] {
             let alone = Test { filter: Some(format!("test {name}")), ..Test::default() };
             assert!(waits(&all, name) && !waits(&alone.select(&workspace).unwrap(), name));
         }
@@ -179,7 +183,8 @@ mod tests {
 
     #[test]
     fn continuous_integration_runs_every_step() {
-        assert_eq!(all().len(), plan::plan(&workspace(), "release", true).len());
+        assert_eq!(all().len(), plan::plan(&workspace(), "release", Build::Optimized).len());
+        assert!(["macos", "xtask on Windows"].iter().all(|it| names(&all()).contains(it)));
         assert!(include_str!("../../.ci/run").contains("cargo xtask test --all\n"));
         let groups = format!("group: {:?}", Group::value_variants()).to_lowercase();
         assert!(include_str!("../../.github/workflows/test.yml").contains(&groups), "{groups}");

@@ -2,32 +2,27 @@
 
 use std::{fs, path::Path};
 
-use crate::dev::PACKAGES;
+use super::build::Build;
 use crate::process::Task;
 use crate::tools;
 use crate::workspace::Workspace;
 
-/// A cargo command on the packages of the development build. Arguments after the subcommand follow that selection.
-pub(super) fn cargo(workspace: &Workspace, line: &str) -> Task {
-    let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-    Task::words(&format!("cargo {command} {PACKAGES} {rest}"))
-        .env("ROLLCALL_BIN", workspace.binary("debug").display().to_string())
-}
-
-/// A build of the server that integration tests run against.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// A build of the server that integration tests run against, and the build of those tests.
+#[derive(Clone, Copy)]
 pub(super) struct Server {
     /// The directory of the binary within the target directory.
     pub(super) directory: &'static str,
     /// The step that builds the binary.
     pub(super) step: &'static str,
+    pub(super) tests: Build,
 }
 
 impl Server {
-    pub(super) const UNOPTIMIZED: Self = Self { directory: "debug", step: "build" };
+    pub(super) const UNOPTIMIZED: Self =
+        Self { directory: "debug", step: "build", tests: Build::Development };
 
-    pub(super) const fn optimized(profile: &'static str) -> Self {
-        Self { directory: profile, step: "optimized build" }
+    pub(super) const fn optimized(profile: &'static str, tests: Build) -> Self {
+        Self { directory: profile, step: "optimized build", tests }
     }
 }
 
@@ -45,7 +40,7 @@ pub(super) fn integration_test(workspace: &Workspace, name: &str, server: Server
     if !needs_root(name) && has_memory_directory() {
         variables.push(("TMPDIR", MEMORY_DIRECTORY.to_owned()));
     }
-    let task = Task::words(&format!("cargo test {PACKAGES} --test {name}"));
+    let task = server.tests.cargo(workspace, &format!("test --test {name}"));
     // Without root or sudo, run the test anyway: the system may permit what it needs, and otherwise the test
     // reports it.
     let Some(root) = needs_root(name).then(|| tools::root_prefix(&workspace.root)).flatten() else {
@@ -85,7 +80,7 @@ pub(super) fn on_gateways(
     tests: &[&str],
     filters: &[&str],
 ) -> Task {
-    let runner = workspace.binary("debug").with_file_name("with_log").display().to_string();
+    let runner = server.tests.program(workspace, "with_log").display().to_string();
     let runner = [runner.as_str(), store];
     let (first, others) = tests.split_first().expect("some are named");
     let others = others.iter().flat_map(|test| ["--test", test]);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::build::{self, Build};
 use super::integration::{
-    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, Server, cargo, integration_test,
+    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, Server, integration_test,
     on_gateways, skip_args,
 };
 use super::step::Group::{self, Browser, Clients, Lint, Package, Quick, Search, Storage};
@@ -15,47 +16,39 @@ use crate::{
     types, web,
 };
 
-/// The cargo flags that select the packages of [`dev::PACKAGES`] and also the benchmarks.
-const WITH_BENCH: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
-    --no-default-features --features faults,test-support";
+/// The steps that only a group or a filter selects. With `--all`, `simulation` includes the seeds of the short one,
+/// and `test wire` runs on the optimized server.
+const NOT_IN_ALL: [&str; 3] = ["build simulator", "short simulation", "wire on release"];
 
-/// The steps that only a group or a filter selects. `simulation` repeats the seeds of the short one. The checks for other
-/// systems compile every dependency once more, and test nothing that runs on Linux.
-const NOT_IN_ALL: [&str; 4] = ["build simulator", "short simulation", "macos", "xtask on Windows"];
-
-/// All steps of `cargo xtask test`, in order. `profile` is the cargo profile of the packages. Other steps share that
-/// build only if `is_all`, because compiling it takes longer than it saves in any one suite.
-pub(super) fn plan(workspace: &Workspace, profile: &'static str, is_all: bool) -> Vec<Step> {
-    let optimized = Server::optimized(profile);
-    let shared = if is_all { optimized } else { Server::UNOPTIMIZED };
+/// All steps of `cargo xtask test`, in order. `profile` is the cargo profile of the packages.
+pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -> Vec<Step> {
+    let is_all = build == Build::Optimized;
+    let optimized = Server::optimized(profile, build);
+    let server = if is_all { optimized } else { Server::UNOPTIMIZED };
     let mut steps = installations();
-    steps.extend(searches().map(|step| step.on(Lane::Search)));
-    steps.extend(builds(profile).map(|step| step.on(Lane::Build)));
+    steps.extend(builds(profile, build).map(|step| step.on(Lane::Build)));
+    steps.extend(searches(workspace, build).map(|step| step.on(Lane::Search)));
     steps.extend(client_packages().map(|step| step.on(Lane::Tools)));
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
     steps.push(
-        call(Package, "dist", &[optimized.step, "systemd", "flit"], dist)
-            .on(Lane::Package)
-            .installing("cargo-deb (in target/tools)"),
+        call(Package, "dist", &[optimized.step, "systemd", "flit", "cargo-deb"], dist)
+            .on(Lane::Package),
     );
     steps.extend(checks(workspace));
     steps
-        .extend(suites(workspace, optimized, shared).into_iter().map(|step| step.on(Lane::Suites)));
+        .extend(suites(workspace, optimized, server).into_iter().map(|step| step.on(Lane::Suites)));
     steps.retain(|step| !(is_all && NOT_IN_ALL.contains(&&*step.name)));
     steps
 }
 
-/// Makes the step `build` compile the test targets of these steps and no others, in one run of cargo.
-pub(super) fn build_for(steps: &mut [Step]) {
+/// Makes the step `build` compile the test targets of these steps, in one run of cargo.
+pub(super) fn build_for(steps: &mut [Step], build: Build) {
     let targets: BTreeSet<&str> =
         steps.iter().flat_map(|step| step.targets.iter().map(String::as_str)).collect();
     let targets = targets.into_iter().collect::<Vec<_>>().join(" ");
-    let build = steps.iter_mut().find(|step| step.name == "build");
-    let Some(build) = build.filter(|_| !targets.is_empty()) else { return };
-    build.action = Box::new(move |workspace| {
-        dev::build(workspace)?;
-        cargo(workspace, &format!("test --no-run {targets}")).run(&workspace.root)
-    });
+    if let Some(step) = steps.iter_mut().find(|step| step.name == "build") {
+        step.action = Box::new(move |workspace| build.compile(workspace, &targets));
+    }
 }
 
 fn installations() -> Vec<Step> {
@@ -113,42 +106,57 @@ fn installations() -> Vec<Step> {
             tools::flit(workspace).map(drop)
         }),
         install("cargo-deny", "cargo-deny (in target/tools)", &[], tools::cargo_deny),
+        install("cargo-deb", "cargo-deb (in target/tools)", &[], tools::cargo_deb),
     ]
 }
 
-fn searches() -> [Step; 3] {
+/// Unless they share the optimized build, the searches have their own, which omits the server.
+fn searches(workspace: &Workspace, build: Build) -> [Step; 3] {
+    let is_shared = build == Build::Optimized;
+    let cargo = |command| match build {
+        Build::Optimized => build.cargo(workspace, command),
+        // `cargo run` selects only one package, so it would recompile `replica` instead of reusing the tests' build.
+        Build::Development => search::cargo(command, &search::PACKAGES),
+    };
+    let (needs, simulate): (&[_], _) = if is_shared {
+        (&["build"], build.program(workspace, "simulate"))
+    } else {
+        (&[], workspace.target.join("search/simulate"))
+    };
+    let compile = cargo("build").args(["--bin", "simulate"]);
+    let test = |name, target| task(Search, name, needs, search::test(cargo("test"), target));
     [
-        call(Search, "simulation", &[], |it| search::check_seeds(&it.root, &it.target)),
-        task(Search, "checker", &[], search::test("exhaustive")),
-        task(Search, "planted faults of simulation and checker", &[], search::test("planted")),
+        call(Search, "simulation", needs, move |workspace| {
+            compile.run(&workspace.root)?;
+            search::check_seeds(&simulate).run(&workspace.root)
+        }),
+        test("checker", "exhaustive"),
+        test("planted faults of simulation and checker", "planted"),
     ]
 }
 
-fn builds(profile: &'static str) -> [Step; 11] {
-    let linted = |line: &str| lint::with_clippy(Task::words(&format!("cargo {line}")));
-    let bench_units = format!("cargo test {WITH_BENCH} --bin figures --bin compare");
-    let doc_tests = |it: &Workspace| cargo(it, "test --doc").run(&it.root);
-    let optimized = move |it: &Workspace| dev::build_optimized(it, profile);
+fn builds(profile: &'static str, build: Build) -> [Step; 11] {
+    let xtask = lint::with_clippy(Task::words("cargo test --locked --package xtask"));
+    let cargo = move |line| move |it: &Workspace| build.cargo(it, line).run(&it.root);
+    let bench_units = move |it: &Workspace| {
+        build.cargo_with_bench(it, "test --bin figures --bin compare").run(&it.root)
+    };
+    let optimized = if profile == "release" { dev::build_release } else { build::optimized_server };
     [
         call(Quick, "web", &["wasm target"], web::run),
-        task(Lint, "xtask tests and clippy", &[], linted("test --locked --package xtask")),
+        task(Lint, "xtask tests and clippy", &[], xtask),
         call(Lint, "xtask on Windows", &[], cross::xtask_on_windows)
             .installing("the Windows target (rustup); Zig from PyPI (in target/tools)"),
-        // This includes the hooks for planted faults. The optimized build and `macos` cover the code without them.
-        task(Lint, "clippy", &["make"], linted(&format!("check {WITH_BENCH} --all-targets"))),
-        call(Lint, "macos", &[], cross::macos)
+        call(Lint, "macos", &["make"], cross::macos)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
-        task(Lint, "docs", &["make"], docs(linted(&format!("doc {WITH_BENCH}")))),
-        call(Clients, "doc tests", &["make", "web"], doc_tests),
-        task(Lint, "bench units", &["make", "web"], Task::words(&bench_units)),
-        call(Package, "optimized build", &["make", "web"], optimized),
-        call(Quick, "build simulator", &[], |it| cargo(it, "build --bin simulate").run(&it.root)),
+        call(Lint, "docs", &["macos"], cross::docs),
+        call(Quick, "build simulator", &[], cargo("build --bin simulate")),
         Step { group: None, ..call(Quick, "build", &["make", "web"], dev::build) },
+        call(Package, "optimized build", &["make", "web"], optimized),
+        call(Lint, "clippy", &["make", "web"], move |workspace| build.lint(workspace)),
+        call(Clients, "doc tests", &["make", "web"], cargo("test --doc")),
+        call(Lint, "bench units", &["make", "web"], bench_units),
     ]
-}
-
-fn docs(task: Task) -> Task {
-    task.arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings")
 }
 
 fn client_packages() -> [Step; 5] {
@@ -179,7 +187,7 @@ fn checks(workspace: &Workspace) -> [Step; 11] {
         task(Quick, "short simulation", &["build simulator"], simulate),
         // These two lock the browser client's build directory, so they follow the steps that read it.
         task(Lint, "clippy wasm", &["wasm target"], wasm("check --package rollcall-shared")),
-        task(Lint, "docs wasm", &["wasm target"], docs(wasm("doc"))),
+        task(Lint, "docs wasm", &["wasm target"], lint::docs(wasm("doc"))),
     ]
 }
 
@@ -223,27 +231,28 @@ const WAITING: &[(&str, Group, &[&str])] = &[
     ("cluster", Quick, &[]),
 ];
 
-/// The suites, from the busiest to the one that waits most. Those in the middle start last. The listed ones use the
-/// `shared` server; the others always use the unoptimized one, which has debug assertions.
-fn suites(workspace: &Workspace, optimized: Server, shared: Server) -> Vec<Step> {
+/// The suites, from the busiest to the one that waits most. Those in the middle start last.
+fn suites(workspace: &Workspace, optimized: Server, server: Server) -> Vec<Step> {
     let listed = |list: &[(&'static str, Group, &[&'static str])]| -> Vec<Step> {
-        list.iter().map(|&(name, group, needs)| integration(name, group, needs, shared)).collect()
+        list.iter().map(|&(name, group, needs)| integration(name, group, needs, server)).collect()
     };
     let is_listed = |name: &str| BUSY.iter().chain(WAITING).any(|it| it.0 == name);
     let quick = workspace.tests.iter().filter(|name| !is_listed(name) && *name != "packages");
     let mut steps = listed(BUSY);
-    steps.extend(units(workspace));
-    steps.extend(with_gateways(workspace, shared));
-    steps.push(call(Clients, "dev smoke", &["build"], smoke::run));
-    steps.extend(on_packages(workspace, optimized, shared == optimized));
-    steps.extend(quick.map(|name| integration(name, Quick, &[], Server::UNOPTIMIZED)));
+    steps.extend(units(workspace, server.tests));
+    steps.extend(with_gateways(workspace, server));
+    let binary = (server.tests == Build::Optimized).then(|| workspace.binary(server.directory));
+    let smoke = move |workspace: &Workspace| smoke::run(workspace, binary.as_deref());
+    steps.push(call(Clients, "dev smoke", &[server.step], smoke));
+    steps.extend(on_packages(workspace, optimized, server));
+    steps.extend(quick.map(|name| integration(name, Quick, &[], server)));
     steps.extend(listed(WAITING));
     steps
 }
 
-fn units(workspace: &Workspace) -> [Step; 2] {
+fn units(workspace: &Workspace, build: Build) -> [Step; 2] {
     const TARGETS: &str = "--lib --bin=rollcall";
-    let units = cargo(workspace, &format!("test --no-fail-fast {TARGETS} --"));
+    let units = build.cargo(workspace, &format!("test --no-fail-fast {TARGETS} --"));
     let planted = "every_planted_fault";
     [
         task(Quick, "units", &["build"], units.clone().args(["--skip", planted]))
@@ -258,7 +267,8 @@ fn integration(name: &str, group: Group, needs: &[&'static str], server: Server)
     let needs = [&["build", server.step], needs].concat();
     call(group, &format!("test {name}"), &needs, move |workspace| {
         let s3 = (needs_s3 && !tools::has_seaweedfs(workspace)).then_some("s3::");
-        let memory = ON_RELEASE_ONLY.into_iter().filter(|_| target == "wire");
+        let is_unoptimized = server.tests == Build::Development;
+        let memory = ON_RELEASE_ONLY.into_iter().filter(|_| target == "wire" && is_unoptimized);
         let skipped = skip_args(memory.chain(s3));
         integration_test(workspace, &target, server).arg("--").args(skipped).run(&workspace.root)
     })
@@ -266,27 +276,23 @@ fn integration(name: &str, group: Group, needs: &[&'static str], server: Server)
 }
 
 /// The tests of the optimized build. It is the only one with jemalloc, on which the memory limits of `wire` depend.
-/// If the gateways run on that build, only the `wire` tests that they skip remain.
-fn on_packages(workspace: &Workspace, server: Server, is_on_gateways: bool) -> [Step; 2] {
-    let filters = not_on_gateways().filter(|_| is_on_gateways);
-    let wire = integration_test(workspace, "wire", server).arg("--").args(filters);
+fn on_packages(workspace: &Workspace, optimized: Server, server: Server) -> [Step; 2] {
+    let wire = integration_test(workspace, "wire", optimized);
     let packages = workspace.root.join(dist::check::PACKAGES).display().to_string();
-    let packages = integration_test(workspace, "packages", Server::UNOPTIMIZED)
-        .env("ROLLCALL_PACKAGES", packages);
+    let packages =
+        integration_test(workspace, "packages", server).env("ROLLCALL_PACKAGES", packages);
     let needs = ["build", "dist", "chromium", "javascript", "pipx", "virtualenv"];
     [
-        task(Package, "wire on release", &["build", server.step], wire).with_targets("--test=wire"),
+        task(Package, "wire on release", &["build", optimized.step], wire)
+            .with_targets("--test=wire"),
         task(Package, "test packages", &needs, packages).with_targets("--test=packages"),
     ]
 }
 
-fn not_on_gateways() -> impl Iterator<Item = &'static str> {
-    NOT_ON_GATEWAYS.map(|(name, _)| name).into_iter().chain(ON_RELEASE_ONLY)
-}
-
 /// The steps that rerun the tests of client-visible behavior on gateways.
 fn with_gateways(workspace: &Workspace, server: Server) -> [Step; 3] {
-    let not_on_gateways = skip_args(not_on_gateways());
+    let not_on_gateways =
+        skip_args(NOT_ON_GATEWAYS.map(|(name, _)| name).into_iter().chain(ON_RELEASE_ONLY));
     let not_on_postgres = [&not_on_gateways[..], &skip_args(ON_ETCD_ONLY)].concat();
     [
         task(

@@ -293,15 +293,3 @@ const FAULTS_MS: u64 = 180_000;
 /// Loaded data stays for 10 s, so a small budget admits only a few of the waiting writes at a time.
 const PROGRESS_MS: u64 = 300_000;
 const ERASE_WITHIN_MS: u64 = 12_000;
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn archived_rooms_behave_like_rooms_in_memory() {
-        for seed in 0..10 {
-            let end = super::run(seed, false).end;
-            let replay = format!("cargo xtask simulate --plan archive --seed {seed} --trace");
-            assert!(end.is_ok(), "{end:?}\nreplay: {replay}");
-        }
-    }
-}

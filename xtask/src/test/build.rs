@@ -1,0 +1,98 @@
+//! The two builds in which tests are compiled. `docs/internals/decisions/0041-build-profiles.md` gives the reasons.
+
+use std::fs;
+use std::path::PathBuf;
+
+use crate::process::{Result, Task};
+use crate::workspace::Workspace;
+use crate::{dev, lint, tools};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Build {
+    /// The build of `cargo xtask dev`. It is the quickest way to run a few suites.
+    Development,
+    /// One build for all suites, the packages and the searches, so that `--all` compiles each crate only once.
+    Optimized,
+}
+
+impl Build {
+    /// A cargo command in this build. Arguments after the subcommand follow the selection of packages.
+    pub(super) fn cargo(self, workspace: &Workspace, line: &str) -> Task {
+        let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
+        let cargo = Task::new("cargo").arg(command);
+        let cargo = match self {
+            Self::Development => cargo.args(dev::PACKAGES.split_whitespace()),
+            Self::Optimized => optimized(workspace, cargo),
+        };
+        let server = self.program(workspace, "rollcall").display().to_string();
+        cargo.args(rest.split_whitespace()).env("ROLLCALL_BIN", server)
+    }
+
+    /// The same as [`Self::cargo`], with the benchmarks among the packages.
+    pub(super) fn cargo_with_bench(self, workspace: &Workspace, line: &str) -> Task {
+        match self {
+            Self::Development => Task::words(&format!("cargo {line} {WITH_BENCH}")),
+            Self::Optimized => self.cargo(workspace, line),
+        }
+    }
+
+    pub(super) fn program(self, workspace: &Workspace, name: &str) -> PathBuf {
+        let directory = match self {
+            Self::Development => workspace.target.join("debug"),
+            Self::Optimized => workspace.target.join(&workspace.host).join(OPTIMIZED),
+        };
+        directory.join(format!("{name}{}", std::env::consts::EXE_SUFFIX))
+    }
+
+    /// Compiles the server, and the tests that these cargo flags select.
+    pub(super) fn compile(self, workspace: &Workspace, targets: &str) -> Result {
+        if self == Self::Optimized {
+            return self.cargo(workspace, "build --all-targets").run(&workspace.root);
+        }
+        dev::build(workspace)?;
+        if targets.is_empty() {
+            return Ok(());
+        }
+        self.cargo(workspace, &format!("test --no-run {targets}")).run(&workspace.root)
+    }
+
+    /// Lints every target. The optimized build has run Clippy already, and cargo repeats its warnings.
+    pub(super) fn lint(self, workspace: &Workspace) -> Result {
+        let cargo = match self {
+            Self::Development => lint::with_clippy(self.cargo_with_bench(workspace, "check")),
+            Self::Optimized => self.cargo(workspace, "build"),
+        };
+        lint::without_warnings(workspace, cargo.arg("--all-targets"))
+    }
+}
+
+/// Compiles the optimized server, and copies it to where the packaging expects the binary of its profile.
+pub(super) fn optimized_server(workspace: &Workspace) -> Result {
+    Build::Optimized.cargo(workspace, "build --bin rollcall").run(&workspace.root)?;
+    fs::copy(Build::Optimized.program(workspace, "rollcall"), workspace.binary(OPTIMIZED))?;
+    Ok(())
+}
+
+fn optimized(workspace: &Workspace, cargo: Task) -> Task {
+    let host = &workspace.host;
+    // With an explicit target, the flag does not reach procedural macros, which cannot be linked statically.
+    let linkage = format!("target.{host}.rustflags=['-Ctarget-feature=+crt-static']");
+    let linkage = tools::has_static_glibc(workspace).then_some(["--config", &linkage]);
+    cargo
+        .args(EVERYTHING.split_whitespace())
+        .args(["--profile", OPTIMIZED, "--target", host])
+        .args(linkage.into_iter().flatten())
+        // Warnings are not denied here, so that they do not keep the tests from running.
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+}
+
+/// The cargo profile of the optimized build.
+pub(crate) const OPTIMIZED: &str = "release-test";
+
+/// The cargo flags that select the packages of the optimized build, with jemalloc and the hooks for planted faults.
+const EVERYTHING: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
+    --features faults,mimalloc";
+
+/// The cargo flags that select the packages of [`dev::PACKAGES`] and also the benchmarks.
+const WITH_BENCH: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
+    --no-default-features --features faults,test-support";
