@@ -9,7 +9,7 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
-  # Together, the groups are `cargo xtask test --all` and the checks for macOS and Windows.
+  # Together, the groups are `cargo xtask test --all`.
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 45

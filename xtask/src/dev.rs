@@ -53,11 +53,15 @@ pub(crate) fn build_release(workspace: &Workspace) -> Result {
     tools::make(workspace)?;
     // The static linking flag applies only to the final link, so the compiled dependencies are shared with `cargo build
     // --release`.
-    let linkage =
-        tools::has_static_glibc(workspace).then_some(["--", "-Ctarget-feature=+crt-static"]);
+    let linkage = static_linkage(workspace).map(|flag| ["--", flag]);
     Task::words("cargo rustc --locked --package rollcall-cli --bin rollcall --release")
         .args(linkage.into_iter().flatten())
         .run(&workspace.root)
+}
+
+/// The compiler flag for static linking, if this machine supports it.
+pub(crate) fn static_linkage(workspace: &Workspace) -> Option<&'static str> {
+    tools::has_static_glibc(workspace).then_some("-Ctarget-feature=+crt-static")
 }
 
 /// Replaces this process with the task, so that the task receives Ctrl-C directly and determines the exit status.

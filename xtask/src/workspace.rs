@@ -13,8 +13,6 @@ pub(crate) struct Workspace {
     pub root: PathBuf,
     /// Cargo's build directory: `target`, unless `CARGO_TARGET_DIR` is set.
     pub target: PathBuf,
-    /// The compilation target of this machine, such as `x86_64-unknown-linux-gnu`.
-    pub host: String,
     /// The sorted names of the integration tests, except those of xtask, the benchmarks, the simulator and the
     /// model checker.
     pub tests: Vec<String>,
@@ -30,8 +28,7 @@ impl Workspace {
             Task::words("cargo metadata --locked --no-deps --format-version 1").output(&root)?;
         let metadata: Value = serde_json::from_str(&json)?;
         let target = metadata["target_directory"].as_str().ok_or("no target_directory")?.into();
-        let host = Task::words("rustc --print host-tuple").output(&root)?.trim().to_owned();
-        Ok(Self { root, target, host, tests: integration_tests(&metadata) })
+        Ok(Self { root, target, tests: integration_tests(&metadata) })
     }
 
     /// The browser client's output directory. It ignores `CARGO_TARGET_DIR`, because the server's build script

@@ -1,11 +1,10 @@
 //! The two builds in which tests are compiled. `docs/internals/decisions/0041-build-profiles.md` gives the reasons.
 
-use std::fs;
 use std::path::PathBuf;
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, lint, tools};
+use crate::{dev, lint};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Build {
@@ -38,10 +37,10 @@ impl Build {
 
     pub(super) fn program(self, workspace: &Workspace, name: &str) -> PathBuf {
         let directory = match self {
-            Self::Development => workspace.target.join("debug"),
-            Self::Optimized => workspace.target.join(&workspace.host).join(OPTIMIZED),
+            Self::Development => "debug",
+            Self::Optimized => OPTIMIZED,
         };
-        directory.join(format!("{name}{}", std::env::consts::EXE_SUFFIX))
+        workspace.binary(directory).with_file_name(name)
     }
 
     /// Compiles the server, and the tests that these cargo flags select.
@@ -66,24 +65,14 @@ impl Build {
     }
 }
 
-/// Compiles the optimized server, and copies it to where the packaging expects the binary of its profile.
-pub(super) fn optimized_server(workspace: &Workspace) -> Result {
-    Build::Optimized.cargo(workspace, "build --bin rollcall").run(&workspace.root)?;
-    fs::copy(Build::Optimized.program(workspace, "rollcall"), workspace.binary(OPTIMIZED))?;
-    Ok(())
-}
-
 fn optimized(workspace: &Workspace, cargo: Task) -> Task {
-    let host = &workspace.host;
-    // With an explicit target, the flag does not reach procedural macros, which cannot be linked statically.
-    let linkage = format!("target.{host}.rustflags=['-Ctarget-feature=+crt-static']");
-    let linkage = tools::has_static_glibc(workspace).then_some(["--config", &linkage]);
+    let wrapper = workspace.root.join("xtask/compile.sh").display().to_string();
     cargo
         .args(EVERYTHING.split_whitespace())
-        .args(["--profile", OPTIMIZED, "--target", host])
-        .args(linkage.into_iter().flatten())
+        .args(["--profile", OPTIMIZED])
         // Warnings are not denied here, so that they do not keep the tests from running.
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        .env("RUSTC_WORKSPACE_WRAPPER", wrapper)
+        .env("SERVER_LINKAGE", dev::static_linkage(workspace).unwrap_or_default())
 }
 
 /// The cargo profile of the optimized build.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::build::{self, Build};
+use super::build::Build;
 use super::integration::{
     IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, Server, integration_test,
     on_gateways, skip_args,
@@ -141,7 +141,10 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
     let bench_units = move |it: &Workspace| {
         build.cargo_with_bench(it, "test --bin figures --bin compare").run(&it.root)
     };
-    let optimized = if profile == "release" { dev::build_release } else { build::optimized_server };
+    let optimized = move |it: &Workspace| match profile {
+        "release" => dev::build_release(it),
+        _ => Build::Optimized.cargo(it, "build --bin rollcall").run(&it.root),
+    };
     [
         call(Quick, "web", &["wasm target"], web::run),
         task(Lint, "xtask tests and clippy", &[], xtask),

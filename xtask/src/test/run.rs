@@ -117,7 +117,7 @@ mod tests {
 
     fn run(name: &str, steps: &[Step]) -> Report {
         let logs = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
-        let workspace = Workspace::load().unwrap();
+        let workspace = Workspace { root: ".".into(), target: "target".into(), tests: Vec::new() };
         let run = Run::new(&workspace);
         run.side_by_side(steps, &logs).unwrap();
         fs::remove_dir_all(logs).unwrap();
