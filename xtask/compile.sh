@@ -1,15 +1,19 @@
 #!/bin/sh
-# Cargo compiles the workspace's crates for `cargo xtask test --all` through this script. It lints them with Clippy,
-# and adds the flags that a cargo profile cannot set for a single target.
+# In the optimized build of `cargo xtask test`, cargo compiles the workspace's crates through this script. It lints them
+# with Clippy, and adds the flags that a profile cannot set for a single target.
+#
+# Cargo does not notice changes to this script. After one, run `cargo clean --profile release-test`.
 set -eu
 
 case " $* " in
 *" --test "*)
-    # Optimizing a crate again for its unit tests takes longer than it saves. Only integration tests have this variable.
+    # Optimizing a crate again for its unit tests takes longer than it saves. Cargo sets CARGO_TARGET_TMPDIR only for
+    # integration tests.
     [ -n "${CARGO_TARGET_TMPDIR:-}" ] || set -- "$@" -Copt-level=0
     ;;
 *" --crate-name rollcall "*)
     set -- "$@" -Cpanic=abort ${SERVER_LINKAGE:+"$SERVER_LINKAGE"}
     ;;
 esac
-exec clippy-driver "$@"
+# A lint must not keep the tests from running. The step `clippy` fails on the warnings.
+exec clippy-driver "$@" --cap-lints=warn

@@ -9,7 +9,7 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
-  # Together, the groups are `cargo xtask test --all`.
+  # Together, the groups run every check of `cargo xtask test --all`, on the development and release builds.
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 45

@@ -9,14 +9,9 @@ use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{lint, test, tools};
 
-/// Checks the product alone, so it also fails if the product relies on a feature that only the tests enable.
+/// Checks the product alone, so it also fails if portable code relies on a feature that only the tests enable.
 pub(crate) fn macos(workspace: &Workspace) -> Result {
-    product(workspace, "check")?.run(&workspace.root)
-}
-
-/// Documents the product from the crates that [`macos`] has checked.
-pub(crate) fn docs(workspace: &Workspace) -> Result {
-    lint::docs(product(workspace, "doc")?).run(&workspace.root)
+    product_for_macos(workspace, "check")?.run(&workspace.root)
 }
 
 pub(crate) fn xtask_on_windows(workspace: &Workspace) -> Result {
@@ -25,7 +20,7 @@ pub(crate) fn xtask_on_windows(workspace: &Workspace) -> Result {
     check.args(["--package", "xtask"]).run(&workspace.root)
 }
 
-fn product(workspace: &Workspace, command: &str) -> Result<Task> {
+pub(crate) fn product_for_macos(workspace: &Workspace, command: &str) -> Result<Task> {
     // With this profile, the optimized build reuses the compiled macros.
     Ok(cargo(workspace, command, "aarch64-apple-darwin")?.args(["--profile", test::OPTIMIZED]))
 }

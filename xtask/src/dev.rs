@@ -14,23 +14,33 @@ use crate::{tools, web};
 pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --exclude rollcall-bench --no-default-features --features faults";
 
-/// The flag that names a server to run instead of building one.
-pub(crate) const BINARY: &str = "--binary=";
-
 pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCode> {
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;
-    let given = args.extract_if(.., |arg| arg.starts_with(BINARY)).last();
-    let binary = match &given {
-        Some(flag) => std::path::absolute(&flag[BINARY.len()..])?,
-        None => workspace.binary(if is_release { "release" } else { "debug" }),
+    let binary = match take_binary(&mut args)? {
+        Some(binary) => std::path::absolute(binary)?,
+        None => build_with_client(workspace, is_release)?,
     };
+    eprintln!("[3/3] starting the cluster");
+    exec(&Task::new(binary.display().to_string()).arg("dev").args(args), workspace)
+}
+
+/// Removes the flag `--binary`, which names a server to run instead of building one, and returns its value.
+fn take_binary(args: &mut Vec<String>) -> Result<Option<String>> {
+    let Some(at) = args.iter().position(|arg| arg.split('=').next() == Some("--binary")) else {
+        return Ok(None);
+    };
+    let joined = args.remove(at).split_once('=').map(|(_, file)| file.to_owned());
+    let file = joined.or_else(|| (at < args.len()).then(|| args.remove(at)));
+    Ok(Some(file.filter(|file| !file.is_empty()).ok_or("--binary needs the path of a server")?))
+}
+
+fn build_with_client(workspace: &Workspace, is_release: bool) -> Result<PathBuf> {
+    let binary = workspace.binary(if is_release { "release" } else { "debug" });
     let hint = if binary.is_file() { "" } else { " (the first build takes a few minutes)" };
     eprintln!("[1/3] building the browser client{hint}");
     web::run(workspace)?;
     eprintln!("[2/3] building the server{hint}");
-    if given.is_some() {
-        eprintln!("note: using {} instead", binary.display());
-    } else if is_release {
+    if is_release {
         build_release(workspace)?;
     } else {
         build(workspace)?;
@@ -38,8 +48,7 @@ pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCo
             "note: this build is unoptimized; use `cargo xtask dev --release` to measure speed"
         );
     }
-    eprintln!("[3/3] starting the cluster");
-    exec(&Task::new(binary.display().to_string()).arg("dev").args(args), workspace)
+    Ok(binary)
 }
 
 /// Builds the unoptimized `rollcall` binary.
@@ -93,3 +102,29 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
 
 /// The commit of the latest release.
 pub(crate) const RELEASED: &str = "bccc726c";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `test --all` does not make the development build, so nothing else in it uses these flags.
+    #[test]
+    fn the_development_build_has_the_server_without_jemalloc() {
+        let tree = Task::words(&format!("cargo tree {PACKAGES} --edges normal"));
+        let tree = tree.output(&Workspace::load().unwrap().root).unwrap();
+        assert!(tree.contains("rollcall-cli ") && !tree.contains("jemalloc"), "{tree}");
+    }
+
+    #[test]
+    fn the_binary_is_taken_from_the_arguments_in_either_form() {
+        let take = |line: &str| {
+            let mut args = line.split(' ').map(str::to_owned).collect();
+            take_binary(&mut args).ok().map(|file| (file, args.join(" ")))
+        };
+        for line in ["--tls --binary a=b --memory", "--tls --binary=a=b --memory"] {
+            assert_eq!(take(line), Some((Some("a=b".into()), "--tls --memory".into())));
+        }
+        assert_eq!(take("--tls"), Some((None, "--tls".into())));
+        assert_eq!([take("--tls --binary"), take("--binary=")], [None, None]);
+    }
+}

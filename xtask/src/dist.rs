@@ -128,7 +128,7 @@ const DEBIAN_TREE: &str = "target/debian-tree";
 
 /// The size limit of the stripped binary, in bytes.
 const PROGRAM_BYTES: u64 = 30_000_000;
-/// The same limit for the `release-test` profile, whose binary is about half as large again.
+/// The same limit for the `release-test` profile, whose binary is about 50 % larger.
 const PROGRAM_BYTES_WITHOUT_LTO: u64 = 45_000_000;
 
 /// Repository files that are copied into the archive.

@@ -39,7 +39,7 @@ use workspace::Workspace;
 #[derive(clap::Parser)]
 #[command(bin_name = "cargo xtask", arg_required_else_help = true)]
 enum Command {
-    /// Build and run a local cluster with the web console; --release optimizes, --binary=FILE runs an existing
+    /// Build and run a local cluster with the web console; --release optimizes, --binary FILE runs an existing
     /// server, other ARGS go to `rollcall dev`
     #[command(disable_help_flag = true)]
     Dev(Args),

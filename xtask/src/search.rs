@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::process::Task;
 
-/// The simulator and model checker packages. Their tests use the `search` profile, which is optimized but keeps all
-/// assertions.
+/// The simulator and model checker packages. On their own they use the `search` profile, which is optimized but keeps
+/// all assertions.
 pub(crate) const PACKAGES: [&str; 2] = ["rollcall-simulation", "rollcall-checker"];
 
 /// The command that runs the cluster simulator.

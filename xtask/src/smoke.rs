@@ -11,7 +11,6 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::dev;
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 
@@ -115,7 +114,7 @@ impl Cluster {
     /// Starts the cluster on free ports, so that it does not conflict with one that the developer is running.
     fn start(workspace: &Workspace, binary: Option<&Path>) -> Result<Self> {
         let task = Task::words("cargo xtask dev --base-port 0")
-            .args(binary.map(|path| format!("{}{}", dev::BINARY, path.display())));
+            .args(binary.map(|path| format!("--binary={}", path.display())));
         eprintln!("$ {task}");
         let mut command = task.command(&workspace.root);
         command.stdin(Stdio::null()).stdout(Stdio::piped());

@@ -20,7 +20,8 @@ use step::{Group, Step};
 /// Run the quick tests, or every check with --all
 #[derive(clap::Args, Default)]
 pub(crate) struct Test {
-    /// Run the steps whose name contains FILTER, quick or not, and their prerequisites
+    /// Run the steps whose name contains FILTER, quick or not, and their prerequisites; with --all, in its
+    /// optimized build
     filter: Option<String>,
     /// Also run linters, browsers, databases, disk faults, long simulations and packaging; needs root or sudo
     #[arg(long)]
@@ -53,7 +54,7 @@ impl Test {
                 "note: {free} MB of disk space are free; a first full run needs {DISK_MB} MB"
             );
         }
-        let run = Run::new(workspace);
+        let run = Run::new(workspace, &self.command());
         if self.group.is_none() && self.filter.is_none() {
             let logs = workspace.target.join("test-logs");
             writeln!(out, "the output of each step goes to {}", logs.display())?;
@@ -67,11 +68,16 @@ impl Test {
         Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
+    /// The command that runs a single step in the same build.
+    fn command(&self) -> String {
+        let flag = |is_set, flag| if is_set { flag } else { "" };
+        format!("cargo xtask test{}{}", flag(self.all, " --all"), flag(self.shipped, " --shipped"))
+    }
+
     /// The requested steps and their prerequisites, in order.
     fn select(&self, workspace: &Workspace) -> Result<Vec<Step>> {
         let profile = if self.shipped { "release" } else { OPTIMIZED };
-        let is_all = self.all && self.filter.is_none();
-        let build = if is_all { Build::Optimized } else { Build::Development };
+        let build = if self.all { Build::Optimized } else { Build::Development };
         let steps = plan::plan(workspace, profile, build);
         let is_requested = |step: &Step| match &self.filter {
             Some(filter) => step.name.contains(filter),
@@ -158,10 +164,14 @@ mod tests {
         let durability = ["make", "wasm target", "strace", "web", "build", "test durability"];
         assert_eq!(names(&select("dura").unwrap()), durability);
         assert!(select("no such step").is_err());
+
+        let rerun = Test { all: true, filter: Some("dura".into()), ..Test::default() };
+        assert!(names(&rerun.select(&workspace()).unwrap()).contains(&"optimized build"));
+        assert_eq!(rerun.command(), "cargo xtask test --all");
     }
 
     #[test]
-    fn suites_wait_for_the_optimized_build_only_among_all_steps() {
+    fn suites_wait_for_the_optimized_build_only_with_all() {
         let waits = |steps: &[Step], name: &str| {
             let step = steps.iter().find(|step| step.name == format!("test {name}")).unwrap();
             step.needs.contains(&"optimized build")

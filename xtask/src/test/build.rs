@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, lint};
+use crate::{cross, dev, lint};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Build {
     /// The build of `cargo xtask dev`. It is the quickest way to run a few suites.
     Development,
-    /// One build for all suites, the packages and the searches, so that `--all` compiles each crate only once.
+    /// One build for all suites, the packages and the searches, so that `--all` compiles the dependencies only once.
     Optimized,
 }
 
@@ -63,6 +63,15 @@ impl Build {
         };
         lint::without_warnings(workspace, cargo.arg("--all-targets"))
     }
+
+    /// Checks the API documentation. Rustdoc cannot use the optimized build, so there it covers only the product.
+    pub(super) fn document(self, workspace: &Workspace) -> Result {
+        let cargo = match self {
+            Self::Development => lint::with_clippy(self.cargo_with_bench(workspace, "doc")),
+            Self::Optimized => cross::product_for_macos(workspace, "doc")?,
+        };
+        lint::docs(cargo).run(&workspace.root)
+    }
 }
 
 fn optimized(workspace: &Workspace, cargo: Task) -> Task {
@@ -70,7 +79,6 @@ fn optimized(workspace: &Workspace, cargo: Task) -> Task {
     cargo
         .args(EVERYTHING.split_whitespace())
         .args(["--profile", OPTIMIZED])
-        // Warnings are not denied here, so that they do not keep the tests from running.
         .env("RUSTC_WORKSPACE_WRAPPER", wrapper)
         .env("SERVER_LINKAGE", dev::static_linkage(workspace).unwrap_or_default())
 }

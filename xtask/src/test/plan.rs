@@ -152,7 +152,7 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
             .installing("the Windows target (rustup); Zig from PyPI (in target/tools)"),
         call(Lint, "macos", &["make"], cross::macos)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
-        call(Lint, "docs", &["macos"], cross::docs),
+        call(Lint, "docs", &["make"], move |workspace| build.document(workspace)),
         call(Quick, "build simulator", &[], cargo("build --bin simulate")),
         Step { group: None, ..call(Quick, "build", &["make", "web"], dev::build) },
         call(Package, "optimized build", &["make", "web"], optimized),

@@ -13,6 +13,8 @@ use crate::workspace::Workspace;
 
 pub(super) struct Run<'a> {
     workspace: &'a Workspace,
+    /// The command that reruns a failed step, without the name of that step.
+    command: String,
     begun: Instant,
     report: Mutex<Report>,
     step_ended: Condvar,
@@ -27,9 +29,9 @@ pub(super) struct Report {
 }
 
 impl<'a> Run<'a> {
-    pub(super) fn new(workspace: &'a Workspace) -> Self {
+    pub(super) fn new(workspace: &'a Workspace, command: &str) -> Self {
         let (report, step_ended) = Default::default();
-        Self { workspace, begun: Instant::now(), report, step_ended }
+        Self { workspace, command: command.to_owned(), begun: Instant::now(), report, step_ended }
     }
 
     pub(super) fn in_order(&self, steps: &[Step]) {
@@ -87,7 +89,8 @@ impl<'a> Run<'a> {
                 let log = log.filter(|log| fs::exists(log).unwrap_or(false));
                 let log = log.map_or(String::new(), |it| format!("   output: {}\n", it.display()));
                 report.errors.push(format!(
-                    "\n== {name} failed: {error}\n{log}   rerun: cargo xtask test '{name}'\n"
+                    "\n== {name} failed: {error}\n{log}   rerun: {} '{name}'\n",
+                    self.command
                 ));
                 "FAILED"
             }
@@ -118,7 +121,7 @@ mod tests {
     fn run(name: &str, steps: &[Step]) -> Report {
         let logs = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
         let workspace = Workspace { root: ".".into(), target: "target".into(), tests: Vec::new() };
-        let run = Run::new(&workspace);
+        let run = Run::new(&workspace, "test");
         run.side_by_side(steps, &logs).unwrap();
         fs::remove_dir_all(logs).unwrap();
         std::mem::take(&mut run.report())

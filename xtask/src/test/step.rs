@@ -42,7 +42,7 @@ pub(super) enum Group {
 pub(super) enum Lane {
     /// Installs tools and packages. Package managers cannot run beside each other.
     Tools,
-    /// Compiles and lints. Most of these steps hold cargo's lock, which a suite needs to start, so `build` is last.
+    /// Compiles and lints. A suite needs cargo's lock to start, so the steps that hold it for long precede `build`.
     Build,
     /// Tests that start servers, two at a time.
     Suites,
