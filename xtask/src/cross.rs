@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use crate::process::{Result, Task};
-use crate::workspace::Workspace;
-use crate::{lint, test, tools};
+use crate::workspace::{OPTIMIZED, Workspace};
+use crate::{lint, tools};
 
 /// Checks the product alone, so it also fails if portable code relies on a feature that only the tests enable.
 pub(crate) fn macos(workspace: &Workspace) -> Result {
@@ -22,7 +22,7 @@ pub(crate) fn xtask_on_windows(workspace: &Workspace) -> Result {
 
 pub(crate) fn product_for_macos(workspace: &Workspace, command: &str) -> Result<Task> {
     // With this profile, the optimized build reuses the compiled macros.
-    Ok(cargo(workspace, command, "aarch64-apple-darwin")?.args(["--profile", test::OPTIMIZED]))
+    Ok(cargo(workspace, command, "aarch64-apple-darwin")?.args(["--profile", OPTIMIZED]))
 }
 
 fn cargo(workspace: &Workspace, command: &str, target: &str) -> Result<Task> {

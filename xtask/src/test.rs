@@ -11,9 +11,8 @@ use std::process::ExitCode;
 
 use crate::process::Result;
 use crate::tools;
-use crate::workspace::Workspace;
+use crate::workspace::{OPTIMIZED, Workspace};
 use build::Build;
-pub(crate) use build::OPTIMIZED;
 use run::{Report, Run};
 use step::{Group, Step};
 

@@ -7,6 +7,9 @@ use serde_json::Value;
 use crate::process::{Result, Task};
 use crate::search;
 
+/// The cargo profile of the optimized build that the tests use.
+pub(crate) const OPTIMIZED: &str = "release-test";
+
 #[derive(Debug)]
 pub(crate) struct Workspace {
     /// The directory of the workspace's `Cargo.toml`.

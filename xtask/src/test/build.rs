@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::process::{Result, Task};
-use crate::workspace::Workspace;
+use crate::workspace::{OPTIMIZED, Workspace};
 use crate::{cross, dev, lint};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,9 +82,6 @@ fn optimized(workspace: &Workspace, cargo: Task) -> Task {
         .env("RUSTC_WORKSPACE_WRAPPER", wrapper)
         .env("SERVER_LINKAGE", dev::static_linkage(workspace).unwrap_or_default())
 }
-
-/// The cargo profile of the optimized build.
-pub(crate) const OPTIMIZED: &str = "release-test";
 
 /// The cargo flags that select the packages of the optimized build, with jemalloc and the hooks for planted faults.
 const EVERYTHING: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
