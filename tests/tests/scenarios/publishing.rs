@@ -207,7 +207,7 @@ async fn invalid_arguments_are_named_and_apply_nothing(language: Language) {
 }
 
 async fn start(language: Language) -> (Server, Driver) {
-    let server = Server::start();
+    let server = Server::with_long_timeouts();
     let client = Driver::connect(language, &server.url()).await;
     (server, client)
 }

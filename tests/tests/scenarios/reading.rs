@@ -2,7 +2,7 @@
 
 use rollcall_tests::{
     proxy::Network,
-    server::Server,
+    server::{LONG_TIMEOUT_FLAGS, Server},
     tokens::{self, Issuer},
     wire::Client,
 };
@@ -68,7 +68,7 @@ async fn a_token_supplies_the_name_and_owns_its_notifications(language: Language
 }
 
 async fn evicted_history_is_reported_as_truncated(language: Language) {
-    let server = Server::with(&["--room-message-bytes", "65536", "--first-message-ms", "120000"]);
+    let server = Server::with(&[LONG_TIMEOUT_FLAGS, &["--room-message-bytes", "65536"]].concat());
     let mut backend = Client::new(&server).await;
     let mut client = Driver::connect(language, &server.url()).await;
     client.call("listen", json!({ "handle": "early", "room": "hall", "read": "none" })).await;

@@ -1,7 +1,7 @@
 //! A WebSocket relay that lets a scenario observe, change or withhold the messages between a client and a server.
 
 use futures::{SinkExt as _, StreamExt as _};
-use rollcall_tests::server::Server;
+use rollcall_tests::server::{LONG_TIMEOUT_FLAGS, Server};
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::tungstenite::{
@@ -24,7 +24,7 @@ pub(crate) async fn connect(
 ) -> (Server, Driver) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("ws://{}/ws", listener.local_addr().expect("the socket is bound"));
-    let server = Server::advertised(&url, &[]);
+    let server = Server::advertised(&url, LONG_TIMEOUT_FLAGS);
     let target = format!("ws://{}/ws", server.address());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {

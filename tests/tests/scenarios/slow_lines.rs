@@ -10,7 +10,9 @@ use rollcall_tests::{
     api::Events,
     cluster::Cluster,
     proxy::{Network, Proxy},
+    server::LONG_TIMEOUT_FLAGS,
     slow_line::SlowLine,
+    wire::Client,
 };
 use serde_json::json;
 
@@ -31,11 +33,12 @@ scenarios!(on [python]: a_subscription_beyond_the_limit_is_overloaded);
 scenarios!(frequent_updates_end_with_the_last_value, rate_limited_sends_keep_their_order);
 
 async fn downloads_history(language: Language, bytes_per_s: u32) {
-    let setup = Setup::start(100, bytes_per_s).await;
-    let mut bob = bob(setup.cluster.server(1)).await;
+    let setup = Setup::with(SlowLine::new(Duration::from_millis(100), bytes_per_s), &[]).await;
+    // With the default heartbeat, an idle member would expire during a slow download and cause an event.
+    let mut backend = Client::new(setup.cluster.server(1)).await;
     let texts: Vec<_> = (0..50).map(|number| noise(number, 3200)).collect();
     for text in &texts {
-        send_as_bob(&mut bob, text.as_str()).await;
+        backend.call("Publish", json!({ "room": "hall", "data": text })).await;
     }
     let options = json!({ "servers": [setup.url], "timeout_ms": 5000 });
     let mut client = Driver::connect_with(language, options).await;
@@ -92,7 +95,6 @@ async fn frequent_updates_end_with_the_last_value(language: Language) {
         client.members("room").await;
         began.elapsed().as_millis() as usize / 80
     };
-    // The observer answers the server's pings only while it reads.
     let read = async {
         let mut seen = Vec::new();
         while seen.last() != Some(&299) {
@@ -122,7 +124,6 @@ async fn rate_limited_sends_keep_their_order(language: Language) {
         calls.push(client.start("send", json!({ "handle": "room", "data": i })).await);
     }
     calls.push(client.start("leave", json!({ "handle": "room" })).await);
-    // The observer answers the server's pings only while it reads, so it reads first.
     for i in 0..300 {
         assert_fields(&observer.expect_push("Message").await, &json!({ "data": i }));
     }
@@ -200,7 +201,8 @@ struct Setup {
 
 impl Setup {
     async fn start(round_trip_ms: u64, bytes_per_s: u32) -> Self {
-        Self::with(SlowLine::new(Duration::from_millis(round_trip_ms), bytes_per_s), &[]).await
+        let line = SlowLine::new(Duration::from_millis(round_trip_ms), bytes_per_s);
+        Self::with(line, LONG_TIMEOUT_FLAGS).await
     }
 
     async fn with(line: SlowLine, flags: &[&str]) -> Self {
