@@ -3,7 +3,7 @@
 
 use rollcall_tests::{
     command::run,
-    server::{LONG_TIMEOUT_FLAGS, Server, new_directory},
+    server::{Server, new_directory},
 };
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ async fn invalid_cursor_is_refused(language: Language) {
 }
 
 async fn restore_does_not_repeat_messages(language: Language) {
-    let mut server = Server::on_disk(LONG_TIMEOUT_FLAGS);
+    let mut server = Server::on_disk(&[]);
     let mut bob = bob(&server).await;
     send_as_bob(&mut bob, "before the join").await;
     let mut client = Driver::connect(language, &server.url()).await;
