@@ -1,5 +1,6 @@
 //! `cargo xtask dev`: builds the browser client and the server, then replaces itself with `rollcall dev`.
 
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,7 +15,23 @@ use crate::{tools, web};
 pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --exclude rollcall-bench --no-default-features --features faults";
 
+/// The server has its own help, but building it takes minutes.
+const HELP: &str = "\
+Builds and runs a local cluster with the web console.
+
+Usage: cargo xtask dev [--release | --binary FILE] [ARGS]...
+
+  --release      Build the optimized server
+  --binary FILE  Run this server instead of building one
+
+ARGS go to `rollcall dev`. After a build, `target/debug/rollcall dev --help` lists them.
+";
+
 pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCode> {
+    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
+        io::stdout().write_all(HELP.as_bytes())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;
     let binary = match take_binary(&mut args)? {
         Some(binary) => std::path::absolute(binary)?,
@@ -113,6 +130,12 @@ mod tests {
         let tree = Task::words(&format!("cargo tree {PACKAGES} --edges normal"));
         let tree = tree.output(&Workspace::load().unwrap().root).unwrap();
         assert!(tree.contains("rollcall-cli ") && !tree.contains("jemalloc"), "{tree}");
+    }
+
+    #[test]
+    fn help_needs_no_build() {
+        let nowhere = Workspace { root: "missing".into(), target: "missing".into(), tests: vec![] };
+        assert_eq!(run(&nowhere, vec!["--help".into()]).unwrap(), ExitCode::SUCCESS);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(super) struct Step {
 pub(super) enum Group {
     /// Unit, protocol, CLI and cluster tests, and a short simulation
     Quick,
-    /// Linters, documentation, licences and the checks for other systems
+    /// Linters, documentation, licenses and the checks for other systems
     Lint,
     /// The simulator and the model checker
     Search,
