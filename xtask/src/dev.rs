@@ -1,7 +1,7 @@
 //! `cargo xtask dev`: builds the browser client and the server, then replaces itself with `rollcall dev`.
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::process::{Result, Task};
@@ -34,10 +34,15 @@ pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCo
     }
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;
     let binary = match take_binary(&mut args)? {
-        Some(binary) => std::path::absolute(binary)?,
+        Some(binary) if Path::new(&binary).is_file() => std::path::absolute(binary)?,
+        Some(binary) => {
+            return Err(format!(
+                "--binary: {binary} is not a file; omit the flag to build the server"
+            )
+            .into());
+        }
         None => build_with_client(workspace, is_release)?,
     };
-    eprintln!("[3/3] starting the cluster");
     exec(&Task::new(binary.display().to_string()).arg("dev").args(args), workspace)
 }
 
@@ -48,7 +53,8 @@ fn take_binary(args: &mut Vec<String>) -> Result<Option<String>> {
     };
     let joined = args.remove(at).split_once('=').map(|(_, file)| file.to_owned());
     let file = joined.or_else(|| (at < args.len()).then(|| args.remove(at)));
-    Ok(Some(file.filter(|file| !file.is_empty()).ok_or("--binary needs the path of a server")?))
+    let file = file.filter(|file| !file.is_empty() && !file.starts_with('-'));
+    Ok(Some(file.ok_or("--binary needs the path of a server")?))
 }
 
 fn build_with_client(workspace: &Workspace, is_release: bool) -> Result<PathBuf> {
@@ -65,6 +71,7 @@ fn build_with_client(workspace: &Workspace, is_release: bool) -> Result<PathBuf>
             "note: this build is unoptimized; use `cargo xtask dev --release` to measure speed"
         );
     }
+    eprintln!("[3/3] starting the cluster");
     Ok(binary)
 }
 
@@ -148,6 +155,6 @@ mod tests {
             assert_eq!(take(line), Some((Some("a=b".into()), "--tls --memory".into())));
         }
         assert_eq!(take("--tls"), Some((None, "--tls".into())));
-        assert_eq!([take("--tls --binary"), take("--binary=")], [None, None]);
+        assert_eq!(["--tls --binary", "--binary=", "--binary --tls"].map(take), [None, None, None]);
     }
 }

@@ -32,7 +32,11 @@ pub(crate) fn without_warnings(workspace: &Workspace, cargo: Task) -> Result {
     cargo.run(&workspace.root)?;
     let report = cargo.args(["--quiet", "--message-format=json"]).output(&workspace.root)?;
     let warnings = compiler_messages(&report)?;
-    if warnings.is_empty() { Ok(()) } else { Err(warnings.into()) }
+    if warnings.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("warnings are not allowed:\n{warnings}").into())
+    }
 }
 
 /// The text of the diagnostics in cargo's JSON output.
