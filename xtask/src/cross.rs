@@ -21,7 +21,7 @@ pub(crate) fn xtask_on_windows(workspace: &Workspace) -> Result {
 }
 
 pub(crate) fn product_for_macos(workspace: &Workspace, command: &str) -> Result<Task> {
-    // With this profile, the optimized build reuses the compiled macros.
+    // With this profile, the optimized build reuses the build dependencies whose features are the same.
     Ok(cargo(workspace, command, "aarch64-apple-darwin")?.args(["--profile", OPTIMIZED]))
 }
 
