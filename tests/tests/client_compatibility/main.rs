@@ -6,7 +6,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use futures::future::join_all;
 use rollcall_tests::{
     packaged,
     released::lay_out,
@@ -258,8 +257,10 @@ async fn run(project: &Path, release: &str, file: &str, packages: &[&str]) {
 /// Runs a program that takes two packages: the current one twice, and beside each of `released` in both orders.
 async fn run_in_pairs(project: &Path, release: &str, file: &str, released: &[&str]) {
     let mixed = released.iter().flat_map(|&package| [[CURRENT, package], [package, CURRENT]]);
-    let pairs: Vec<_> = mixed.chain([[CURRENT, CURRENT]]).collect();
-    join_all(pairs.iter().map(|packages| run(project, release, file, packages))).await;
+    // One at a time, because programs that compete for the CPU use up each other's timeout.
+    for packages in mixed.chain([[CURRENT, CURRENT]]) {
+        run(project, release, file, &packages).await;
+    }
 }
 
 fn path(relative: &str) -> PathBuf {
