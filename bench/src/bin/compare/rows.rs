@@ -198,6 +198,20 @@ const TYPING: Row = Row {
     ..CHAT
 };
 
+const OPENING: Row = Row {
+    name: "yjs-open",
+    description: "Yjs: opening a 300 kB document that is open elsewhere",
+    workload: Workload::Yjs(Editing::Open),
+    users: 2,
+    seconds: 1.0,
+    metrics: &[P50, Metric::OperationCpu],
+    aims: &[
+        Aim(RollcallDisk, P50, 1.1, Some(YWebsocket)),
+        Aim(RollcallDisk, P50, 1.25, Some(Hocuspocus)),
+    ],
+    ..TYPING
+};
+
 pub(crate) const ROWS: &[Row] = &[
     Row {
         name: "page-load",
@@ -243,18 +257,14 @@ pub(crate) const ROWS: &[Row] = &[
         aims: &[Aim(RollcallDisk, P50, 16.0, None)],
         ..TYPING
     },
+    OPENING,
     Row {
-        name: "yjs-open",
-        description: "Yjs: opening a 300 kB document that is open elsewhere",
-        workload: Workload::Yjs(Editing::Open),
-        users: 2,
-        seconds: 1.0,
-        metrics: &[P50, Metric::OperationCpu],
-        aims: &[
-            Aim(RollcallDisk, P50, 1.25, Some(YWebsocket)),
-            Aim(RollcallDisk, P50, 1.25, Some(Hocuspocus)),
-        ],
-        ..TYPING
+        name: "yjs-open-9mbit",
+        description: "Yjs: opening a 300 kB document at 60 ms round trip and 9 Mbit/s",
+        workload: Workload::Yjs(Editing::OpenRemotely),
+        seconds: 3.0,
+        aims: &[Aim(RollcallDisk, P50, 0.85, Some(YWebsocket))],
+        ..OPENING
     },
     Row {
         name: "conditional-3",
@@ -318,11 +328,11 @@ pub(crate) const ROWS: &[Row] = &[
         description: "2,000 users reconnect at once with TLS",
         workload: Workload::Storm,
         users: 2000,
-        // Long enough for the standby connections to open.
-        seconds: 8.0,
+        // After a slow reconnect, standby connections open within 30 s.
+        seconds: 30.0,
         systems: &[Rollcall, Baseline, Nats],
         metrics: &[Metric::ReturnCpu, Metric::SettledCpu, Metric::JoinTime],
-        aims: &[Aim(Rollcall, Metric::ReturnCpu, 1.5, Some(Nats))],
+        aims: &[Aim(Rollcall, Metric::ReturnCpu, 1.1, Some(Nats))],
         ..CHAT
     },
     Row {

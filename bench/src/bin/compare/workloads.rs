@@ -195,12 +195,15 @@ impl<'a> Run<'a> {
     fn storm(&mut self) -> Result<Sample> {
         self.connect()?;
         self.fill_rooms()?;
+        let sockets = self.load.sockets().count();
         let (users, start, cpu) = (self.plan.users, self.load.now(), CpuMeter::start(&self.pids));
         self.load.joined = 0;
         (0..users).try_for_each(|user| self.load.cut(user))?;
         self.finish("resumes", |load| users.saturating_sub(load.joined))?;
         let (time, resumed) = (self.load.now() - start, cpu.micros());
         self.load.run_for(self.plan.duration)?;
+        self.finish("standby connections", |load| sockets.saturating_sub(load.sockets().count()))?;
+        self.load.run_for(SETTLE)?;
         Ok(Sample::from([
             (Metric::ReturnCpu, resumed / users as f64),
             (Metric::SettledCpu, cpu.micros() / users as f64),
