@@ -141,6 +141,8 @@ impl Known {
             properties["compact_state"] = described(json!({ "type": "boolean" }), about);
             let about = "Allow the server to send large responses as binary zlib streams on this connection.";
             properties["deflate"] = described(json!({ "type": "boolean" }), about);
+            let about = "On a fast connection, compress several parts into one message of at most this many bytes.";
+            properties["bundle_bytes"] = described(properties["part_bytes"].clone(), about);
             let about = "Send `Receiving` events while a large request arrives on this connection.";
             properties["upload_progress"] = described(json!({ "type": "boolean" }), about);
         } else if name == "Ping" {

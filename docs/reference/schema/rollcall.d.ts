@@ -33,6 +33,8 @@ export type ClientId = string;
 /** A message from a client to a server. */
 export type ClientMessage = {
   type: "Hello";
+  /** On a fast connection, compress several parts into one message of at most this many bytes. */
+  bundle_bytes?: number;
   /** Allow the server to send `CompactMessage` arrays on this connection. */
   compact?: boolean;
   /** Allow the server to send `CompactState` arrays on this connection. */

@@ -3,6 +3,7 @@
 mod addresses;
 pub(crate) mod bodies;
 pub(crate) mod events;
+mod line_speed;
 pub(crate) mod narrowing;
 pub(crate) mod parts;
 
@@ -30,6 +31,7 @@ use crate::service::output::{Notice, Response};
 use crate::service::shard::Shard;
 use crate::service::{authorize, error_texts, limits};
 use crate::telemetry::requests::Transport;
+use line_speed::LineSpeed;
 use parts::{Envelope, ListingResponse};
 
 pub(crate) struct Native {
@@ -43,6 +45,9 @@ pub(crate) struct Native {
     /// The earliest time of the next `Receiving` event, if the client wants them.
     next_receiving: Cell<Option<Instant>>,
     deflates: Cell<bool>,
+    /// The size of bundles that the client accepts, or 0.
+    bundle_bytes: Cell<usize>,
+    line: Cell<LineSpeed>,
 }
 
 impl Native {
@@ -54,6 +59,8 @@ impl Native {
             compact_state: RefCell::new(None),
             next_receiving: Cell::new(None),
             deflates: Cell::new(false),
+            bundle_bytes: Cell::new(0),
+            line: Cell::default(),
         }
     }
 
@@ -111,12 +118,14 @@ impl Protocol for Native {
             self.compact.replace(incoming.compact.then(Encoder::default));
             self.compact_state.replace(incoming.compact_state.then(StateEncoder::default));
             self.deflates.set(incoming.deflate);
+            self.bundle_bytes.set(incoming.bundle_bytes.unwrap_or(0));
             self.next_receiving.set(incoming.upload_progress.then_some(started));
         } else if kind == RequestKind::Ping {
             // A ping tells the server whether this is the client's active connection or a spare one for failover.
             // Record that even if the ping is rate limited, or a newly active connection would still be treated as
             // a spare.
             shard.sessions().note_ping(link, started, incoming.standby);
+            self.line.set(self.line.get().after_ping(started));
         }
         let is_admitted = request
             .map_err(|error| service.respond(link, ticket, Err(error)))
@@ -152,7 +161,10 @@ impl Sink for Native {
         let id = Some(request);
         match result {
             Err(error) => self.send(link, id, tag::ERROR, &error_texts::outgoing(error)),
-            Ok(Response::Welcome(it)) => self.send(link, id, tag::WELCOME, &*it),
+            Ok(Response::Welcome(it)) => {
+                self.line.set(self.line.get().after_welcome(clock::timer_now()));
+                self.send(link, id, tag::WELCOME, &*it);
+            }
             Ok(Response::Written(it)) => link.send(self.encode_written(request, &it)),
             Ok(Response::Messages(it)) => self.send_page(link, id, tag::MESSAGES, &it),
             Ok(Response::State(it)) => self.send_page(link, id, tag::STATE, &it),
@@ -187,6 +199,10 @@ impl Sink for Native {
 
     fn deflates(&self) -> bool {
         self.deflates.get()
+    }
+
+    fn bundle_bytes(&self) -> usize {
+        if self.line.get() == LineSpeed::Fast { self.bundle_bytes.get() } else { 0 }
     }
 
     fn state_encoder(&self) -> Option<RefMut<'_, StateEncoder>> {

@@ -31,7 +31,7 @@ impl Session {
         self.links.get_mut(&link)?.decoder.expand(text)
     }
 
-    /// Like [`Session::expand`], but also for compact state events, which can stand for several messages.
+    /// Like [`Session::expand`], but also for compact state events and bundled parts, which stand for several messages.
     pub fn expand_all(&mut self, link: LinkId, text: &str) -> Option<Vec<String>> {
         self.links.get_mut(&link)?.decoder.expand_all(text)
     }

@@ -96,3 +96,6 @@ impl Session {
 /// The part size, in bytes, that the client requests for large responses. One part arrives in under a second even
 /// at 5 kB/s.
 pub(super) const PART_BYTES: u64 = 4096;
+/// The largest compressed size of a bundle of parts, in bytes. If a fast line drops to 5 kB/s, a bundle still arrives
+/// within the default stall timeout.
+pub(super) const BUNDLE_BYTES: u64 = 10 * 1024;

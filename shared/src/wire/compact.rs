@@ -28,6 +28,9 @@ use crate::envelope::envelope;
 use crate::id::RequestId;
 use crate::json::{self, Json as _, Members};
 
+/// Precedes each part in a bundle, which is one compressed message with several parts. No JSON text contains it.
+pub const BUNDLE_SEPARATOR: char = '\u{1e}';
+
 /// Converts the arrays of one connection back to plain messages. It must see all of them, in order.
 #[derive(Debug, Default)]
 pub struct Decoder {
@@ -87,6 +90,9 @@ impl Decoder {
 
     /// Like [`Decoder::expand`], but also for an array of [`state`] changes, which can stand for several messages.
     pub fn expand_all(&mut self, text: &str) -> Option<Vec<String>> {
+        if let Some(parts) = text.strip_prefix(BUNDLE_SEPARATOR) {
+            return Some(parts.split(BUNDLE_SEPARATOR).map(str::to_owned).collect());
+        }
         let items = json::items(text)?;
         let origin = self.origin.as_deref();
         match items[..] {

@@ -36,6 +36,8 @@ pub struct Incoming<'a> {
     pub upload_progress: bool,
     /// For `Hello`: whether the client accepts large responses as binary zlib streams.
     pub deflate: bool,
+    /// For `Hello`: the largest compressed size, in bytes, of a message that bundles several parts.
+    pub bundle_bytes: Option<usize>,
     /// For `Ping`: `true` marks the connection as an unused spare (standby) with a slower heartbeat, and `false`
     /// marks it as active.
     pub standby: Option<bool>,
@@ -105,9 +107,11 @@ impl<'a> Incoming<'a> {
             text.map(|text| integer(name, text, &range).map_err(reject)).transpose()
         };
         let after = option(kind.is_ordered(), "after", 1..=id.0.saturating_sub(1))?.map(RequestId);
-        let sizes = limits::MIN_PART_BYTES as u64..=limits::MESSAGE_BYTES as u64;
-        let part_bytes =
-            option(kind == RequestKind::Hello, "part_bytes", sizes)?.map(|it| it as usize);
+        let size = |name| {
+            let sizes = limits::MIN_PART_BYTES as u64..=limits::MESSAGE_BYTES as u64;
+            option(kind == RequestKind::Hello, name, sizes).map(|it| it.map(|it| it as usize))
+        };
+        let (part_bytes, bundle_bytes) = (size("part_bytes")?, size("bundle_bytes")?);
         let flag = |applies: bool, name| {
             let text = if applies { message.text(name) } else { None };
             text.map(|text| boolean(name, text).map_err(reject)).transpose()
@@ -128,6 +132,7 @@ impl<'a> Incoming<'a> {
             compact_state,
             upload_progress,
             deflate,
+            bundle_bytes,
             standby,
             payload,
         })

@@ -230,15 +230,19 @@ impl Hub {
         let Some(mut response) = state.responses.pop_front() else { return false };
         drop(state);
         let (held, deflates) = (response.held_bytes(), link.sink.deflates());
-        let is_large = response.is_large();
+        let (is_large, bundle_bytes) = (response.is_large(), link.sink.bundle_bytes());
         let encoded = (!is_large).then(|| response.next_parts());
         let is_quick = encoded.as_ref().is_some_and(|(texts, _)| {
             !deflates || texts.iter().all(|text| text.len() < deflate::MIN_BYTES)
         });
         let finish = move || {
             let (texts, more) = encoded.unwrap_or_else(|| response.next_parts());
-            let pack = if deflates { deflate::message } else { String::into_bytes };
-            (response, texts.into_iter().map(pack).collect(), more)
+            let messages = if deflates && !is_quick {
+                deflate::messages(&texts, bundle_bytes)
+            } else {
+                texts.into_iter().map(String::into_bytes).collect()
+            };
+            (response, messages, more)
         };
         if is_quick {
             self.send_part(link, finish());

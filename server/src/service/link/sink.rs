@@ -68,6 +68,11 @@ pub(crate) trait Sink: Any {
         false
     }
 
+    /// The largest compressed size of a message with several [`Parts`]. With 0, each part is a message.
+    fn bundle_bytes(&self) -> usize {
+        0
+    }
+
     /// The transport under which the service records this connection's refusals. `None` if its protocol or the HTTP
     /// layer records them.
     fn transport(&self) -> Option<Transport> {

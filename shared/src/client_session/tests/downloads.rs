@@ -54,3 +54,33 @@ fn events_delay_a_retry_by_at_most_half_the_timeout() {
     }
     rig.expect(&[r#"2< GetSequenceNumber#3 {"count":1}"#]);
 }
+
+#[test]
+fn bundles_keep_a_download_alive_on_a_line_that_turns_slow() {
+    const BYTES_PER_MS: u64 = 5;
+    let bundle = |more| {
+        let part =
+            |more| format!("\u{1e}{{\"type\":\"Users\",\"id\":3,\"payload\":{{\"more\":{more}}}}}");
+        part(true) + &part(more)
+    };
+    let mut rig = Rig::new("ws://a");
+    rig.session = rig.session.compact_state().deflate(true);
+    rig.session.handle_opened(rig.now(), LinkId(1));
+    let hello = std::iter::from_fn(|| rig.session.poll()).find_map(|output| match output {
+        Output::Send { text, .. } => Some(text),
+        _ => None,
+    });
+    let bytes: u64 = link::field_in(&hello.unwrap(), "bundle_bytes").unwrap();
+    rig.hellos.push((1, 1));
+    rig.welcome(1, "");
+    rig.watch("a");
+    rig.reply(1, 2, "Subscribed", FIRST);
+    rig.drain();
+    for left in (0..10).rev() {
+        rig.advance(bytes / BYTES_PER_MS);
+        assert!(rig.session.is_downloading(LinkId(1)));
+        rig.session.handle_text(rig.now(), LinkId(1), &bundle(left > 0));
+    }
+    let outputs: Vec<_> = rig.drain().into_iter().filter(|it| !it.contains("Ping")).collect();
+    assert_eq!(outputs, ["done 1 ok {}"]);
+}
