@@ -148,8 +148,8 @@ pub(crate) fn change_text(change: &Change) -> String {
         Event::Deleted(deletion) => format!("deletes @{}", deletion.deleted),
         Event::Message(stored) => {
             let to = stored.message.to.as_ref();
-            let to =
-                to.map_or_else(String::new, |to| format!(" {to} of {:?}", stored.recipients.len()));
+            let to = to
+                .map_or_else(String::new, |to| format!(" {to} of {:?}", stored.recipients().len()));
             format!("says {}{to}", stored.message.data.as_str())
         }
     };

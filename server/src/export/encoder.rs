@@ -71,7 +71,7 @@ impl Encoder {
 fn record(place: &Place, item: Item) -> Line {
     match item {
         Item::Message(stored) => {
-            let subjects = stored.recipients.iter().filter_map(|recipient| match recipient {
+            let subjects = stored.recipients().iter().filter_map(|recipient| match recipient {
                 Principal::Subject(subject) => Some(subject.clone()),
                 Principal::Client(_) => None,
             });

@@ -98,15 +98,11 @@ fn message(record: MessageLine) -> Result<StoredMessage, String> {
     if reactions.is_some() && !(is_public && RoomName::of(&message.username).is_some()) {
         return Err("only a message to a whole room can have `reactions`; remove them".to_owned());
     }
-    Ok(StoredMessage {
-        reactions: reactions.as_ref().map(Reactions::imported).transpose()?.map(Arc::new),
-        message,
-        recipients: recipients.into_iter().map(Principal::Subject).collect(),
-        transient: false,
-        except: None,
-        is_locked,
-        imported_at_ms: None,
-    })
+    let mut stored = StoredMessage::from(message);
+    stored.reactions = reactions.as_ref().map(Reactions::imported).transpose()?.map(Arc::new);
+    stored.is_locked = is_locked;
+    stored.set_recipients(recipients.into_iter().map(Principal::Subject).collect());
+    Ok(stored)
 }
 
 fn entry(StateLine { room, entry, subject }: StateLine) -> Result<ImportedEntry, String> {

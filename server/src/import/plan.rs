@@ -172,7 +172,8 @@ impl Plan {
             ImportItem::Entry(_) => self.entries += 1,
             ImportItem::Message(it) => {
                 self.messages += 1;
-                self.unaddressed += u64::from(it.message.to.is_some() && it.recipients.is_empty());
+                self.unaddressed +=
+                    u64::from(it.message.to.is_some() && it.recipients().is_empty());
             }
         }
         Ok(Some(Step { room: key, position, line }))

@@ -318,7 +318,7 @@ impl Link {
     /// Whether this connection may receive a message. A direct message is only for the principals that it was sent
     /// to.
     pub(crate) fn may_receive(&self, stored: &StoredMessage) -> bool {
-        let is_recipient = |principal| stored.recipients.contains(principal);
+        let is_recipient = |principal| stored.recipients().contains(principal);
         stored.message.to.is_none() || self.state().principal.as_ref().is_some_and(is_recipient)
     }
 

@@ -113,7 +113,7 @@ impl Directory {
         self.import_entries(batch, at_ms, effects)?;
         for mut stored in messages {
             let revision = self.revision().next();
-            stored.imported_at_ms = Some(at_ms);
+            stored.set_imported_at_ms(Some(at_ms));
             stored.message.revision = revision;
             // Revisions of another cluster could be higher than those of later edits and reactions.
             stored.message.edit_revision = stored.message.edit_revision.and(Some(revision));

@@ -12,6 +12,7 @@ mod index;
 mod marks;
 mod misdated;
 mod patches;
+mod rare;
 mod reactions;
 mod records;
 mod retention;
@@ -35,7 +36,7 @@ use super::pages::count_visit;
 use super::timeline::Timeline::{Direct, Public};
 use super::timeline::{MessageId, Timeline};
 use crate::Since;
-use crate::command::{MessageOptions, Principal, Publication};
+use crate::command::{MessageOptions, Publication};
 use crate::fault::{Fault, planted};
 use crate::ranking::Ranking;
 use attached::Attached;
@@ -49,6 +50,7 @@ pub(crate) use misdated::OverdueScan;
 pub(crate) use patches::Overlay;
 use patches::Patches;
 pub(super) use patches::{Lift, Patch, PatchId};
+use rare::RareFields;
 pub use reactions::{ReactionForm, ReactionView, Reactions};
 pub(super) use records::Room;
 use records::{Floors, Resident};
@@ -70,19 +72,14 @@ use tree::{Date, Dated as _, Tree};
 pub struct StoredMessage {
     /// The message as delivered to subscribers.
     pub message: Message,
-    /// The owners of the recipient's username when a direct message was sent. A later owner of that name does not
-    /// receive it.
-    pub recipients: Vec<Principal>,
     /// Whether only live subscribers receive the message.
     pub transient: bool,
-    /// An opaque tag of the one subscriber that must not receive the message.
-    pub except: Option<Device>,
     /// Whether only publishers may edit the message.
     pub is_locked: bool,
     /// The reactions, once there has been one. `message` never has them, because most readers do not ask for them.
     pub reactions: Option<Arc<Reactions>>,
-    /// When a message with an earlier `sent_at_ms` was imported, in Unix milliseconds.
-    pub imported_at_ms: Option<u64>,
+    /// `None` if all of them are empty.
+    rare: Option<Box<RareFields>>,
 }
 
 /// The message retention limits. They are replicated so that all servers retain the same messages.
@@ -160,6 +157,12 @@ pub(super) struct Summary {
     pub(super) newest_ms: Option<u64>,
 }
 
+impl From<Message> for StoredMessage {
+    fn from(message: Message) -> Self {
+        Self { message, transient: false, is_locked: false, reactions: None, rare: None }
+    }
+}
+
 impl StoredMessage {
     /// The size of a message without its strings.
     pub const FIXED_BYTES: usize = FIXED_BYTES;
@@ -181,20 +184,15 @@ impl StoredMessage {
             .user(user)
             .editable(is_editable.then_some(true))
             .store(transient.then_some(false));
-        Self {
-            message,
-            recipients: Vec::new(),
-            transient,
-            except,
-            is_locked: false,
-            reactions: None,
-            imported_at_ms,
-        }
+        let mut stored = Self { transient, ..message.into() };
+        stored.set_except(except);
+        stored.set_imported_at_ms(imported_at_ms);
+        stored
     }
 
     /// The time from which retention counts, in Unix milliseconds.
     pub(crate) fn stored_at_ms(&self) -> u64 {
-        self.imported_at_ms.unwrap_or(self.message.sent_at_ms)
+        self.imported_at_ms().unwrap_or(self.message.sent_at_ms)
     }
 
     /// The revision of the last edit or reaction.
@@ -233,11 +231,11 @@ impl StoredMessage {
     pub fn bytes(&self) -> usize {
         let Message { username, device, to, data, event, user, .. } = &self.message;
         let to = to.as_ref().map_or(0, |to| to.as_str().len());
-        let recipients = self.recipients.len() * Self::RECIPIENT_BYTES;
+        let recipients = self.recipients().len() * Self::RECIPIENT_BYTES;
         let texts = username.as_str().len() + device.as_str().len() + to + data.as_str().len();
         let event = event.as_ref().map_or(0, |event| event.as_str().len());
         let user = user.as_ref().map_or(0, |user| user.as_str().len());
-        let except = self.except.as_ref().map_or(0, |tag| tag.as_str().len());
+        let except = self.except().map_or(0, |tag| tag.as_str().len());
         let reactions = self.reactions.as_deref().map_or(0, Reactions::bytes);
         FIXED_BYTES + texts + recipients + event + user + except + reactions
     }

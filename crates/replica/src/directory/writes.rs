@@ -102,7 +102,7 @@ impl Directory {
         mut stored: StoredMessage,
         effects: &mut Vec<Effect>,
     ) -> Applied {
-        let StoredMessage { message, recipients, .. } = &mut stored;
+        let message = &stored.message;
         let sender = self.database.registration(&message.username, &message.device);
         if sender.is_none_or(|it| it.holder.client() != client) {
             return Applied::refused(RequestKind::SendMessage, Refusal::NotOwner);
@@ -111,9 +111,11 @@ impl Directory {
             let Some(user) = self.database.user(to) else {
                 return Applied::refused(RequestKind::SendMessage, Refusal::NotFound);
             };
-            *recipients = user.devices().iter().map(|it| it.1.holder.principal().clone()).collect();
+            let mut recipients: Vec<_> =
+                user.devices().iter().map(|it| it.1.holder.principal().clone()).collect();
             recipients.sort_unstable();
             recipients.dedup();
+            stored.set_recipients(recipients);
         }
         Applied::Sent { revision: self.add_message(stored, effects) }
     }

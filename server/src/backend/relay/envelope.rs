@@ -116,7 +116,7 @@ impl Envelope {
             if let Some(Member { device, to, .. }) = member {
                 let (to, recipients) = to.unzip();
                 (stored.message.device, stored.message.to) = (device, to);
-                stored.recipients = recipients.unwrap_or_default();
+                stored.set_recipients(recipients.unwrap_or_default());
             }
             Announcement::new(Arc::new(stored).into())
         })

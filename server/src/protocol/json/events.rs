@@ -48,7 +48,7 @@ pub(crate) fn encode(event: &Announcement) -> (&'static str, &str) {
 
 /// Only events have `imported`, which a live count needs to tell an import from the reader's own message.
 fn message_text(stored: &StoredMessage) -> String {
-    match stored.imported_at_ms {
+    match stored.imported_at_ms() {
         Some(_) => json::text(&stored.message.clone().imported(true)),
         None => json::text(&stored.message),
     }

@@ -228,7 +228,7 @@ impl Sink for Socket {
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn skips(&self, change: &Change) -> bool {
         match &change.event {
-            Event::Message(stored) => stored.except.as_ref() == Some(&self.id),
+            Event::Message(stored) => stored.except() == Some(&self.id),
             Event::Connected(_)
             | Event::Updated(_)
             | Event::Disconnected { .. }

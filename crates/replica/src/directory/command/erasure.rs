@@ -79,7 +79,7 @@ impl From<&StoredMessage> for Envelope {
             bytes: u32::try_from(stored.bytes()).unwrap_or(u32::MAX),
             sender: stored.message.username.clone(),
             to: stored.message.to.clone(),
-            recipients: stored.recipients.clone(),
+            recipients: stored.recipients().to_vec(),
         }
     }
 }

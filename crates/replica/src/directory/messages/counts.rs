@@ -44,7 +44,7 @@ fn entry(revision: Revision, sender: &str) -> Entry {
 /// The entry of a public message that is being archived. An import is no evidence that its sender has read the room, so
 /// from format 8 on it has the empty sender, which is no reader's name.
 pub(super) fn archived_entry(stored: &StoredMessage, key: &str, format: Format) -> Entry {
-    let has_sender = stored.imported_at_ms.is_none() || format < Format(8);
+    let has_sender = stored.imported_at_ms().is_none() || format < Format(8);
     let sender = if has_sender { &stored.message.username.as_str()[key.len()..] } else { "" };
     entry(stored.message.revision, sender)
 }
@@ -99,8 +99,9 @@ impl Messages {
         let listed = if is_archived { room.newest.to_vec() } else { Vec::new() };
         let in_memory = room.public().revisions.before(None).rev().map(|&(revision, ())| {
             let is_own = by.is_some_and(|by| {
-                let StoredMessage { message, imported_at_ms, .. } = &**self.listed(revision);
-                imported_at_ms.is_none() && by == &message.username.as_str()[room.key.len()..]
+                let stored = self.listed(revision);
+                stored.imported_at_ms().is_none()
+                    && by == &stored.message.username.as_str()[room.key.len()..]
             });
             (revision, is_own)
         });

@@ -49,20 +49,19 @@ struct MessageExtras {
 
 impl MessageItem {
     pub(in crate::directory) fn new(stored: &StoredMessage) -> Self {
-        let StoredMessage {
-            message, recipients, except, is_locked, reactions, imported_at_ms, ..
-        } = stored.clone();
+        let message = stored.message.clone();
+        let recipients = stored.recipients().to_vec();
         let Message { username, device, to, data, revision, sent_at_ms, .. } = message;
         let extras = MessageExtras {
             event: message.event,
             published: message.published,
             user: message.user,
-            except,
+            except: stored.except().cloned(),
             is_base64: message.encoding.is_some(),
             edit_revision: message.edit_revision,
-            is_locked,
-            reactions,
-            imported_at_ms,
+            is_locked: stored.is_locked,
+            reactions: stored.reactions.clone(),
+            imported_at_ms: stored.imported_at_ms(),
             is_editable: message.editable.is_some(),
             is_edited_by_author: message.edited_by_author.is_some(),
         };
@@ -81,14 +80,12 @@ impl MessageItem {
             .editable(extras.is_editable.then_some(true))
             .edited_by_author(extras.is_edited_by_author.then_some(true))
             .user(extras.user);
-        StoredMessage {
-            message,
-            recipients,
-            transient: false,
-            except,
-            is_locked,
-            reactions,
-            imported_at_ms,
-        }
+        let mut stored = StoredMessage::from(message);
+        stored.is_locked = is_locked;
+        stored.reactions = reactions;
+        stored.set_recipients(recipients);
+        stored.set_except(except);
+        stored.set_imported_at_ms(imported_at_ms);
+        stored
     }
 }

@@ -61,15 +61,7 @@ fn stored_message(
         revision,
     )
     .to(to.map(|to| Username::new(to).unwrap()));
-    Arc::new(StoredMessage {
-        message,
-        recipients: Vec::new(),
-        transient: false,
-        except: None,
-        is_locked: false,
-        reactions: None,
-        imported_at_ms: None,
-    })
+    Arc::new(message.into())
 }
 
 fn retained_revisions(messages: &Messages) -> Vec<u64> {

@@ -162,7 +162,7 @@ impl Digest {
             }
             Event::Message(it) => {
                 self.add_json(&("message", &it.message));
-                self.add(&(&it.recipients, it.transient, &it.except));
+                self.add(&(it.recipients(), it.transient, it.except()));
             }
             Event::Deleted(it) => self.add_json(&("deleted", it)),
             Event::Edited(it) => self.add_json(&("edited", it)),
