@@ -340,8 +340,8 @@ impl Replica {
         (point <= self.applied || planted(Fault::PublishedWithoutTail)).then_some(end)
     }
 
-    /// Supplies the wall-clock time at `now`, in Unix milliseconds. Call it before each group of inputs, and at least
-    /// every [`READ_INTERVAL`](crate::clock::READ_INTERVAL). It may cause outputs.
+    /// Supplies the wall-clock time at `now`, in Unix milliseconds. Call it before each group of inputs if the time has
+    /// changed, and at least every [`READ_INTERVAL`](crate::clock::READ_INTERVAL). It may cause outputs.
     pub fn set_date(&mut self, now: Instant, wall_ms: u64) {
         self.consensus.set_date(now, wall_ms);
     }

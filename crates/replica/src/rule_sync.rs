@@ -49,8 +49,11 @@ impl RuleSync {
     /// When [`Self::poll_report`] is due.
     pub(crate) fn next_report(&self, database: &Database, me: ServerId) -> Option<Instant> {
         let configured = self.configured.as_ref()?;
-        (database.format() >= RuleStep::SINCE && database.reports.of(me) != Some(configured))
-            .then_some(self.report_at)
+        let is_logged = database
+            .reports
+            .of(me)
+            .is_some_and(|it| it.is_clone_of(configured) || it == configured);
+        (database.format() >= RuleStep::SINCE && !is_logged).then_some(self.report_at)
     }
 
     /// The configuration to report. It is repeated until the log has it.
@@ -60,6 +63,11 @@ impl RuleSync {
         database: &Database,
         me: ServerId,
     ) -> Option<ConfiguredRules> {
+        let logged = database.reports.of(me);
+        if logged == self.configured.as_ref() {
+            // `next_report` runs several times per round. Sharing the log's copy saves it comparing every rule.
+            self.configured = logged.cloned();
+        }
         self.next_report(database, me).filter(|at| *at <= now)?;
         self.report_at = now + INTERVAL;
         self.configured.clone()

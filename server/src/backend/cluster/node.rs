@@ -75,6 +75,8 @@ pub(crate) struct Node {
     /// The replica's counts of forwarded requests when they were last read, for computing metric increments.
     relayed: Relayed,
     stalls: Stalls,
+    /// The wall-clock time that the replica last got, in Unix milliseconds.
+    wall_ms: u64,
     /// Signals a reload of the configuration, which may change the room rules.
     access: watch::Receiver<Arc<Access>>,
     /// Callers waiting for a leadership transfer to succeed or fail.
@@ -130,14 +132,23 @@ impl Node {
             storage_failed: false,
             relayed: Relayed::default(),
             stalls: Stalls::new(clock::now()),
+            wall_ms: 0,
             handovers: Vec::new(),
             stopped: Some(stopped),
         }
     }
 
+    /// Supplies the wall clock if it has changed. Each reading makes the replica compare all servers' clocks.
+    fn refresh_date(&mut self) {
+        let wall_ms = clock::unix_millis();
+        if std::mem::replace(&mut self.wall_ms, wall_ms) != wall_ms {
+            self.replica.set_date(clock::now(), wall_ms);
+        }
+    }
+
     /// Runs until all shards have exited.
     pub(crate) async fn run(mut self, mut inbox: Inbox) {
-        self.replica.set_date(clock::now(), clock::unix_millis());
+        self.refresh_date();
         self.finish_rounds(0);
         let mut clients_gone = false;
         let mut timer = Timer::new();
@@ -149,7 +160,7 @@ impl Node {
                 // has already arrived may cancel it.
                 tokio::task::yield_now().await;
             }
-            self.replica.set_date(clock::now(), clock::unix_millis());
+            self.refresh_date();
             match event {
                 Event::Peers(events) => self.feed_peers(events),
                 Event::Batches(batches) => self.waiting.extend(batches.into_iter().flatten()),
@@ -211,10 +222,11 @@ impl Node {
     /// Waits for the next event. While a shard's queue is full, client input is paused, but peer input and timers
     /// are not.
     async fn next(&mut self, inbox: &mut Inbox, timer: &mut Timer, clients_gone: bool) -> Event {
-        self.stalls.handle_round_end(clock::now());
+        let now = clock::now();
+        self.stalls.handle_round_end(now);
         self.stalls.log(&self.published.context.throttled_log, &self.replica);
         let Self { replica, storage, shards, calls, waiting, storage_failed, access, .. } = self;
-        let next_reading = clock::now() + READ_INTERVAL;
+        let next_reading = now + READ_INTERVAL;
         timer.set(replica.poll_timeout().map_or(next_reading, |it| it.min(next_reading)));
         let behind = shards.is_behind();
         let (mut peers, mut batches) = (Vec::new(), Vec::new());

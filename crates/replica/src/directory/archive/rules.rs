@@ -37,6 +37,12 @@ pub enum Limit {
 }
 
 impl ConfiguredRules {
+    /// Whether one is a clone of the other. Unlike a comparison, this takes constant time.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        std::ptr::eq(self.rules.top(), other.rules.top())
+            && Arc::ptr_eq(&self.omitted, &other.omitted)
+    }
+
     /// `omitted` names each rule by its prefix, and the top-level settings by `None`.
     #[must_use]
     pub fn new(rules: Rules, omitted: Vec<(Option<String>, Limit)>) -> Self {
