@@ -175,6 +175,7 @@ const WORKLOADS = {
   Typing: () => typing(() => (1000 / 6) * (0.2 + 1.6 * Math.random())),
   HeldKey: () => typing(() => 1000 / 30),
   Open: reopening,
+  OpenRemotely: reopening,
 };
 
 const turn = await WORKLOADS[workload]();

@@ -3,18 +3,21 @@
 use std::{
     fs,
     io::{BufRead as _, BufReader, Write as _},
+    net::{Ipv4Addr, TcpListener},
     path::Path,
     process::{Child, ChildStdout, Stdio},
     time::Duration,
 };
 
 use serde::Deserialize;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     ledger::quantile,
     plan::{Contestant, Editing, Metric, Plan, Result, Sample, System},
     programs,
     servers::{Servers, command},
+    slow_line::SlowLine,
     usage::CpuMeter,
 };
 
@@ -23,6 +26,7 @@ pub(crate) struct Editors {
     child: Child,
     output: BufReader<ChildStdout>,
     servers: Servers,
+    _line: Option<Runtime>,
     editing: Editing,
     duration: Duration,
     /// Runs from the end of the previous turn, because merges and saves follow their keystrokes by seconds.
@@ -42,11 +46,14 @@ impl Editors {
         std::os::unix::fs::symlink(programs::packages()?, directory.join("node_modules"))?;
         fs::write(directory.join("yjs-editors.mjs"), include_str!("yjs-editors.mjs"))?;
         let servers = Servers::start(plan, directory)?;
-        let (provider, url) = match plan.system {
-            System::YWebsocket => ("y-websocket", format!("ws://127.0.0.1:{}", servers.ports[0])),
-            System::Hocuspocus => ("hocuspocus", format!("ws://127.0.0.1:{}", servers.ports[0])),
-            _ => ("rollcall", servers.urls().remove(0)),
+        let line = (editing == Editing::OpenRemotely).then(|| slow_line(servers.ports[0]));
+        let (line, port) = line.transpose()?.unzip();
+        let (provider, path) = match plan.system {
+            System::YWebsocket => ("y-websocket", ""),
+            System::Hocuspocus => ("hocuspocus", ""),
+            _ => ("rollcall", "/ws"),
         };
+        let url = format!("ws://127.0.0.1:{}{path}", port.unwrap_or(servers.ports[0]));
         let arguments =
             format!("--no-warnings yjs-editors.mjs {provider} {url} {editing:?} {}", plan.users);
         let mut node = command(&programs::node()?, &arguments);
@@ -54,7 +61,8 @@ impl Editors {
             node.current_dir(directory).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         let cpu = CpuMeter::start(&[]);
-        let mut editors = Self { child, output, servers, editing, duration: plan.duration, cpu };
+        let mut editors =
+            Self { child, output, servers, _line: line, editing, duration: plan.duration, cpu };
         editors.read_line()?;
         editors.take_cpu_micros();
         Ok(editors)
@@ -84,11 +92,23 @@ impl Contestant for Editors {
         let mut times: Vec<_> = times.iter().map(|ms| Duration::from_secs_f64(ms / 1e3)).collect();
         let mut millis = |share| quantile(&mut times, share).as_secs_f64() * 1e3;
         let mut sample = Sample::from([(Metric::P50, millis(0.5)), (Metric::P99, millis(0.99))]);
-        sample.insert(
-            if self.editing == Editing::Open { Metric::OperationCpu } else { Metric::DeliveryCpu },
-            cpu,
-        );
+        let opens = matches!(self.editing, Editing::Open | Editing::OpenRemotely);
+        sample.insert(if opens { Metric::OperationCpu } else { Metric::DeliveryCpu }, cpu);
         sample.extend(bytes.map(|bytes| (Metric::DeliveryBytes, bytes)));
         Ok(sample)
     }
 }
+
+/// Starts a slow line to a server's port. Returns the runtime that carries it, and the port of its entrance.
+fn slow_line(target: u16) -> Result<(Runtime, u16)> {
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let port = listener.local_addr()?.port();
+    let line = SlowLine::new(ROUND_TRIP, BYTES_PER_S);
+    runtime
+        .block_on(async { line.serve(listener, (Ipv4Addr::LOCALHOST, target).into(), ROUND_TRIP) });
+    Ok((runtime, port))
+}
+
+const ROUND_TRIP: Duration = Duration::from_millis(60);
+const BYTES_PER_S: u32 = 9_000_000 / 8;
