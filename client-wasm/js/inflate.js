@@ -1,7 +1,10 @@
 // Decompresses a binary WebSocket message with the platform's own decompression.
 
+import { source } from "./loader.js";
+
 /** Returns the function for the WebAssembly module, or nothing if this runtime cannot decompress. */
 export function inflater() {
+  if (source.inflate && "DecompressionStream" in globalThis) return source.inflate;
   try {
     new DecompressionStream("deflate");
     return inflate;
@@ -14,7 +17,7 @@ export function inflater() {
  * Resolves to the text, or to nothing if the data is damaged or inflates to more than a server may send.
  * @param {ArrayBuffer} data
  */
-async function inflate(data) {
+export async function inflate(data) {
   try {
     const { readable, writable } = new DecompressionStream("deflate");
     const reader = readable.getReader();
@@ -25,7 +28,7 @@ async function inflate(data) {
     let text = "";
     let bytes = 0;
     for (let part; !(part = await reader.read()).done;) {
-      if ((bytes += part.value.length) > MAX_BYTES) return void (await reader.cancel());
+      if ((bytes += part.value.length) > MAX_INFLATED_BYTES) return void (await reader.cancel());
       text += decoder.decode(part.value, { stream: true });
     }
     return text;
@@ -34,4 +37,4 @@ async function inflate(data) {
   }
 }
 
-const MAX_BYTES = 1024 * 1024;
+export const MAX_INFLATED_BYTES = 1024 * 1024;

@@ -12,11 +12,12 @@ import { WASM_URL_HINT, download } from "./download.js";
 /**
  * How the module is obtained; the entry files set these functions. `replace` is called if `read` fails. `isPresent`
  * means that no download is needed. `start` takes the place of reading and instantiating the module. `sockets`
- * takes the place of `EarlySockets`.
+ * takes the place of `EarlySockets`, and `inflate` that of `DecompressionStream`.
  * @type {{
  *   read: (wasmUrl?: string | URL) => Promise<Response | BufferSource>,
  *   replace?: () => Promise<Replacement | undefined>,
  *   start?: () => Promise<undefined>,
+ *   inflate?: (data: ArrayBuffer) => Promise<string | undefined>,
  *   isPresent?: boolean,
  *   sockets?: { take(url: string): WebSocket | undefined, close(): void },
  * }}
@@ -40,7 +41,7 @@ export function load(init, wasmUrl) {
   if (typeof WebAssembly === "undefined" && !source.start) {
     throw failure(
       "internal",
-      `rollcall: this runtime has no WebAssembly, as in Safari's Lockdown Mode; install polywasm and import rollcall-client/react-native, or ${WITHOUT_WASM_HINT}`,
+      `rollcall: this runtime has no WebAssembly, as in Safari's Lockdown Mode; import rollcall-client/react-native, or ${WITHOUT_WASM_HINT}`,
     );
   }
   if (typeof globalThis.crypto?.getRandomValues !== "function") {

@@ -4,10 +4,12 @@
 
 import { jsdomSockets } from "./jsdom.js";
 import { source } from "./loader.js";
+import { zlibInflater } from "./node_inflate.js";
 import { WASM_BASE64 } from "./rollcall_wasm.js";
 
 source.read = async () => Uint8Array.from(atob(WASM_BASE64), (character) => character.charCodeAt(0));
 source.isPresent = true;
 source.sockets = jsdomSockets;
+source.inflate = zlibInflater();
 
 export * from "./rollcall.js";

@@ -5,8 +5,8 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import process from "node:process";
 import { afterEach, test } from "node:test";
-import { deflateSync } from "node:zlib";
-import { inflater } from "../../../target/npm/rollcall-client/inflate.js";
+import zlib, { deflateSync } from "node:zlib";
+import { inflate as inflateStream, inflater } from "../../../target/npm/rollcall-client/inflate.js";
 import { Rollcall } from "../../../target/npm/rollcall-client/node.js";
 import { join } from "../../../target/npm/rollcall-client/room.js";
 
@@ -199,9 +199,23 @@ test("errors name half of a surrogate pair, a token that is an object, and a sub
 });
 
 test("a compressed message inflates to at most 1 MiB", async () => {
-  const [inflate, text] = [inflater(), "名".repeat(349_525) + "x"];
-  assert.equal(await inflate(deflateSync(text)), text);
-  assert.equal(await inflate(deflateSync(`${text}x`)), undefined);
+  const text = "名".repeat(349_525) + "x";
+  for (const inflate of [inflater(), inflateStream]) {
+    assert.equal(await inflate(deflateSync(text)), text);
+    assert.equal(await inflate(deflateSync(`${text}x`)), undefined);
+    assert.equal(await inflate(deflateSync(text).subarray(0, -1)), undefined);
+  }
+});
+
+test("Node.js inflates a snapshot of many parts with inflateSync", async ({ mock }) => {
+  const inflateSync = mock.method(zlib, "inflateSync");
+  const client = await connect();
+  // The values contain the character that separates bundled parts.
+  const entries = [..."abcdefgh"].map((key) => [key, `${key}\u001e\n`.repeat(500)]);
+  await setAll(client, "bundled", entries);
+  const room = await client.join("bundled", { as: "ann", state: true });
+  assert.deepEqual(room.state.entries(), entries);
+  assert.ok(inflateSync.mock.callCount() > 0);
 });
 
 test("a damaged compressed message closes the connection, and the snapshot comes again", async () => {
