@@ -179,7 +179,8 @@ fn bindings(module: &Path) -> Result<Files> {
     // WebAssembly module themselves.
     let (types, _loading) = types.ok_or("wasm-bindgen's types do not end in those of loading")?;
     let types = types.into();
-    let mut edits = Vec::from(GROWTH_CHECKS.map(|(from, to)| (from.to_owned(), to.to_owned())));
+    let edits = GROWTH_CHECKS.into_iter().chain([LONG_STRINGS]);
+    let mut edits: Vec<_> = edits.map(|(from, to)| (from.to_owned(), to.to_owned())).collect();
     let mut names = BTreeSet::new();
     for import in output.wasm_mut().imports.iter_mut() {
         if let Some(short) = short_import(&import.name).filter(|it| names.insert(it.clone())) {
@@ -209,6 +210,10 @@ const GROWTH_CHECKS: [(&str, &str); 2] = [
         "cachedDataViewMemory0.buffer !== wasm.memory.buffer",
     ),
 ];
+
+/// The bindings copy a string's leading ASCII characters in a loop, and the rest with `encodeInto`. This replacement
+/// skips the loop for a long string, where it is about 30 times slower.
+const LONG_STRINGS: (&str, &str) = ("offset < len", "offset < len && len < 8192");
 
 /// Shortens a wasm-bindgen import name to the last digits of its hash, because hashes compress badly. Those digits
 /// are still enough to make the WebAssembly module fail to load with mismatched JavaScript bindings.
