@@ -15,16 +15,17 @@ pub(crate) const ZLIB_START: u8 = 0x78;
 pub(crate) fn messages(mut parts: &[String], bundle_bytes: usize) -> Vec<Vec<u8>> {
     let mut compressor = compressor();
     let mut messages = Vec::new();
-    let mut text_bytes = bundle_bytes * TYPICAL_RATIO;
+    // The first part stays alone, because a client waits only briefly for the start of a response.
+    let mut text_bytes = 0;
     while let Some(first) = parts.first() {
         let (text, count) = bundle(parts, text_bytes.min(BUNDLE_TEXT_BYTES));
         let (group, rest) = parts.split_at(count.max(1));
         let text = if count > 1 { &text } else { first };
         let packed = zlib(&mut compressor, text);
-        if let Some(packed) = &packed {
-            // The next parts probably compress as these did. The margin covers small differences.
-            text_bytes = text.len() * bundle_bytes / packed.len() * 15 / 16;
-        }
+        // The next parts probably compress as these did. The margin covers small differences.
+        text_bytes = packed.as_ref().map_or(bundle_bytes * TYPICAL_RATIO, |packed| {
+            text.len() * bundle_bytes / packed.len() * 15 / 16
+        });
         match packed {
             Some(packed) if count <= 1 || packed.len() <= bundle_bytes => messages.push(packed),
             // Giving up on the bundle means that no part is compressed more than twice.
@@ -74,7 +75,7 @@ fn compressor() -> Compressor {
 
 /// Higher levels cost much more CPU for a few percent.
 const LEVEL: i32 = 2;
-/// The compression ratio that is assumed for the first bundle.
+/// The compression ratio that is assumed after a part that was not compressed.
 const TYPICAL_RATIO: usize = 4;
 /// The most text in a bundle. More would compress no better, because zlib's window has 32 KiB.
 const BUNDLE_TEXT_BYTES: usize = 64 * 1024;
@@ -101,6 +102,7 @@ mod tests {
             assert!(message.len() <= bundle_bytes && text.len() <= BUNDLE_TEXT_BYTES);
             parts
         };
+        assert_eq!(unpack(&messages[0]).len(), 1);
         assert!(messages.iter().flat_map(unpack).eq(parts.iter().cloned()));
         messages.len()
     }

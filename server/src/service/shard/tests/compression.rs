@@ -125,7 +125,7 @@ async fn count_messages(option: &str, round_trip_ms: Option<u64>) -> usize {
 async fn parts_are_bundled_only_on_request_and_on_a_line_measured_as_fast() {
     const OPTION: &str = r#","bundle_bytes":16384"#;
     let test = async {
-        assert_eq!(count_messages(OPTION, Some(10)).await, 1);
+        assert_eq!(count_messages(OPTION, Some(10)).await, 2, "the first part and a bundle");
         for (option, round_trip_ms) in [("", Some(10)), (OPTION, Some(100)), (OPTION, None)] {
             assert_eq!(
                 count_messages(option, round_trip_ms).await,
