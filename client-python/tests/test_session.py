@@ -17,9 +17,9 @@ MEMBERS = [{"node": node, "url": f"ws://{node}"} for node in (1, 2, 3)]
 class Play:
     """A session whose servers answer only what a test says."""
 
-    def __init__(self, renews_token: bool = False) -> None:
+    def __init__(self, renews_token: bool = False, seed: int = 7) -> None:
         self.now = 100.0
-        self.session = Session(["ws://1"], "me", Random(7), self.now, 0, renews_token=renews_token)
+        self.session = Session(["ws://1"], "me", Random(seed), self.now, 0, renews_token=renews_token)
         self.links: dict[str, int] = {}
         """The links that are open, by URL."""
         self.opened: list[str] = []

@@ -68,6 +68,7 @@ use renewal::Refresh;
 use servers::Servers;
 use sharing::Pace;
 use sleep::Wakes;
+use standby::Storm;
 use token_rooms::RoomNeeds;
 use tokens::Tokens;
 use watches::Watches;
@@ -140,8 +141,7 @@ pub struct Session {
     renamed: u64,
     /// The earliest time to open another connection while no server has accepted the session.
     next_open: Instant,
-    /// After an outage, the time from which connections are opened beside a working primary.
-    standbys_at: Instant,
+    storm: Storm,
     /// The primary connection, which carries the requests.
     primary: Option<LinkId>,
     /// The node id and URL of the current or most recent primary server.
@@ -209,7 +209,7 @@ impl Session {
             last_link: 0,
             renamed: 0,
             next_open: now,
-            standbys_at: now,
+            storm: Storm::default(),
             primary: None,
             primary_server: None,
             probes: Probes::default(),

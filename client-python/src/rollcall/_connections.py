@@ -252,7 +252,8 @@ class Connections(ABC):
     def _send_hello(self, link: Link) -> None:
         link.hello, link.renewal_is_due = self._next_id(), False
         link.sent_token = link.token
-        link.greeted(self._now)
+        link.greeted(self._now, self._links.step_s())
+        self._links.storm.await_busy_server(self._now, link.server.url)
         self.outputs.append(Send(link.id, hello(link.hello, self._client_id, link.token, self._session)))
 
     def _start_refresh(self, call: int, token: str | None) -> None:
@@ -336,7 +337,7 @@ class Connections(ABC):
         """Tests all standby connections, because the primary has changed or is about to fail."""
         for link in self._links.ready():
             if link.is_standby:
-                link.activate(self._now, self._last_id + 1)
+                link.activate(self._now, self._last_id + 1, self._links.pong_s(link))
                 self._ping(link)
 
     def _transmit(self, link: Link, request: Request) -> None:

@@ -13,14 +13,15 @@ from random import Random
 from ._compact import Decoder
 from ._probes import MOST_OPENING, Probes
 from ._servers import Server, Servers
+from ._storm import Storm, standby_delay_s
 from ._upload import Upload
 
 LATE_S = 0.5
 LONGEST_LATE_S = 1.5
 """A request is repeated on another server after two round trips, within these bounds."""
 OPEN_S = 5.0
-"""So long a link may take to open, and as long again to be welcomed."""
-STANDBY_DELAY_S = (1.0, 3.0)
+LONGEST_OPEN_S = 15.0
+"""The bounds of the time that a connection gets to open, and again for its `Welcome`."""
 APART_S = 0.25
 """Until a server welcomes the client, links are opened so far apart: the first will mostly do."""
 SHORTEST_DELAY_S = 0.1
@@ -65,6 +66,8 @@ class Link:
     is_ready: bool = False
     """A server has welcomed the client on it."""
     node: int | None = None
+    started_at: float = 0.0
+    """When the connection attempt began."""
     since: float = 0.0
     heartbeat_s: float = 5.0
     standby_s: float | None = None
@@ -98,6 +101,7 @@ class Link:
     """The next part of a large response is due by then."""
     failure: str | None = None
     """Why the connection ended."""
+    is_closed_by_peer: bool = False
     token: str | None = field(default=None, repr=False)
     sent_token: str | None = field(default=None, repr=False)
     """The token of the latest `Hello`."""
@@ -132,10 +136,10 @@ class Link:
             return self.failure
         return "the server is not responding" if self.is_late or self.is_replaced else "the server has no quorum"
 
-    def greeted(self, now: float) -> None:
+    def greeted(self, now: float, limit_s: float) -> None:
         """The WebSocket is open, and its server is to welcome the client."""
         if not self.is_ready:
-            self.give_up_at, self.sent_at = now + OPEN_S, now
+            self.give_up_at, self.sent_at = now + limit_s, now
 
     def heard(self, now: float) -> None:
         """Anything came."""
@@ -177,9 +181,9 @@ class Link:
         """Whether the server is known to watch this connection at the normal interval."""
         return self.activating is None and now < self.heard_at + 2 * self.heartbeat_s
 
-    def activate(self, now: float, ping: int) -> None:
+    def activate(self, now: float, ping: int, pong_s: float) -> None:
         self.is_standby, self.activating = False, ping
-        self.give_up_by(max(now, self.heard_at + MISSED_HEARTBEATS * self.heartbeat_s) + self.heartbeat_s)
+        self.give_up_by(max(now + pong_s, self.heard_at + (MISSED_HEARTBEATS + 1) * self.heartbeat_s))
 
     def give_up_by(self, limit: float) -> None:
         self.give_up_at = limit if self.give_up_at is None else min(limit, self.give_up_at)
@@ -203,11 +207,13 @@ class Link:
 class Links:
     """A link to every server that can be reached."""
 
-    def __init__(self, seeds: Iterable[str], random: Random) -> None:
+    def __init__(self, seeds: Iterable[str], random: Random, timeout_s: float) -> None:
         self._random = random
+        self._timeout_s = timeout_s
         self._servers = Servers(seeds, random)
         self._all: dict[int, Link] = {}
         self._probes = Probes(random)
+        self.storm = Storm()
         self._last = 0
         self._next_open = 0.0
         self._standbys_at: float | None = None
@@ -253,7 +259,7 @@ class Links:
                 break
             opened.append(self._open(due[0], now))
         healthy = sum(it.serves_well(now) for it in self._all.values())
-        if self._probes.take_due(now, healthy, self._servers.member_count()):
+        if now >= self._opens_from() and self._probes.take_due(now, healthy, self._servers.member_count()):
             opening = sum(it.server.is_probe and not it.is_ready for it in self._all.values())
             probe = self._servers.probe(now, connected, self._probes.attempts)
             if probe is not None and opening < MOST_OPENING:
@@ -262,14 +268,29 @@ class Links:
 
     def _opens_from(self) -> float:
         """After an outage all clients return at once, so standby connections wait while the first one works."""
-        works = any(it.serves_well(it.heard_at) for it in self.ready())
-        return (self._standbys_at or -inf) if works else -inf
+        ready = self.ready()
+        if not ready:
+            return self.storm.next_attempt_at
+        # An idle client has no response that could be late, so a late `Pong` counts too.
+        works_until = (it.ping[1] + DOUBT_S if it.ping else inf for it in ready if it.serves_well(it.heard_at))
+        return min(self._standbys_at or -inf, max(works_until, default=-inf))
 
     def _open(self, server: Server, now: float) -> Link:
         server.link = self._last = self._last + 1
-        link = self._all[self._last] = Link(self._last, server, now + OPEN_S, token_requested_at=now)
+        link = self._all[self._last] = Link(self._last, server, now + self.step_s(), token_requested_at=now)
+        link.started_at = now
         self._next_open = now + APART_S
+        self.storm.await_busy_server(now, server.url)
         return link
+
+    def step_s(self) -> float:
+        """The time for a step of connecting. It follows the client's timeout if the line is slow or unknown."""
+        may_be_slow = not self.ready() or self.slow_round_trip_s() is not None
+        return min(max(self._timeout_s, OPEN_S), LONGEST_OPEN_S) if may_be_slow else OPEN_S
+
+    def pong_s(self, link: Link) -> float:
+        """The least time that a `Ping` gets. Beyond two heartbeats, the server closes the connection anyway."""
+        return min(max(self._timeout_s, link.heartbeat_s), MISSED_HEARTBEATS * link.heartbeat_s)
 
     def _connected(self) -> set[int | None]:
         return {it.server.node for it in self.ready()}
@@ -281,10 +302,11 @@ class Links:
         """A server has said who it is. Returns whether there is no other link to it."""
         is_first = all(it.server.node != node or it.is_replaced for it in self.ready() if it is not link)
         self._servers.welcomed(link.server, node, members)
+        self.storm.end()
         if self._standbys_at is None:
             self._standbys_at = -inf
         elif self.ready() == [link]:
-            self._standbys_at = link.since + self._random.uniform(*STANDBY_DELAY_S)
+            self._standbys_at = link.since + standby_delay_s(link.since - link.started_at, self._random)
         for late in self.ready():
             if is_first and late.is_late and not late.is_replaced and late.give_up_at is not None:
                 # It was given more time only because there was no alternative.
@@ -296,6 +318,12 @@ class Links:
         del self._all[link.id]
         link.failure = link.failure or "the server is not responding"
         server = link.server
+        if link.is_closed_by_peer and link.serves_well(now):
+            self.storm.note_closed(now, server.url)
+        else:
+            self.storm.end()
+        if link.is_ready and (link.is_closed_by_peer or link.is_late):
+            self._standbys_at = -inf
         was_steady = link.is_ready and now - link.since >= LONGEST_DELAY_S
         server.link, server.failures = None, 1 if was_steady else server.failures + 1
         server.away_until = max(server.away_until, now + away_s)

@@ -51,7 +51,7 @@ class Session(Subscriptions):
         renews_token: bool = False,
         json_default: Default = None,
     ) -> None:
-        super().__init__(Links(servers, random), client_id, random, now, min(unix_ms * 1024, LARGEST_ID // 2))
+        super().__init__(Links(servers, random, timeout_s), client_id, random, now, min(unix_ms * 1024, LARGEST_ID // 2))
         self.ended: RollcallError | None = None
         """Why it has ended for good."""
         self.timeout_s = timeout_s
@@ -196,6 +196,7 @@ class Session(Subscriptions):
         if is_final and not can_renew and not is_served:
             self._end(error)
         else:
+            known.is_closed_by_peer = True
             self._forget(known)
             if can_renew:
                 self.tokens.refused(now, known.accepted_token)

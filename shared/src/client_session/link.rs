@@ -17,6 +17,8 @@ use crate::wire::compact::Decoder;
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) url: Arc<str>,
+    /// When the connection attempt began.
+    pub(super) started_at: Instant,
     pub(super) phase: Phase,
     /// The token of the connection's latest `Hello`.
     pub(super) token: Option<String>,
@@ -140,8 +142,8 @@ pub(super) struct StepDeadline {
 }
 
 impl StepDeadline {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { at: now + STEP_TIMEOUT, extended: false }
+    pub(super) fn new(at: Instant) -> Self {
+        Self { at, extended: false }
     }
 }
 
@@ -237,6 +239,3 @@ impl Link {
         }
     }
 }
-
-/// The timeout of each step of establishing a connection.
-const STEP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,8 +9,8 @@ mod slow_line;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::flow::PART_BYTES;
-use super::link::{Link, Phase, Ready, Renewal, Role, Step, StepDeadline, features_in};
+use super::flow::{BUNDLE_BYTES, PART_BYTES};
+use super::link::{Link, Phase, Ready, Renewal, Role, Step, features_in};
 use super::liveness::{GRACE, Verdict};
 use super::requests::MAX_RETRY_AFTER;
 use super::tokens::UNAUTHENTICATED;
@@ -37,7 +37,8 @@ impl Session {
         while self.may_open()
             && (has_primary || self.next_open <= self.now)
             && let id = self.next_link()
-            && let Some(server) = self.servers.next_due(self.now, has_primary)
+            && let Some(server) =
+                self.servers.next_due(self.now, has_primary, self.storm.first_choice())
         {
             server.link = Some(id);
             let url = Arc::clone(server.url());
@@ -67,9 +68,10 @@ impl Session {
             Token::Ask | Token::Key(_) | Token::None => None,
         };
         self.output(Output::Open { link: id, url: Arc::clone(&url) });
-        let phase = Phase::Starting { step: Step::Opening, limit: StepDeadline::new(self.now) };
+        let phase = Phase::Starting { step: Step::Opening, limit: self.step_deadline() };
         let (renewal, decoder) = (Renewal::Done, Decoder::default());
-        self.links.insert(id, Link { url, phase, token, renewal, decoder });
+        self.links.insert(id, Link { url, started_at: self.now, phase, token, renewal, decoder });
+        self.await_busy_server(id);
     }
 
     /// When the next connection attempt is due.
@@ -93,13 +95,15 @@ impl Session {
     /// Sends `Hello` on a connection that has just opened.
     pub(super) fn start_handshake(&mut self, id: LinkId) {
         let hello = RequestId(self.next_request);
+        let deadline = self.step_deadline();
         let Some(Link { phase: Phase::Starting { step: step @ Step::Opening, limit }, .. }) =
             self.links.get_mut(&id)
         else {
             return;
         };
         *step = Step::Greeting { hello };
-        *limit = StepDeadline::new(self.now);
+        *limit = deadline;
+        self.await_busy_server(id);
         self.send_hello(id);
         if !self.has_responsive_link() {
             // `GetStatus` needs no `Welcome`, and may explain why no server is available.
@@ -134,6 +138,10 @@ impl Session {
         }
         if self.can_inflate {
             add_field(&mut text, "deflate", &true);
+        }
+        // Only a driver that accepts compact state events expects one text to stand for several messages.
+        if self.can_inflate && self.is_state_compact {
+            add_field(&mut text, "bundle_bytes", &BUNDLE_BYTES);
         }
         self.output(Output::Send { link, text });
     }
@@ -211,13 +219,14 @@ impl Session {
         };
         let heartbeat = Duration::from_millis(greeting.heartbeat_ms);
         let mut ready = Ready::new(self.now, greeting.node, heartbeat, text);
+        ready.liveness.allow_round_trip(self.config.timeout);
         ready.token_expires_at = expires_at;
         link.phase = Phase::Ready(Box::new(ready));
         self.refusal = None;
         self.handle_session(id, greeting);
         self.update_members(id, greeting.node, &greeting.members);
         if self.links.get(&id).is_some() {
-            self.ping(id); // measure the latency
+            self.ping(id); // lets both sides measure the line
         }
     }
 
@@ -265,6 +274,7 @@ impl Session {
         let mut cause = String::from("closed with code ");
         code.write(&mut cause);
         if close::may_reconnect(code) || renewable || elsewhere {
+            self.note_closed(id);
             self.handle_link_lost(id, &cause);
             return;
         }
@@ -288,6 +298,7 @@ impl Session {
     /// Closes a connection and schedules a reconnect.
     pub(super) fn drop_link(&mut self, id: LinkId, cause: &str) {
         self.output(Output::Close { link: id, code: NORMAL_CLOSURE });
+        self.storm.end();
         self.handle_link_lost(id, cause);
     }
 

@@ -14,6 +14,8 @@ pub(super) struct Liveness {
     /// How long the connection may be silent before a `Ping` is sent. On a standby (unused backup) connection, this
     /// is longer than `heartbeat`.
     period: Duration,
+    /// The least time that a `Ping` gets for its response, however long the silence before it.
+    pong_timeout: Duration,
     last_received: Instant,
     /// Whether [`Verdict::Overdue`] was returned for the current silence.
     is_overdue: bool,
@@ -50,6 +52,7 @@ impl Liveness {
         Self {
             heartbeat,
             period: heartbeat,
+            pong_timeout: heartbeat,
             is_overdue: false,
             last_received: now,
             pinged_at: None,
@@ -58,6 +61,11 @@ impl Liveness {
             wakes: 0,
             stalled_at: None,
         }
+    }
+
+    /// Tolerates round trips of up to `timeout`. Beyond two heartbeats, the server closes the connection anyway.
+    pub(super) fn allow_round_trip(&mut self, timeout: Duration) {
+        self.pong_timeout = timeout.max(self.heartbeat).min(self.heartbeat * 2);
     }
 
     /// Sets the ping interval to the longer `standby` interval of an unused connection, or with `None` back to the
@@ -73,9 +81,12 @@ impl Liveness {
 
     /// Whether a `Ping` can still be answered within `timeout`, and the client has not slept through its deadline.
     pub(super) fn expects_pong(&self, now: Instant, timeout: Duration) -> bool {
-        self.pinged_at.is_some_and(|sent| {
-            now.since(sent) < timeout && now < self.overdue_at().max(sent) + self.heartbeat + GRACE
-        })
+        self.pinged_at
+            .is_some_and(|sent| now.since(sent) < timeout && now < self.pong_deadline(sent) + GRACE)
+    }
+
+    fn pong_deadline(&self, pinged_at: Instant) -> Instant {
+        (self.overdue_at() + self.heartbeat).max(pinged_at + self.pong_timeout)
     }
 
     fn overdue_at(&self) -> Instant {
@@ -112,10 +123,7 @@ impl Liveness {
     fn heartbeat_deadline(&self) -> Instant {
         match (self.grace, self.pinged_at) {
             (Some(grace), _) => grace,
-            // Even if the timer fired late, wait a full heartbeat interval for the response to the `Ping`.
-            (None, Some(pinged)) if self.is_overdue => {
-                self.overdue_at().max(pinged) + self.heartbeat
-            }
+            (None, Some(pinged)) if self.is_overdue => self.pong_deadline(pinged),
             (None, Some(_)) => self.overdue_at(),
             (None, None) => self.last_received + self.period,
         }

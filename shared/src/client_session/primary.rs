@@ -10,9 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::link::{Link, Ready};
-use super::{Event, LinkId, Session};
+use super::servers::Servers;
+use super::{Event, LinkId, Output, Session, Table};
 
 impl Session {
+    /// Makes a new session, which has not been polled, try this configured server first instead of a random one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn starting_with(mut self, url: Option<&str>) -> Self {
+        if let Some(first) = self.config.servers.iter().position(|it| Some(it.as_str()) == url) {
+            self.servers = Servers::new(&self.config.servers, first);
+            self.outputs.retain(|output| !matches!(output, Output::Open { .. }));
+            (self.links, self.next_open) = (Table::default(), self.now);
+            self.reconcile();
+        }
+        self
+    }
+
     /// Re-evaluates the primary connection. Returns a failover event if the primary failed and another connection
     /// replaced it.
     pub(super) fn choose_primary(&mut self) -> Option<Event> {
@@ -94,17 +108,21 @@ impl Session {
         let is_only = self.ready_links().count() == 1;
         let link = self.links.get_mut(&id)?;
         let to = Arc::clone(&link.url);
+        let started_at = link.started_at;
         let ready = link.ready_mut()?;
+        let to_node = ready.node;
         ready.had_chance = true;
         self.welcome = Some(Arc::clone(&ready.welcome));
         let is_return = self.primary.replace(id).is_none() && ready.since == self.now;
         if is_return && is_only && self.primary_server.is_some() {
-            self.standbys_at = self.now + super::standby::delay(&mut self.random);
+            self.delay_standbys(started_at);
+        } else if !failure.is_empty() {
+            self.storm.release_standbys();
         }
         self.in_flight.end_pauses();
-        let (node, from) = self.primary_server.replace((ready.node, Arc::clone(&to)))?;
+        let (node, from) = self.primary_server.replace((to_node, Arc::clone(&to)))?;
         // Switching to a better connection is not a failover.
-        let failed = (from != to || node != ready.node) && !failure.is_empty();
+        let failed = (from != to || node != to_node) && !failure.is_empty();
         failed.then_some(Event::Failover { from, to, reason: failure })
     }
 

@@ -126,11 +126,17 @@ impl Servers {
     }
 
     /// The next server that is due for a connection attempt. `reached` is whether the session has a primary
-    /// connection.
-    pub(super) fn next_due(&mut self, now: Instant, reached: bool) -> Option<&mut Server> {
+    /// connection. The `preferred` URL wins a tie.
+    pub(super) fn next_due(
+        &mut self,
+        now: Instant,
+        reached: bool,
+        preferred: Option<&Arc<str>>,
+    ) -> Option<&mut Server> {
         let spare = self.needs_spare(reached);
         let due = |it: &Server| it.is_wanted(spare) && it.retry_at <= now;
-        self.all.iter_mut().filter(|it| due(it)).min_by_key(|it| it.retry_at)
+        let due = self.all.iter_mut().filter(|it| due(it));
+        due.min_by_key(|it| (it.retry_at, Some(it.url()) != preferred))
     }
 
     /// Records an extra connection attempt through a configured URL and returns the URL, unless too many are
@@ -365,7 +371,7 @@ mod tests {
 
     /// Opens a connection to the next server that is due, and returns its URL.
     fn open(servers: &mut Servers, link: u64, now: u64, reached: bool) -> Option<String> {
-        let server = servers.next_due(at(now), reached)?;
+        let server = servers.next_due(at(now), reached, None)?;
         server.link = Some(LinkId(link));
         Some(server.url().to_string())
     }

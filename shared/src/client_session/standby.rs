@@ -3,27 +3,14 @@
 //! Servers detect a vanished client on its active connection. The client therefore requests standby only while
 //! the primary connection is responsive, and its server has confirmed that it is active.
 
-use std::time::Duration;
+mod storm;
 
-use super::backoff::Random;
 use super::link::{Link, Role};
 use super::{LinkId, Session};
 use crate::id::RequestId;
-use crate::time::Instant;
-
-/// How long a client that has returned after an outage waits before it opens standby connections. All clients return
-/// at once, and each further connection repeats the handshake and the token check.
-pub(super) fn delay(random: &mut Random) -> Duration {
-    Duration::from_millis(1000 + random.below(2000))
-}
+pub(super) use storm::Storm;
 
 impl Session {
-    /// The time before which no further connection is opened. It applies only while the primary works.
-    pub(super) fn standbys_wait_until(&self) -> Option<Instant> {
-        let health = self.links.get(&self.primary?)?.ready()?.health;
-        (health.rank(self.now) == 0 && !health.is_late()).then_some(self.standbys_at)
-    }
-
     /// Chooses whether the next `Ping` requests the active or the standby role, and returns its `standby` field.
     pub(super) fn choose_role(&mut self, link: LinkId) -> Option<bool> {
         let primary = self.primary.and_then(|id| self.links.get(&id)).and_then(Link::ready);

@@ -24,6 +24,7 @@ mod sharing;
 mod sleep;
 mod standby;
 mod state;
+mod storm;
 mod token_rooms;
 mod tokens;
 mod uploads;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::client_session::in_flight::{Owner, Pending};
-use crate::client_session::link::{Link, Ready};
+use crate::client_session::link::{Link, Ready, StepDeadline};
 use crate::client_session::liveness::GRACE;
 use crate::client_session::round_trips::MAX_TIMEOUT;
 use crate::client_session::{LinkId, Session};
@@ -18,6 +18,14 @@ impl Session {
     pub(crate) fn slow_round_trip(&self) -> Option<Duration> {
         let shortest = self.ready_links().filter_map(|(_, it)| it.round_trips.current).min();
         shortest.filter(|it| *it > MAX_TIMEOUT)
+    }
+
+    /// The deadline of a step of connecting that begins now. It follows the client's timeout if the line is slow or
+    /// unknown. Otherwise a late step means a frozen server, and a longer wait would delay the next attempt.
+    pub(super) fn step_deadline(&self) -> StepDeadline {
+        let may_be_slow = self.primary.is_none() || self.slow_round_trip().is_some();
+        let longest = if may_be_slow { MAX_STEP_TIMEOUT } else { STEP_TIMEOUT };
+        StepDeadline::new(self.now + self.config.timeout.max(STEP_TIMEOUT).min(longest))
     }
 
     /// Whether a slow line explains that a connection is late again. If the line is slow, a `Ping` decides instead of
@@ -78,3 +86,8 @@ impl Session {
 fn is_slow(ready: &Ready) -> bool {
     ready.round_trips.current > Some(MAX_TIMEOUT)
 }
+
+/// The shortest timeout of each step of establishing a connection.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Opening a socket takes three round trips, and by default a server accepts none of more than 5 s.
+const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -1,0 +1,80 @@
+"""Reconnects in simulated time after all connections have closed at once."""
+
+import unittest
+from collections import Counter
+from math import ceil
+
+from test_session import Play
+
+
+class Cut(Play):
+    """A session that has lost its three connections and has begun its first attempt."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed=seed)
+        for node in (1, 2, 3):
+            self.welcome(node)
+        self.wait(6)
+        self.opened.clear()
+        self.lose_all()
+        self.next_attempt_s()
+
+    def lose_all(self) -> None:
+        for url in list(self.links):
+            self.session.lost(self.now, self.links.pop(url), 1006, "")
+        self.settle()
+
+    def next_attempt_s(self) -> float:
+        """Runs until the session opens a connection, and returns how long that took."""
+        began = self.now
+        before = len(self.opened)
+        while len(self.opened) == before and self.now < began + 60:
+            self.wait(self.session.deadline() - self.now)
+        return round(self.now - began, 6)
+
+
+def returned(seed: int, step_s: float) -> Cut:
+    """A session that has returned on its first attempt, whose socket and `Welcome` have each taken `step_s`."""
+    play = Cut(seed)
+    [(url, link)] = play.links.items()
+    play.wait(step_s)
+    play.session.greet(play.now, link, None)
+    play.settle()
+    play.wait(step_s)
+    play.answer(link, "Hello", "Welcome", {**play.session.welcome, "node": int(url[-1])})
+    play.pong(link)
+    return play
+
+
+class StormTest(unittest.TestCase):
+    def test_a_busy_server_causes_no_further_attempt(self) -> None:
+        self.assertEqual({len(returned(seed, 2.9).opened) for seed in range(50)}, {1})
+
+    def test_first_attempts_spread_over_the_servers(self) -> None:
+        clients = Counter(Cut(seed).opened[0] for seed in range(300))
+        self.assertGreater(min(clients[f"ws://{node}"] for node in (1, 2, 3)), 70)
+
+    def test_a_silent_server_delays_the_next_attempt_by_three_seconds(self) -> None:
+        self.assertEqual(Cut(1).next_attempt_s(), 3)
+
+    def test_a_failed_attempt_or_a_single_loss_restores_the_usual_interval(self) -> None:
+        for play in (Cut(1), returned(1, 1)):
+            play.lose_all()
+            self.assertTrue(play.links)
+            self.assertLessEqual(play.next_attempt_s(), 0.25)
+
+    def test_standbys_spread_over_thirty_seconds_only_after_a_slow_reconnect(self) -> None:
+        for step_s, last_s in ((0.2, 3), (0.3, 30)):
+            seconds = {ceil(returned(seed, step_s).next_attempt_s()) for seed in range(200)}
+            self.assertEqual(seconds, set(range(2, last_s + 1)))
+
+    def test_a_late_response_opens_the_standbys_at_once(self) -> None:
+        play = returned(1, 1)
+        play.connect()
+        self.assertEqual(play.next_attempt_s(), 0.5)
+
+    def test_a_late_heartbeat_opens_the_standbys(self) -> None:
+        plays = [returned(seed, 1) for seed in range(20)]
+        for play in plays:
+            play.silent = frozenset(play.links.values())
+        self.assertEqual(max(play.next_attempt_s() for play in plays), 7)

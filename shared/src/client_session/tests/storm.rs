@@ -1,0 +1,137 @@
+//! Reconnects in simulated time after all connections have closed at once.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+/// A session with the default backoff and steady connections to three servers.
+fn settled(seed: u64) -> Rig {
+    let mut rig = Rig::cluster_by(seed, 3);
+    let config = Config::default();
+    rig.session.backoff = Backoff::new(config.min_reconnect_delay, config.max_reconnect_delay);
+    for _ in 0..2 {
+        rig.advance(3000);
+        (1..=3).for_each(|link| rig.push(link, "Unknown", "{}"));
+    }
+    rig
+}
+
+struct Attempt {
+    link: u64,
+    node: u64,
+    waited_ms: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Pings {
+    Answered,
+    Ignored,
+}
+
+/// Runs until the session opens a connection.
+fn next_attempt(rig: &mut Rig, pings: Pings) -> Attempt {
+    for waited_ms in (0..60_000).step_by(10) {
+        if let Some((link, url)) = rig.opened().pop() {
+            let node = u64::from(url.bytes().next_back().unwrap() - b'a') + 1;
+            return Attempt { link, node, waited_ms };
+        }
+        rig.advance(10);
+        let ping = rig.session.ready_links().find_map(|(link, it)| Some((link, it.ping?.0)));
+        if let Some((link, id)) = ping.filter(|_| pings == Pings::Answered) {
+            rig.reply_to(link.0, id.0, "Pong", "{}");
+        }
+    }
+    panic!("the session opens no connection");
+}
+
+fn wait_ms(rig: &mut Rig) -> u64 {
+    next_attempt(rig, Pings::Answered).waited_ms
+}
+
+/// A session that has lost all connections and has begun its first attempt.
+fn cut(seed: u64) -> (Rig, Attempt) {
+    let mut rig = settled(seed);
+    (1..=3).for_each(|link| rig.lose(link, 1006));
+    let attempt = next_attempt(&mut rig, Pings::Answered);
+    (rig, attempt)
+}
+
+/// A session that has returned on its first attempt, whose socket and `Welcome` have each taken `step_ms`.
+fn returned(seed: u64, step_ms: u64) -> Rig {
+    let (mut rig, Attempt { link, node, .. }) = cut(seed);
+    rig.advance(step_ms);
+    rig.open(link);
+    rig.advance(step_ms);
+    rig.join(link, node);
+    rig
+}
+
+#[test]
+fn a_busy_server_causes_no_further_attempt() {
+    for seed in 0..50 {
+        assert_eq!(returned(seed, 2900).opened(), [], "seed {seed}");
+    }
+}
+
+#[test]
+fn first_attempts_spread_over_the_servers() {
+    let mut clients = [0; 3];
+    (0..300).for_each(|seed| clients[cut(seed).1.node as usize - 1] += 1);
+    assert!(clients.iter().all(|it| *it > 70), "{clients:?}");
+}
+
+#[test]
+fn a_silent_server_delays_the_next_attempt_by_three_seconds() {
+    assert_eq!(wait_ms(&mut cut(1).0), 3000);
+}
+
+#[test]
+fn a_failed_attempt_restores_the_usual_interval() {
+    let (mut rig, attempt) = cut(1);
+    rig.lose(attempt.link, 1006);
+    assert_eq!([wait_ms(&mut rig), wait_ms(&mut rig)], [0, 250]);
+}
+
+#[test]
+fn a_server_that_was_already_silent_gets_no_more_time() {
+    let mut waits = BTreeSet::new();
+    for seed in 0..20 {
+        let mut rig = settled(seed);
+        rig.session.ready_mut(LinkId(1)).unwrap().health.give_up();
+        (1..=3).for_each(|link| rig.lose(link, 1006));
+        rig.session.open_link(rig.session.next_link(), "ws://a".into());
+        rig.drain();
+        waits.insert(wait_ms(&mut rig));
+    }
+    assert_eq!(waits, [250].into());
+}
+
+#[test]
+fn standbys_spread_over_thirty_seconds_only_after_a_slow_reconnect() {
+    for (step_ms, last_s) in [(200, 3), (300, 30)] {
+        let seconds = (0..200).map(|seed| wait_ms(&mut returned(seed, step_ms)).div_ceil(1000));
+        assert_eq!(seconds.collect::<BTreeSet<_>>(), (2..=last_s).collect());
+    }
+}
+
+#[test]
+fn a_late_response_opens_the_standbys_at_once() {
+    for seed in 0..20 {
+        let mut rig = returned(seed, 1000);
+        rig.lookup("ann");
+        assert!(wait_ms(&mut rig) <= 1000, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_late_heartbeat_opens_the_standbys() {
+    let waits = (0..20).map(|seed| next_attempt(&mut returned(seed, 1000), Pings::Ignored));
+    assert_eq!(waits.map(|it| it.waited_ms).max(), Some(7000));
+}
+
+#[test]
+fn the_loss_of_a_single_connection_is_no_storm() {
+    let mut rig = returned(1, 1000);
+    rig.lose(rig.primary().unwrap(), 1006);
+    assert_eq!([wait_ms(&mut rig), wait_ms(&mut rig)], [0, 250]);
+}
