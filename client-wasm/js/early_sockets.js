@@ -1,5 +1,16 @@
 // Opens the WebSockets of a `connect` call while the WebAssembly module loads. The module then takes them over.
 
+import { EarlyJoin } from "./early_join.js";
+
+/** Takes the socket of the page's early-join script, unless there is none, it has failed, or another client has it. */
+export function takeEarlyJoin() {
+  const script = inlineScript()?.v1?.();
+  return script && new EarlyJoin(script);
+}
+
+/** @returns {{ server: string, v1?: () => import("./early_join.js").Script } | undefined} */
+const inlineScript = () => Object(globalThis).rollcallEarly;
+
 export class EarlySockets {
   /** @type {Map<string, WebSocket>} */
   #sockets = new Map();
@@ -9,6 +20,7 @@ export class EarlySockets {
   constructor(servers) {
     for (const url of new Set(Array.isArray(servers) ? servers : [])) {
       if (typeof url !== "string" || !/^wss?:\/\//.test(url)) continue;
+      if (inlineScript()?.v1 && inlineScript()?.server === url) continue;
       try {
         const socket = new WebSocket(url, SUBPROTOCOL);
         for (const event of ["error", "close"]) socket.addEventListener(event, () => this.#sockets.delete(url));

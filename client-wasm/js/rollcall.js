@@ -5,7 +5,7 @@
 import init, { Rollcall as Bindings, Watch } from "./rollcall_bindings.js";
 import { readOptions, readStrictOptions, readToken, requestToken, toName, toNames } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
-import { EarlySockets } from "./early_sockets.js";
+import { EarlySockets, takeEarlyJoin } from "./early_sockets.js";
 import { inflater } from "./inflate.js";
 import { bindHandle } from "./handle.js";
 import { claim, releaseUnclaimed } from "./handover.js";
@@ -123,13 +123,20 @@ Rollcall.connect = async function (given) {
   const transport = new Transport(options);
   const loading = load(init, options.wasmUrl);
   const earlySockets = source.isPresent || options.transport === "polling" ? source.sockets : new EarlySockets(options.servers);
-  const closeUnused = () => earlySockets?.close();
+  let earlyJoin;
+  const closeUnused = () => {
+    earlySockets?.close();
+    earlyJoin?.closeUnused();
+  };
   let client;
   try {
     const replacement = await loading;
+    earlyJoin = takeEarlyJoin();
+    // The client of another release may not know the script, so no option fits.
+    const firstServer = earlyJoin && (await earlyJoin.prepare(replacement ? {} : options));
     if (replacement) return replacement.connect(given);
-    await transport.prepare(earlySockets);
-    client = await start({ ...options, earlySockets: transport, inflate: inflater() });
+    await transport.prepare(earlySockets, earlyJoin);
+    client = await start({ ...options, firstServer, earlySockets: transport, inflate: inflater() });
     return client;
   } finally {
     // A lazy client may still be waiting for its token.

@@ -295,3 +295,22 @@ export function verifyWebhook<Data = AppMessage, Value = AppValue>(
   request: WebhookRequest,
   options: WebhookOptions,
 ): Promise<WebhookBatch<Data, Value>>;
+
+/** The page's `connect` and `join`, or its `useRoom`, must use the same values. */
+export interface EarlyJoinOptions {
+  /** One of the page's `servers`. */
+  server: string;
+  token?: string | undefined;
+  room: string | number;
+  as: string | number;
+  history?: number | undefined;
+  meta?: AppMeta | undefined;
+  reactions?: boolean | "summary" | undefined;
+  /** `true` for `useRoom`, and `false` for a default `join`. If absent, both match, and the history downloads twice. */
+  exact?: boolean | undefined;
+  /** The nonce of the page's Content-Security-Policy. */
+  nonce?: string | undefined;
+}
+
+/** Returns a `<script>` element that joins a room while the client downloads. The page must not be cached. */
+export function earlyJoinScript(options: EarlyJoinOptions): string;

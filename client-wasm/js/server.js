@@ -4,6 +4,7 @@
 import { refuseBrowser } from "./server/guard.js";
 
 export { RollcallServer } from "./server/client.js";
+export { earlyJoinScript } from "./server/early_join.js";
 export { signToken } from "./server/tokens.js";
 export { verifyWebhook } from "./server/webhooks.js";
 

@@ -5,6 +5,7 @@ import { invalid } from "./arguments.js";
 import { SUBPROTOCOL } from "./early_sockets.js";
 import { createFallback } from "./polling.js";
 
+/** @import { Client as TracedClient, EarlyJoin } from "./early_join.js" */
 /**
  * @typedef {object} Client
  * @property {() => void} wake
@@ -25,6 +26,8 @@ export class Transport {
   #mode;
   /** @type {{ take(url: string): WebSocket | undefined } | undefined} */
   #early;
+  /** @type {EarlyJoin | undefined} */
+  #earlyJoin;
   /** @type {Awaited<ReturnType<typeof createFallback>> | undefined} */
   #fallback;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -40,8 +43,12 @@ export class Transport {
     this.#mode = transport;
   }
 
-  /** @param {{ take(url: string): WebSocket | undefined }} [early] The source of sockets that are already opening. */
-  async prepare(early) {
+  /**
+   * @param {{ take(url: string): WebSocket | undefined }} [early] The source of sockets that are already opening.
+   * @param {EarlyJoin} [earlyJoin]
+   */
+  async prepare(early, earlyJoin) {
+    this.#earlyJoin = earlyJoin;
     this.#early = early;
     if (this.#mode === "polling") this.#fallback = await createFallback(this, true);
   }
@@ -52,15 +59,16 @@ export class Transport {
 
   // The WebAssembly module calls the other methods.
 
-  /** @param {Client} client */
+  /** @param {Client & TracedClient} client */
   attach(client) {
     this.client = client;
+    this.#earlyJoin?.attach(client);
   }
 
   /** @param {string} url */
   take(url) {
     if (this.#fallback?.isPolling) return this.#fallback.open(url);
-    const socket = this.#early?.take(url) ?? new WebSocket(url, SUBPROTOCOL);
+    const socket = this.#earlyJoin?.take(url) ?? this.#early?.take(url) ?? new WebSocket(url, SUBPROTOCOL);
     this.sockets.add(socket);
     socket.addEventListener("message", () => this.#handleMessage());
     for (const event of ["error", "close"]) socket.addEventListener(event, () => this.sockets.delete(socket));

@@ -22,6 +22,8 @@ pub(crate) struct Options {
     pub(crate) lazy: bool,
     /// The `Transport` of `js/transport.js`, which `rollcall.js` adds to the options.
     pub(crate) early_sockets: Option<JsValue>,
+    /// The server to which `js/early_join.js` has a socket.
+    pub(crate) first_server: Option<String>,
     /// `inflate` of `js/inflate.js`, if the runtime can decompress.
     pub(crate) inflate: Option<Function>,
 }
@@ -88,6 +90,7 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
         get_token,
         lazy: args.find("lazy").is_some_and(|value| value.is_truthy()),
         early_sockets: args.find("earlySockets"),
+        first_server: args.find("firstServer").and_then(|it| it.as_string()),
         inflate: args.find("inflate").and_then(|it| it.dyn_into().ok()),
     })
 }

@@ -93,7 +93,7 @@ pub(crate) fn connect(options: Options) -> Promise {
         let error = Error::new(Code::Unreachable, message);
         return Promise::reject(&host::error(&error));
     }
-    let Options { config, client, get_token, lazy, early_sockets, inflate } = options;
+    let Options { config, client, get_token, lazy, early_sockets, first_server, inflate } = options;
     identity::choose(client, move |identity| {
         let now = host::now();
         let seed = u64::from_le_bytes(host::random());
@@ -101,6 +101,7 @@ pub(crate) fn connect(options: Options) -> Promise {
         let client = identity.client.clone();
         let mut core = Core {
             session: Session::new(config, client, seed, host::unix_ms(), now)
+                .starting_with(first_server.as_deref())
                 .compact()
                 .compact_state()
                 .deflate(inflate.is_some()),

@@ -127,6 +127,22 @@ async fn hooks_fit_500_rooms_and_recover_from_token_failures() {
 }
 
 #[tokio::test]
+async fn an_early_join_is_continued_or_undone() {
+    let secret = "0123456789abcdef0123456789abcdef";
+    // No session expires, so only a leave removes a member.
+    let flags = ["--heartbeat-ms", "120000", "--session-grace-ms", "300000"];
+    let config = "[auth]\nsecret_file = 'secret'\n";
+    let server = Server::with_auth(config, &[("secret", secret)], &flags);
+    let open = Server::with(&flags);
+    let mut node = Command::new(command("node").as_std().get_program());
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/early_join.mjs");
+    node.args(["--test", "--test-timeout=240000", script]);
+    node.envs([("SERVER", server.url()), ("OPEN_SERVER", open.url())]).env("SECRET", secret);
+    let output = node.kill_on_drop(true).output().await.expect("node starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[tokio::test]
 async fn token_callbacks_receive_a_request_only_if_they_can_take_it() {
     let mut node = Command::new(command("node").as_std().get_program());
     node.args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/tokens.mjs")]);

@@ -1,0 +1,332 @@
+// Takes over the socket on which a page's inline script (`server/early_join.js`) has already joined a room.
+//
+// The session does not know about the script. If it makes a request that the script has made, it gets the recorded
+// response and the events since. Once every request of the script is adopted or dropped, the socket is an ordinary one.
+
+/** @typedef {{ type: string, id: number, origin?: string, payload: Record<string, any> }} Message */
+/** @typedef {[text: string, receivedAtMs: number]} Frame */
+/**
+ * What the script hands over. `requests` are `Hello`, `ConnectUser` and one or two `Subscribe`. The three ids after that
+ * of `leave` are unused, and below those of the session. `lock` resolves once the tab's client id is free.
+ * @typedef {{
+ *   server: string,
+ *   socket: WebSocket,
+ *   requests: Message[],
+ *   leave: Message,
+ *   frames: Frame[],
+ *   lock: Promise<void>,
+ * }} Script
+ */
+/**
+ * A request of the script, with its undelivered response and events. `adoptedAs` is the id of the session's request.
+ * @typedef {{
+ *   request: Message,
+ *   frames: Frame[],
+ *   adoptedAs?: number,
+ *   isDropped?: boolean,
+ *   isAnswered?: boolean,
+ *   subscription?: number,
+ * }} Exchange
+ */
+/** @typedef {Record<"on" | "off", (event: "message", listener: (event: Trace) => void) => void>} Client */
+/** @typedef {{ direction: string, text: string }} Trace */
+
+export class EarlyJoin {
+  #script;
+  #socket;
+  #send;
+  #close;
+  /** @type {Exchange[]} */
+  #exchanges;
+  /** @type {Message | undefined} The session's latest `Hello`. */
+  #hello;
+  /** @type {Client | undefined} */
+  #client;
+  /** @type {"offered" | "taken" | "finished" | "discarded"} */
+  #phase = "offered";
+  /** Whether the script's registration still has to be removed if the session does not want it. */
+  #ownsRegistration = true;
+  #hasLeft = false;
+  #isReplaying = false;
+  #recordedChars = 0;
+  /** @type {Promise<unknown> | undefined} */
+  #leaving;
+  #onLeft = () => {};
+  #timer = setTimeout(() => this.#drop(), MAX_WAIT_MS);
+
+  /** @param {Script} script */
+  constructor(script) {
+    const { socket } = script;
+    this.#script = script;
+    this.#socket = socket;
+    this.#send = socket.send.bind(socket);
+    this.#close = socket.close.bind(socket);
+    this.#exchanges = script.requests.map((request) => ({ request, frames: [] }));
+    // These listeners precede those of the session.
+    socket.addEventListener("message", this.#onMessage);
+    socket.addEventListener("close", this.#onClose);
+    socket.send = (text) => this.#handleRequest(String(text));
+    socket.close = () => void this.discard();
+    for (const frame of script.frames.splice(0)) this.#record(frame);
+  }
+
+  /**
+   * Resolves when a session with these options can start: to the script's server, if the session may use its socket.
+   * @param {Record<string, any>} options
+   */
+  async prepare({ servers, clientId, key, transport }) {
+    const { server, lock } = this.#script;
+    const fits = servers?.includes?.(server) && !clientId && !key && transport !== "polling";
+    if (!fits) await this.discard();
+    await lock;
+    return this.#isOffered ? server : undefined;
+  }
+
+  /** @param {Client} client */
+  attach(client) {
+    if (this.#phase !== "offered" && this.#phase !== "taken") return;
+    this.#client = client;
+    client.on("message", this.#onTrace);
+  }
+
+  /** @param {string} url */
+  take(url) {
+    if (url !== this.#script.server || !this.#isOffered) return undefined;
+    this.#phase = "taken";
+    return this.#socket;
+  }
+
+  closeUnused() {
+    if (this.#phase === "offered") this.discard();
+  }
+
+  /** Leaves the room before it closes the socket, so that the name is free for the next connection. */
+  async discard() {
+    this.#stop("discarded");
+    this.#drop();
+    if (this.#leaving) await this.#leaving;
+    this.#close(NORMAL_CLOSURE);
+  }
+
+  get #isOffered() {
+    return this.#phase === "offered" && this.#socket.readyState <= WebSocket.OPEN;
+  }
+
+  /** @param {string} text */
+  #handleRequest(text) {
+    if (this.#phase === "discarded") return;
+    /** @type {Message} */
+    const request = JSON.parse(text);
+    // The script itself sends when the socket opens.
+    if (request.id < this.#script.leave.id) return this.#send(text);
+    if (request.type === "Hello") return this.#handleHello(request);
+    if (this.#isAdopted(request)) return;
+    const [, registration, ...subscriptions] = this.#exchanges;
+    const candidates = registration.adoptedAs ? subscriptions : [registration];
+    const match = candidates.find((it) => isUndecided(it) && fingerprint(it.request) === fingerprint(request));
+    if (!match) return this.#send(text);
+    this.#ownsRegistration = false;
+    this.#adopt(match, request);
+    if (match !== registration) this.#drop();
+  }
+
+  /** @param {Message} request */
+  #handleHello(request) {
+    const [hello] = this.#exchanges;
+    const { origin, payload } = hello.request;
+    if (request.origin !== origin || !request.payload.token !== !payload.token) return void this.discard();
+    this.#hello = request;
+    if (isUndecided(hello) && fingerprint(hello.request) === fingerprint(request)) return this.#adopt(hello, request);
+    // Only the server can tell whether another token is of the same user. Recording needs plain messages.
+    hello.isDropped = !hello.adoptedAs;
+    this.#post({ ...request, compact: undefined, deflate: undefined });
+  }
+
+  /**
+   * Any other request about a name in the room makes the recording outdated, whichever connection carries it.
+   * @param {Trace} trace
+   */
+  #onTrace = ({ direction, text }) => {
+    if (direction !== "out") return;
+    const request = JSON.parse(text);
+    if (this.#isAdopted(request)) return;
+    const { username, inbox, device = "default" } = request.payload ?? {};
+    const own = this.#script.leave.payload;
+    if (request.type === "ConnectUser" && username === own.username && device === own.device) {
+      this.#ownsRegistration = false;
+    }
+    if ((username ?? inbox)?.startsWith(own.username.replace(/[^/]*$/, ""))) this.#drop();
+  };
+
+  /** @param {MessageEvent} event */
+  #onMessage = (event) => {
+    if (this.#isReplaying) return;
+    if (this.#record([event.data, Date.now()]) || this.#phase === "discarded") event.stopImmediatePropagation();
+    this.#replaySoon();
+  };
+
+  /** @param {CloseEvent} event */
+  #onClose = (event) => {
+    const [, registration] = this.#exchanges;
+    const mayRemain = registration.isAnswered && !registration.adoptedAs && !this.#hasLeft;
+    if (mayRemain && event.code !== UNAUTHENTICATED && event.code !== SESSION_ENDED) {
+      setTimeout(leaveOnNewSocket, MAX_WAIT_MS, this.#script);
+    }
+    // The fate of the script's token must not end the session, which tries its own on a new connection.
+    if (event.code !== SESSION_ENDED) Object.defineProperty(event, "code", { value: ABNORMAL_CLOSURE });
+    this.#onLeft();
+    this.#stop("discarded");
+  };
+
+  /**
+   * Returns whether the frame belongs to the script's requests.
+   * @param {Frame} frame
+   */
+  #record(frame) {
+    const { type, id, payload = {} } = JSON.parse(frame[0]);
+    const { leave } = this.#script;
+    if (id === leave.id) {
+      this.#hasLeft = true;
+      this.#onLeft();
+    }
+    const isOwn = payload.username === leave.payload.username && payload.device === leave.payload.device;
+    if (isOwn && (type === "SessionReplaced" || type === "UserDisconnected")) this.#drop();
+    const exchange = this.#exchanges.find(({ request, subscription }) =>
+      id ? id === request.id : subscription && subscription === payload.subscription,
+    );
+    if (exchange ? type === "Error" : type === "GoingAway" && !this.#hello) this.discard();
+    if (!exchange) return false;
+    exchange.isAnswered ||= !payload.more;
+    exchange.subscription ??= payload.subscription;
+    if (!exchange.isDropped) exchange.frames.push(frame);
+    this.#recordedChars += frame[0].length;
+    if (this.#recordedChars > MAX_CHARS) this.#drop();
+    return true;
+  }
+
+  /** @param {Message} request */
+  #isAdopted({ id }) {
+    return this.#exchanges.some(({ adoptedAs }) => adoptedAs === id);
+  }
+
+  /**
+   * @param {Exchange} exchange
+   * @param {Message} request
+   */
+  #adopt(exchange, { id }) {
+    exchange.adoptedAs = id;
+    this.#replaySoon();
+  }
+
+  /** Gives up everything that the session has not adopted. */
+  #drop() {
+    for (const exchange of this.#exchanges.filter(isUndecided)) {
+      Object.assign(exchange, { isDropped: true, frames: [] });
+    }
+    if (this.#socket.readyState === WebSocket.CONNECTING) this.#close();
+    else if (this.#ownsRegistration && this.#socket.readyState === WebSocket.OPEN) this.#leave();
+    this.#replaySoon();
+  }
+
+  // The request's id is below the session's, so the server refuses it if the session has registered the name since.
+  #leave() {
+    this.#ownsRegistration = false;
+    this.#post(this.#script.leave);
+    this.#leaving = new Promise((resolve) => {
+      const timer = setTimeout(resolve, LEAVE_MS);
+      this.#onLeft = () => resolve(clearTimeout(timer));
+    });
+  }
+
+  // The session cannot receive while it sends.
+  #replaySoon() {
+    queueMicrotask(() => {
+      if (this.#phase === "taken") this.#replay();
+    });
+  }
+
+  #replay() {
+    this.#isReplaying = true;
+    for (const exchange of this.#exchanges.filter(({ adoptedAs }) => adoptedAs)) {
+      for (const frame of exchange.frames.splice(0)) {
+        this.#socket.dispatchEvent(new MessageEvent("message", { data: translate(frame, exchange) }));
+      }
+    }
+    this.#isReplaying = false;
+    const isDone = this.#exchanges.every((it) => it.isAnswered && !isUndecided(it) && it.frames.length === 0);
+    if (isDone && this.#hello && this.#phase === "taken") this.#finish();
+  }
+
+  #finish() {
+    this.#stop("finished");
+    this.#socket.removeEventListener("message", this.#onMessage);
+    this.#socket.removeEventListener("close", this.#onClose);
+    Object.assign(this.#socket, { send: this.#send, close: this.#close });
+    let { id } = this.#script.leave;
+    for (const { isDropped, subscription } of this.#exchanges) {
+      if (isDropped && subscription) this.#post({ type: "Unsubscribe", id: ++id, payload: { subscription } });
+    }
+    // This turns on the session's encodings. The session takes the response for a renewal.
+    this.#post({ ...this.#hello, id: id + 1 });
+  }
+
+  /** @param {"finished" | "discarded"} phase */
+  #stop(phase) {
+    this.#phase = phase;
+    clearTimeout(this.#timer);
+    this.#client?.off("message", this.#onTrace);
+  }
+
+  /** @param {object} request */
+  #post(request) {
+    if (this.#socket.readyState === WebSocket.OPEN) this.#send(JSON.stringify(request));
+  }
+}
+
+/**
+ * The session keeps the script's registration alive, and its own token may lack the permission to remove it.
+ * @param {Script} script
+ */
+function leaveOnNewSocket({ server, socket: { protocol }, requests: [hello], leave }) {
+  const socket = new WebSocket(server, protocol);
+  socket.onopen = () => [hello, leave].forEach((request) => socket.send(JSON.stringify(request)));
+  socket.onmessage = ({ data }) => JSON.parse(data).id === leave.id && socket.close();
+}
+
+/** @param {Exchange} exchange */
+const isUndecided = ({ adoptedAs, isDropped }) => !adoptedAs && !isDropped;
+
+/**
+ * Equal for requests with the same effect.
+ * @param {Message} request
+ */
+function fingerprint({ type, payload }) {
+  const fields = { device: "default", reactions: false, state: false, ...payload };
+  return type + JSON.stringify(Object.fromEntries(Object.entries(fields).sort(([a], [b]) => (a < b ? -1 : 1))));
+}
+
+/**
+ * Turns a recorded frame into the one that the session expects now.
+ * @param {Frame} frame
+ * @param {Exchange} exchange
+ */
+function translate([text, receivedAtMs], { request, adoptedAs }) {
+  const message = JSON.parse(text);
+  if (!message.id) return text;
+  const { payload } = message;
+  payload.token_expires_in_ms &&= Math.max(payload.token_expires_in_ms - Math.max(Date.now() - receivedAtMs, 0), 0);
+  // The users' data in other responses keeps its spelling.
+  return (message.type === "Welcome" ? JSON.stringify(message) : text).replace(
+    `"id":${request.id}`,
+    `"id":${adoptedAs}`,
+  );
+}
+
+/** How long the recording waits for the application's join, and how large it may grow. */
+const MAX_WAIT_MS = 10_000;
+const MAX_CHARS = 1024 * 1024;
+const LEAVE_MS = 2000;
+const NORMAL_CLOSURE = 1000;
+const ABNORMAL_CLOSURE = 1006;
+const UNAUTHENTICATED = 4100;
+const SESSION_ENDED = 4101;
