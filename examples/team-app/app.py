@@ -6,8 +6,9 @@ import secrets
 import sqlite3
 import time
 from contextlib import closing
+from pathlib import Path
 
-from flask import Flask, abort, jsonify, request, session
+from flask import Flask, abort, jsonify, render_template, request, session
 from flask.typing import ResponseReturnValue as Response
 from standardwebhooks.webhooks import Webhook, WebhookVerificationError
 from werkzeug.exceptions import HTTPException
@@ -15,13 +16,23 @@ from werkzeug.security import check_password_hash, generate_password_hash
 
 import realtime
 
+EARLY_ROOMS = 50
+
 app = Flask(__name__, static_folder="dist", static_url_path="")
 app.config.update(SESSION_COOKIE_SAMESITE="Strict", MAX_CONTENT_LENGTH=128 * 1024)
 
 
 @app.get("/")
 def index() -> Response:
-    return app.send_static_file("index.html")
+    """A signed-in user's page joins its room early. It contains a token, so it must not be cached."""
+    page = Path(app.root_path, "dist/index.html").read_text(encoding="utf-8")
+    if "user" in session:
+        # Only the browser knows the open room, which is in the URL's fragment.
+        rooms = list_rooms()
+        named = [room["id"] for room in rooms[:EARLY_ROOMS]]
+        early = {"session": current_session(), "rooms": rooms, "token": token_for(named)}
+        page = page.replace("<!--early-join-->", render_template("early_join.html", early=early))
+    return page, {"Cache-Control": "no-store"}
 
 
 @app.get("/api/session")
@@ -51,12 +62,16 @@ def log_out() -> Response:
 
 @app.post("/api/token")
 def token() -> Response:
-    """Grants those of the rooms named by the client that the user belongs to."""
-    # Read the clock first, so that a concurrent kick also revokes this token.
-    issued_at = int(time.time())
     named = request.json.get("rooms") if isinstance(request.json, dict) else None
     if not isinstance(named, list) or not all(isinstance(room, str) for room in named):
         abort(400, "rooms must be a list of room names.")
+    return jsonify(token_for(named))
+
+
+def token_for(named: list[str]) -> str:
+    """Grants those of the named rooms that the user belongs to."""
+    # Read the clock first, so that a concurrent kick also revokes this token.
+    issued_at = int(time.time())
     rows = [row for row in sql("SELECT * FROM memberships WHERE user = ?", me()) if row["id"] in named]
     muted = [row["id"] for row in rows if row["muted"]]
     unmuted = [row["id"] for row in rows if not row["muted"]]
@@ -66,11 +81,11 @@ def token() -> Response:
         "room_groups": [{"rooms": unmuted, "send": True, "edit": True}],
         "write": {markers: ["*"]},
     }
-    return jsonify(realtime.sign_token(me(), rights, issued_at))
+    return realtime.sign_token(me(), rights, issued_at)
 
 
 @app.get("/api/rooms")
-def list_rooms() -> Response:
+def list_rooms() -> list[dict[str, str]]:
     return [dict(room) for room in sql("SELECT * FROM memberships WHERE user = ? ORDER BY position", me())]
 
 

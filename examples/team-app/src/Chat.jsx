@@ -2,6 +2,7 @@
 
 import { useEffect, useEffectEvent, useLayoutEffect, useRef, useState } from "react";
 import { flushSync } from "react-dom";
+import { usePreview } from "./early.js";
 import { Members } from "./Members.jsx";
 import { Message } from "./Message.jsx";
 import { useConversation } from "./realtime.jsx";
@@ -21,7 +22,8 @@ export function Chat({ team, room, route, isVisible }) {
   const [isMissing, setMissing] = useState(false);
   const isLoaded = loaded === route;
   const chat = useConversation({ team, id: room.id, isReading: isVisible && isAtEnd && isLoaded });
-  const { messages, status, typists, handle } = chat;
+  const { status, typists, handle } = chat;
+  const messages = usePreview(room.id, status === "connecting") ?? chat.messages;
   const [failure, setFailure] = useState("");
   /** @param {Promise<unknown>} action */
   async function attempt(action) {

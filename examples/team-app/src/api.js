@@ -1,6 +1,7 @@
 // Calls to the application's own back end.
 
 import { useEffect, useState } from "react";
+import { early, takeToken } from "./early.js";
 
 /** @typedef {{ user: string | null, servers: string[] }} Session */
 /** @typedef {{ id: string, title: string, owner: string, direct: 0 | 1, muted: 0 | 1 }} TeamRoom */
@@ -18,15 +19,22 @@ export async function api(method, path, body) {
   return result;
 }
 
+/** @param {string[]} rooms */
+export const fetchToken = (rooms) => takeToken() ?? api("POST", "/token", { rooms });
+
+/** @param {unknown} version */
+export const useRoomList = (version) => useList("/rooms", version, early.rooms);
+
 /**
  * Loads a list, and loads it again whenever `version` changes.
  * @template T
  * @param {string} path
  * @param {unknown} version
+ * @param {T[]} initial
  * @returns {T[]}
  */
-export function useList(path, version) {
-  const [list, setList] = useState([]);
+export function useList(path, version, initial = []) {
+  const [list, setList] = useState(initial);
   useEffect(() => {
     let isCurrent = true;
     api("GET", path).then((result) => isCurrent && setList(result), console.error);

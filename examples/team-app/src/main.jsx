@@ -3,6 +3,7 @@
 import { StrictMode, useState } from "react";
 import { createRoot } from "react-dom/client";
 import { api } from "./api.js";
+import { early, forgetEarly } from "./early.js";
 import { Realtime } from "./realtime.jsx";
 import { Form } from "./widgets.jsx";
 import { Workspace } from "./Workspace.jsx";
@@ -13,6 +14,7 @@ import { Workspace } from "./Workspace.jsx";
 function App({ initial }) {
   const [{ user, servers }, setSession] = useState(initial);
   async function logOut() {
+    forgetEarly();
     setSession(await api("DELETE", "/session"));
     // The next user may not belong to the open room.
     history.replaceState(null, "", location.pathname);
@@ -49,6 +51,6 @@ function Login({ onLogin }) {
 const root = createRoot(/** @type {HTMLElement} */ (document.getElementById("root")));
 root.render(
   <StrictMode>
-    <App initial={await api("GET", "/session")} />
+    <App initial={early.session ?? (await api("GET", "/session"))} />
   </StrictMode>,
 );

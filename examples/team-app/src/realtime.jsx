@@ -2,14 +2,11 @@
 
 import { useEffect, useRef, useState } from "react";
 import { RollcallProvider, useNotifications, useRoom, useUnread } from "rollcall-client/react";
-import { api, useList } from "./api.js";
+import { fetchToken, useRoomList } from "./api.js";
 
 /** @param {{ servers: string[], children: import("react").ReactNode }} props */
 export const Realtime = ({ servers, children }) => (
-  <RollcallProvider
-    servers={servers}
-    getToken={({ open = [], refused = [] }) => api("POST", "/token", { rooms: [...open, ...refused] })}
-  >
+  <RollcallProvider servers={servers} getToken={({ open = [], refused = [] }) => fetchToken([...open, ...refused])}>
     {children}
   </RollcallProvider>
 );
@@ -18,7 +15,7 @@ export const Realtime = ({ servers, children }) => (
 export function useTeam({ user, away }) {
   const notification = useNotifications({ history: 1 }).messages.at(-1);
   /** @type {import("./api.js").TeamRoom[]} Every change to this list comes with a notification. */
-  const rooms = useList("/rooms", notification);
+  const rooms = useRoomList(notification);
   const ids = rooms.map(({ id }) => id);
   const unread = useUnread(ids, { markers: `read/${user}` });
   const { members } = useRoom("team", { as: user, keepOnReload: true, meta: { away } });

@@ -49,6 +49,7 @@ async fn the_archive_has_each_message_once_after_the_leader_is_killed() {
     use_on_a_phone(bob).await;
     mute(ann, bob, room, &servers[0]).await;
     expected.extend(["ann muted bob", "ann unmuted bob", "Thanks."].map(String::from));
+    preview_before_the_client_loads(ann, &expected).await;
     expected.extend(send_while_the_leader_dies(ann, bob, &mut servers).await);
     for page in [ann, bob] {
         shows(page, MESSAGES, &expected.join("|")).await;
@@ -251,6 +252,23 @@ async fn scroll_back_after_a_reload(ann: &Browser, expected: &[String]) {
     ann.screenshot(&target("team-app/scrolled.png")).await;
     ann.click(".jump").await;
     shows(ann, ".jump", "").await;
+}
+
+/// The early join shows the history while the WebAssembly module is held back.
+async fn preview_before_the_client_loads(ann: &Browser, expected: &[String]) {
+    let hold = "if (sessionStorage.holds) { \
+        delete sessionStorage.holds; \
+        const real = fetch, held = new Promise((resolve) => window.release = resolve); \
+        window.fetch = async (url, init) => (String(url).endsWith('.wasm') && await held, real(url, init)); }";
+    ann.run_before_pages(hold).await;
+    ann.value("sessionStorage.holds = 1").await;
+    ann.reload().await;
+    shows(ann, MESSAGES, &expected.join("|")).await;
+    shows(ann, ".status", "connecting").await;
+    ann.value("release()").await;
+    shows(ann, ".status", "connected").await;
+    let caching = "return fetch('/').then(it => it.headers.get('cache-control'))";
+    assert_eq!(ann.value(caching).await, "no-store");
 }
 
 /// On a phone, the app shows only one of the chat, the member list and the room list at a time, and the page itself
