@@ -66,7 +66,7 @@ async fn the_vue_and_svelte_samples_share_a_room() {
 }
 
 /// A project with the package and these files, inside the directory that has Vue, Svelte and Yjs.
-async fn project(files: &[(&str, &str)]) -> TempDir {
+pub(crate) async fn project(files: &[(&str, &str)]) -> TempDir {
     let project = TempDir::with_prefix_in("handles-", target("tools/javascript"));
     let project = project.expect("`cargo xtask test browser_apps` installs the tools");
     let modules = project.path().join("node_modules");

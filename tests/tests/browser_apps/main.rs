@@ -4,6 +4,7 @@
 
 mod ai;
 mod answers;
+mod early_join;
 mod editor;
 mod editors;
 mod example;
