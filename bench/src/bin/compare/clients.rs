@@ -20,6 +20,7 @@ pub(crate) fn new(plan: &Plan, servers: &Servers, user: usize) -> Box<dyn Client
         | System::RollcallUnordered
         | System::RollcallManyThreads
         | System::RollcallTwoThreads
+        | System::RollcallEarlyJoin
         | System::Baseline => Box::new(rollcall::Rollcall::new(servers.urls(), token)),
         System::RollcallPusher | System::Sockudo => Box::<pusher::Pusher>::default(),
         System::SocketIo => Box::<socket_io::SocketIo>::default(),

@@ -20,11 +20,7 @@ pub(crate) fn publish(plan: &Plan, servers: &Servers) -> Result<Sample> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_nodelay(true)?;
     let body = format!(r#"{{"room":"room0","data":{}}}"#, payload::encode(0, plan.payload_bytes()));
-    let request = format!(
-        "POST /v1/messages HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
+    let request = publish_request(port, &body);
     let (mut stream, mut times) = (BufReader::new(stream), Vec::new());
     let (cpu, start) = (CpuMeter::start(&servers.pids()), Instant::now());
     while times.is_empty() || start.elapsed() < plan.duration.min(CONNECTION_AGE) {
@@ -43,6 +39,14 @@ pub(crate) fn publish(plan: &Plan, servers: &Servers) -> Result<Sample> {
         (Metric::OperationCpu, cpu.micros() / times.len() as f64),
         (Metric::RequestTime, quantile(&mut times, 0.5).as_secs_f64() * 1e6),
     ]))
+}
+
+pub(crate) fn publish_request(port: u16, body: &str) -> String {
+    format!(
+        "POST /v1/messages HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
 }
 
 /// Reads the start line and the headers of a request or response.

@@ -1,4 +1,5 @@
-//! Measures the time from a navigation until the page has joined a room, in Chromium behind a slow link.
+//! Measures the time from a navigation until the page shows a room's history, and until it can send, in Chromium behind
+//! a slow link.
 //!
 //! The page comes from an application's own origin, and its client library and WebSocket from the server under test.
 //! Both origins are behind the link. Chromium needs no driver: the page reports its result by navigating to a control
@@ -15,10 +16,11 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 
 use crate::{
-    http::read_head,
-    payload::{after, number},
+    http::{publish_request, read_head},
+    payload::{HISTORY, after, history, number},
     plan::{Contestant, Metric, Plan, Result, Sample, System},
     programs,
     servers::{Servers, command},
@@ -38,6 +40,9 @@ pub(crate) struct PageLoad {
 
 impl PageLoad {
     pub(crate) fn start(plan: &Plan, servers: Servers, directory: &Path) -> Result<Self> {
+        if plan.system != System::SocketIo {
+            publish_history(servers.ports[0])?;
+        }
         let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let (site, to_site, to_server) = (listen()?, listen()?, listen()?);
         let (site_address, server) = (site.local_addr()?, to_server.local_addr()?);
@@ -57,9 +62,8 @@ impl PageLoad {
         Ok(Self { _servers: servers, directory, entrances, control_url, reports })
     }
 
-    /// Runs the link until the page reports. Returns the page's time in milliseconds and the downloaded kilobytes.
-    /// Stopping the link closes its connections, so the next visit reuses none.
-    fn visit(&self) -> Result<(f64, f64)> {
+    /// Runs the link until the page reports. Stopping the link closes its connections, so the next visit reuses none.
+    fn visit(&self) -> Result<Visit> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let _context = runtime.enter();
@@ -68,9 +72,15 @@ impl PageLoad {
             line.serve(listener.try_clone()?, *target, ROUND_TRIP);
         }
         let report = self.report("the page did not join its room")?;
-        let millis = report.strip_prefix("ms=").and_then(|it| number(it.as_bytes()));
-        let millis = millis.ok_or_else(|| format!("the page failed: {report}"))?;
-        Ok((millis as f64, line.downloaded() as f64 / 1e3))
+        let millis = |name| {
+            let millis = after(report.as_bytes(), name).and_then(number);
+            millis.map(|it| it as f64).ok_or_else(|| format!("the page failed: {report}"))
+        };
+        Ok(Visit {
+            shown_ms: millis("shown=")?,
+            joined_ms: millis("joined=")?,
+            downloaded_kb: line.downloaded() as f64 / 1e3,
+        })
     }
 
     fn report(&self, failure: &str) -> Result<String> {
@@ -87,14 +97,21 @@ impl Contestant for PageLoad {
         chromium.env("HOME", profile.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let _browser = Browser(chromium.spawn()?);
         self.report("Chromium did not start")?;
-        let ((first, first_kb), (next, next_kb)) = (self.visit()?, self.visit()?);
+        let (first, next) = (self.visit()?, self.visit()?);
         Ok(Sample::from([
-            (Metric::FirstVisit, first),
-            (Metric::NextVisit, next),
-            (Metric::FirstDownload, first_kb),
-            (Metric::NextDownload, next_kb),
+            (Metric::FirstMessages, first.shown_ms),
+            (Metric::FirstVisit, first.joined_ms),
+            (Metric::NextVisit, next.joined_ms),
+            (Metric::FirstDownload, first.downloaded_kb),
+            (Metric::NextDownload, next.downloaded_kb),
         ]))
     }
+}
+
+struct Visit {
+    shown_ms: f64,
+    joined_ms: f64,
+    downloaded_kb: f64,
 }
 
 struct Browser(Child);
@@ -106,19 +123,44 @@ impl Drop for Browser {
     }
 }
 
+fn publish_history(port: u16) -> Result {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    let body = json!({ "messages": history() }).to_string();
+    stream.write_all(publish_request(port, &body).as_bytes())?;
+    let head = read_head(&mut BufReader::new(stream))?;
+    if !head.starts_with("HTTP/1.1 200") {
+        return Err(format!("publishing the history failed: {head:?}").into());
+    }
+    Ok(())
+}
+
+/// The guide's inline script, and one that shows its messages.
+fn early_join(server: SocketAddr) -> String {
+    let script = include_str!("../../../../docs/guides/early-join-script.txt");
+    let options = format!(
+        r#"{{ server: "ws://{server}/ws", room: "general", as: name, history: {HISTORY}, exact: false }}"#
+    );
+    script.replace("OPTIONS", &options)
+        + "<script>rollcallEarly.messages.then((messages) => messages && show(messages));</script>"
+}
+
 /// A page that joins a room as the product's documentation shows, and reports the time since its navigation began.
 fn page(system: System, server: SocketAddr, control_url: &str) -> String {
+    let early =
+        if system == System::RollcallEarlyJoin { early_join(server) } else { String::new() };
     let join = if system == System::SocketIo {
         format!(
             r#"import {{ io }} from "http://{server}/socket.io.esm.min.js";
             const socket = io("http://{server}", {{ transports: ["websocket"] }});
-            await socket.emitWithAck("join", "general", name, true);"#
+            const {{ messages }} = await socket.emitWithAck("join", "general", name, true);"#
         )
     } else {
         format!(
             r#"import {{ Rollcall }} from "http://{server}/client/rollcall.js";
             const rollcall = await Rollcall.connect({{ servers: ["ws://{server}/ws"] }});
-            await rollcall.join("general", {{ as: name, history: 50 }});"#
+            const room = await rollcall.join("general", {{ as: name, history: {HISTORY} }});
+            const messages = [];
+            while (messages.length < {HISTORY}) messages.push((await room.next()).value);"#
         )
     };
     format!(
@@ -127,8 +169,14 @@ fn page(system: System, server: SocketAddr, control_url: &str) -> String {
         const name = "user" + Date.now();
         const report = (query) => location.replace("{control_url}?" + query);
         addEventListener("error", (event) => report(event.message ?? "a script did not load"), true);
-        </script>
-        <script type="module">{join} report("ms=" + Math.round(performance.now()));</script>"#
+        const now = () => Math.round(performance.now());
+        let shown;
+        function show(messages) {{
+          document.body.textContent = messages.map(({{ data }}) => data.text).join(" ");
+          if (messages.length === {HISTORY}) shown ??= now();
+        }}
+        </script>{early}
+        <script type="module">{join} show(messages); report("shown=" + shown + "&joined=" + now());</script>"#
     )
 }
 

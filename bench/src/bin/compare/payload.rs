@@ -40,6 +40,17 @@ const ID_DIGITS: usize = 10;
 const OVERHEAD_BYTES: usize = r#"{"text":"~~"}"#.len() + ID_DIGITS;
 const PADDING: &[u8] = &[b'x'; 200];
 
+/// The messages in the room of the page load workload, which are the same for every system.
+pub(crate) fn history() -> serde_json::Value {
+    let message = |number| {
+        let text = format!("This is message {number}, which is about as long as a line of chat.");
+        serde_json::json!({ "room": "general", "from": format!("user{}", number % 5), "data": { "text": text } })
+    };
+    (0..HISTORY).map(message).collect()
+}
+
+pub(crate) const HISTORY: usize = 50;
+
 #[cfg(test)]
 mod tests {
     use super::*;

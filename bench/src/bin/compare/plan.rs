@@ -127,6 +127,8 @@ pub(crate) enum Editing {
     Typing,
     HeldKey,
     Open,
+    /// Like `Open`, over a line of 9 Mbit/s.
+    OpenRemotely,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +146,7 @@ pub(crate) enum System {
     RollcallPusher,
     RollcallManyThreads,
     RollcallTwoThreads,
+    RollcallEarlyJoin,
     Baseline,
     SocketIo,
     Nats,
@@ -165,6 +168,7 @@ impl System {
             Self::RollcallPusher => "Rollcall, Pusher protocol",
             Self::RollcallManyThreads => "Rollcall, 32 threads",
             Self::RollcallTwoThreads => "Rollcall, 2 threads",
+            Self::RollcallEarlyJoin => "Rollcall, early join",
             Self::Baseline => "Baseline Rollcall",
             Self::SocketIo if servers == 1 => "Socket.IO",
             Self::SocketIo => "Socket.IO with Redis",
@@ -187,6 +191,7 @@ impl System {
 /// A benchmark metric, which is also a table column. Columns appear in this order, after the main metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Metric {
+    FirstMessages,
     FirstVisit,
     NextVisit,
     FirstDownload,
@@ -228,7 +233,8 @@ pub(crate) enum Metric {
 impl Metric {
     pub(crate) const fn label(self) -> &'static str {
         match self {
-            Self::FirstVisit => "First visit, ms",
+            Self::FirstMessages => "First visit until messages show, ms",
+            Self::FirstVisit => "First visit until it can send, ms",
             Self::NextVisit => "Next visit, ms",
             Self::FirstDownload => "First download, kB",
             Self::NextDownload => "Next download, kB",

@@ -21,6 +21,7 @@ pub(crate) fn find(system: System) -> Result<PathBuf, String> {
         | System::RollcallPusher
         | System::RollcallManyThreads
         | System::RollcallTwoThreads
+        | System::RollcallEarlyJoin
         | System::Baseline => ("ROLLCALL_BIN", "rollcall"),
         System::SocketIo | System::YWebsocket | System::Hocuspocus => return node(),
         System::Etcd => ("ETCD_BIN", "etcd"),

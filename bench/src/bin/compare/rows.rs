@@ -6,8 +6,8 @@ use crate::plan::{
     Operation,
     System::{
         self, Baseline, Etcd, Hocuspocus, Jetstream, Nats, NatsKv, Redis, Rollcall, RollcallDisk,
-        RollcallManyThreads, RollcallPusher, RollcallTwoThreads, RollcallUnordered, SocketIo,
-        Sockudo, YWebsocket,
+        RollcallEarlyJoin, RollcallManyThreads, RollcallPusher, RollcallTwoThreads,
+        RollcallUnordered, SocketIo, Sockudo, YWebsocket,
     },
     Workload,
 };
@@ -219,9 +219,16 @@ pub(crate) const ROWS: &[Row] = &[
         workload: Workload::PageLoad,
         servers: 1,
         users: 1,
-        systems: &[Rollcall, SocketIo],
-        metrics: &[Metric::FirstVisit, Metric::NextVisit, Metric::FirstDownload],
+        systems: &[Rollcall, RollcallEarlyJoin, SocketIo],
+        metrics: &[
+            Metric::FirstMessages,
+            Metric::FirstVisit,
+            Metric::NextVisit,
+            Metric::FirstDownload,
+        ],
         aims: &[
+            Aim(RollcallEarlyJoin, Metric::FirstMessages, 0.85, Some(SocketIo)),
+            Aim(RollcallEarlyJoin, Metric::FirstVisit, 1.2, Some(SocketIo)),
             Aim(Rollcall, Metric::FirstVisit, 1.35, Some(SocketIo)),
             Aim(Rollcall, Metric::NextVisit, 1.2, Some(SocketIo)),
         ],

@@ -50,6 +50,7 @@ impl Servers {
             | System::RollcallPusher
             | System::RollcallManyThreads
             | System::RollcallTwoThreads
+            | System::RollcallEarlyJoin
             | System::Baseline => servers.rollcall(plan)?,
             System::SocketIo => servers.socket_io(plan)?,
             System::Nats | System::Jetstream | System::NatsKv => servers.nats(plan)?,
@@ -145,7 +146,10 @@ impl Servers {
             command
                 .envs(redis.iter().map(|port| ("REDIS_URL", format!("redis://127.0.0.1:{port}"))));
             command.envs(slow_heartbeat(plan, "PING_INTERVAL_MS"));
-            command.envs((plan.workload == Workload::PageLoad).then_some(("SERVE_CLIENT", "1")));
+            if plan.workload == Workload::PageLoad {
+                command.env("SERVE_CLIENT", "1");
+                command.env("HISTORY", crate::payload::history().to_string());
+            }
             if plan.uses_tls() {
                 command.env("TLS_CERT", "cert.pem").env("TLS_KEY", "key.pem");
             }

@@ -1,5 +1,6 @@
 // A Socket.IO chat server: `node socket-io.cjs PORT`. REDIS_URL enables the Redis adapter; TLS_CERT and TLS_KEY enable TLS.
 // PING_INTERVAL_MS replaces the default heartbeat interval, and SERVE_CLIENT serves the browser client.
+// HISTORY is a JSON array of messages, which a join then returns with the members.
 
 const { readFileSync } = require("node:fs");
 const { createAdapter } = require("@socket.io/redis-adapter");
@@ -31,6 +32,7 @@ async function main() {
   if (redis) io.adapter(createAdapter(redis, await redis.duplicate().connect()));
   const rooms = new Map();
   const joins = new Map();
+  const messages = JSON.parse(process.env.HISTORY ?? "null");
 
   /**
    * Adds a member and returns the room's members. Unlike `fetchSockets()`, this does not query the other servers.
@@ -64,7 +66,8 @@ async function main() {
     socket.on("join", async (room, name, presence, respond) => {
       socket.data = { room, name };
       socket.join(room);
-      respond(presence ? await addMember(room, name) : []);
+      const members = presence ? await addMember(room, name) : [];
+      respond(messages ? { members, messages } : members);
       if (presence) announce(room, name);
     });
     socket.on("message", (data) => io.to(socket.data.room).emit("message", socket.data.name, data));
