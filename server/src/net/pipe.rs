@@ -121,8 +121,10 @@ impl Pipe {
                 if is_done || has_expired || state.is_shut || state.waits[kind] != turn {
                     let has_waited = has_expired && !transfer.wait.is_zero();
                     let is_useful = has_waited || state.offsets() != offsets;
-                    state.charge(is_useful)?;
-                    return Ok(state.response());
+                    let limit = if kind == 0 { PIPE_BYTES } else { SEND_OUTPUT_BYTES };
+                    let length = state.output.len().min(limit);
+                    state.charge(is_useful, length as u64)?;
+                    return Ok(state.response(length));
                 }
             }
             tokio::select! {
@@ -191,9 +193,9 @@ impl State {
 
     /// Limits the rate of responses that repeat output too often, and of empty ones to useless requests. Advancing an
     /// offset does not pay for output, because one byte would buy a full buffer.
-    fn charge(&mut self, is_useful: bool) -> Result<(), Refusal> {
-        let length = self.output.len() as u64;
-        let is_fresh = self.delivered + length <= FREE_COPIES * (self.output_start + length);
+    fn charge(&mut self, is_useful: bool, length: u64) -> Result<(), Refusal> {
+        let output_end = self.output_start + self.output.len() as u64;
+        let is_fresh = self.delivered + length <= FREE_COPIES * output_end;
         if is_fresh && (is_useful || length > 0) {
             self.delivered += length;
             return Ok(());
@@ -202,10 +204,11 @@ impl State {
         self.repeats.take(REPEATS, 1, now).map_err(|_| Refusal::Repeated)
     }
 
-    fn response(&self) -> Vec<u8> {
+    fn response(&self, length: usize) -> Vec<u8> {
         let line = format!("{} {}\n", self.input_end, self.output_start);
         let (front, back) = self.output.as_slices();
-        [line.as_bytes(), front, back].concat()
+        let front = &front[..front.len().min(length)];
+        [line.as_bytes(), front, &back[..length - front.len()]].concat()
     }
 
     fn is_finished(&self) -> bool {
@@ -312,6 +315,9 @@ fn wake(waker: &mut Option<Waker>) {
 
 /// The capacity of each direction. It is a power of two.
 pub(crate) const PIPE_BYTES: usize = 64 * 1024;
+/// The most output in the response to a send. The poll carries the same bytes, and a second copy of a large download
+/// would halve a slow downlink.
+const SEND_OUTPUT_BYTES: usize = 2048;
 /// How often output may be delivered on average. A poll and a send both carry it, and either may be lost.
 const FREE_COPIES: u64 = 4;
 const REPEATS: Rate = Rate::new(20, Duration::from_secs(5));
@@ -350,6 +356,16 @@ mod tests {
         assert!(older.as_mut().now_or_never().is_none());
         assert!(pipe.transfer(transfer(1, 0, 25, &[])).now_or_never().is_none());
         assert_eq!(older.now_or_never(), Some(Ok(b"1 0\n".to_vec())));
+    }
+
+    #[tokio::test]
+    async fn only_a_poll_carries_a_large_download() {
+        let (pipe, mut end) = Pipes::default().open(1, [192, 0, 2, 1].into());
+        end.write_all(&vec![7; PIPE_BYTES]).await.unwrap();
+        for (input, length) in [(&b"a"[..], SEND_OUTPUT_BYTES), (&[], PIPE_BYTES)] {
+            let response = pipe.transfer(transfer(0, 0, 0, input)).await.unwrap();
+            assert_eq!(response.len(), "1 0\n".len() + length);
+        }
     }
 
     #[tokio::test(start_paused = true)]
