@@ -2,7 +2,7 @@
 // soon.
 //
 // A late request was either lost at a frozen server or delayed by a slow line. One late attempt, the witness, stays in
-// flight to decide: the line is slow if it is answered, and loses requests if a later one is answered quickly.
+// flight to decide: the line is slow if it is answered, and loses requests if a later one is answered first.
 
 /** @import { Attempt, HttpRequests } from "./http_requests.js" */
 
@@ -13,10 +13,12 @@ export class Conditions {
   witness;
   /** @type {HttpRequests | undefined} The connection that opened last. */
   newest;
-  #failedAt = 0;
-  #lateAt = 0;
-  #lostAt = 0;
-  #quickOpenAt = 0;
+  #failedAt = -Infinity;
+  #lateAt = -Infinity;
+  /** The number of late attempts in the current series. */
+  #seriesLength = 0;
+  #lostAt = -Infinity;
+  #quickOpenAt = -Infinity;
 
   /** The time after which a small request is late. */
   get timeoutMs() {
@@ -35,33 +37,53 @@ export class Conditions {
 
   /** Whether a request failed, or was late or lost, recently. */
   get isTroubled() {
-    return Date.now() < Math.max(this.#failedAt, this.#lateAt, this.#lostAt) + RECENT_MS;
+    return performance.now() < Math.max(this.#failedAt, this.#lateAt, this.#lostAt) + RECENT_MS;
   }
 
   /** Whether a request was lost recently, as opposed to delayed. */
   get isLossy() {
-    return Date.now() < this.#lostAt + RECENT_MS;
+    return performance.now() < this.#lostAt + RECENT_MS;
+  }
+
+  /**
+   * Whether a slow line may explain the attempt that has just become late. In a long series of losses, witnesses would
+   * only use up the HTTP connections.
+   * @param {Attempt} late
+   */
+  needsWitness({ count }) {
+    return !this.isLossy || (count === 0 && this.#seriesLength <= SHORT_SERIES);
+  }
+
+  /**
+   * The witness was answered, so the line is slow and has lost nothing.
+   * @param {number} tookMs
+   */
+  handleOnset(tookMs) {
+    this.roundTripMs = tookMs;
+    this.#lostAt = -Infinity;
   }
 
   /** An error is no evidence of a frozen server: a server also closes connections that a slow line leaves unused. */
   handleFailure() {
-    this.#failedAt = Date.now();
+    this.#failedAt = performance.now();
   }
 
   /** @param {Attempt} attempt */
   handleLate({ startedAt }) {
-    this.#lateAt = Date.now();
+    if (performance.now() > this.#lateAt + SERIES_MS + this.timeoutMs) this.#seriesLength = 0;
+    this.#seriesLength++;
+    this.#lateAt = performance.now();
     if (startedAt < this.#quickOpenAt) this.handleLoss();
   }
 
   /** A slow line would also have delayed the connection that replaces a late one. */
   handleQuickOpen() {
-    this.#quickOpenAt = Date.now();
-    if (Date.now() < this.#lateAt + REPLACEMENT_MS) this.handleLoss();
+    this.#quickOpenAt = performance.now();
+    if (performance.now() < this.#lateAt + REPLACEMENT_MS) this.handleLoss();
   }
 
   handleLoss() {
-    this.#lostAt = Date.now();
+    this.#lostAt = performance.now();
     this.witness?.controller.abort();
   }
 
@@ -80,6 +102,10 @@ export class Conditions {
 
 /** A connection that opens this soon after a late attempt is its replacement. */
 const REPLACEMENT_MS = 5000;
+/** Late attempts with shorter pauses between them are one series. */
+const SERIES_MS = 5000;
+/** One lost request, and the first that congestion delays. */
+const SHORT_SERIES = 2;
 const MIN_QUICK_MS = 1000;
 const MAX_QUICK_MS = 3000;
 const MIN_PAUSE_MS = 2000;

@@ -4,6 +4,8 @@
 // only be slow, so one late attempt stays in flight beside the newest, and the first response wins. Other late attempts
 // are aborted, because on HTTP/1.1 all tabs share six connections, which a frozen server would use up.
 
+import { readBody } from "./http_body.js";
+
 /** @typedef {{ kind: "open" | "poll" | "send", body: Uint8Array<ArrayBuffer>, waitMs: number }} Content */
 /**
  * `count` is the number of earlier attempts.
@@ -53,15 +55,16 @@ export class HttpRequests {
    * Resolves to the response body, or to nothing if the connection is lost. Lateness alone never ends a request: the
    * owner decides when to call `stop`.
    * @param {() => Content} prepare
+   * @param {(start: Uint8Array) => void} [onProgress] Receives the growing start of a large body.
    */
-  async request(prepare) {
+  async request(prepare, onProgress) {
     /** @type {Attempt[]} */
     let attempts = [];
     let failures = 0;
     for (let count = 0; failures < this.#maxFailures && !this.#isStopped; count++) {
       this.#abort(attempts.splice(this.#keep(attempts[0]) ? 1 : 0));
       let settled = this.#shouldPause() ? await this.#race(attempts, this.#conditions.pauseMs) : undefined;
-      if (this.#onset && prepare().kind === "poll") await this.#onset;
+      if (this.#lacksConnections && prepare().kind === "poll") await this.#yieldToSend();
       if (this.#isStopped) break;
       if (!settled) {
         const attempt = this.#start(prepare(), count);
@@ -79,7 +82,7 @@ export class HttpRequests {
         if (response.status < 500 && response.status !== 405) {
           const delay = response.ok ? this.#measure(settled, attempts) : undefined;
           this.#abort(attempts.splice(0).filter((other) => other !== settled));
-          const body = await readBody(response, settled.controller);
+          const body = await readBody(response, settled.controller, response.ok ? onProgress : undefined);
           if (!response.ok) return undefined;
           this.#handleResponse(delay);
           if (settled.kind === "poll") this.#repeatOvertaken(settled);
@@ -130,9 +133,9 @@ export class HttpRequests {
     if (!late || late.waitMs === LONG_WAIT_MS) return false;
     if (late.kind === "open") return this.#conditions.roundTripMs === undefined;
     // Only a large send that completes can reveal a slow uplink.
-    if (uploadMs(late.body.length) > FAST_SEND_MS) return true;
-    if (this.#conditions.isLossy || this.#onset) return false;
-    this.#conditions.witness ??= late;
+    if (isLarge(late)) return true;
+    if (this.#onset) return false;
+    if (this.#conditions.needsWitness(late)) this.#conditions.witness ??= late;
     return this.#conditions.witness === late;
   }
 
@@ -143,9 +146,26 @@ export class HttpRequests {
   #start(content, count) {
     const controller = new AbortController();
     const response = this.#post(content.body, { signal: controller.signal });
-    const attempt = { ...content, controller, count, startedAt: Date.now(), response };
+    const attempt = { ...content, controller, count, startedAt: performance.now(), response };
     this.#inFlight.add(attempt);
     return attempt;
+  }
+
+  /** Whether HTTP connections are scarce, or slow to open. */
+  get #lacksConnections() {
+    return this.#conditions.isLossy || this.latestMs > FAST_SEND_MS;
+  }
+
+  /**
+   * Gives an idle HTTP connection to the send, whose response also carries output. While losses make connections
+   * scarce, the poll waits for that attempt to end.
+   */
+  async #yieldToSend() {
+    // Even without an onset, this lets the send of the same task start.
+    await this.#onset;
+    const { isLossy, witness } = this.#conditions;
+    const send = [...this.#inFlight].find((it) => it.kind === "send" && !isLarge(it));
+    if (isLossy && !witness) await send?.response.catch(() => {});
   }
 
   /** Whether a repeat would probably only take an HTTP connection from a replacement, or from another tab. */
@@ -183,13 +203,14 @@ export class HttpRequests {
   }
 
   /**
-   * Repeats a send that a later poll has waited for in vain.
+   * Repeats a send that a later poll has waited for in vain. A recent one may still be opening its HTTP connection.
    * @param {Attempt} poll
    */
   #repeatOvertaken({ startedAt, waitMs }) {
-    if (!this.#isHasty || Date.now() < startedAt + waitMs) return;
+    if (!this.#isHasty || performance.now() < startedAt + waitMs) return;
+    const latestStart = Math.min(startedAt, performance.now() - this.#conditions.timeoutMs);
     for (const [expire, send] of this.#expiries) {
-      if (send && send.startedAt <= startedAt && send.count < QUICK_ATTEMPTS) expire();
+      if (send && send.startedAt <= latestStart && send.count < QUICK_ATTEMPTS) expire();
     }
   }
 
@@ -235,7 +256,7 @@ export class HttpRequests {
   #measure(winner, attempts) {
     const conditions = this.#conditions;
     const allowanceMs = uploadMs(winner.body.length);
-    const tookMs = Math.max(0, Date.now() - winner.startedAt);
+    const tookMs = performance.now() - winner.startedAt;
     const isWitness = winner === conditions.witness;
     if (isWitness) conditions.witness = undefined;
     if (winner.kind === "open") conditions.newest = this;
@@ -243,6 +264,9 @@ export class HttpRequests {
       if (winner.kind === "open") conditions.handleQuickOpen();
       if (winner !== attempts[0]) conditions.handleLoss();
     }
+    // A slow line keeps the order of requests.
+    const { witness } = conditions;
+    if (witness && witness.startedAt + witness.waitMs < winner.startedAt) conditions.handleLoss();
     if (winner.waitMs === 0) {
       this.latestMs = tookMs;
       conditions.addSample(tookMs, allowanceMs);
@@ -250,7 +274,7 @@ export class HttpRequests {
     if (tookMs - winner.waitMs - allowanceMs <= FAST_SEND_MS) return undefined;
     if (!isWitness) return winner.waitMs === 0 ? "slow" : undefined;
     this.latestMs = tookMs;
-    conditions.roundTripMs = tookMs;
+    conditions.handleOnset(tookMs);
     return "onset";
   }
 
@@ -286,18 +310,8 @@ function uploadMs(bytes) {
   return Math.max(0, Math.min(bytes, SLOW_SEND_BYTES) - SMALL_BYTES) * MS_PER_BYTE;
 }
 
-/**
- * @param {Response} response
- * @param {AbortController} controller
- */
-async function readBody(response, controller) {
-  const timer = setTimeout(() => controller.abort(), LONG_WAIT_MS);
-  try {
-    return new Uint8Array(await response.arrayBuffer());
-  } finally {
-    clearTimeout(timer);
-  }
-}
+/** @param {Attempt} attempt */
+const isLarge = ({ body }) => uploadMs(body.length) > FAST_SEND_MS;
 
 /** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));

@@ -3,6 +3,7 @@
 //
 // One poll and at most one send are pending. `http_requests.js` repeats them.
 
+import { concat } from "./http_body.js";
 import { FAST_SEND_MS, HttpRequests, LONG_WAIT_MS, SLOW_SEND_BYTES } from "./http_requests.js";
 
 /** @typedef {(event: any) => void} Listener */
@@ -24,20 +25,29 @@ export class HttpSocket {
   #received = new Uint8Array();
   #down = 0;
   #isSending = false;
-  #sentAt = Date.now();
+  #sentAt = performance.now();
   #expectsResponse = false;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #responseTimer;
   #onPageHide = () => this.close();
+  /** @param {Uint8Array} start */
+  #onProgress = (start) => this.#receive(start);
 
   /**
    * @param {string} url A WebSocket URL.
    * @param {import("./http_requests.js").Options} options
    */
   constructor(url, options) {
+    this.url = url;
     this.#requests = new HttpRequests(url.replace(/^ws/, "http"), (delay) => this.#reportDelay(delay), options);
     this.#conditions = options.conditions;
-    this.#run();
+    // A socket that is closed at once makes no request.
+    Promise.resolve().then(() => this.#run());
+  }
+
+  /** Whether the server has yet to accept the first input, and still can be expected to. */
+  get isStarting() {
+    return this.#up === 0 && this.readyState !== CLOSED && !this.isStalled;
   }
 
   get bufferedAmount() {
@@ -68,7 +78,7 @@ export class HttpSocket {
   /** @param {string} text */
   send(text) {
     this.#expectsResponse = true;
-    this.#sentAt = Date.now();
+    this.#sentAt = performance.now();
     this.#queue(TEXT, encode(text));
   }
 
@@ -106,7 +116,7 @@ export class HttpSocket {
       const body = await this.#requests.request(() => {
         const isShort = isBusy || this.#conditions.isTroubled;
         return this.#content(0, isShort ? this.#shortWaitMs() : LONG_WAIT_MS);
-      });
+      }, this.#onProgress);
       this.#stopResponseTimer();
       this.#receive(body);
       isBusy = this.#down > before;
@@ -115,7 +125,7 @@ export class HttpSocket {
 
   /** On a slow network, polls would otherwise spend most of their time in transit, and fill the uplink. */
   #shortWaitMs() {
-    if (this.#conditions.isLossy) return Date.now() < this.#sentAt + ACTIVE_MS ? ACTIVE_WAIT_MS : SHORT_WAIT_MS;
+    if (this.#conditions.isLossy) return performance.now() < this.#sentAt + ACTIVE_MS ? ACTIVE_WAIT_MS : SHORT_WAIT_MS;
     return Math.min(Math.max(SHORT_WAIT_MS, Math.round(this.#conditions.timeoutMs)), LONG_WAIT_MS);
   }
 
@@ -135,7 +145,7 @@ export class HttpSocket {
       // On a line that may be slow, a repeat that included later frames would need a longer timeout.
       const backlog = this.bufferedAmount;
       const prepare = () => this.#content(this.#conditions.isLossy ? maxBytes : Math.min(maxBytes, backlog), waitMs);
-      this.#receive(await this.#requests.request(prepare));
+      this.#receive(await this.#requests.request(prepare, this.#onProgress));
       const isFast = this.#up - before >= SLOW_SEND_BYTES && this.sendMs < FAST_SEND_MS;
       maxBytes = isFast ? FAST_SEND_BYTES : SLOW_SEND_BYTES;
       // The server accepts nothing while it has paused reading.
@@ -172,7 +182,7 @@ export class HttpSocket {
     return { kind: maxBytes > 0 ? "send" : "poll", body, waitMs };
   }
 
-  /** @param {Uint8Array} [body] A response. It may repeat bytes that the other request in flight has delivered. */
+  /** @param {Uint8Array} [body] A response or its start. It may repeat bytes that were already delivered. */
   #receive(body = new Uint8Array()) {
     if (this.readyState !== OPEN) return;
     const start = body.indexOf(10) + 1;
@@ -244,17 +254,6 @@ function frame(opcode, payload) {
         : [127, 0, 0, 0, 0, length >> 24, length >> 16, length >> 8, length];
   size[0] |= 0x80;
   return [Uint8Array.of(0x80 | opcode, ...size, 0, 0, 0, 0), payload];
-}
-
-/** @param {Uint8Array[]} parts */
-function concat(parts) {
-  const all = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
-  let at = 0;
-  for (const part of parts) {
-    all.set(part, at);
-    at += part.length;
-  }
-  return all;
 }
 
 /** @param {string} text */

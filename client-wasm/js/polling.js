@@ -46,6 +46,8 @@ export class Fallback {
   /** @param {string} url */
   open(url) {
     const socket = new HttpSocket(url, { conditions: this.#conditions });
+    // Repeats already get past a frozen server, so a parallel attempt would only compete for HTTP connections.
+    if ([...this.#sockets].some((other) => other.url === url && other.isStarting)) socket.close();
     this.#sockets.add(socket);
     socket.addEventListener("open", () => this.#reportProgress("opened"));
     socket.addEventListener("close", () => this.#sockets.delete(socket));
@@ -62,7 +64,7 @@ export class Fallback {
     // Where WebSocket has worked, the likely cause is a restart. All clients then check at once, and repeatedly.
     const { maxFailures, minTrialMs } = transport.messages > 0 ? LATER_CHECK : FIRST_CHECK;
     const options = { conditions: this.#conditions, maxFailures };
-    const started = Date.now();
+    const started = performance.now();
     const suspects = [...transport.suspects];
     this.#urls = [...new Set([...transport.servers, ...suspects])];
     /** @type {string | undefined} */
@@ -74,7 +76,7 @@ export class Fallback {
     });
     if (!url || !isNeeded()) return;
     // A WebSocket takes more round trips than that request did.
-    const limitMs = Math.max(minTrialMs, 4 * (Date.now() - started));
+    const limitMs = Math.max(minTrialMs, 4 * (performance.now() - started));
     // A response is no progress if only WebSockets to other servers have failed.
     if (suspects.includes(url)) this.#reportProgress("answered", limitMs);
     if ((await this.#carriesMessages(url, limitMs)) || !isNeeded()) return;

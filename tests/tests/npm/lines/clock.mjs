@@ -8,6 +8,7 @@ const timers = new Set();
 const EPOCH_MS = 1_790_000_000_000;
 const LIMIT_MS = 600_000;
 let nowMs = 0;
+let wallOffsetMs = 0;
 let seed = 1;
 
 globalThis.setTimeout = (work, delayMs = 0) => {
@@ -16,7 +17,7 @@ globalThis.setTimeout = (work, delayMs = 0) => {
   return timer;
 };
 globalThis.clearTimeout = (timer) => timers.delete(timer);
-Date.now = () => EPOCH_MS + nowMs;
+Date.now = () => EPOCH_MS + wallOffsetMs + nowMs;
 performance.now = () => nowMs;
 crypto.getRandomValues = (bytes) => {
   for (const at of bytes.keys()) {
@@ -27,6 +28,7 @@ crypto.getRandomValues = (bytes) => {
 };
 
 export const now = () => nowMs;
+export const shiftWallClock = (ms) => (wallOffsetMs += ms);
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Runs an async function to its end. Time advances whenever nothing else can happen. */

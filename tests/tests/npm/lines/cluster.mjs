@@ -1,4 +1,4 @@
-// A model of three servers, with as much of the protocol and of the HTTP fallback as publishing needs.
+// A model of three servers, with as much of the protocol and of the HTTP fallback as these tests need.
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
@@ -14,6 +14,10 @@ const HEARTBEAT_MS = 5000;
 export const FIRST_MESSAGE_MS = 5000;
 /** How late a client's heartbeat may be before the server pings. */
 const MARGIN_MS = 2000;
+const POLL_OUTPUT_BYTES = 64 * 1024;
+const SEND_OUTPUT_BYTES = 2048;
+/** A snapshot has this many users of 4 kB, each in a part of its own. */
+export const SNAPSHOT_USERS = 30;
 const PING_FRAME = [0x89, 0];
 const TIMEOUT_CLOSE_FRAME = [0x88, 2, 4003 >> 8, 4003];
 
@@ -51,6 +55,8 @@ export class Cluster {
           const session = { cluster: "c", session: 5, next_id: 1, features: ["publish"] };
           return send("Welcome", id, { node, ...session, members: this.members, heartbeat_ms: HEARTBEAT_MS });
         }
+        if (type === "Subscribe") return snapshot(id).forEach((part) => send("Subscribed", id, part));
+        if (type === "Unsubscribe") return send("Unsubscribed", id, {});
         assert.equal(type, "Publish");
         if (!this.applied.has(id)) this.#notifiers.forEach((notify) => notify());
         this.applied.set(id, payload.data);
@@ -70,6 +76,14 @@ export class Cluster {
   restart() {
     this.#pipes.fill(undefined);
   }
+}
+
+function snapshot(subscription) {
+  return Array.from({ length: SNAPSHOT_USERS }, (_, at) => {
+    const address = { device: "d", revision: 1, meta: { text: "x".repeat(3800) } };
+    const user = { username: `user-${at}`, addresses: [address] };
+    return { subscription, revision: 1, users: [user], more: at < SNAPSHOT_USERS - 1 };
+  });
 }
 
 class Pipe {
@@ -107,7 +121,8 @@ class Pipe {
       });
     }
     const line = Buffer.from(`${this.#inputEnd} ${this.#acknowledged}\n`);
-    return Buffer.concat([line, this.#output.subarray(this.#acknowledged)]);
+    const end = this.#acknowledged + (input.length > 0 ? SEND_OUTPUT_BYTES : POLL_OUTPUT_BYTES);
+    return Buffer.concat([line, this.#output.subarray(this.#acknowledged, end)]);
   }
 
   #write(frame) {

@@ -8,6 +8,7 @@ import { BALANCER, Cluster, FIRST_MESSAGE_MS, nodeOf } from "./cluster.mjs";
 
 const HEADER_BYTES = 500;
 const PACKET_BYTES = 1460;
+const WINDOW_PACKETS = 10;
 /** What a client sends in the round trips of TCP and TLS. */
 const HANDSHAKE_BYTES = [60, 600];
 const CONNECTIONS_PER_HOST = 6;
@@ -19,6 +20,7 @@ export class Network {
   /** How long every byte waits for the uplink. */
   queueMs = 0;
   bytesPerSecond = Infinity;
+  downBytesPerSecond = Infinity;
   /** What a proxy does with a WebSocket: "pass", "refuse" the upgrade, or "drop" the frames. */
   upgrades = "pass";
   /** Whether requests need no connection of their own, as on HTTP/2. */
@@ -28,6 +30,8 @@ export class Network {
    * closes the new connection unless a request arrives in time.
    */
   preconnects = false;
+  /** Whether a response has a `body` stream. In React Native it has none. */
+  streams = true;
   /** The servers that refuse connections. */
   down = new Set();
   /** Decides whether a POST request reaches a frozen server. */
@@ -41,6 +45,7 @@ export class Network {
   peakRequests = 0;
   sockets = new Set();
   #freeAt = 0;
+  #downFreeAt = 0;
   /** The servers of the idle HTTP connections. */
   #idle = [];
   /** When the server closes each connection that `preconnects` has opened. */
@@ -67,8 +72,21 @@ export class Network {
     return sleep(this.#freeAt - now() + this.queueMs + this.roundTripMs / 2);
   }
 
-  download() {
-    return sleep(this.roundTripMs / 2);
+  download(bytes = 0) {
+    this.#downFreeAt = Math.max(this.#downFreeAt, now()) + (1000 * bytes) / this.downBytesPerSecond;
+    return sleep(this.#downFreeAt - now() + this.roundTripMs / 2);
+  }
+
+  /** Yields the packets of a response body. Other responses queue behind a TCP window of them. */
+  async *#packets(bytes, failure) {
+    if (this.downBytesPerSecond === Infinity) return yield bytes;
+    const inTransit = [];
+    for (let at = 0; at < bytes.length; at += PACKET_BYTES) {
+      const packet = bytes.subarray(at, at + PACKET_BYTES);
+      inTransit.push(this.download(packet.length).then(() => packet));
+      if (inTransit.length === WINDOW_PACKETS) yield Promise.race([failure, inTransit.shift()]);
+    }
+    for (const packet of inTransit) yield Promise.race([failure, packet]);
   }
 
   async roundTrips(sizes, isWanted) {
@@ -88,16 +106,32 @@ export class Network {
     this.peakRequests = Math.max(this.peakRequests, this.#requests.add(request).size);
     signal.addEventListener("abort", fail);
     this.#admit(node);
-    try {
-      const response = admitted.then(() => this.#post(node, Buffer.from(body), () => this.#requests.has(request)));
-      const bytes = await Promise.race([failure, response]);
-      this.#idle.push(node);
-      return { ok: Boolean(bytes), status: bytes ? 200 : 410, arrayBuffer: async () => bytes ?? [] };
-    } finally {
-      if (signal.aborted && this.preconnects) this.#unusedUntil.push(now() + FIRST_MESSAGE_MS);
+    const release = () => {
       this.#requests.delete(request);
       this.#admit(node);
-    }
+    };
+    failure.catch(() => {
+      if (signal.aborted && this.preconnects) this.#unusedUntil.push(now() + FIRST_MESSAGE_MS);
+      release();
+    });
+    const response = admitted.then(() => this.#post(node, Buffer.from(body), () => this.#requests.has(request)));
+    response.catch(fail);
+    const bytes = await Promise.race([failure, response]);
+    const packets = this.#packets(bytes ?? Buffer.alloc(0), failure);
+    const read = async () => {
+      const result = await packets.next();
+      if (result.done) {
+        this.#idle.push(node);
+        release();
+      }
+      return result;
+    };
+    const arrayBuffer = async () => {
+      const { done, value } = await read();
+      return done ? Buffer.alloc(0) : Buffer.concat([value, await arrayBuffer()]);
+    };
+    const stream = this.streams ? { getReader: () => ({ read }) } : undefined;
+    return { ok: Boolean(bytes), status: bytes ? 200 : 410, body: stream, arrayBuffer };
   }
 
   #admit(node) {
@@ -163,7 +197,7 @@ class Socket extends EventTarget {
     await network.roundTrips([...HANDSHAKE_BYTES, HEADER_BYTES], () => this.readyState === 0);
     if (this.readyState !== 0 || network.upgrades === "refuse" || network.down.has(node)) return this.close(1006);
     this.#connection = network.cluster.accept(node, async (data) => {
-      await network.download();
+      await network.download(data.length);
       if (this.readyState === 1) this.#emit("message", { data });
     });
     this.readyState = 1;
