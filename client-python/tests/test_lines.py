@@ -22,6 +22,8 @@ TABLE = Path(__file__).parents[2] / "shared/src/client_session/tests/lines.json"
 LINES = {it["name"]: it for it in json.loads(TABLE.read_text())}
 PACKET_BYTES = 1460
 UPGRADE_BYTES = 200
+FIRST_MESSAGE_S = 5
+"""A server accepts no connection with a longer round trip."""
 RESPONSES = {
     "Ping": "Pong",
     "Publish": "Published",
@@ -121,7 +123,10 @@ class Network:
     def _transmit(self, link: int, size: int, message: dict[str, Any] | None) -> None:
         self.uploaded += size
         self.uplink_free_at = max(self.uplink_free_at, self.now) + size / (self.line["up_bytes_s"] or inf)
-        at = self.uplink_free_at + (self.line["queue_ms"] + self.line["round_trip_ms"]) / 1000
+        round_trip_s = (self.line["queue_ms"] + self.line["round_trip_ms"]) / 1000
+        if message is None and round_trip_s > FIRST_MESSAGE_S:
+            return
+        at = self.uplink_free_at + round_trip_s * (1 if message else self.line.get("opening_round_trips", 1))
         heappush(self.arrivals, Arrival(at, next(self.order), link, message))
 
     def _respond(self, link: int, request: dict[str, Any]) -> dict[str, Any]:
@@ -169,6 +174,13 @@ class Lines(unittest.TestCase):
             network.send_messages()
             network.finish(20)
             self.assertEqual([network.opened, network.failovers], before, network.name)
+
+    def test_a_round_trip_below_the_timeout_and_two_heartbeats_closes_no_connection(self) -> None:
+        for network in variants("congested almost to two heartbeats"):
+            before = [it.id for it in network.session._links.ready()]
+            network.send_messages()
+            network.run(60)
+            self.assertEqual([it.id for it in network.session._links.ready()], before, network.name)
 
     def test_subscriptions_and_calls_that_wait_for_each_other_succeed(self) -> None:
         for network in variants("congested"):

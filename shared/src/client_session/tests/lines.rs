@@ -46,6 +46,18 @@ fn a_line_that_is_known_to_be_slow_causes_no_connection_and_no_failover() {
 }
 
 #[test]
+fn a_round_trip_below_the_timeout_and_two_heartbeats_closes_no_connection() {
+    let established =
+        |it: &Network| -> Vec<_> { it.rig.session.ready_links().map(|(link, _)| link).collect() };
+    for mut network in table().iter().filter(|it| it.queue_ms > 5000).flat_map(Network::variants) {
+        let before = established(&network);
+        network.send_messages();
+        network.run(60_000);
+        assert_eq!(established(&network), before, "{}", network.name);
+    }
+}
+
+#[test]
 fn subscriptions_and_calls_that_wait_for_each_other_succeed() {
     for mut network in congested() {
         for round in 1..=3 {

@@ -16,6 +16,8 @@ pub(super) struct Line {
     pub(super) queue_ms: u64,
     /// The rate of the uplink, or 0 for no limit.
     pub(super) up_bytes_s: u64,
+    /// The round trips of the TCP, TLS and WebSocket handshakes, if more than one.
+    opening_round_trips: Option<u64>,
     /// When all connections are reset.
     cut_at_ms: Option<u64>,
     /// When all connections are reset, and WebSocket stops working.
@@ -184,7 +186,13 @@ impl Network {
         self.uploaded += bytes as u64;
         let sending_ms = (bytes as u64 * 1000).checked_div(self.line.up_bytes_s).unwrap_or(0);
         self.uplink_free_ms = self.uplink_free_ms.max(self.rig.now_ms) + sending_ms;
-        let at_ms = self.uplink_free_ms + self.line.queue_ms + self.line.round_trip_ms;
+        let round_trip_ms = self.line.queue_ms + self.line.round_trip_ms;
+        let round_trips = match message {
+            Some(_) => 1,
+            None if round_trip_ms > FIRST_MESSAGE_MS => return,
+            None => self.line.opening_round_trips.unwrap_or(1),
+        };
+        let at_ms = self.uplink_free_ms + round_trips * round_trip_ms;
         self.arrivals.push(Arrival { at_ms, link, message });
     }
 
@@ -225,6 +233,8 @@ impl Network {
 
 /// By this time, the unused connections are on standby.
 const START_MS: u64 = 12_000;
+/// A server accepts no connection with a longer round trip.
+const FIRST_MESSAGE_MS: u64 = 5000;
 const STEP_MS: u64 = 20;
 const PACKET_BYTES: usize = 1460;
 const UPGRADE_BYTES: usize = 200;
