@@ -25,7 +25,7 @@ var host = /** @type {any} */ (globalThis);
     return ((await cpuMs()) - before) / count;
   }
 
-  // polywasm translates each function at its first call.
+  // Hermes compiles each translated function at its first call.
   await measure(100, 5);
   console.log(`100 B: ${(await measure(100, 100)).toFixed(1)} ms`);
   console.log(`10 kB: ${(await measure(10000, 20)).toFixed(1)} ms`);

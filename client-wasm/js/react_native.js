@@ -1,6 +1,6 @@
 // @ts-self-types="./rollcall.d.ts"
-// Entry of the npm package in React Native, and in other runtimes that may lack WebAssembly. There, polywasm translates
-// the module to JavaScript.
+// Entry of the npm package in React Native, and in other runtimes that may lack WebAssembly. There, it runs the
+// build's translation of the module to JavaScript.
 
 import "./react_native_globals.js";
 import { failure } from "./arguments.js";
@@ -14,30 +14,29 @@ export * from "./rollcall.js";
 
 source.isPresent = true;
 source.start = async () => {
-  const polyfill = typeof WebAssembly === "undefined" ? await importPolyfill() : undefined;
-  // The bindings use the global only here. If it stayed, other libraries would mistake it for fast WebAssembly.
-  if (polyfill) Reflect.set(globalThis, "WebAssembly", polyfill);
   try {
-    initSync({ module: decode(WASM_BASE64) });
+    if (typeof WebAssembly === "undefined") await startTranslated();
+    else initSync({ module: decode(WASM_BASE64) });
   } catch (cause) {
     throw failure(
       "internal",
       `rollcall: could not start rollcall_bg.wasm (${cause}); the runtime must allow WebAssembly or new Function()`,
       cause,
     );
-  } finally {
-    if (polyfill) Reflect.deleteProperty(globalThis, "WebAssembly");
   }
   return undefined;
 };
 
-async function importPolyfill() {
-  // Metro treats an import as optional only inside a `try` block.
+async function startTranslated() {
+  // The import is dynamic, so that a browser with WebAssembly does not download the translation.
+  // @ts-expect-error: the build generates this file.
+  const translated = await import("./rollcall_translated.js");
+  // The bindings use the global only here. It must not stay, because it cannot run other libraries' modules.
+  Reflect.set(globalThis, "WebAssembly", translated.WebAssembly);
   try {
-    // @ts-expect-error: polywasm has no type declarations.
-    return (await import("polywasm")).WebAssembly;
-  } catch (cause) {
-    throw failure("internal", "rollcall: this runtime has no WebAssembly; install the package polywasm", cause);
+    initSync({ module: decode(translated.MODULE_BASE64) });
+  } finally {
+    Reflect.deleteProperty(globalThis, "WebAssembly");
   }
 }
 

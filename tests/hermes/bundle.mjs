@@ -1,5 +1,5 @@
-// Bundles `app.cjs` with Metro and React Native's configuration, with and without polywasm, and compiles the results to
-// bytecode as a release build does. The client is the tarball that `target/packaged` has installed.
+// Bundles `app.cjs` with Metro and React Native's configuration, and compiles the result to bytecode as a release
+// build does. The client is the tarball that `target/packaged` has installed.
 
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
@@ -12,13 +12,12 @@ const { getDefaultConfig, mergeConfig } = require("@react-native/metro-config");
 const { FileStore } = require("metro-cache");
 const installed = resolve(ROOT, "target/packaged/node_modules");
 
-async function bundle(name, resolver) {
+async function bundle(name) {
   const config = mergeConfig(getDefaultConfig(PACKAGES), {
     watchFolders: [PACKAGES, import.meta.dirname, resolve(ROOT, "tests/tests/scenarios"), installed],
     cacheStores: [new FileStore({ root: resolve(ROOT, "target/tools/metro-cache") })],
     reporter: { update() {} },
     resolver: {
-      ...resolver,
       useWatchman: false,
       sourceExts: ["js", "mjs", "cjs", "json"],
       nodeModulesPaths: [installed, PACKAGES],
@@ -43,5 +42,4 @@ async function bundle(name, resolver) {
 }
 
 mkdirSync(resolve(bundlePath("app"), ".."), { recursive: true });
-await bundle("app", {});
-await bundle("without-polywasm", { blockList: /\/polywasm\// });
+await bundle("app");

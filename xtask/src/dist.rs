@@ -24,6 +24,7 @@ pub(crate) struct Dist {
 
 impl Dist {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result {
+        npm::require_node()?;
         let dist = workspace.root.join("target/dist");
         if let Some(binary) = &self.binary {
             pack(workspace, &std::path::absolute(binary)?, &dist)?;

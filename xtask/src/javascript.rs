@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
@@ -63,6 +64,21 @@ pub(crate) fn install_editors(workspace: &Workspace) -> Result {
 pub(crate) fn install_azurite(workspace: &Workspace) -> Result {
     let manifest = include_str!("../../tests/tests/archive/azurite/package.json");
     install_into(&workspace.root.join("target/tools/azurite"), manifest, &[])
+}
+
+/// Installs the tools of `xtask/translate` unless they are current, and returns their directory.
+pub(crate) fn install_translator(workspace: &Workspace) -> Result<PathBuf> {
+    // The steps `npm` and `dist` can run at the same time.
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _guard = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+    let manifest = include_str!("../translate/package.json");
+    let dir = workspace.root.join("target/tools/translate");
+    let stamp = dir.join("node_modules/.installed");
+    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == manifest) {
+        install_into(&dir, manifest, &[])?;
+        fs::write(stamp, manifest)?;
+    }
+    Ok(dir)
 }
 
 fn install_into(dir: &Path, manifest: &str, flags: &[&str]) -> Result {

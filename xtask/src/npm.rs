@@ -1,22 +1,33 @@
 //! `cargo xtask npm`: writes the browser client as the npm package `rollcall-client`.
 //!
-//! It publishes nothing and does not require npm.
+//! It publishes nothing. It needs Node.js and npm, to translate the WebAssembly module for React Native.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::process::{Result, Task};
+use crate::process::{Result, Task, on_path};
 use crate::web::{self, Files};
 use crate::workspace::Workspace;
-use crate::{pages, tools};
+use crate::{javascript, pages, tools};
 
 /// Writes the tarball, and unpacks it beside itself, so that tests and linters see exactly what is shipped.
 pub(crate) fn run(workspace: &Workspace) -> Result {
+    require_node()?;
     let (tarball, dir) = (tarball(workspace), package_dir(workspace));
     pack(workspace, &workspace.root.join(OUTPUT))?;
     web::sync_dir(&dir, &Files::new())?;
     Task::words("tar --strip-components=1 -xf").arg(tarball.display().to_string()).run(&dir)?;
     eprintln!("wrote the npm package; in an application: npm install {}", tarball.display());
+    Ok(())
+}
+
+/// Fails unless the programs that [`pack`] runs are installed. Call it before a long build.
+pub(crate) fn require_node() -> Result {
+    if let Some(missing) = ["node", "npm"].into_iter().find(|program| !on_path(program)) {
+        let advice =
+            "install Node.js 18 or newer and npm, which build the JavaScript client's package";
+        return Err(format!("`{missing}` is not on the PATH; {advice}").into());
+    }
     Ok(())
 }
 
@@ -30,8 +41,18 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
     files.insert("package.json".to_owned(), manifest().into_bytes());
     web::sync_dir(&dir.join("package"), &files)?;
+    translate(workspace, &dir.join("package"))?;
     tools::compress(dir, "package", TARBALL)?;
     Ok(fs::remove_dir_all(dir.join("package"))?)
+}
+
+/// Adds the translation of the package's WebAssembly module, for runtimes without WebAssembly.
+fn translate(workspace: &Workspace, package: &Path) -> Result {
+    let code = Task::new("node")
+        .arg(workspace.root.join("xtask/translate/translate.mjs").display().to_string())
+        .arg(package.join("rollcall_bg.wasm").display().to_string())
+        .output(&javascript::install_translator(workspace)?)?;
+    Ok(fs::write(package.join("rollcall_translated.js"), code)?)
 }
 
 /// The npm package's additional entry points, each with the name of its `.js` and `.d.ts` files in `client-wasm/js`.
@@ -133,10 +154,9 @@ fn manifest() -> String {
   "sideEffects": [
     "./node.js", "./react_native.js", "./react_native_globals.js", "./rollcall.js", "./server.js", "./server_browser.js"
   ],
-  "peerDependencies": {{ "ai": "*", "polywasm": "*", "react": "*", "socket.io-adapter": "*", "y-protocols": "*", "yjs": "*" }},
+  "peerDependencies": {{ "ai": "*", "react": "*", "socket.io-adapter": "*", "y-protocols": "*", "yjs": "*" }},
   "peerDependenciesMeta": {{
     "ai": {{ "optional": true }},
-    "polywasm": {{ "optional": true }},
     "react": {{ "optional": true }},
     "socket.io-adapter": {{ "optional": true }},
     "y-protocols": {{ "optional": true }},

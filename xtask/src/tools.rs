@@ -180,7 +180,7 @@ pub(crate) fn strace(workspace: &Workspace) -> Result {
 pub(crate) fn node(workspace: &Workspace) -> Result {
     // If Node.js did not come from Debian, Debian's npm package brings in a second copy.
     let packages = if on_path("node") { "npm" } else { "nodejs npm" };
-    ensure_on_path(workspace, "the check of the types", &["node", "npm"], packages)
+    ensure_on_path(workspace, "the npm package", &["node", "npm"], packages)
 }
 
 /// Ensures that `systemd-analyze`, which validates unit files, is installed.

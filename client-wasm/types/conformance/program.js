@@ -24,7 +24,9 @@ export const ENTRIES = exported
   })
   .filter(({ types }, at, all) => all.findIndex((other) => other.types === types) === at);
 
-const paths = ts.sys.readDirectory(PACKAGE, [".js", ".d.ts"]).filter((path) => !path.endsWith("rollcall_wasm.js"));
+const paths = ts.sys
+  .readDirectory(PACKAGE, [".js", ".d.ts"])
+  .filter((path) => !/rollcall_(wasm|translated)\.js$/.test(path));
 const program = ts.createProgram(paths, {
   allowJs: true,
   checkJs: true,

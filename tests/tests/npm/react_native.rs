@@ -1,5 +1,7 @@
 //! The `react-native` export, bundled by Metro and run in Hermes. The `scenarios` test runs there too.
 
+use std::fs;
+
 use rollcall_tests::{TEST_TIMEOUT, program::Program, server::Server};
 use serde_json::{Value, json};
 use tokio::{process::Command, time::timeout};
@@ -20,20 +22,37 @@ async fn native_webassembly_needs_no_polyfill() {
 async fn text_survives_memory_growth_and_the_polyfill_stays_private() {
     let server = Server::with(&["--data-bytes", "131072"]);
     let script = format!("load.react(); {CLIENT} {}", ECHO.replace("URL", &server.url()));
-    assert_eq!(in_hermes("app", &script).await, json!([true, "undefined"]));
+    assert_eq!(in_hermes(&script).await, json!([true, "undefined"]));
+}
+
+/// A translator needs the module's code, which is over nine tenths of its bytes.
+#[tokio::test]
+async fn a_start_decodes_no_code_and_compiles_only_the_functions_that_it_calls() {
+    let server = Server::with_long_timeouts();
+    let work = in_hermes(&COUNT_START.replace("URL", &server.url())).await;
+    let share = |counter: &str, file: &str| {
+        let package = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/npm/rollcall-client");
+        let size = fs::metadata(format!("{package}/{file}")).expect("the package has it").len();
+        100 * work[counter].as_u64().unwrap_or_else(|| panic!("{work}")) / size
+    };
+    assert!((1..20).contains(&share("decoded", "rollcall_bg.wasm")), "{work}");
+    assert!((1..75).contains(&share("compiled", "rollcall_translated.js")), "{work}");
 }
 
 #[tokio::test]
 async fn missing_prerequisites_are_named() {
-    for (bundle, preparation, advice) in [
-        ("without-polywasm", "", "no WebAssembly; install the package polywasm"),
-        ("app", "delete globalThis.TextDecoder;", "no TextDecoder; import a polyfill"),
-        ("app", "delete globalThis.crypto;", "no crypto.getRandomValues; in React Native, import"),
+    for (preparation, advice) in [
+        (
+            "globalThis.Function = new Proxy(Function, { construct() { throw new EvalError(); } });",
+            "must allow WebAssembly or new Function()",
+        ),
+        ("delete globalThis.TextDecoder;", "no TextDecoder; import a polyfill"),
+        ("delete globalThis.crypto;", "no crypto.getRandomValues; in React Native, import"),
     ] {
         let script = format!(
             "{preparation} {CLIENT} await Rollcall.connect({{ servers: ['ws://127.0.0.1:1/ws'] }});"
         );
-        let error = in_hermes(bundle, &script).await.to_string();
+        let error = in_hermes(&script).await.to_string();
         assert!(error.contains(advice), "{error}");
     }
 }
@@ -54,23 +73,42 @@ async fn wake_checks_a_silent_connection_at_once() {
          }}",
         server.url()
     );
-    assert_eq!(in_hermes("app", &script).await, json!(["Ping"]));
+    assert_eq!(in_hermes(&script).await, json!(["Ping"]));
 }
 
-/// Runs the body of an async function after a bundle, and returns its result or its error's message.
-async fn in_hermes(bundle: &str, body: &str) -> Value {
+/// Runs the body of an async function after the bundle, and returns its result or its error's message.
+async fn in_hermes(body: &str) -> Value {
     let script = format!(
         "(async function () {{ {body} }})().catch((it) => it.message).then((it) => console.log(JSON.stringify(it)))"
     );
     let mut node = Command::new(command("node").as_std().get_program());
-    node.args([concat!(env!("CARGO_MANIFEST_DIR"), "/hermes/run.mjs"), bundle, &script]);
+    node.args([concat!(env!("CARGO_MANIFEST_DIR"), "/hermes/run.mjs"), "app", &script]);
     let mut program = Program::start(&mut node);
-    // Hermes needs seconds of CPU to translate the WebAssembly module.
+    // Hermes starts slowly on a busy machine.
     let line = timeout(TEST_TIMEOUT * 3, program.next_line()).await.expect("Hermes prints in time");
     serde_json::from_str(&line.expect("Hermes keeps running")).expect("the result is JSON")
 }
 
 const CLIENT: &str = "const { Rollcall } = load.client();";
+
+/// Counts the bytes that a start decodes from Base64, and the bytes of source that it compiles.
+const COUNT_START: &str = "
+    const work = { decoded: 0, compiled: 0 };
+    const decode = atob;
+    globalThis.atob = (text) => {
+        const binary = decode(text);
+        work.decoded += binary.length;
+        return binary;
+    };
+    globalThis.Function = new Proxy(Function, {
+        construct(Native, args) {
+            work.compiled += args.at(-1).length;
+            return new Native(...args);
+        },
+    });
+    const client = await load.client().Rollcall.connect({ servers: ['URL'], timeout: 30000 });
+    await client.join('hall', { as: 'ann' });
+    return work;";
 
 /// Sends a text that is long enough to make the module's memory grow.
 const ECHO: &str = "

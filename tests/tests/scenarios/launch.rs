@@ -45,7 +45,7 @@ impl Language {
     }
 }
 
-/// How long to wait for a driver's output. Hermes needs seconds of CPU to translate the WebAssembly module.
+/// How long to wait for a driver's output. Hermes starts slowly on a busy machine.
 pub(crate) fn output_timeout() -> Duration {
     TEST_TIMEOUT * if is_hermes() { 3 } else { 1 }
 }

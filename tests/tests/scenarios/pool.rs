@@ -1,6 +1,6 @@
 //! Driver processes that run one scenario after another.
 //!
-//! Hermes spends seconds on translating the WebAssembly module, and much less on a scenario. The idle processes exit
+//! Hermes spends more time on compiling the bundle and the translated module than on a scenario. The idle processes exit
 //! with the suite, which closes their input.
 
 use std::sync::{LazyLock, Mutex};

@@ -69,11 +69,12 @@ static PRODUCTS: [Product; 6] = [
     },
 ];
 static CORE: Product =
-    Product { name: "core", entries: &[], modules: "", imports: &["npm:polywasm"], types: &[] };
+    Product { name: "core", entries: &[], modules: "", imports: &[], types: &[] };
 
 const WITHOUT_WEBASSEMBLY: [&str; 4] = ["server", "ai", "yjs", "socket.io"];
 /// The files that the build generates from the Rust code.
-const WEBASSEMBLY: [&str; 3] = ["rollcall_bindings.js", "rollcall_wasm.js", "rollcall_bg.wasm"];
+const WEBASSEMBLY: [&str; 4] =
+    ["rollcall_translated.js", "rollcall_bindings.js", "rollcall_wasm.js", "rollcall_bg.wasm"];
 
 /// The text of each file, by its path in `client-wasm/js`.
 type Sources = BTreeMap<String, String>;

@@ -31,7 +31,7 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -
     steps.extend(client_packages().map(|step| step.on(Lane::Tools)));
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
     steps.push(
-        call(Package, "dist", &[optimized.step, "systemd", "flit", "cargo-deb"], dist)
+        call(Package, "dist", &[optimized.step, "node", "systemd", "flit", "cargo-deb"], dist)
             .on(Lane::Package),
     );
     steps.extend(checks(workspace));
@@ -167,7 +167,8 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
 
 fn client_packages() -> [Step; 5] {
     [
-        call(Clients, "npm", &["web"], npm::run)
+        call(Clients, "npm", &["node", "web"], npm::run)
+            .installing("polywasm and esbuild (in target/tools)")
             .writing(["target/npm/rollcall-client/package.json"]),
         call(Clients, "packaged", &["javascript", "npm"], packaged::run)
             .writing(["target/packaged/dist"]),
