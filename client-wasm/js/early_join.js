@@ -46,7 +46,10 @@ export class EarlyJoin {
   #phase = "offered";
   /** Whether the script's registration still has to be removed if the session does not want it. */
   #ownsRegistration = true;
+  /** Whether the leave is answered, or scheduled on a new socket. */
   #hasLeft = false;
+  /** @type {string | undefined} The permissions of the first `Welcome`. */
+  #rights;
   #isReplaying = false;
   #recordedChars = 0;
   /** @type {Promise<unknown> | undefined} */
@@ -168,10 +171,7 @@ export class EarlyJoin {
   /** @param {CloseEvent} event */
   #onClose = (event) => {
     const [, registration] = this.#exchanges;
-    const mayRemain = registration.isAnswered && !registration.adoptedAs && !this.#hasLeft;
-    if (mayRemain && event.code !== UNAUTHENTICATED && event.code !== SESSION_ENDED) {
-      setTimeout(leaveOnNewSocket, MAX_WAIT_MS, this.#script);
-    }
+    if (registration.isAnswered && event.code !== UNAUTHENTICATED && event.code !== SESSION_ENDED) this.#leaveLater();
     // The fate of the script's token must not end the session, which tries its own on a new connection.
     if (event.code !== SESSION_ENDED) Object.defineProperty(event, "code", { value: ABNORMAL_CLOSURE });
     this.#onLeft();
@@ -189,6 +189,7 @@ export class EarlyJoin {
       this.#hasLeft = true;
       this.#onLeft();
     }
+    if (type === "Welcome") this.#checkRights(JSON.stringify(payload.rights));
     const isOwn = payload.username === leave.payload.username && payload.device === leave.payload.device;
     if (isOwn && (type === "SessionReplaced" || type === "UserDisconnected")) this.#drop();
     const exchange = this.#exchanges.find(({ request, subscription }) =>
@@ -202,6 +203,17 @@ export class EarlyJoin {
     this.#recordedChars += frame[0].length;
     if (this.#recordedChars > MAX_CHARS) this.#drop();
     return true;
+  }
+
+  /**
+   * With other permissions, only the server can tell whether the session may join.
+   * @param {string} rights
+   */
+  #checkRights(rights) {
+    this.#rights ??= rights;
+    if (rights === this.#rights) return;
+    this.#leaveLater();
+    this.#drop();
   }
 
   /** @param {Message} request */
@@ -236,6 +248,15 @@ export class EarlyJoin {
       const timer = setTimeout(resolve, LEAVE_MS);
       this.#onLeft = () => resolve(clearTimeout(timer));
     });
+  }
+
+  // The delay lets the session join first, so that other members see no leave.
+  #leaveLater() {
+    const [, registration] = this.#exchanges;
+    if (registration.adoptedAs || this.#hasLeft) return;
+    this.#hasLeft = true;
+    this.#ownsRegistration = false;
+    setTimeout(leaveOnNewSocket, MAX_WAIT_MS, this.#script);
   }
 
   // The session cannot receive while it sends.

@@ -169,12 +169,14 @@ inTab("another token of the same user keeps the join", async (tab) => {
   tab.assertAdopted();
 });
 
-inTab("a token without the room gets none of the recording", async (tab) => {
-  await tab.run();
-  const client = await tab.connect({ token: await tab.sign({ rights: { rooms: ["other"] } }) });
-  await assert.rejects(client.join(tab.room, { as: "ann", history: 50 }), { code: "forbidden" });
-  await until(() => tab.presence.includes("ann left"));
-});
+for (const rights of [{ rooms: ["other"] }, { register: [], watch: ["*"] }]) {
+  inTab(`a token with only ${JSON.stringify(rights)} cannot join from the recording`, async (tab) => {
+    await tab.run();
+    const client = await tab.connect({ token: await tab.sign({ rights }) });
+    await assert.rejects(client.join(tab.room, { as: "ann", history: 50 }), { code: "forbidden" });
+    await until(() => tab.presence.includes("ann left"));
+  });
+}
 
 inTab("a token that gains the room on request keeps the member, also after the script's late leave", async (tab) => {
   await tab.run();
