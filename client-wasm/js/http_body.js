@@ -1,7 +1,8 @@
 // Reads the body of a polling response as it arrives, so that a slow download counts as progress.
 
 /**
- * Resolves to the whole body. Aborts the request if it stalls.
+ * Resolves to the body. Aborts the request if it stalls. A cut after `onProgress` is no failure, because the next
+ * request continues from there.
  * @param {Response} response
  * @param {AbortController} controller
  * @param {(start: Uint8Array) => void} [onProgress] Receives all bytes so far, once they exceed `SMALL_BODY_BYTES`.
@@ -12,9 +13,11 @@ export async function readBody(response, controller, onProgress) {
   if (!reader) return new Uint8Array(await abortIfStalled(response.arrayBuffer(), controller));
   let body = new Uint8Array();
   for (;;) {
-    const { done, value } = await abortIfStalled(reader.read(), controller);
-    if (done) return body;
-    body = concat([body, value]);
+    const chunk = await abortIfStalled(reader.read(), controller).catch((error) => {
+      if (!onProgress || body.length <= SMALL_BODY_BYTES) throw error;
+    });
+    if (!chunk || chunk.done) return body;
+    body = concat([body, chunk.value]);
     if (body.length > SMALL_BODY_BYTES) onProgress?.(body);
   }
 }

@@ -26,12 +26,18 @@ export class HttpSocket {
   #down = 0;
   #isSending = false;
   #sentAt = performance.now();
+  /** Unlike `#sentAt`, this includes control frames. */
+  #queuedAt = performance.now();
   #expectsResponse = false;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #responseTimer;
   #onPageHide = () => this.close();
   /** @param {Uint8Array} start */
-  #onProgress = (start) => this.#receive(start);
+  #onProgress = (start) => {
+    this.#receive(start);
+    // The server's ping waits behind the download, and the server closes a silent connection.
+    if (performance.now() > this.#queuedAt + MAX_SILENCE_MS) this.#queue(PONG, new Uint8Array());
+  };
 
   /**
    * @param {string} url A WebSocket URL.
@@ -135,6 +141,7 @@ export class HttpSocket {
    */
   async #queue(opcode, payload) {
     this.#unsent.push(...frame(opcode, payload));
+    this.#queuedAt = performance.now();
     if (this.#isSending) return;
     this.#isSending = true;
     // The frames of one task share a request.
@@ -277,6 +284,8 @@ const ABNORMAL = 1006;
 const FAST_SEND_BYTES = 32 * 1024;
 /** The last request must fit into the 64 KiB that browsers allow for `keepalive`. */
 const CLOSE_BYTES = 60 * 1024;
+/** By default, a server has pinged by then, and closes the connection after 15 s. */
+const MAX_SILENCE_MS = 7500;
 const SHORT_WAIT_MS = 500;
 /** A lost poll delays a response by its wait, so polls are even shorter for `ACTIVE_MS` after a message was sent. */
 const ACTIVE_WAIT_MS = 250;

@@ -37,7 +37,7 @@ export class Cluster {
     const send = (type, id, payload) =>
       setTimeout(() => write(JSON.stringify({ type, origin: `node/${node}`, id, payload })), WORK_MS);
     // The client ignores the event, but has to poll for it.
-    if (this.broadcasts) this.#notifiers.push(() => send("Other", undefined, {}));
+    if (this.broadcasts) this.#notifiers.push((payload) => send("Other", undefined, payload));
     let nextProgressAt = 0;
     return {
       receivePart() {
@@ -58,7 +58,7 @@ export class Cluster {
         if (type === "Subscribe") return snapshot(id).forEach((part) => send("Subscribed", id, part));
         if (type === "Unsubscribe") return send("Unsubscribed", id, {});
         assert.equal(type, "Publish");
-        if (!this.applied.has(id)) this.#notifiers.forEach((notify) => notify());
+        if (!this.applied.has(id)) this.broadcast({});
         this.applied.set(id, payload.data);
         send("Published", id, { revision: this.applied.size });
       },
@@ -71,6 +71,10 @@ export class Cluster {
     const start = body.indexOf("\n") + 1;
     const [, index, up, down, waitMs] = String(body.subarray(0, start)).split(/[. ]/).map(Number);
     return this.#pipes[index]?.transfer({ up, down, waitMs, input: body.subarray(start) });
+  }
+
+  broadcast(payload) {
+    for (const notify of this.#notifiers) notify(payload);
   }
 
   restart() {

@@ -32,6 +32,8 @@ export class Network {
   preconnects = false;
   /** Whether a response has a `body` stream. In React Native it has none. */
   streams = true;
+  /** The length at which a proxy cuts a response body. */
+  cutsAfterBytes = Infinity;
   /** The servers that refuse connections. */
   down = new Set();
   /** Decides whether a POST request reaches a frozen server. */
@@ -117,9 +119,13 @@ export class Network {
     const response = admitted.then(() => this.#post(node, Buffer.from(body), () => this.#requests.has(request)));
     response.catch(fail);
     const bytes = await Promise.race([failure, response]);
-    const packets = this.#packets(bytes ?? Buffer.alloc(0), failure);
+    const packets = this.#packets(bytes?.subarray(0, this.cutsAfterBytes) ?? Buffer.alloc(0), failure);
     const read = async () => {
       const result = await packets.next();
+      if (result.done && bytes?.length > this.cutsAfterBytes) {
+        fail();
+        return failure;
+      }
       if (result.done) {
         this.#idle.push(node);
         release();
