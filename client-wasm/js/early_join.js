@@ -6,8 +6,8 @@
 /** @typedef {{ type: string, id: number, origin?: string, payload: Record<string, any> }} Message */
 /** @typedef {[text: string, receivedAtMs: number]} Frame */
 /**
- * What the script hands over. `requests` are `Hello`, `ConnectUser` and one or two `Subscribe`. The three ids after that
- * of `leave` are unused, and below those of the session. `lock` resolves once the tab's client id is free.
+ * What the script hands over. `requests` are `Hello`, `ConnectUser` and `Subscribe`. The two ids after that of `leave`
+ * are unused, and below those of the session. `lock` resolves once the tab's client id is free.
  * @typedef {{
  *   server: string,
  *   socket: WebSocket,
@@ -78,9 +78,11 @@ export class EarlyJoin {
    * @param {Record<string, any>} options
    */
   async prepare({ servers, clientId, key, transport }) {
-    const { server, lock } = this.#script;
+    const { server, lock, leave } = this.#script;
     const fits = servers?.includes?.(server) && !clientId && !key && transport !== "polling";
-    if (!fits) await this.discard();
+    // The session derives its request ids from the clock too, and must not reuse the script's.
+    const isClockSetBack = Date.now() * IDS_PER_MS < leave.id;
+    if (!fits || isClockSetBack) await this.discard();
     await lock;
     return this.#isOffered ? server : undefined;
   }
@@ -124,13 +126,11 @@ export class EarlyJoin {
     if (request.id < this.#script.leave.id) return this.#send(text);
     if (request.type === "Hello") return this.#handleHello(request);
     if (this.#isAdopted(request)) return;
-    const [, registration, ...subscriptions] = this.#exchanges;
-    const candidates = registration.adoptedAs ? subscriptions : [registration];
-    const match = candidates.find((it) => isUndecided(it) && fingerprint(it.request) === fingerprint(request));
-    if (!match) return this.#send(text);
+    const [, registration, subscription] = this.#exchanges;
+    const next = registration.adoptedAs ? subscription : registration;
+    if (!canAnswer(next, request)) return this.#send(text);
     this.#ownsRegistration = false;
-    this.#adopt(match, request);
-    if (match !== registration) this.#drop();
+    this.#adopt(next, request);
   }
 
   /** @param {Message} request */
@@ -139,9 +139,9 @@ export class EarlyJoin {
     const { origin, payload } = hello.request;
     if (request.origin !== origin || !request.payload.token !== !payload.token) return void this.discard();
     this.#hello = request;
-    if (isUndecided(hello) && fingerprint(hello.request) === fingerprint(request)) return this.#adopt(hello, request);
+    if (canAnswer(hello, request)) return this.#adopt(hello, request);
     // Only the server can tell whether another token is of the same user. Recording needs plain messages.
-    hello.isDropped = !hello.adoptedAs;
+    dropUnlessAdopted(hello);
     this.#post({ ...request, compact: undefined, deflate: undefined });
   }
 
@@ -232,9 +232,7 @@ export class EarlyJoin {
 
   /** Gives up everything that the session has not adopted. */
   #drop() {
-    for (const exchange of this.#exchanges.filter(isUndecided)) {
-      Object.assign(exchange, { isDropped: true, frames: [] });
-    }
+    this.#exchanges.forEach(dropUnlessAdopted);
     if (this.#socket.readyState === WebSocket.CONNECTING) this.#close();
     else if (this.#ownsRegistration && this.#socket.readyState === WebSocket.OPEN) this.#leave();
     this.#replaySoon();
@@ -283,12 +281,11 @@ export class EarlyJoin {
     this.#socket.removeEventListener("message", this.#onMessage);
     this.#socket.removeEventListener("close", this.#onClose);
     Object.assign(this.#socket, { send: this.#send, close: this.#close });
-    let { id } = this.#script.leave;
-    for (const { isDropped, subscription } of this.#exchanges) {
-      if (isDropped && subscription) this.#post({ type: "Unsubscribe", id: ++id, payload: { subscription } });
-    }
+    const { id } = this.#script.leave;
+    const [, , { isDropped, subscription }] = this.#exchanges;
+    if (isDropped) this.#post({ type: "Unsubscribe", id: id + 1, payload: { subscription } });
     // This turns on the session's encodings. The session takes the response for a renewal.
-    this.#post({ ...this.#hello, id: id + 1 });
+    this.#post({ ...this.#hello, id: id + 2 });
   }
 
   /** @param {"finished" | "discarded"} phase */
@@ -316,6 +313,18 @@ function leaveOnNewSocket({ server, socket: { protocol }, requests: [hello], lea
 
 /** @param {Exchange} exchange */
 const isUndecided = ({ adoptedAs, isDropped }) => !adoptedAs && !isDropped;
+
+/** @param {Exchange} exchange */
+function dropUnlessAdopted(exchange) {
+  if (!exchange.adoptedAs) Object.assign(exchange, { isDropped: true, frames: [] });
+}
+
+/**
+ * @param {Exchange} exchange
+ * @param {Message} request
+ */
+const canAnswer = (exchange, request) =>
+  isUndecided(exchange) && fingerprint(exchange.request) === fingerprint(request);
 
 /**
  * Equal for requests with the same effect.
@@ -346,6 +355,7 @@ function translate([text, receivedAtMs], { request, adoptedAs }) {
 /** How long the recording waits for the application's join, and how large it may grow. */
 const MAX_WAIT_MS = 10_000;
 const MAX_CHARS = 1024 * 1024;
+const IDS_PER_MS = 1024;
 const LEAVE_MS = 2000;
 const NORMAL_CLOSURE = 1000;
 const ABNORMAL_CLOSURE = 1006;

@@ -306,7 +306,7 @@ export interface EarlyJoinOptions {
   history?: number | undefined;
   meta?: AppMeta | undefined;
   reactions?: boolean | "summary" | undefined;
-  /** `true` for `useRoom`, and `false` for a default `join`. If absent, both match, and the history downloads twice. */
+  /** As in `join`. Pass `true` for `useRoom`, or the history downloads twice. */
   exact?: boolean | undefined;
   /** The nonce of the page's Content-Security-Policy. */
   nonce?: string | undefined;

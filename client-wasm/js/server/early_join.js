@@ -40,14 +40,14 @@ const SOURCE = `({ server, token, room, as, history = 0, meta, reactions, exact 
     const username = room + "/" + as, device = token ? "tab-" + (hash >>> 0) : "default";
     let id = Date.now() * 1024 - 8, bytes = 0, unlock;
     const request = (type, payload) => ({ type, origin: "client/" + client, id: id++, payload });
-    const filters = [exact !== false && { room }, !exact && { prefix: room + "/" }];
+    const filter = exact ? { room } : { prefix: room + "/" };
     const requests = [
       { ...request("Hello", { token: token || undefined, versions: [1], members: true }), part_bytes: 4096 },
       request("ConnectUser", { username, device, meta }),
-      ...filters.filter(Boolean).map((filter) => request("Subscribe", {
+      request("Subscribe", {
         ...filter, inbox: username, messages: history, deletions: true, edits: true, reactions: !!reactions,
         ...reactions === "summary" && { reaction_summary: true, by: as.split("/").pop() },
-      })),
+      }),
     ];
     const leave = request("DisconnectUser", { username, device });
     const socket = new WebSocket(server, "rollcall.v1.json"), frames = [], messages = [], abort = new AbortController();

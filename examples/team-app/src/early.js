@@ -11,6 +11,8 @@ export let early = Object(globalThis).early ?? {};
 /** The next user must not get this one's data. */
 export function forgetEarly() {
   early = {};
+  Object.assign(globalThis, { early });
+  delete Object(globalThis).rollcallEarly?.messages;
 }
 
 /** Returns the page's token once. With the same token, the client continues the early join without a round trip. */

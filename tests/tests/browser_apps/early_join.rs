@@ -79,4 +79,4 @@ async fn join(page: &Browser, how: &str, earlier: &str) -> Value {
 }
 
 const JOINS: &str = "return sent.filter(type => /User|Subscribe/.test(type))";
-const SCRIPT_JOINS: [&str; 3] = ["ConnectUser", "Subscribe", "Subscribe"];
+const SCRIPT_JOINS: [&str; 2] = ["ConnectUser", "Subscribe"];

@@ -267,6 +267,7 @@ async fn preview_before_the_client_loads(ann: &Browser, expected: &[String]) {
     shows(ann, ".status", "connecting").await;
     ann.value("release()").await;
     shows(ann, ".status", "connected").await;
+    assert_eq!(ann.value("return document.head.innerHTML.includes('joinEarly')").await, false);
     let caching = "return fetch('/').then(it => it.headers.get('cache-control'))";
     assert_eq!(ann.value(caching).await, "no-store");
 }

@@ -107,7 +107,12 @@ class Tab {
     return until(() => this.sockets[0].readyState === RealSocket.CLOSED);
   }
 
-  assertAdopted(subscriptions = 2) {
+  /** Waits for the script's leave on a new socket, which would otherwise appear among the next test's sockets. */
+  leftLate() {
+    return until(() => this.sockets.some((it) => it.sent.includes("DisconnectUser") && it.readyState === it.CLOSED));
+  }
+
+  assertAdopted(subscriptions = 1) {
     const count = (type) => this.sockets.flatMap(({ sent }) => sent).filter((it) => it === type).length;
     assert.deepEqual(["ConnectUser", "Subscribe"].map(count), [1, subscriptions]);
     assert.deepEqual(this.presence, ["ann joined"]);
@@ -118,7 +123,7 @@ const inTab = (name, run, server) => test(name, async (context) => run(await Tab
 
 for (const [script, join = script] of [
   [{}],
-  [{}, { exact: true, keepOnReload: true, state: false }],
+  [{ exact: true }, { exact: true, keepOnReload: true, state: false }],
   [{ exact: false, reactions: true }],
   [{ exact: true, reactions: "summary", meta: { away: false } }],
 ]) {
@@ -132,11 +137,11 @@ for (const [script, join = script] of [
       await tab.publish("connected");
       await tab.publish("nested", `${tab.room}/nested`);
       const room = await tab.join(client, join, ["old", "loading", "connected", ...(join.exact ? [] : ["nested"])]);
-      tab.assertAdopted("exact" in script ? 1 : 2);
+      tab.assertAdopted();
       await room.send("compact");
       const [{ sent, received }, ...others] = tab.sockets;
       assert.ok(received.some((text) => text.startsWith("[")));
-      assert.deepEqual([others.length, sent.includes("Unsubscribe")], [0, !("exact" in script)]);
+      assert.deepEqual([others.length, sent.includes("Unsubscribe")], [0, false]);
     });
   }
 }
@@ -163,10 +168,12 @@ inTab("the client starts with the script's server", async (tab) => {
   assert.ok(tab.sockets[0].sent.includes("Ping"));
 });
 
-inTab("another token of the same user keeps the join", async (tab) => {
+inTab("another token of the same user keeps the join and gets the client's encodings", async (tab) => {
   await tab.run();
-  await tab.join(await tab.connect({ getToken: () => tab.sign() }));
+  const room = await tab.join(await tab.connect({ getToken: () => tab.sign() }));
   tab.assertAdopted();
+  await room.send("compact");
+  assert.ok(tab.sockets[0].received.some((text) => text.startsWith("[")));
 });
 
 for (const rights of [{ rooms: ["other"] }, { register: [], watch: ["*"] }]) {
@@ -182,9 +189,17 @@ inTab("a token that gains the room on request keeps the member, also after the s
   await tab.run();
   const getToken = ({ refresh }) => tab.sign(refresh ? {} : { rights: { rooms: ["other"] } });
   const room = await tab.join(await tab.connect({ getToken }));
-  await until(() => tab.sockets.some((it) => it.sent.includes("DisconnectUser") && it.readyState === it.CLOSED));
+  await tab.leftLate();
   await room.send("still a member");
   assert.deepEqual(tab.presence, ["ann joined"]);
+});
+
+inTab("a token with more permissions cancels the script's subscription", async (tab) => {
+  await tab.run({ token: await tab.sign({ rights: { register: [`${tab.room}/*`], watch: ["*"] } }) });
+  await tab.join(await tab.connect());
+  assert.deepEqual(tab.presence, ["ann joined"]);
+  assert.ok(tab.sockets[0].sent.includes("Unsubscribe"));
+  await tab.leftLate();
 });
 
 inTab("a late leave is also refused after many writes", async (tab) => {
@@ -250,9 +265,39 @@ for (const options of [{ as: "bob" }, { device: "phone" }, { meta: { away: true 
     await tab.run();
     await tab.join(await tab.connect(), options, options.history === 0 ? [] : ["old"]);
     assert.deepEqual(tab.feed.members[0].meta, options.meta);
-    await until(() => tab.sockets[0].sent.filter((type) => type === "Unsubscribe").length === 2);
+    await until(() => tab.sockets[0].sent.includes("Unsubscribe"));
   });
 }
+
+inTab("a join that differs only in exact keeps the registration", async (tab) => {
+  await tab.run();
+  await tab.join(await tab.connect(), { exact: true });
+  tab.assertAdopted(2);
+});
+
+inTab("a join without history continues the script's, also after a join of another room", async (tab) => {
+  await tab.run({ history: undefined });
+  const client = await tab.connect();
+  await client.join(randomUUID(), { as: "ann" });
+  await tab.join(client, { history: undefined }, []);
+  assert.equal(tab.sockets[0].sent.filter((type) => type === "Subscribe").length, 2);
+});
+
+inTab("a refused join leaves no member behind", async (tab) => {
+  await tab.run();
+  const client = await tab.connect();
+  await assert.rejects(client.join(tab.room, { as: "ann", meta: { note: "x".repeat(5000) } }), { field: "meta" });
+  await until(() => tab.presence.includes("ann left"));
+});
+
+inTab("a clock that was set back does not make the client reuse the script's request ids", async (tab) => {
+  const later = Date.now() + 3_600_000;
+  const clock = tab.context.mock.method(Date, "now", () => later);
+  await tab.run();
+  clock.mock.restore();
+  await tab.join(await tab.connect());
+  await tab.closed();
+});
 
 inTab("a client that does not join leaves the room, and can join later", async (tab) => {
   await tab.run();

@@ -19,13 +19,14 @@ const { outputFiles } = await build({
   plugins: [{ name: "served", setup: (it) => it.onResolve({ filter: /^rollcall-client$/ }, () => served) }],
 });
 
+const JOIN = { as: "<!--<script>", meta: { note: "</script>" }, history: 50 };
 const page = (room) => `<!doctype html><link rel="icon" href="data:,">
   <script nonce="abc">
     const sent = window.sent = [], { send } = WebSocket.prototype;
     WebSocket.prototype.send = function (text) { sent.push(JSON.parse(text).type); send.call(this, text); };
     window.start = (how) => import("/page.js").then((it) => it[how](${JSON.stringify({ servers: [server], token, timeout: 60_000 })}));
   </script>
-  ${earlyJoinScript({ server, token, room, as: "<!--<script>", meta: { note: "</script>" }, history: 50, nonce: "abc" })}
+  ${earlyJoinScript({ server, token, room, ...JOIN, exact: room === "react", nonce: "abc" })}
   <p></p>
   <script nonce="abc">
     rollcallEarly.messages.then((all) => document.querySelector("p").append(all?.map((it) => it.data) ?? "none"));
