@@ -54,8 +54,9 @@ class StormTest(unittest.TestCase):
         clients = Counter(Cut(seed).opened[0] for seed in range(300))
         self.assertGreater(min(clients[f"ws://{node}"] for node in (1, 2, 3)), 70)
 
-    def test_a_silent_server_delays_the_next_attempt_by_three_seconds(self) -> None:
-        self.assertEqual(Cut(1).next_attempt_s(), 3)
+    def test_silent_servers_delay_the_next_attempt_only_once(self) -> None:
+        play = Cut(1)
+        self.assertEqual([play.next_attempt_s(), play.next_attempt_s()], [3, 0.25])
 
     def test_a_failed_attempt_or_a_single_loss_restores_the_usual_interval(self) -> None:
         for play in (Cut(1), returned(1, 1)):

@@ -253,7 +253,7 @@ class Connections(ABC):
         link.hello, link.renewal_is_due = self._next_id(), False
         link.sent_token = link.token
         link.greeted(self._now, self._links.step_s())
-        self._links.storm.await_busy_server(self._now, link.server.url)
+        self._links.begin_step(link, self._now)
         self.outputs.append(Send(link.id, hello(link.hello, self._client_id, link.token, self._session)))
 
     def _start_refresh(self, call: int, token: str | None) -> None:

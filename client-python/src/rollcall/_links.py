@@ -213,7 +213,7 @@ class Links:
         self._servers = Servers(seeds, random)
         self._all: dict[int, Link] = {}
         self._probes = Probes(random)
-        self.storm = Storm()
+        self._storm = Storm()
         self._last = 0
         self._next_open = 0.0
         self._standbys_at: float | None = None
@@ -270,7 +270,7 @@ class Links:
         """After an outage all clients return at once, so standby connections wait while the first one works."""
         ready = self.ready()
         if not ready:
-            return self.storm.next_attempt_at
+            return self._storm.next_attempt_at
         # An idle client has no response that could be late, so a late `Pong` counts too.
         works_until = (it.ping[1] + DOUBT_S if it.ping else inf for it in ready if it.serves_well(it.heard_at))
         return min(self._standbys_at or -inf, max(works_until, default=-inf))
@@ -280,8 +280,13 @@ class Links:
         link = self._all[self._last] = Link(self._last, server, now + self.step_s(), token_requested_at=now)
         link.started_at = now
         self._next_open = now + APART_S
-        self.storm.await_busy_server(now, server.url)
+        self.begin_step(link, now)
         return link
+
+    def begin_step(self, link: Link, now: float) -> None:
+        """Only a sole attempt postpones the next, because a load balancer can send several to a frozen server."""
+        if len(self._all) == 1:
+            self._storm.await_busy_server(now, link.server.url)
 
     def step_s(self) -> float:
         """The time for a step of connecting. It follows the client's timeout if the line is slow or unknown."""
@@ -302,7 +307,7 @@ class Links:
         """A server has said who it is. Returns whether there is no other link to it."""
         is_first = all(it.server.node != node or it.is_replaced for it in self.ready() if it is not link)
         self._servers.welcomed(link.server, node, members)
-        self.storm.end()
+        self._storm.end()
         if self._standbys_at is None:
             self._standbys_at = -inf
         elif self.ready() == [link]:
@@ -319,9 +324,9 @@ class Links:
         link.failure = link.failure or "the server is not responding"
         server = link.server
         if link.is_closed_by_peer and link.serves_well(now):
-            self.storm.note_closed(now, server.url)
+            self._storm.note_closed(now, server.url)
         else:
-            self.storm.end()
+            self._storm.end()
         if link.is_ready and (link.is_closed_by_peer or link.is_late):
             self._standbys_at = -inf
         was_steady = link.is_ready and now - link.since >= LONGEST_DELAY_S

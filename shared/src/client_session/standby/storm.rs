@@ -54,10 +54,12 @@ impl Session {
         }
     }
 
-    /// In a storm, postpones the next attempt because this one has begun a step.
+    /// In a storm, postpones the next attempt because this one has begun a step. Only a sole attempt does, because a
+    /// load balancer can send several in a row to a frozen server.
     pub(crate) fn await_busy_server(&mut self, id: LinkId) {
         let closed = &self.storm.closed;
-        if closed.len() > 1 && self.links.get(&id).is_some_and(|it| closed.contains(&it.url)) {
+        let sole = self.links.get(&id).filter(|_| self.links.len() == 1);
+        if closed.len() > 1 && sole.is_some_and(|it| closed.contains(&it.url)) {
             self.next_open = self.now + BUSY_STAGGER;
         }
     }

@@ -81,8 +81,9 @@ fn first_attempts_spread_over_the_servers() {
 }
 
 #[test]
-fn a_silent_server_delays_the_next_attempt_by_three_seconds() {
-    assert_eq!(wait_ms(&mut cut(1).0), 3000);
+fn silent_servers_delay_the_next_attempt_only_once() {
+    let (mut rig, _) = cut(1);
+    assert_eq!([wait_ms(&mut rig), wait_ms(&mut rig)], [3000, 250]);
 }
 
 #[test]
