@@ -138,7 +138,7 @@ fn publish_history(port: u16) -> Result {
 fn early_join(server: SocketAddr) -> String {
     let script = include_str!("../../../../docs/guides/early-join-script.txt");
     let options = format!(
-        r#"{{ server: "ws://{server}/ws", room: "general", as: name, history: {HISTORY}, exact: false }}"#
+        r#"{{ server: "ws://{server}/ws", room: "general", as: name, history: {HISTORY} }}"#
     );
     script.replace("OPTIONS", &options)
         + "<script>rollcallEarly.messages.then((messages) => messages && show(messages));</script>"
