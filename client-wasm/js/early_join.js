@@ -332,8 +332,15 @@ const canAnswer = (exchange, request) =>
  */
 function fingerprint({ type, payload }) {
   const fields = { device: "default", reactions: false, state: false, ...payload };
-  return type + JSON.stringify(Object.fromEntries(Object.entries(fields).sort(([a], [b]) => (a < b ? -1 : 1))));
+  return type + JSON.stringify(fields, (_, value) => (value && typeof value === "object" ? sorted(value) : value));
 }
+
+/**
+ * A back end's JSON library can reorder the keys of `meta`.
+ * @param {object} value
+ */
+const sorted = (value) =>
+  Array.isArray(value) ? value : Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 
 /**
  * Turns a recorded frame into the one that the session expects now.

@@ -34,7 +34,7 @@ const SOURCE = `({ server, token, room, as, history = 0, meta, reactions, exact 
   if (globalThis.rollcallEarly) return;
   const page = globalThis.rollcallEarly = { server };
   page.messages = new Promise((show) => {
-    if (!navigator.locks) return show(null);
+    if (!navigator.locks || !room || !as) return show(null);
     const client = sessionStorage["rollcall.clientId"] ??= crypto.randomUUID();
     const hash = [...client].reduce((h, c) => Math.imul(h ^ c.charCodeAt(), 16777619), 2166136261);
     const username = room + "/" + as, device = token ? "tab-" + (hash >>> 0) : "default";

@@ -126,6 +126,7 @@ for (const [script, join = script] of [
   [{ exact: true }, { exact: true, keepOnReload: true, state: false }],
   [{ exact: false, reactions: true }],
   [{ exact: true, reactions: "summary", meta: { away: false } }],
+  [{ meta: { a: 1, z: [{ b: 2, c: null }] } }, { meta: { z: [{ c: null, b: 2 }], a: 1 } }],
 ]) {
   for (const server of [SERVER, OPEN_SERVER]) {
     const name = `a join with ${JSON.stringify(join)} continues the script's, ${server === SERVER ? "with" : "without"} a token`;
@@ -230,6 +231,14 @@ for (const [name, prepare] of Object.entries({
     assert.equal(await tab.run(await prepare(tab)), undefined);
     await tab.join(await tab.connect());
     assert.deepEqual(tab.presence, ["ann joined"]);
+  });
+}
+
+for (const missing of ["room", "as"]) {
+  inTab(`a copied script without ${missing} opens no socket`, async ({ server, token, room, sockets }) => {
+    const html = readFileSync(new URL("../../../docs/guides/early-join-script.txt", import.meta.url), "utf8");
+    new Function("OPTIONS", html.replace(/<\/?script>/g, ""))({ server, token, room, as: "ann", [missing]: undefined });
+    assert.deepEqual([await globalThis.rollcallEarly.messages, sockets], [null, []]);
   });
 }
 
