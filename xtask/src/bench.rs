@@ -16,6 +16,8 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
             .args(["--no-default-features", "--bin", "compare", "--"])
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string());
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
+        // The server embeds whichever browser client was built last, and `page-load` measures it.
+        web::run(workspace)?;
         dev::build_release(workspace)?;
         for server in ["redis-server", "nats-server", "etcd"] {
             // A failed installation is not fatal: the benchmark reports missing products and measures the rest.
