@@ -147,6 +147,8 @@ class Connections(ABC):
     def _retire(self, link: Link, replacement: Link) -> None:
         """Repeats a connection's requests on its replacement. On a congested line, the old one still answers first."""
         link.is_replaced = True
+        if self._feeds.uses(link.id):
+            replacement.downlink.expect_event(self._now)  # A large event may have caused the silence.
         for request in self._awaited_on(link):
             self._requests.send(request)
             if request.feed is not None or request.answer is not None:
@@ -372,6 +374,20 @@ class Connections(ABC):
             upload.extended_to = deadline
             calls.extend(link.id, deadline)
         self._requests.look_after(request, min(until, self._now + link.late_s))
+        return True
+
+    def _awaits_downlink(self, request: Request, calls: Calls, timeout_s: float) -> bool:
+        """Whether an overdue response may be behind other data. If so, extends calls until a `Pong` marks its end."""
+        link = self._links.get(request.awaited_on[-1]) if request.awaited_on else None
+        if link is None or request.attempts > EXTENDED_ATTEMPTS or not self._links.may_await_downlink(self._now):
+            return False
+        is_arriving = request.answer is not None and request.answer[0] == link.id
+        if not link.downlink.may_delay(self._now, request.sent_at, is_arriving):
+            return False
+        if link.ping is None and not is_arriving:
+            self._ping(link)
+        calls.extend(link.id, self._now + link.late_s + timeout_s / 2, after=request.call or 0)
+        self._requests.look_after(request, self._now + link.late_s)
         return True
 
     def _retry(self, request: Request, timeout_s: float) -> None:

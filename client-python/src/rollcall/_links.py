@@ -11,6 +11,7 @@ from math import inf
 from random import Random
 
 from ._compact import Decoder
+from ._downlink import SLOW_PERIOD_S, Downlink
 from ._probes import MOST_OPENING, Probes
 from ._servers import Server, Servers
 from ._storm import Storm, standby_delay_s
@@ -118,6 +119,7 @@ class Link:
     features: list[str] | None = None
     decoder: Decoder = field(default_factory=Decoder)
     upload: Upload = field(default_factory=Upload)
+    downlink: Downlink = field(default_factory=Downlink)
 
     @property
     def is_renewing(self) -> bool:
@@ -154,8 +156,15 @@ class Link:
     def take_part(self, now: float, kind: str, more: bool, timeout_s: float) -> None:
         """Notes the arrival of a response that can come in parts."""
         self.downloading_until = now + max(1.0, timeout_s / 2) if more else 0.0
+        self.downlink.expect_rest(now, more)
         if kind != "UserAddress":  # A partitioned server answers lookups for a moment, but no writes.
             self.active_at = now
+
+    def take_event(self, now: float, size: int) -> None:
+        """Notes the arrival of an event, which more of its size may follow."""
+        self.downlink.expect_event(now + self.late_s, size)
+        if self.ping is not None and now - self.ping[1] > SLOW_S:
+            self.downlink.slow_until = now + SLOW_PERIOD_S
 
     def serves_well(self, now: float) -> bool:
         return self.is_ready and not (self.is_late or self.is_replaced) and self.refusing_until <= now
@@ -196,6 +205,7 @@ class Link:
         if self.ping is not None and self.ping[0] == number:
             self.distance_s = min(self.distance_s, now - self.ping[1])
             self.round_trip_s = now - self.ping[1]
+            self.downlink.drained_at = self.ping[1]
             self.ping = None
 
     def deadline(self) -> float:
@@ -368,6 +378,10 @@ class Links:
         """The round trip of the line, if every measured connection is slow."""
         shortest = min((it.round_trip_s for it in self.ready() if it.round_trip_s is not None), default=0.0)
         return shortest if shortest > SLOW_S else None
+
+    def may_await_downlink(self, now: float) -> bool:
+        """The silence during a large message looks like a frozen server, so waiting needs one of these reasons."""
+        return self._servers.member_count() == 1 or any(now < it.downlink.slow_until for it in self.ready())
 
     def unexcused(self, now: float) -> list[Link]:
         """The connections with a late response that a slow line no longer explains."""

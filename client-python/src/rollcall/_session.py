@@ -212,6 +212,8 @@ class Session(Subscriptions):
         known.heard(now)
         try:
             for message in known.decoder.expand_all(json.loads(text)):
+                if message["type"] in CHANGES or message["type"] == "StateEntries":
+                    known.take_event(now, len(text))
                 self._receive(known, message)
         except (ValueError, KeyError, TypeError, AttributeError):
             known.failure = "the server sent an invalid message"  # Skipping it would leave an undetected gap.
@@ -254,7 +256,8 @@ class Session(Subscriptions):
         while self._excused_until <= now and (call := self._calls.expired(now)) is not None:
             self._done(call, self._calls.explain(now, call, self._give_up(call)))
         while (request := self._requests.take_due(now)) is not None:
-            if not self._awaits_upload(request, self._calls, self.timeout_s):
+            is_uploading = self._awaits_upload(request, self._calls, self.timeout_s)
+            if not is_uploading and not self._awaits_downlink(request, self._calls, self.timeout_s):
                 self._retry(request, self.timeout_s)
         self._settle()
 
@@ -383,6 +386,8 @@ class Session(Subscriptions):
     def _take_push(self, link: Link, kind: str, payload: dict[str, Any]) -> None:
         if kind in CHANGES:
             link.active_at = self._now
+            if kind == "StateChanged":
+                link.downlink.expect_rest(self._now, bool(payload.get("more")))
             feed = self._feeds.at((link.id, payload["subscription"]))
             if feed is not None and feed.take_push(self._now, kind, payload):
                 self.outputs.append(News(feed))

@@ -3,12 +3,15 @@
 //!
 //! A browser sees only whole WebSocket messages, so the session requests large responses in small parts.
 
+mod backlog;
+
 use std::time::Duration;
 
 use super::in_flight::{Owner, Pending};
 use super::{LinkId, Session, round_trips};
 use crate::id::RequestId;
 use crate::time::Instant;
+use backlog::Backlog;
 
 /// The recent traffic of one connection.
 #[derive(Debug)]
@@ -20,11 +23,13 @@ pub(super) struct Flow {
     busy_until: Instant,
     heartbeat: Duration,
     last_ping: Instant,
+    backlog: Backlog,
 }
 
 impl Flow {
     pub(super) fn new(now: Instant, heartbeat: Duration) -> Self {
-        Self { download_until: now, busy_until: now, heartbeat, last_ping: now }
+        let backlog = Backlog::default();
+        Self { download_until: now, busy_until: now, heartbeat, last_ping: now, backlog }
     }
 
     pub(super) fn is_busy(&self, now: Instant) -> bool {
@@ -58,9 +63,17 @@ impl Session {
         };
         let flow = &mut ready.flow;
         flow.download_until = now + if more { stall } else { ready.round_trips.response_timeout() };
-        // Ping the server: its own pings are queued behind the large response, and it closes a silent connection.
-        if now.since(flow.last_ping) >= flow.heartbeat {
-            flow.last_ping = now;
+        self.expect_rest(link, more);
+        self.keep_alive(link);
+    }
+
+    /// Pings once per heartbeat. The server's own pings are queued behind a download, and it closes a silent connection.
+    fn keep_alive(&mut self, link: LinkId) {
+        let now = self.now;
+        if let Some(ready) = self.ready_mut(link)
+            && now.since(ready.flow.last_ping) >= ready.flow.heartbeat
+        {
+            ready.flow.last_ping = now;
             self.ping(link);
         }
     }

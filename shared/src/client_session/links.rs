@@ -244,6 +244,9 @@ impl Session {
         let later = self.now + self.backoff.max();
         for link in self.servers.learn(id, node, members, later, self.primary, in_use) {
             if self.links.get(&link).is_some_and(Link::is_silent) {
+                if self.watches.uses(link) {
+                    self.expect_replay(id);
+                }
                 self.handle_replaced();
                 self.retire_link(link);
             } else {
@@ -389,6 +392,7 @@ impl Session {
             ready.role = Role::Active;
         }
         if let Some((_, sent)) = ready.ping.take_if(|(ping, _)| *ping <= id) {
+            ready.flow.handle_pong(sent);
             // A longer wait is an outage or a sleep, and says nothing about the line.
             if now.since(sent) < timeout {
                 ready.round_trips.current = Some(now.since(sent));

@@ -41,7 +41,9 @@ impl Session {
             // Later writes would overtake the upload on another connection, and be refused and sent again.
             Some((id, _)) if self.uploading_until(id).is_some() => (id, String::new()),
             // On a slow line, latencies show the length of its queue instead of the distance of a server.
-            Some((id, _)) if self.slow_round_trip().is_some() => (id, String::new()),
+            Some((id, _)) if self.slow_round_trip().is_some() || self.has_backlog(id) => {
+                (id, String::new())
+            }
             Some((id, _)) if candidates.contains(&id) => {
                 (self.draw(id, &candidates), String::new())
             }

@@ -228,11 +228,11 @@ impl Session {
     /// Handles the requests whose response is late or whose retry delay has ended.
     pub(super) fn handle_due_requests(&mut self) {
         while let Some(id) = self.in_flight.take_due(self.now) {
-            let uploading = self.await_upload(id);
+            let transferring = self.await_upload(id).or_else(|| self.await_backlog(id));
             let Some(pending) = self.in_flight.get(id) else {
                 continue;
             };
-            if let Some(at) = uploading.or_else(|| self.postponed(pending)) {
+            if let Some(at) = transferring.or_else(|| self.postponed(pending)) {
                 self.in_flight.set_due(id, at);
                 continue;
             }

@@ -111,7 +111,11 @@ impl Session {
             tag::MESSAGE_REACTED => {
                 self.watches.handle_event(key()?, WatchEvent::Reacted(message.read()?))
             }
-            tag::STATE_CHANGED => self.watches.handle_state_change(key()?, message.read()?),
+            tag::STATE_CHANGED => {
+                let change: wire::StateChanged = message.read()?;
+                self.expect_rest(link, change.more == Some(true));
+                self.watches.handle_state_change(key()?, change)
+            }
             tag::PROGRESS => self.watches.handle_progress(link, message.read()?),
             tag::MESSAGES_EVICTED => {
                 let MessagesEvicted { room, through, .. } = message.read()?;
@@ -130,6 +134,7 @@ impl Session {
             }
         };
         self.note_traffic(link);
+        self.note_event(link, message.payload.len());
         self.outputs.extend(output);
         Some(())
     }

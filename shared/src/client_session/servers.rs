@@ -125,6 +125,10 @@ impl Servers {
         self.all.is_empty()
     }
 
+    pub(super) const fn has_one_member(&self) -> bool {
+        self.listed == 1
+    }
+
     /// The next server that is due for a connection attempt. `reached` is whether the session has a primary
     /// connection. The `preferred` URL wins a tie.
     pub(super) fn next_due(

@@ -2,6 +2,7 @@
 //! and `model` runs the session against a simulated server.
 
 mod application_api;
+mod backlogs;
 mod balancer;
 mod bursts;
 mod calls;

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::in_flight::Owner;
+use super::in_flight::{Owner, Pending};
 use super::round_trips::MIN_TIMEOUT;
-use super::{LinkId, Session};
+use super::{CallId, LinkId, Session};
 use crate::id::RequestId;
 use crate::time::Instant;
 
@@ -114,17 +114,22 @@ impl Session {
         upload.position(id)?;
         let is_slow = upload.progress_at > pending.sent_at + MIN_TIMEOUT;
         if pending.attempts <= if is_slow { EXTENDED_ATTEMPTS } else { 1 } {
-            let own = match pending.owner {
-                Owner::Call(call) => Some(self.calls.oldest_with(call, &pending.shared_by)),
-                Owner::Watch(watch) => self.watches.call(watch),
-                Owner::Session | Owner::PreviousUser | Owner::Detached => None,
-            };
+            let own = self.oldest_call_of(pending);
             let deadline = until + self.config.timeout / 2;
             if own.and_then(|call| self.calls.deadline(call)).is_none_or(|it| it < deadline) {
                 self.calls.extend(own, pending.sent_at, deadline);
             }
         }
         Some(until.min(self.now + MIN_TIMEOUT))
+    }
+
+    /// The oldest call that waits for a request.
+    pub(super) fn oldest_call_of(&self, pending: &Pending) -> Option<CallId> {
+        match pending.owner {
+            Owner::Call(call) => Some(self.calls.oldest_with(call, &pending.shared_by)),
+            Owner::Watch(watch) => self.watches.call(watch),
+            Owner::Session | Owner::PreviousUser | Owner::Detached => None,
+        }
     }
 }
 
@@ -135,6 +140,6 @@ const SMALL_BYTES: usize = 512;
 /// The size of the largest TLS record.
 const RECORD_BYTES: usize = 16 * 1024;
 /// Only this many attempts extend a call, so that one whose upload keeps failing ends.
-const EXTENDED_ATTEMPTS: u32 = 4;
+pub(super) const EXTENDED_ATTEMPTS: u32 = 4;
 /// Maximum number of requests tracked per connection. It exceeds the limits on calls and subscriptions together.
 const MAX_UNCONFIRMED: usize = 4096;

@@ -1,0 +1,48 @@
+"""Requests whose responses are queued behind events on a slow downlink."""
+
+import unittest
+
+from test_networks import connected, update
+from test_session import MEMBERS, Play, code
+
+BYTES_PER_S = 5000
+
+
+def download(play: Play, link: int, events: int, size: int) -> None:
+    for _ in range(events):
+        play.wait(size / BYTES_PER_S)
+        play.say(link, "Message", {"subscription": 1, "data": "x" * size})
+
+
+def alone() -> tuple[Play, int]:
+    play = Play()
+    link = play.welcome(1, members=MEMBERS[:1])
+    play.pong(link)
+    return play, link
+
+
+class DownlinkTest(unittest.TestCase):
+    def test_a_call_waits_behind_the_events_of_the_only_server(self) -> None:
+        for size in (200, 2000, 16_000):
+            play, link = alone()
+            play.silent = frozenset([link])
+            download(play, link, 1, size)
+            call = play.connect()
+            download(play, link, 96_000 // size, size)
+            play.answer(link, "ConnectUser", "Connected", {"revision": 1})
+            self.assertEqual((play.opened, play.done[call]), (["ws://1"], {"revision": 1}))
+
+    def test_events_do_not_extend_a_call_that_a_pong_has_overtaken(self) -> None:
+        play, link = alone()
+        call = play.connect()
+        download(play, link, 13, 2000)
+        self.assertEqual(code(play.done[call]), "timeout")
+
+    def test_only_a_downlink_that_has_proved_slow_delays_a_failover(self) -> None:
+        for events, moves in ((1, True), (3, False)):
+            play, home, others = connected()
+            play.silent = frozenset([home])
+            download(play, home, events, 16_000)
+            update(play, 1)
+            play.wait(1)
+            self.assertEqual(any(play.asked(link, "ConnectUser") for link in others), moves)
