@@ -58,8 +58,8 @@ impl Service {
         link.count(&mut recorder, Measure::WrittenBytes, bytes(&parts));
         for parts in parts.chunk_by(|a, b| a.room == b.room) {
             if let Some(room) = &parts[0].room {
-                recorder.add_room(room, Measure::Requests, 1);
-                recorder.add_room(room, Measure::WrittenBytes, bytes(parts));
+                let amounts = [(Measure::Requests, 1), (Measure::WrittenBytes, bytes(parts))];
+                recorder.add_all_to_room(room, &amounts);
             }
         }
     }

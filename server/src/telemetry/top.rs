@@ -119,8 +119,15 @@ impl Recorder<'_> {
     }
 
     pub(crate) fn add_room(&mut self, room: &RoomName, measure: Measure, amount: u64) {
+        self.add_all_to_room(room, &[(measure, amount)]);
+    }
+
+    /// Hashes the room's name only once.
+    pub(crate) fn add_all_to_room(&mut self, room: &RoomName, amounts: &[(Measure, u64)]) {
         let key = Key(self.top.hasher.hash_one(room));
-        self.window.rooms[measure as usize].add(key, amount, || Name::Room(room.clone()));
+        for &(measure, amount) in amounts {
+            self.window.rooms[measure as usize].add(key, amount, || Name::Room(room.clone()));
+        }
     }
 }
 

@@ -232,9 +232,9 @@ impl Index {
         shortest: usize,
         mut on_match: impl FnMut(&Rc<Link>, SubscriptionId),
     ) {
-        for ((_, number), link) in self.buckets(username.as_str(), shortest).flatten().flatten() {
-            on_match(link, *number);
-        }
+        let subscribers = self.buckets(username.as_str(), shortest).flatten().flatten();
+        // A `for` loop would re-enter the chain of adapters for every subscriber.
+        subscribers.for_each(|((_, number), link)| on_match(link, *number));
     }
 
     fn for_each_of_user(

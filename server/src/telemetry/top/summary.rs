@@ -7,8 +7,8 @@ use super::Name;
 
 #[derive(Default)]
 pub(super) struct Summary {
-    /// The list and each bucket are allocated at their first use, so that few names take little memory.
-    buckets: Vec<Option<Box<Bucket>>>,
+    /// Allocated at the first use. The buckets are inline, because following a pointer costs a cache miss.
+    buckets: Vec<Bucket>,
 }
 
 /// The hash of a name. Two names with the same 64 bits would be counted as one.
@@ -20,7 +20,8 @@ pub(super) struct Key(pub(super) u64);
 struct Bucket {
     keys: [Key; SLOTS],
     weights: [u64; SLOTS],
-    holders: [Option<Holder>; SLOTS],
+    /// Empty until the first name arrives, so that few names take little memory.
+    holders: Vec<Option<Holder>>,
 }
 
 struct Holder {
@@ -35,9 +36,9 @@ impl Summary {
             return;
         }
         if self.buckets.is_empty() {
-            self.buckets.resize_with(BUCKETS, || None);
+            self.buckets.resize_with(BUCKETS, Bucket::default);
         }
-        let bucket = self.buckets[key.0 as usize % BUCKETS].get_or_insert_default();
+        let bucket = &mut self.buckets[key.0 as usize % BUCKETS];
         let found = bucket.keys.iter().position(|it| *it == key);
         let slot = found.unwrap_or_else(|| bucket.replace_lightest(key, name()));
         bucket.weights[slot] += amount;
@@ -45,16 +46,16 @@ impl Summary {
 
     /// The listed names, each with its total since it was last inserted. No name is blamed for another's load.
     pub(super) fn totals(&self) -> impl Iterator<Item = (&Name, u64)> {
-        let slots = self.buckets.iter().flatten().flat_map(|it| it.holders.iter().zip(it.weights));
+        let slots = self.buckets.iter().flat_map(|it| it.holders.iter().zip(it.weights));
         slots.filter_map(|(holder, weight)| {
             holder.as_ref().map(|holder| (&holder.name, weight - holder.inherited))
         })
     }
 
     pub(super) fn remove(&mut self, name: &Name) {
-        for bucket in self.buckets.iter_mut().flatten() {
-            for slot in 0..SLOTS {
-                if bucket.holders[slot].take_if(|it| it.name == *name).is_some() {
+        for bucket in &mut self.buckets {
+            for (slot, holder) in bucket.holders.iter_mut().enumerate() {
+                if holder.take_if(|it| it.name == *name).is_some() {
                     bucket.keys[slot] = Key::default();
                     bucket.weights[slot] = 0;
                 }
@@ -67,6 +68,7 @@ impl Bucket {
     fn replace_lightest(&mut self, key: Key, name: Name) -> usize {
         let slot = (0..SLOTS).min_by_key(|slot| self.weights[*slot]).expect("a bucket has slots");
         self.keys[slot] = key;
+        self.holders.resize_with(SLOTS, || None);
         self.holders[slot] = Some(Holder { name, inherited: self.weights[slot] });
         slot
     }
