@@ -1,7 +1,9 @@
 """Requests whose responses are queued behind events on a slow downlink."""
 
 import unittest
+from unittest.mock import patch
 
+from rollcall._calls import Calls
 from test_networks import connected, update
 from test_session import MEMBERS, Play, code
 
@@ -31,6 +33,17 @@ class DownlinkTest(unittest.TestCase):
             download(play, link, 96_000 // size, size)
             play.answer(link, "ConnectUser", "Connected", {"revision": 1})
             self.assertEqual((play.opened, play.done[call]), (["ws://1"], {"revision": 1}))
+
+    def test_the_calls_of_a_burst_share_their_extensions(self) -> None:
+        play, link = alone()
+        play.silent = frozenset([link])
+        download(play, link, 1, 16_000)
+        for _ in range(100):
+            play.call("GetUserAddress", {"usernames": ["ann"]})
+        with patch.object(Calls, "extend", autospec=True, side_effect=Calls.extend) as extend:
+            download(play, link, 5, 16_000)
+        self.assertEqual(play.done, {})
+        self.assertLess(extend.call_count, 100)
 
     def test_events_do_not_extend_a_call_that_a_pong_has_overtaken(self) -> None:
         play, link = alone()

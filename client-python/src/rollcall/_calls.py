@@ -17,6 +17,8 @@ from ._values import Default, encode_checked, value_field
 
 Result = dict[str, Any] | RollcallError
 
+EXTENSION_MARGIN_S = 0.1
+"""Lets the requests of a burst share one extension, which visits every call."""
 MOST_CALLS = 1024
 """The limit on pending calls. Superseded updates do not count."""
 LARGEST_PAYLOAD = 255 * 1024
@@ -177,6 +179,14 @@ class Calls:
                 deadline = max(before, deadline)  # These calls keep their order.
                 self._all[call] = (deadline, work)
         self._all = OrderedDict(sorted(self._all.items(), key=lambda it: it[1][0]))
+
+    def extend_from(self, request: Request, link: int, deadline: float) -> None:
+        """Extends a request's call and the later ones, unless an earlier request has just done so."""
+        call = (request.call if request.feed is None else request.feed.number) or 0
+        if call not in self._all:
+            self.extend(link, deadline)
+        elif self._all[call][0] < deadline:
+            self.extend(link, deadline + EXTENSION_MARGIN_S, after=call)
 
     def take_overload(self, now: float, request: Request, error: RollcallError, after_s: float) -> float:
         """Returns the delay before a retry. None is made that would be unanswered at the call's deadline."""

@@ -386,7 +386,7 @@ class Connections(ABC):
             return False
         if link.ping is None and not is_arriving:
             self._ping(link)
-        calls.extend(link.id, self._now + link.late_s + timeout_s / 2, after=request.call or 0)
+        calls.extend_from(request, link.id, self._now + link.late_s + timeout_s / 2)
         self._requests.look_after(request, self._now + link.late_s)
         return True
 
