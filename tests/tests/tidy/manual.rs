@@ -1,35 +1,36 @@
-//! Limits the length of the users' manual, and checks the order of its introductions.
+//! Limits the length of the two books, and checks the order of the manual's introductions.
 
 use std::cmp::Reverse;
 
 use crate::project::{File, project_files};
 
-/// The maximum number of whitespace-separated words in all hand-written user pages.
-const WORDS_LIMIT: usize = 72_000;
+/// The maximum number of whitespace-separated words in the hand-written pages of both books.
+const WORDS_LIMIT: usize = 135_000;
 
-/// The contributors' book, the table of contents and the generated pages.
+/// The tables of contents and the generated pages.
 const UNCOUNTED: [&str; 5] = [
-    "docs/internals",
     "docs/SUMMARY.md",
+    "docs/internals/SUMMARY.md",
     "docs/reference/cli.md",
     "docs/reference/configuration.md",
     "docs/reference/metrics.md",
 ];
 
 #[test]
-fn the_manual_stays_within_its_word_limit() {
+fn both_books_together_stay_within_their_word_limit() {
     let is_counted = |it: &File| it.is("md") && it.within(&["docs"]) && !it.within(&UNCOUNTED);
     let mut pages: Vec<_> = (project_files().into_iter().filter(is_counted))
         .map(|page| (page.text.split_whitespace().count(), page.path))
         .collect();
     assert!(pages.len() > 20, "only {} pages found", pages.len());
+    assert!(pages.iter().any(|(_, path)| path.starts_with("docs/internals")));
     pages.sort_by_key(|(words, _)| Reverse(*words));
     let total: usize = pages.iter().map(|(words, _)| words).sum();
     assert!(
         total <= WORDS_LIMIT,
-        "the hand-written user pages have {total} words, {} more than the limit of {WORDS_LIMIT}.\n\
-         State each fact on one page and link to it from the others, and move details that no user acts on to \
-         docs/internals. Do not write denser sentences or raise the limit.\nThe longest pages: {:?}",
+        "the hand-written pages have {total} words, {} more than the limit of {WORDS_LIMIT}.\n\
+         State each fact on one page and link to it from the others, and cut what the code or the generated \
+         reference already has. Do not write denser sentences or raise the limit.\nThe longest pages: {:?}",
         total - WORDS_LIMIT,
         &pages[..5],
     );
