@@ -50,7 +50,8 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 /// Joins the first parts that fit into `max_bytes`. Also returns their number.
 fn bundle(parts: &[String], max_bytes: usize) -> (String, usize) {
-    let (mut text, mut count) = (String::new(), 0);
+    let mut text = String::new();
+    let mut count = 0;
     while let Some(part) = parts.get(count).filter(|it| text.len() + it.len() < max_bytes) {
         text.push(BUNDLE_SEPARATOR);
         text.push_str(part);

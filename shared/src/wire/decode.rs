@@ -111,7 +111,8 @@ impl<'a> Incoming<'a> {
             let sizes = limits::MIN_PART_BYTES as u64..=limits::MESSAGE_BYTES as u64;
             option(kind == RequestKind::Hello, name, sizes).map(|it| it.map(|it| it as usize))
         };
-        let (part_bytes, bundle_bytes) = (size("part_bytes")?, size("bundle_bytes")?);
+        let part_bytes = size("part_bytes")?;
+        let bundle_bytes = size("bundle_bytes")?;
         let flag = |applies: bool, name| {
             let text = if applies { message.text(name) } else { None };
             text.map(|text| boolean(name, text).map_err(reject)).transpose()

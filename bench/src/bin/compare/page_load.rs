@@ -97,7 +97,8 @@ impl Contestant for PageLoad {
         chromium.env("HOME", profile.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let _browser = Browser(chromium.spawn()?);
         self.report("Chromium did not start")?;
-        let (first, next) = (self.visit()?, self.visit()?);
+        let first = self.visit()?;
+        let next = self.visit()?;
         Ok(Sample::from([
             (Metric::FirstMessages, first.shown_ms),
             (Metric::FirstVisit, first.joined_ms),

@@ -230,7 +230,8 @@ impl Hub {
         let Some(mut response) = state.responses.pop_front() else { return false };
         drop(state);
         let (held, deflates) = (response.held_bytes(), link.sink.deflates());
-        let (is_large, bundle_bytes) = (response.is_large(), link.sink.bundle_bytes());
+        let is_large = response.is_large();
+        let bundle_bytes = link.sink.bundle_bytes();
         let encoded = (!is_large).then(|| response.next_parts());
         let is_quick = encoded.as_ref().is_some_and(|(texts, _)| {
             !deflates || texts.iter().all(|text| text.len() < deflate::MIN_BYTES)
