@@ -17,6 +17,7 @@ export function earlyJoinScript(given) {
   usernameIn(toName("room", options.room), "as", as);
   checkHistory(history);
   if (exact !== undefined) checkFlag("exact", exact);
+  if (exact && as.includes("/")) throw invalid("as", "must not contain a slash in an exact join");
   if (reactions !== undefined && reactions !== "summary") checkFlag("reactions", reactions);
   // In ASCII, names also survive a page with another encoding.
   const json = JSON.stringify({ ...options, as }).replace(

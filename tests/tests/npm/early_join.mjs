@@ -90,7 +90,8 @@ class Tab {
   /** Joins and sends. Checks the messages before that one, and that the member is alone and has one device. */
   async join(client, options, expected = ["old"]) {
     const room = await client.join(this.room, { as: "ann", history: 50, ...options });
-    const [messages, observed] = [[], []];
+    const messages = [];
+    const observed = [];
     room.on("message", ({ data }) => messages.push(data));
     this.feed.on("message", ({ data }) => observed.push(data));
     await room.send("new");
@@ -423,6 +424,7 @@ test("invalid options are refused by name", () => {
   for (const [field, value] of Object.entries(invalid)) {
     assert.throws(() => earlyJoinScript({ ...VALID, [field]: value }), { code: "invalid_argument", field });
   }
+  assert.throws(() => earlyJoinScript({ ...VALID, as: "a/b", exact: true }), { field: "as" });
 });
 
 test("the guide and the team app have the package's script", () => {
