@@ -164,6 +164,7 @@ impl Storage {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let started = Instant::now();
+        let _waiting = self.context.metrics.archive.begin(operation);
         let result = request.await;
         let label = match &result {
             Ok(_) => "ok",

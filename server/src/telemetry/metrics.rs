@@ -398,6 +398,16 @@ mod tests {
         assert_eq!(metrics.storage_latency().archive_us, None);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn the_archive_latency_includes_a_waiting_read_but_no_listing() {
+        let metrics = Metrics::new("", "");
+        let _listing = metrics.archive.begin("list");
+        tokio::time::advance(Duration::from_secs(5)).await;
+        let _read = metrics.archive.begin("get");
+        tokio::time::advance(Duration::from_secs(2)).await;
+        assert_eq!(metrics.storage_latency().archive_us, Some(2_000_000));
+    }
+
     #[test]
     fn the_prometheus_format_declares_counters_with_their_suffix() {
         let metrics = Metrics::new("1.2.3", "");

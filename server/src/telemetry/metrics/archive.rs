@@ -7,7 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use crate::telemetry::latency::RecentMean;
+use crate::telemetry::latency::{RecentMean, Waiting};
 
 #[derive(Debug)]
 pub(crate) struct ArchiveMetrics {
@@ -34,6 +34,11 @@ impl ArchiveMetrics {
         let help = "Uploads of a room that has received a hundredth of its room_message_bytes within ten minutes";
         to.register("archive_floods", help, metrics.floods.clone());
         metrics
+    }
+
+    /// Notes the start of a request, if the status reports the latency of its kind.
+    pub(crate) fn begin(&self, operation: &'static str) -> Option<Waiting> {
+        matches!(operation, "get" | "put").then(|| self.recent.begin())
     }
 
     pub(crate) fn requested(&self, operation: &'static str, result: &'static str, took: Duration) {

@@ -9,13 +9,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::telemetry::latency::RecentMean;
+use crate::telemetry::latency::{RecentMean, Waiting};
 
 /// Metrics of the journal and snapshots. Clones share the same values.
 #[derive(Clone, Debug)]
 pub(crate) struct StorageMetrics {
     syncs: Histogram,
-    pub(super) recent: Arc<RecentMean>,
+    pub(super) recent: RecentMean,
     groups: Histogram,
     snapshots: Counter,
     lacks_space: Arc<AtomicBool>,
@@ -27,7 +27,7 @@ impl Default for StorageMetrics {
     fn default() -> Self {
         Self {
             syncs: Histogram::new(SYNC_SECONDS),
-            recent: Arc::default(),
+            recent: RecentMean::default(),
             groups: Histogram::new(super::BATCH_SIZES),
             snapshots: Counter::default(),
             lacks_space: Arc::default(),
@@ -48,6 +48,11 @@ impl StorageMetrics {
         to.register("storage_snapshot_bytes", help, self.snapshot_bytes.clone());
         let help = "Size of the journal written since the current snapshot, in bytes";
         to.register("storage_journal_bytes", help, self.journal_bytes.clone());
+    }
+
+    /// Notes the start of a journal write, so that the status shows a disk that hangs.
+    pub(crate) fn begin_write(&self) -> Waiting {
+        self.recent.begin()
     }
 
     /// Records the duration and record count of one group commit.

@@ -63,7 +63,9 @@ impl<'a> Writer<'a> {
                 Some(inbox) => inbox,
                 None if !records.is_empty() && !self.must_wait() => Inbox::default(),
                 None => {
+                    let waiting = self.shared.metrics.begin_write();
                     self.shared.writing.busy(|| self.journal.mark())?;
+                    drop(waiting);
                     self.shared.wait(self.retry_snapshot_at)
                 }
             };
@@ -100,6 +102,7 @@ impl<'a> Writer<'a> {
 
     /// Writes and syncs one group of records from the front of the queue.
     fn write_group(&mut self, records: &mut VecDeque<Record>) -> Result<(), Failed> {
+        let _waiting = self.shared.metrics.begin_write();
         let mut count = 0;
         let group_bytes = self.journal.settings().segment_bytes / GROUPS_PER_SEGMENT;
         while (self.journal.buffered() as u64) < group_bytes
