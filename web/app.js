@@ -51,7 +51,7 @@ const surveys = [Who, Top, Refusals].map((View) => new View(route, operator).sur
 const pusher = new Pusher(route, operator, () => live.picture());
 new Activity(store);
 new Load(() => readAsOperator("./metrics"));
-watchOperatorStatus(() => readAsOperator("./v1/status"), ({ webhooks = [], members = [] }) => {
+watchOperatorStatus(() => readAsOperator("./v1/status", ["live", "waiting"]), ({ webhooks = [], members = [] }) => {
   showWebhooks(webhooks);
   showLatency(members);
   cluster.learnAddresses(members);
@@ -97,14 +97,14 @@ function showClusterId(id) {
   button.title = `Cluster ${id}: click to copy`;
 }
 
-/** Fetches a path of this page's server, if it is up and the page is in operator mode. */
-async function readAsOperator(path) {
+/** Fetches a path of this page's server, if it is up and the page is in operator mode. `standings` are those in which the server answers that path. */
+async function readAsOperator(path, standings = ["live"]) {
   const { status, standing } = live.picture();
   const { node } = operator;
   const up = status?.members.filter(isUp) ?? [];
   const isSame = up.some((member) => member.node === node);
   // Behind a load balancer, any server responds at this page's URL.
-  const isThere = standing === "live" && node !== null && (isSame || up.some(isOwn));
+  const isThere = standings.includes(standing) && node !== null && (isSame || up.some(isOwn));
   const answer = isThere && (await operator.page(path).catch(() => null));
   return answer?.ok ? { text: await answer.text(), whose: isSame ? `server ${node}` : "the responding server" } : {};
 }

@@ -156,11 +156,12 @@ function roleOf({ state, role }, told) {
 }
 
 /** What a missing server last said of itself tells nothing about now. */
-function figures({ epoch, lag, links, polling_links: polling }, role) {
+function figures({ epoch, lag, links, polling_links: polling, catching_up: isCatchingUp }, role) {
   const parts = [];
   if (epoch !== undefined) parts.push(`epoch ${count(epoch)}`);
   // The leader is what the others are behind.
   if (lag !== undefined && role !== "leader") parts.push(lag === 0 ? "in sync" : `${plural(lag, "entry", "entries")} behind`);
+  if (isCatchingUp) parts.push("catching up");
   if (links !== undefined) parts.push(plural(links, "client"));
   if (polling) parts.push(`${count(polling)} polling`);
   return parts.map((part) => part.replaceAll(" ", "\u00a0"));

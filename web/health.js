@@ -28,21 +28,26 @@ function ofCluster(picture, now) {
   const { status, noQuorum } = picture;
   if (!status) return noQuorum ? withoutQuorum() : { tone: "unknown", words: "Connecting" };
   const who = census(status);
-  const { missing, blank, present, total, needed } = who;
+  const { missing, blank, present, behind, total, needed } = who;
   if (isStarting(status)) return starting(who);
-  if (lacksQuorum(picture, now)) return withoutQuorum(who);
-  if (status.leader === null) {
+  const current = present.length - behind.length;
+  // A server that is catching up gets no heartbeats, while the others serve.
+  const othersServe = behind.includes(status.node) && 2 * current >= total;
+  const reported = othersServe ? status.members.find(({ role }) => role === "leader")?.node : undefined;
+  if (reported === undefined && lacksQuorum(picture, now)) return withoutQuorum(who);
+  const leader = status.leader ?? reported;
+  if (leader === undefined) {
     return { tone: "warn", words: `Electing: ${present.length} of ${total}, no leader yet`, hint: "Writes and reads wait until a leader is elected." };
   }
-  const words = `${present.length} of ${total}, server ${status.leader} leads`;
+  const words = `${current} of ${total}, server ${leader} leads`;
   const fault = status.archive_faults?.length ? "Archive fault" : status.write_faults?.length ? "Writes refused" : undefined;
   const problems = [status.archive_faults, status.write_faults, status.warnings].flatMap((all) => all ?? []);
   const text = problems.map(({ message }) => `${message.replaceAll("`", "")}.`).join("\n");
   const banner = text ? { title: fault ?? "Warning", text } : undefined;
-  if (missing.length + blank.length === 0) return { tone: banner ? "warn" : "ok", words: `${fault ?? "Healthy"}: ${words}`, banner };
-  const spare = present.length - needed;
+  if (current === total) return { tone: banner ? "warn" : "ok", words: `${fault ?? "Healthy"}: ${words}`, banner };
+  const spare = current - needed;
   const rest = spare > 0 ? `The cluster tolerates ${plural(spare, "more failure")}.` : "Another failure would lose the quorum.";
-  return { tone: "warn", words: `Degraded: ${words}`, hint: [are(missing, "unreachable."), are(blank, "catching up."), rest].filter(Boolean).join(" "), banner };
+  return { tone: "warn", words: `Degraded: ${words}`, hint: [are(missing, "unreachable."), are([...blank, ...behind].sort((a, b) => a - b), "catching up."), rest].filter(Boolean).join(" "), banner };
 }
 
 /** Draws the verdict. */

@@ -42,14 +42,15 @@ export const isUp = ({ state }) => state !== "down";
 
 /**
  * Who of the cluster counts, as the answering server sees it: `missing` are not heard from, `blank` are, and hold
- * nothing yet and have no vote; `present` are the others. `needed` of `total` are a majority.
+ * nothing yet and have no vote; `present` are the others, and `behind` those of them that are catching up. `needed` of `total` are a majority.
  */
 export function census({ members }) {
   const those = (what) => members.filter(what).map(({ node }) => node);
   const missing = those((member) => !isUp(member));
   const blank = those((member) => isUp(member) && member.role === "blank");
   const present = those(({ node }) => !missing.includes(node) && !blank.includes(node));
-  return { missing, blank, present, total: members.length, needed: Math.floor(members.length / 2) + 1 };
+  const behind = those((member) => present.includes(member.node) && member.catching_up);
+  return { missing, blank, present, behind, total: members.length, needed: Math.floor(members.length / 2) + 1 };
 }
 
 /** Whether more is missing than a leader that is about to be found. */

@@ -401,6 +401,7 @@ export type StatusIs = Holds<
         role?: "leader" | "follower" | "candidate" | "blank";
         epoch?: number;
         lag?: number;
+        catching_up?: boolean;
         links?: number;
         polling_links?: number;
         version?: string;

@@ -15,7 +15,7 @@ pub(crate) fn check(status: Status, answered: bool) -> wire::Checkup {
 }
 
 fn assess(status: &Status, answered: bool) -> (Health, String) {
-    let Census { missing, blank, present } = Census::of(status);
+    let Census { missing, blank, present, behind } = Census::of(status);
     let total = status.members.len();
     let majority = total / 2 + 1;
     let down = are(&missing, "down");
@@ -23,9 +23,13 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     let refusals = status.write_faults.as_deref().unwrap_or_default();
     // A leader that has just lost its quorum briefly still reports itself as the leader.
     let left_alone = status.leader == Some(status.node) && 2 * present.len() < total;
-    if let Some(leader) = status.leader.filter(|_| !left_alone) {
+    let current = present.len() - behind.len();
+    // A voter that is catching up gets no heartbeats and answers no lookups, but the other servers do.
+    let others_serve = behind.contains(&status.node) && 2 * current >= total;
+    let leader = status.leader.or_else(|| reported_leader(status).filter(|_| others_serve));
+    if let Some(leader) = leader.filter(|_| !left_alone) {
         let faults = status.archive_faults.as_deref().unwrap_or_default();
-        let (health, state) = match (answered, present.len() == total) {
+        let (health, state) = match (answered || others_serve, current == total) {
             (false, _) => (Health::Unavailable, "Lookups unavailable"),
             // Released programs take `health` for the state of the servers alone.
             (true, true) if !faults.is_empty() => (Health::Healthy, "Archive fault"),
@@ -33,8 +37,10 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
             (true, true) => (Health::Healthy, "Healthy"),
             (true, false) => (Health::Degraded, "Degraded"),
         };
-        let catching_up = are(&blank, "catching up");
-        let leads = format!("{state}: {count}, server {leader} leads");
+        let mut catching_up = [blank, behind].concat();
+        catching_up.sort_unstable();
+        let catching_up = are(&catching_up, "catching up");
+        let leads = format!("{state}: {current} of {total}, server {leader} leads");
         let mut why = vec![leads, down, catching_up];
         why.extend(faults.iter().map(|it| it.message.clone()));
         why.extend(refusals.iter().map(|it| it.message.clone()));
@@ -70,6 +76,12 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     (Health::Unavailable, sentences(&why))
 }
 
+/// The member that reports itself as the leader of the newest epoch.
+fn reported_leader(status: &Status) -> Option<NodeId> {
+    let leaders = status.members.iter().filter(|member| member.role == Some(Role::Leader));
+    leaders.max_by_key(|member| member.epoch).map(|member| member.node)
+}
+
 /// The cluster's members grouped by state, as this server sees them.
 struct Census {
     /// Servers that are down.
@@ -78,6 +90,8 @@ struct Census {
     blank: Vec<NodeId>,
     /// Servers that are up and can vote.
     present: Vec<NodeId>,
+    /// Those of `present` that are catching up.
+    behind: Vec<NodeId>,
 }
 
 impl Census {
@@ -85,6 +99,7 @@ impl Census {
         let is_missing = |member: &MemberStatus| member.state == MemberState::Down;
         let is_blank =
             |member: &MemberStatus| !is_missing(member) && member.role == Some(Role::Blank);
+        let is_present = |member: &MemberStatus| !is_missing(member) && !is_blank(member);
         let those = |which: &dyn Fn(&MemberStatus) -> bool| {
             let chosen = status.members.iter().filter(|member| which(member));
             chosen.map(|member| member.node).collect()
@@ -92,7 +107,8 @@ impl Census {
         Self {
             missing: those(&is_missing),
             blank: those(&is_blank),
-            present: those(&|member| !is_missing(member) && !is_blank(member)),
+            present: those(&is_present),
+            behind: those(&|member| is_present(member) && member.catching_up == Some(true)),
         }
     }
 }
@@ -134,8 +150,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a status from one letter per member: Leader, Follower, Candidate, Blank (has no data), or `-` for
-    /// down.
+    /// Builds a status from one letter per member: Leader, Follower, Candidate, Blank (has no data), `f` for a
+    /// follower that is catching up, or `-` for down.
     fn status(members: &str) -> Status {
         let member = |(node, letter): (u32, char)| {
             MemberStatus::new(
@@ -143,9 +159,10 @@ mod tests {
                 String::new(),
                 if letter == '-' { MemberState::Down } else { MemberState::Up },
             )
+            .catching_up((letter == 'f').then_some(true))
             .role(match letter {
                 'L' => Some(Role::Leader),
-                'F' => Some(Role::Follower),
+                'F' | 'f' => Some(Role::Follower),
                 'C' => Some(Role::Candidate),
                 'B' => Some(Role::Blank),
                 _ => None,
@@ -206,6 +223,18 @@ mod tests {
         check("FL--F", "Degraded: 3 of 5, server 2 leads. Servers 3 and 4 are down");
         // Exactly half of the servers is a quorum if it includes the leader.
         check("FL--", "Degraded: 2 of 4, server 2 leads. Servers 3 and 4 are down");
+    }
+
+    #[test]
+    fn a_voter_that_is_catching_up_degrades_the_cluster() {
+        check("FLf", "Degraded: 2 of 3, server 2 leads. Server 3 is catching up");
+        check("FLfBF", "Degraded: 3 of 5, server 2 leads. Servers 3 and 4 are catching up");
+        let without_contact = |members| assess(&status(members).leader(None), false);
+        let why = "Degraded: 2 of 3, server 2 leads. Server 1 is catching up";
+        assert_eq!(without_contact("fLF"), (Health::Degraded, why.to_owned()));
+        for members in ["fL-", "fFF", "FLf"] {
+            assert_eq!(without_contact(members).0, Health::Unavailable, "{members}");
+        }
     }
 
     #[test]

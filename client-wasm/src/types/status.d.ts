@@ -23,6 +23,8 @@ export interface Status {
     epoch?: number;
     /** Replication lag in log entries. */
     lag?: number;
+    /** True while the member is some seconds behind the leader. */
+    catching_up?: boolean;
     /** The number of client connections. `polling_links` of them use the HTTP fallback. */
     links?: number;
     polling_links?: number;

@@ -36,6 +36,7 @@ pub mod quorum;
 mod read;
 pub mod retry;
 pub mod silence;
+mod small_frames;
 pub mod timers;
 pub mod timings;
 mod transfer;
@@ -255,6 +256,7 @@ impl Consensus {
             Input::LinkUp { peer, link, format } => self.handle_link_up(peer, link, format),
             Input::LinkDown { peer, link } => self.handle_link_down(peer, link),
             Input::Received { peer, link, frame } => self.handle_frame(peer, link, frame),
+            Input::Receiving { peer, link } => self.handle_bytes(peer, link),
             Input::Stored { through } => self.handle_stored(through),
             Input::StorageFailed => self.stop(StopReason::Storage),
             Input::Shutdown => self.handle_shutdown(),

@@ -93,6 +93,14 @@ pub enum Input {
         /// The received message.
         frame: Frame,
     },
+    /// Bytes arrived from another server without completing a message. They only keep the connection open (R3). The
+    /// driver should report them about once per heartbeat.
+    Receiving {
+        /// The sending server.
+        peer: NodeId,
+        /// The peer connection on which the bytes arrived.
+        link: PeerLink,
+    },
     /// All records up to `through` are durable. Records are numbered 1, 2, … in the order in which
     /// [`Output::Store`] was polled.
     Stored {
@@ -376,6 +384,7 @@ impl Replica {
             Input::Received { peer, link, frame } => {
                 consensus::Input::Received { peer, link, frame }
             }
+            Input::Receiving { peer, link } => consensus::Input::Receiving { peer, link },
             Input::Stored { through } => consensus::Input::Stored { through },
             Input::StorageFailed => consensus::Input::StorageFailed,
             Input::Shutdown => consensus::Input::Shutdown,

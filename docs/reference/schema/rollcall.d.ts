@@ -407,7 +407,7 @@ export type ErrorCode = "malformed" | "unknown_type" | "invalid_argument" | "too
 /** An application's name for a message: 1 to 200 bytes of UTF-8. */
 export type EventName = string;
 
-/** How long a server waits for its peers, disk and storage. Each time is the mean of the latest 5 to 10 seconds with measurements, and is absent before the first. */
+/** How long a server waits for its peers, disk and storage. Each time is the mean of the latest 5 to 10 seconds with measurements, or the age of an operation that is still waiting if that is higher. It is absent before the first. */
 export type Latency = {
   /** The time to read or write an object of the archive, in microseconds. Absent after a failed request. */
   archive_us?: number;
@@ -452,6 +452,8 @@ export type MemberState = "up" | "down";
 export type MemberStatus = {
   /** The member's own host and port, for operators, if other members have the same `url`. */
   address?: string;
+  /** True while the member is up but some seconds behind the leader; otherwise absent. */
+  catching_up?: boolean;
   /** The highest epoch known to the member, if reported. */
   epoch?: number;
   /** How many log entries the member is behind the leader, if reported. */

@@ -2,6 +2,7 @@
 //! connections and the storage.
 
 mod backup;
+mod catching_up;
 pub mod data;
 mod node;
 mod peers;

@@ -4,13 +4,14 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::net::buffers::Frames;
-use crate::net::stream::{Socket, Stream};
+use crate::net::stream::{Socket, Stream, Traffic};
 
 /// A connection with a read-ahead buffer and byte counters for both directions.
 #[derive(Debug)]
@@ -77,6 +78,11 @@ impl Metered {
     /// This check is much cheaper than a read through the WebSocket and TLS layers.
     pub(crate) fn awaits_input(&mut self, cx: &mut Context<'_>) -> bool {
         self.is_drained && !self.stream.is_readable(cx)
+    }
+
+    /// See [`Stream::watch`].
+    pub(crate) fn watch(&mut self) -> Arc<Traffic> {
+        self.stream.watch()
     }
 
     pub(crate) const fn unsent(&self) -> usize {

@@ -36,11 +36,13 @@ pub(crate) struct Socket {
     traffic: Option<Weak<Traffic>>,
 }
 
-/// The socket activity from which an HTTP connection chooses its current timeout.
+/// The socket activity on which the timeouts of HTTP and peer connections depend.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     /// Set whenever input arrives on the socket.
     pub(crate) has_input: AtomicBool,
+    /// Set whenever bytes arrive, even if they complete no TLS record.
+    pub(crate) has_bytes: AtomicBool,
     /// Whether writing to the socket is blocked until the peer reads.
     pub(crate) is_blocked: AtomicBool,
 }
@@ -193,6 +195,7 @@ impl AsyncRead for Socket {
             records.handle_read(input);
         }
         ready!(polled);
+        self.report(|traffic| traffic.has_bytes.store(true, Ordering::Relaxed));
         if let Some(left) = &mut self.untrusted_bytes {
             let rest = u32::try_from(input.len()).ok().and_then(|count| left.checked_sub(count));
             *left =

@@ -99,6 +99,16 @@ impl Service {
         .warnings(warnings)
     }
 
+    /// Adds the members' latencies to a status without the operator's fields.
+    pub(crate) fn add_latencies(&self, status: &mut Status) {
+        for known in self.backend.cluster().members {
+            let member = status.members.iter_mut().find(|member| member.node == known.status.node);
+            if let Some(member) = member {
+                member.latency = known.status.latency;
+            }
+        }
+    }
+
     /// The problems that need an operator, but refuse no writes.
     fn warnings(&self) -> Vec<StatusWarning> {
         let mut warnings = self.clock_warnings();

@@ -96,10 +96,13 @@ objects! {
         pub polling_links: Option<u64>,
         /// The member's latencies, for operators, if reported. A gateway reports only its own.
         pub latency: Option<Latency>,
+        /// True while the member is up but some seconds behind the leader; otherwise absent.
+        pub catching_up: Option<bool>,
     }
 
     /// How long a server waits for its peers, disk and storage. Each time is the mean of the latest 5 to 10 seconds
-    /// with measurements, and is absent before the first.
+    /// with measurements, or the age of an operation that is still waiting if that is higher. It is absent before the
+    /// first.
     #[derive(Default)]
     #[non_exhaustive]
     pub struct Latency {

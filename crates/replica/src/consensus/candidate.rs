@@ -41,7 +41,7 @@ pub(super) struct Candidate {
     pub(super) refused: BTreeSet<NodeId>,
     /// When the current election phase began.
     since: Instant,
-    /// Whether the candidate's own disk sync has outlasted the retry interval in this phase (R8a).
+    /// Whether the candidate's own disk sync or log transfer has outlasted the retry interval in this phase (R8a).
     pub(super) stalled: bool,
 }
 
@@ -156,7 +156,7 @@ impl Consensus {
     }
 
     /// Asks `node` for its vote. Repeated with every heartbeat, so that others hear from the candidate and do not
-    /// start a rival election (R3). A candidate whose disk has stalled stops, so that they can (R8a).
+    /// start a rival election (R3). A candidate with a slow disk or transfer stops, so that they can (R8, R8a).
     pub(super) fn send_prepare(&mut self, node: NodeId) {
         self.announce_candidacy(node);
         if let Role::Candidate(candidate) = &self.role
@@ -179,8 +179,10 @@ impl Consensus {
 
     /// Why `candidate` has not won the election yet.
     pub(super) fn candidate_delay(&self, candidate: &Candidate) -> Delay {
-        match candidate.phase {
+        let is_sending = |node| self.peers.get(node).is_some_and(|peer| peer.receiving.is_some());
+        match &candidate.phase {
             Phase::Storing | Phase::Adopting { .. } => Delay::OwnDisk,
+            Phase::Fetching { staging, .. } if is_sending(&staging.source) => Delay::SlowTransfer,
             Phase::Fetching { .. } => Delay::TransferStalled,
             Phase::Gathering => {
                 self.awaited_voter(candidate).map_or(Delay::TooFewPromises, Delay::VoterDisk)

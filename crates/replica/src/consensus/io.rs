@@ -45,6 +45,13 @@ pub enum Input {
         /// The message and its sequence number.
         frame: Frame,
     },
+    /// Bytes arrived from another server without completing a message. They only keep the connection open (R3).
+    Receiving {
+        /// The server that sent the bytes.
+        peer: NodeId,
+        /// The connection on which the bytes arrived.
+        link: PeerLink,
+    },
     /// All records up to this one are durable. Records are numbered 1, 2, … in the order in which
     /// [`Output::Store`] was polled.
     Stored {

@@ -107,7 +107,8 @@ impl Consensus {
         at: Option<(Index, Cursor)>,
     ) -> Option<Part> {
         let newest = self.stored.log.snapshot();
-        self.peers.get(&node)?;
+        let limit = super::small_frames::limit(self.peers.get(&node)?.format);
+        let piece_bytes = self.config.piece_bytes.min(limit.unwrap_or(usize::MAX));
         let before = self.transfers.offers.0.get(&node).map(|offer| &offer.snapshot);
         let mut held = before.into_iter().chain(newest);
         let requested = at.and_then(|(index, cursor)| {
@@ -125,7 +126,7 @@ impl Consensus {
             epoch: snapshot.epoch,
             cluster: snapshot.cluster,
             admissions: snapshot.admissions.clone(),
-            piece: directory.piece(&cursor, self.config.piece_bytes),
+            piece: directory.piece(&cursor, piece_bytes),
         };
         self.transfers.offers.0.insert(node, Offer { snapshot, until: None });
         Some(part)

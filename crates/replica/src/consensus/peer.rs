@@ -13,7 +13,7 @@ use super::ids::{Epoch, PeerLink};
 use super::message::{Frame, Hello, Message};
 use super::timers::Timer;
 use super::timings::Timings;
-use super::{Consensus, Output, Role};
+use super::{Consensus, Output, Role, small_frames};
 use crate::Format;
 use crate::clock::Offsets;
 use crate::fault::{Fault, planted};
@@ -21,6 +21,10 @@ use crate::fault::{Fault, planted};
 /// How many epochs a peer may be ahead. No real cluster gets this far, and the limit keeps a peer from exhausting
 /// the epoch range.
 const EPOCH_LEAP: u64 = 1 << 32;
+
+/// How long arriving bytes keep a connection open without completing a message (R3). A part of 256 KiB arrives in this
+/// time at 35 kbit/s.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to another server.
 #[derive(Clone, Debug)]
@@ -38,6 +42,8 @@ pub(super) struct Peer {
     pub(super) agreed: bool,
     /// When the last message arrived from the peer.
     pub(super) last_received: Instant,
+    /// When bytes last arrived, if any have since the last message.
+    pub(super) receiving: Option<Instant>,
     /// When the last message was sent to the peer.
     sent: Instant,
     /// The number of messages received on this connection.
@@ -52,8 +58,10 @@ pub(super) struct Peer {
 /// Why this server closed a peer connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CloseReason {
-    /// No message arrived within the timeout.
+    /// Nothing arrived within the timeout.
     Silent,
+    /// Bytes kept arriving, but completed no message within the timeout.
+    Incomplete,
     /// This server has just learned which cluster it belongs to, and reconnects to announce that in HELLO (R26).
     Joined,
     /// The two servers have different member lists, or the list has just changed. The server with the older list
@@ -108,6 +116,7 @@ impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Silent => "heartbeat timed out",
+            Self::Incomplete => "no complete message for 60 s; check the network's bandwidth",
             Self::Joined => "this server joined the cluster and says so on a new link",
             Self::Members => "cluster membership changed",
             Self::Violation(violation) => match violation {
@@ -162,6 +171,7 @@ impl Consensus {
             voter: false,
             agreed: false,
             last_received: self.now,
+            receiving: None,
             sent: self.now,
             received: 0,
             numbered: 0,
@@ -183,6 +193,13 @@ impl Consensus {
         }
     }
 
+    /// Notes arriving bytes. They say nothing about the peer's role or log, so no other timer moves (R3, R21, R34).
+    pub(super) fn handle_bytes(&mut self, node: NodeId, link: PeerLink) {
+        if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.link == link) {
+            peer.receiving = Some(self.now);
+        }
+    }
+
     pub(super) fn handle_frame(&mut self, node: NodeId, link: PeerLink, frame: Frame) {
         let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.link == link) else {
             return;
@@ -190,6 +207,7 @@ impl Consensus {
         let expected = peer.received;
         peer.received += 1;
         peer.last_received = self.now;
+        peer.receiving = None;
         let known = peer.hello.is_some();
         let theirs = peer.hello.as_ref().and_then(|hello| hello.cluster);
         let ours = self.stored.log.cluster();
@@ -302,9 +320,11 @@ impl Consensus {
         let timeout = self.timeout();
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             let Some(peer) = self.peers.get(&node) else { continue };
-            if self.now.since(peer.last_received) >= timeout {
+            if self.now.since(peer.receiving.unwrap_or(peer.last_received)) >= timeout {
                 self.record_timeout(node);
                 self.close_link(node, CloseReason::Silent);
+            } else if self.now.since(peer.last_received) >= MESSAGE_TIMEOUT {
+                self.close_link(node, CloseReason::Incomplete);
             } else if self.now.since(peer.sent) + self.config.timings.heartbeat > Timings::ALIVE
                 && self.boot_is_durable()
             {
@@ -356,9 +376,11 @@ impl Consensus {
     /// Sends `message` to `node` if it is connected.
     pub(super) fn send(&mut self, node: NodeId, message: Message) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let frame = Frame { number: 0, message };
         peer.sent = self.now;
-        self.outputs.push_back(Output::Send { peer: node, link: peer.link, frame });
+        for message in small_frames::split(message, peer.format) {
+            let frame = Frame { number: 0, message };
+            self.outputs.push_back(Output::Send { peer: node, link: peer.link, frame });
+        }
     }
 
     /// The connected servers whose handshake message (HELLO) has arrived.

@@ -1,7 +1,7 @@
 //! Election retries (R8, R8a): decides whether a slow election is repeated or keeps waiting.
 //!
 //! A new round needs the same disks as the current one and queues behind their syncs, so a slow disk is no reason
-//! to retry. Only timing is decided here; no safety rule depends on it.
+//! to retry, and neither is a slow connection. Only timing is decided here; no safety rule depends on it.
 
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub enum Delay {
     TooFewPromises,
     /// The candidate's fetch of the most up-to-date log from a voter has stalled.
     TransferStalled,
+    /// The candidate is still receiving a part of that log.
+    SlowTransfer,
     /// Another server has voted in a higher epoch.
     HigherEpoch,
 }
@@ -41,6 +43,7 @@ impl Delay {
             Self::CandidateSilent => "candidate_silent",
             Self::TooFewPromises => "too_few_promises",
             Self::TransferStalled => "transfer_stalled",
+            Self::SlowTransfer => "slow_transfer",
             Self::HigherEpoch => "higher_epoch",
         }
     }
@@ -73,9 +76,9 @@ impl Consensus {
             Role::Follower(_) | Role::Leader(_) => return,
         };
         if let Role::Candidate(candidate) = &mut self.role
-            && delay.is_disk_wait()
+            && (delay.is_disk_wait() || delay == Delay::SlowTransfer)
         {
-            candidate.stalled = delay == Delay::OwnDisk;
+            candidate.stalled = matches!(delay, Delay::OwnDisk | Delay::SlowTransfer);
             self.record_delay(delay);
             self.extend_retry();
         } else {

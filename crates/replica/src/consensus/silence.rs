@@ -94,6 +94,7 @@ impl Consensus {
         }
         for peer in self.peers.values_mut() {
             peer.last_received = peer.last_received + missed;
+            peer.receiving = peer.receiving.map(|at| at + missed);
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.confirmed = leader.confirmed + missed;

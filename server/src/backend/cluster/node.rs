@@ -300,6 +300,9 @@ impl Node {
                     self.replica.handle(now, Input::Received { peer, link, frame });
                 }
             }
+            FromPeer::Receiving { peer, link } => {
+                self.replica.handle(now, Input::Receiving { peer, link });
+            }
             FromPeer::Down { peer, link } => {
                 if self.peers.get(&peer).is_some_and(|it| it.link == link) {
                     self.peers.remove(&peer);

@@ -5,6 +5,7 @@
 //! to and from the node, on the node's thread. The replica interprets the frames and decides which servers may
 //! connect. The connections also carry status reports (`backend/cluster/report.rs`) and [`unordered`] messages.
 
+mod backlog;
 mod dial;
 pub(crate) mod headers;
 mod link;
@@ -36,6 +37,7 @@ use crate::context::Context;
 use crate::net::metered_stream::Metered;
 use crate::net::stream::Stream;
 use crate::runtime::clock;
+use crate::telemetry::latency::Waiting;
 use link::End;
 
 /// An event from a peer connection to the node.
@@ -45,6 +47,8 @@ pub(crate) enum FromPeer {
     Up { peer: NodeId, link: PeerLink, format: Format, outbox: Outbox },
     /// Frames received from the peer, in order.
     Frames { peer: NodeId, link: PeerLink, frames: Vec<Frame> },
+    /// Bytes have arrived without completing a frame.
+    Receiving { peer: NodeId, link: PeerLink },
     /// The connection has closed.
     Down { peer: NodeId, link: PeerLink },
 }
@@ -107,8 +111,8 @@ pub(crate) enum Arrival {
 
 /// Capacity of the channel from peer connections to the node. Connections stop reading when it is full.
 pub(crate) const FROM_PEERS: usize = 64;
-/// Capacity of a peer connection's send queue, in batches of frames. The replica bounds their total size, because
-/// it sends only a limited number of entries beyond the last acknowledged one.
+/// Capacity of a peer connection's send queue, in batches of frames. While the socket is blocked, it fills only
+/// after the connection's [`backlog`] has.
 const TO_PEER: usize = 1024;
 /// Capacity of the channel for incoming peer connections.
 pub(crate) const ARRIVALS: usize = 16;
@@ -139,11 +143,13 @@ struct Current {
     dialer: NodeId,
     process: ProcessId,
     format: Format,
-    /// When the last message was received.
+    /// When bytes were last received.
     last_received: Cell<Instant>,
     /// Whether a replication frame was received on this connection. If none was, the connection's loss is logged
     /// only at debug level.
     has_received_frame: Cell<bool>,
+    /// The ping that is due or unanswered.
+    ping: RefCell<Option<Waiting>>,
     /// Notified when a newer connection to the same peer replaces this one.
     replaced: Notify,
 }
@@ -275,6 +281,7 @@ impl Peers {
             format,
             last_received: Cell::new(clock::now()),
             has_received_frame: Cell::new(false),
+            ping: RefCell::new(None),
             replaced: Notify::new(),
         });
         if let Some(old) = self.table.borrow_mut().insert(peer, Rc::clone(&current)) {
@@ -309,7 +316,7 @@ impl Peers {
             End::Closed(why @ (CloseReason::Joined | CloseReason::Members)) => {
                 tracing::debug!(%peer, "closed the peer connection: {why}")
             }
-            End::Closed(why @ CloseReason::Silent) => {
+            End::Closed(why @ (CloseReason::Silent | CloseReason::Incomplete)) => {
                 self.log_lost(peer, &format!("closed the connection to server {peer}: {why}"));
             }
             End::Closed(why @ CloseReason::Violation(violation)) => {

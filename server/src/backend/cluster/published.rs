@@ -2,7 +2,7 @@
 //!
 //! Readers never wait for a lock that can be held for long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -18,13 +18,14 @@ use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{Latency, MemberState, MemberStatus, Role, RoundTrip};
 use tokio::sync::{Notify, watch};
 
+use super::catching_up::{BEHIND, CatchingUp};
 use super::report::Report;
 use crate::backend::relay::Relay;
 use crate::backend::{Cluster, Member, State};
 use crate::config::{MAX_URLS, websocket_url};
 use crate::context::{Context, VERSION};
 use crate::runtime::clock;
-use crate::telemetry::latency::RecentMean;
+use crate::telemetry::latency::{RecentMean, Waiting};
 
 /// The replicated state and cluster status that the replica's task publishes to the peer connections and the shards
 /// (client threads).
@@ -49,6 +50,7 @@ pub(crate) struct Published {
     pub(super) server_list_changes: watch::Sender<()>,
     /// Whether the error about an ignored restored backup has been logged.
     ignores_restored: AtomicBool,
+    catching_up: Mutex<CatchingUp>,
 }
 
 /// The servers of a cluster.
@@ -192,6 +194,7 @@ impl Published {
             commit: AtomicU64::new(0),
             next_counted_epoch: AtomicU64::new(0),
             ignores_restored: AtomicBool::new(false),
+            catching_up: Mutex::default(),
         }
     }
 
@@ -282,18 +285,60 @@ impl Published {
             );
         }
         self.commit.store(consensus.commit().0, Ordering::Relaxed);
+        self.publish_peers(replica, now);
+    }
+
+    fn publish_peers(&self, replica: &Replica, now: Instant) {
+        let consensus = replica.consensus();
         let lags: Vec<_> = consensus.lags().collect();
+        let mut catching_up = self.catching_up();
+        let leads = consensus.role() == RoleKind::Leader;
+        if !leads {
+            catching_up.stop_observing();
+        }
         for (id, other) in &self.servers.load().others {
             let linked = consensus.silence(now, *id).is_some();
             other.linked.store(linked, Ordering::Relaxed);
-            let lag = lags.iter().find(|(follower, _)| follower == id).map_or(UNKNOWN, |it| it.1);
-            other.lag.store(lag, Ordering::Relaxed);
+            let lag = lags.iter().find(|(follower, _)| follower == id).map(|(_, lag)| *lag);
+            other.lag.store(lag.unwrap_or(UNKNOWN), Ordering::Relaxed);
+            if leads {
+                let received = lag.map(|lag| consensus.last().0 - lag);
+                catching_up.observe(now, consensus.commit().0, *id, received);
+            }
         }
+    }
+
+    fn catching_up(&self) -> MutexGuard<'_, CatchingUp> {
+        self.catching_up.lock().expect("no holder of the lock panics")
+    }
+
+    /// The servers to show as catching up. If this server is one, the leader's report waits behind the missing entries.
+    /// So it also believes another follower's report, and a ping to the leader that waits as long.
+    fn known_catching_up(&self, leader: Option<NodeId>) -> BTreeSet<NodeId> {
+        let me = self.context.node();
+        let mut nodes = self.catching_up().nodes().clone();
+        let mut leader = leader;
+        for (id, other) in &self.servers.load().others {
+            let report = other.report().filter(|_| other.linked.load(Ordering::Relaxed));
+            let Some(report) = report else { continue };
+            let is_behind = match report.role {
+                Role::Leader => {
+                    *leader.get_or_insert(*id) == *id
+                        && other.round_trip.longest_wait() >= Some(BEHIND)
+                }
+                Role::Follower => report.catching_up.contains(&me),
+                _ => false,
+            };
+            nodes.extend(is_behind.then_some(me));
+        }
+        nodes.retain(|node| leader.is_some_and(|leader| leader != *node));
+        nodes
     }
 
     /// This server's status report for its peers.
     pub(crate) fn report(&self) -> Report {
         let Leadership { role, epoch, .. } = **self.leadership.load();
+        let is_other_member = |node: &NodeId| self.servers.load().others.contains_key(node);
         let mut report = Report {
             url: self.context.urls.first().cloned(),
             role,
@@ -311,6 +356,13 @@ impl Published {
                 .collect(),
             version: Some(VERSION.to_owned()),
             latency: Some(self.latency()),
+            catching_up: self
+                .catching_up()
+                .nodes()
+                .iter()
+                .copied()
+                .filter(is_other_member)
+                .collect(),
         };
         for (node, other) in &self.servers.load().others {
             let mut urls = other.reported().urls.clone().into_iter().map(|url| (*node, url));
@@ -355,7 +407,16 @@ impl Published {
                 member.reported().urls_by_others = urls;
             }
         }
+        if report.role == Role::Leader && report.epoch >= self.leadership.load().epoch {
+            self.catching_up().take_report(&report.catching_up);
+        }
         other.reported().report = Some(report);
+    }
+
+    /// Notes that a ping to `node` is due. The round trip to a server that is no member is not published.
+    pub(super) fn begin_round_trip(&self, node: NodeId) -> Waiting {
+        let mean = self.servers.load().others.get(&node).map(|other| other.round_trip.clone());
+        mean.unwrap_or_default().begin()
     }
 
     pub(super) fn record_round_trip(&self, node: NodeId, took: Duration) {
@@ -427,6 +488,7 @@ impl Published {
     pub(crate) fn cluster(&self) -> Cluster {
         let Leadership { role, leader, epoch, cluster, settings, .. } = **self.leadership.load();
         let lags = self.known_lags(leader);
+        let catching_up = self.known_catching_up(leader);
         let me = self.context.node();
         let servers = self.servers.load();
         let peer_url = |node| servers.listed().find(|it| it.0 == node).map(|it| it.1.clone());
@@ -441,6 +503,7 @@ impl Published {
             .role(report.as_ref().map(|report| report.role))
             .epoch(report.as_ref().map(|report| report.epoch))
             .lag(lags.get(node).copied().filter(|_| is_up))
+            .catching_up((is_up && catching_up.contains(node)).then_some(true))
             .links(report.as_ref().map(|report| report.links))
             .polling_links(report.as_ref().and_then(|report| report.polling_links))
             .latency(report.as_ref().and_then(|report| report.latency.clone()))
@@ -451,6 +514,7 @@ impl Published {
             .role(role)
             .epoch(epoch)
             .lag(lags.get(&me).copied())
+            .catching_up(catching_up.contains(&me).then_some(true))
             .links(self.context.metrics.connections())
             .polling_links(self.context.metrics.polling_connections())
             .latency(self.latency())
@@ -489,95 +553,4 @@ fn describe_leader(leadership: Leadership, me: NodeId) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backend::cluster::start_replica;
-    use crate::backend::cluster::storage::Memory;
-    use crate::config::Config;
-
-    /// The published state of a newly started server with these peers.
-    fn published(others: &[u32]) -> (Published, Replica) {
-        let member = |id: &u32| (NodeId(*id), format!("ws://127.0.0.1:710{id}/peer"));
-        let members = others.iter().map(member).collect();
-        let config = Config { members, ..Config::default() };
-        let mut replica = start_replica(&config).unwrap();
-        Memory::default().run(&mut replica);
-        let context = Arc::new(Context::new(config, Vec::new()).unwrap());
-        let published = Published::new(context, &replica);
-        published.publish(&replica, clock::now(), None);
-        (published, replica)
-    }
-
-    #[test]
-    fn the_published_status_matches_the_replica() {
-        let (published, replica) = published(&[]);
-        let alone = published.cluster();
-        assert_eq!(alone.epoch, replica.consensus().epoch().0);
-        assert_eq!((alone.role, alone.leader), (Role::Leader, Some(NodeId(1))));
-        assert!(published.is_readable() && alone.id.len() == 16, "{alone:?}");
-        // A server in a cluster of three that has not reached its peers knows no leader.
-        let (published, _) = self::published(&[2, 3]);
-        let one_of_three = published.cluster();
-        assert_ne!(one_of_three.role, Role::Leader);
-        assert_eq!(one_of_three.leader, None);
-        assert!(!published.is_readable() && one_of_three.id.is_empty(), "{one_of_three:?}");
-        assert_eq!(one_of_three.members[1].urls, ["ws://127.0.0.1:7102/ws"]);
-        assert_eq!(one_of_three.members[1].status.state, MemberState::Down);
-    }
-
-    #[test]
-    fn client_urls_are_taken_from_peer_reports() {
-        let (published, _) = published(&[2, 3]);
-        let url = Some("ws://two.example/ws".to_owned());
-        let of_others = [(1, "ws://one"), (2, "ws://no-more"), (3, "ws://three"), (4, "ws://four")];
-        let urls =
-            of_others.map(|(node, url)| (NodeId(node), format!("{url}.example/ws"))).to_vec();
-        let (role, lags) = (Role::Follower, vec![]);
-        let version = Some("1.2.3".to_owned());
-        let report = Report {
-            url,
-            role,
-            epoch: 7,
-            links: 5,
-            polling_links: None,
-            lags,
-            urls,
-            further: vec![],
-            version,
-            latency: None,
-        };
-        let urls = || {
-            let others = published.cluster().members.into_iter().skip(1);
-            others.map(|member| member.urls.join(" ")).collect::<Vec<_>>()
-        };
-        // Status reports from servers outside the cluster are ignored.
-        published.take_report(NodeId(9), report.clone());
-        assert_eq!(
-            urls(),
-            ["ws://127.0.0.1:7102/ws", "ws://127.0.0.1:7103/ws"],
-            "client URLs are derived from the peer URLs"
-        );
-        // The client URL that a server reports for itself takes precedence over one relayed by another server.
-        published.take_report(NodeId(2), report.clone());
-        let reported = ["ws://two.example/ws", "ws://three.example/ws"];
-        assert_eq!(urls(), reported);
-        assert_eq!(
-            published.report().urls,
-            [(NodeId(2), reported[0].to_owned())],
-            "only URLs that a server reported itself are relayed"
-        );
-        let bad = Report { urls: vec![(NodeId(3), "nonsense".to_owned())], ..report.clone() };
-        published.take_report(NodeId(2), bad);
-        assert_eq!(urls(), reported);
-        // A server can advertise several URLs for clients, and peers relay the additional ones. A client that
-        // connected through this server's second URL needs the second URL of every other server.
-        let further =
-            vec![(NodeId(2), "ws://2/ws".to_owned()), (NodeId(3), "ws://3/ws".to_owned())];
-        published.take_report(NodeId(2), Report { further: further.clone(), ..report });
-        assert_eq!(
-            urls(),
-            [format!("{} ws://2/ws", reported[0]), format!("{} ws://3/ws", reported[1])]
-        );
-        assert_eq!(published.report().further, further[..1]);
-    }
-}
+mod tests;

@@ -37,6 +37,9 @@ pub(crate) struct Report {
     pub(crate) version: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) latency: Option<Latency>,
+    /// The servers that are catching up, according to the leader.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) catching_up: Vec<NodeId>,
 }
 
 /// The maximum size in bytes of an encoded status report from a peer.
@@ -82,6 +85,7 @@ mod tests {
             further,
             version,
             latency: Some(Latency::new().sync_us(900)),
+            catching_up: vec![NodeId(2)],
         };
         assert_eq!(Report::decode(&report.encode()), Some(report));
         let newer = r#"{"url":null,"role":"blank","epoch":1,"links":0,"mood":"fine"}"#;

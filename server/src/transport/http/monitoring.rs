@@ -45,11 +45,18 @@ pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let available = is_available(&exchange).await;
     // Check the token after the availability check. That check is a linearizable read, so this server then knows every
     // revocation.
-    let denial = denial(operators::privilege(&headers, remote, service), available);
+    let privilege = operators::privilege(&headers, remote, service);
+    let is_operator = matches!(privilege, Privilege::Operator(_));
+    let denial = denial(privilege, available);
     let is_full = denial.is_none();
     let url_choice = UrlChoice::new(remote.local, &service.context, &headers);
     let webhooks = is_full.then(|| service.context.webhooks.monitor.status(&*service.backend));
-    let checkup = health::check(service.status(url_choice, is_full), available);
+    let mut status = service.status(url_choice, is_full);
+    if is_operator && !is_full {
+        // The latencies may explain the outage, and are harmless if this server has missed the JWT's revocation.
+        service.add_latencies(&mut status);
+    }
+    let checkup = health::check(status, available);
     let mut reply =
         in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())));
     if let Some(denial) = denial.filter(|_| operators::bearer_token(&headers).is_some()) {

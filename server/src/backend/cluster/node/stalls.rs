@@ -88,9 +88,10 @@ impl Stalls {
         {
             let (cause, epoch) = (delay.cause(), consensus.epoch().0);
             let voter = if let Delay::VoterDisk(node) = delay { Some(node.0) } else { None };
-            let phrase = match delay.is_disk_wait() {
-                true => "election is waiting for a disk",
-                false => "election round failed",
+            let phrase = match delay {
+                Delay::SlowTransfer => "election is waiting for a log transfer",
+                delay if delay.is_disk_wait() => "election is waiting for a disk",
+                _ => "election round failed",
             };
             throttled_warn!(log, "election", cause, cause, epoch, voter, "{phrase}");
         }

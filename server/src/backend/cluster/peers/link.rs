@@ -3,30 +3,34 @@
 //! It reads and writes concurrently, so two servers that both write cannot deadlock.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
-use rollcall_replica::Format;
 use rollcall_replica::consensus::message::Frame;
 use rollcall_replica::consensus::peer::CloseReason;
 use rollcall_replica::wire;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::CapacityError;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
+use super::backlog::Backlog;
 use super::unordered::Lane;
 use super::{Current, FromPeer, Peers, ToPeer};
 use crate::backend::cluster::report::Report;
 use crate::net::metered_stream::Metered;
+use crate::net::stream::Traffic;
 use crate::runtime::clock;
 
 /// Why a peer connection closed.
@@ -52,11 +56,14 @@ pub(super) async fn drive(
     peers: &Peers,
     peer: NodeId,
     current: &Rc<Current>,
-    socket: Socket,
+    mut socket: Socket,
     queued: mpsc::Receiver<ToPeer>,
     outbox_dropped: oneshot::Receiver<Infallible>,
 ) -> End {
+    let traffic = socket.get_mut().watch();
     let (mut sink, mut stream) = socket.split();
+    let backlog = Backlog::new(current.format, queued);
+    let (tick, ticks) = watch::channel(None);
     let lane = Lane::new(&peers.published.relay, current.format);
     let stuck = async {
         // Once the replica's task drops its end of the send queue, allow a short time to flush the queued frames. A
@@ -65,11 +72,13 @@ pub(super) async fn drive(
         sleep(LINGER).await;
     };
     let end = tokio::select! {
-        end = read(peers, peer, current, &lane, &mut stream) => end,
-        end = write(peers, current.format, &lane, &mut sink, queued) => end,
+        end = read(peers, peer, current, &lane, &traffic, &mut stream) => end,
+        Err(end) = write(peers, &lane, &mut sink, backlog, ticks) => end,
+        never = schedule(peers, peer, current, tick) => match never {},
         () = current.replaced.notified() => End::Replaced,
         () = stuck => End::Lost("the peer stopped reading".to_owned()),
     };
+    current.ping.take();
     let close_frame = CloseFrame { code: end.code().into(), reason: end.reason().into() };
     let closing = async move {
         let _ = sink.send(Message::Close(Some(close_frame))).await;
@@ -86,20 +95,31 @@ async fn read(
     peer: NodeId,
     current: &Current,
     lane: &Lane,
+    traffic: &Traffic,
     stream: &mut SplitStream<Socket>,
 ) -> End {
+    let link = current.link;
+    let mut forwarded_at = clock::now();
     loop {
-        let mut next = stream.next().await;
+        // `None` means that bytes have arrived, but no whole message.
+        let mut next = poll_fn(|cx| {
+            let polled = stream.poll_next_unpin(cx);
+            match (polled, traffic.has_bytes.swap(false, Ordering::Relaxed)) {
+                (Poll::Pending, true) => Poll::Ready(None),
+                (polled, _) => polled.map(Some),
+            }
+        })
+        .await;
         let (mut frames, mut bytes) = (Vec::new(), 0);
         let ended = loop {
             let message = match next {
-                Some(Ok(message)) => message,
-                Some(Err(error)) => break Some(end_of(&error)),
-                None => break Some(End::Lost("closed by the peer".to_owned())),
+                Some(Some(Ok(message))) => message,
+                Some(Some(Err(error))) => break Some(end_of(&error)),
+                Some(None) => break Some(End::Lost("closed by the peer".to_owned())),
+                None => break None,
             };
-            current.last_received.set(clock::now());
             bytes += message.len();
-            match decode_message(peers, peer, current.format, lane, message) {
+            match decode_message(peers, peer, current, lane, message) {
                 Ok(Some(frame)) => {
                     if !current.has_received_frame.replace(true) {
                         peers.log_reconnected(peer);
@@ -112,14 +132,18 @@ async fn read(
             if frames.len() >= BATCH_FRAMES || bytes >= BATCH_BYTES {
                 break None;
             }
-            let Some(more) = stream.next().now_or_never() else { break None };
-            next = more;
+            next = stream.next().now_or_never();
         };
+        let now = clock::now();
+        current.last_received.set(now);
         peers.context().metrics.peer_received(bytes as u64);
-        if !frames.is_empty() {
-            let link = current.link;
-            let batch = FromPeer::Frames { peer, link, frames };
-            if peers.to_node.send(batch).await.is_err() {
+        if !frames.is_empty() || now.since(forwarded_at) >= RECEIVING_INTERVAL {
+            forwarded_at = now;
+            let event = match frames.is_empty() {
+                true => FromPeer::Receiving { peer, link },
+                false => FromPeer::Frames { peer, link, frames },
+            };
+            if peers.to_node.send(event).await.is_err() {
                 return End::Lost("this server is shutting down".to_owned());
             }
         }
@@ -134,7 +158,7 @@ async fn read(
 fn decode_message(
     peers: &Peers,
     peer: NodeId,
-    format: Format,
+    current: &Current,
     lane: &Lane,
     message: Message,
 ) -> Result<Option<Frame>, End> {
@@ -143,7 +167,7 @@ fn decode_message(
             Ok(()) => Ok(None),
             Err(_) => Err(End::Garbage("invalid unordered message or scope".to_owned())),
         },
-        Message::Binary(bytes) => match wire::decode(format, &bytes) {
+        Message::Binary(bytes) => match wire::decode(current.format, &bytes) {
             Ok(frame) => Ok(Some(frame)),
             Err(error) => Err(End::Garbage(error.to_string())),
         },
@@ -166,6 +190,7 @@ fn decode_message(
         Message::Close(_) => Err(End::Lost("closed by the peer".to_owned())),
         Message::Pong(payload) => {
             if let Ok(sent) = <[u8; 8]>::try_from(&*payload) {
+                current.ping.take();
                 let sent = Instant::from_micros(u64::from_be_bytes(sent));
                 peers.published.record_round_trip(peer, clock::now().since(sent));
             }
@@ -175,76 +200,94 @@ fn decode_message(
     }
 }
 
-/// A ping with the current time, which the peer's WebSocket library echoes in every release.
-fn ping() -> Message {
-    Message::Ping(Bytes::copy_from_slice(&clock::now().as_micros().to_be_bytes()))
+/// Tells the writer when a status report is due, and passes the time of the latest ping. One ping is in flight at a
+/// time. Its round trip starts here, so that it includes the wait for a blocked socket.
+async fn schedule(
+    peers: &Peers,
+    peer: NodeId,
+    current: &Current,
+    tick: watch::Sender<Option<Instant>>,
+) -> Infallible {
+    let mut ticks = interval(REPORT_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        tick.send_modify(|ping_at| {
+            if current.ping.borrow().is_none() {
+                current.ping.replace(Some(peers.published.begin_round_trip(peer)));
+                *ping_at = Some(clock::now());
+            }
+        });
+    }
+}
+
+/// A ping with a time, which the peer's WebSocket library echoes in every release.
+fn ping(at: Instant) -> Message {
+    Message::Ping(Bytes::copy_from_slice(&at.as_micros().to_be_bytes()))
 }
 
 /// Sends queued frames, then unordered messages, and this server's status report whenever it changes.
 async fn write(
     peers: &Peers,
-    format: Format,
     lane: &Lane,
     sink: &mut SplitSink<Socket, Message>,
-    mut queued: mpsc::Receiver<ToPeer>,
-) -> End {
-    let mut reports = interval(REPORT_INTERVAL);
-    reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    mut backlog: Backlog,
+    mut ticks: watch::Receiver<Option<Instant>>,
+) -> Result<Infallible, End> {
     // Send this server's status report first. It lists client URLs, which the peer may have to give to clients
     // right away.
-    let report = peers.published.report();
-    if let Err(error) = sink.send(Message::text(report.encode())).await {
-        return end_of(&error);
-    }
-    let mut last_report = Some(report);
-    let mut batch = Vec::new();
+    let mut last_report = peers.published.report();
+    let mut last_ping_at = None;
+    let mut messages = vec![Message::text(last_report.encode())];
     loop {
+        let frames = messages.iter().filter(|message| message.is_binary());
+        let bytes: usize = frames.map(Message::len).sum();
+        let send = async {
+            for message in messages.drain(..) {
+                sink.feed(message).await?;
+            }
+            sink.flush().await
+        };
+        backlog.fill_during(send).await.map_err(|error| end_of(&error))?;
+        peers.context().metrics.peer_sent(bytes as u64);
+        let mut next = None;
         let mut unordered = None;
         tokio::select! {
             biased;
-            count = queued.recv_many(&mut batch, BATCHES_PER_FLUSH) => if count == 0 {
-                return End::Lost("this server is shutting down".to_owned());
-            },
-            _ = reports.tick() => {
+            Ok(()) = ticks.changed() => {
                 let report = peers.published.report();
-                let is_new = last_report.as_ref() != Some(&report);
-                let changed = is_new.then(|| Message::text(report.encode()));
-                for message in changed.into_iter().chain([ping()]) {
-                    if let Err(error) = sink.feed(message).await {
-                        return end_of(&error);
-                    }
+                if report != last_report {
+                    messages.push(Message::text(report.encode()));
+                    last_report = report;
                 }
-                last_report = Some(report);
+                let ping_at = *ticks.borrow();
+                if std::mem::replace(&mut last_ping_at, ping_at) != ping_at {
+                    messages.extend(ping_at.map(ping));
+                }
             }
+            frame = backlog.next() => next = Some(frame),
             frame = lane.next() => unordered = Some(frame),
         }
         let mut bytes = 0;
-        for queued in batch.drain(..) {
-            let frames = match queued {
-                ToPeer::Frames(frames) => frames,
-                ToPeer::Close(why) => return End::Closed(why),
-            };
-            for frame in frames {
-                let frame = match wire::encode(format, &frame) {
-                    Ok(frame) => Bytes::from(frame),
-                    Err(why) => return End::Closed(CloseReason::Violation(why)),
-                };
-                bytes += frame.len();
-                if let Err(error) = sink.feed(Message::Binary(frame)).await {
-                    return end_of(&error);
+        while let Some(frame) = next.take() {
+            let frame = match frame {
+                Ok(frame) => frame,
+                Err(end) => {
+                    // The close frame follows these messages, and flushes them.
+                    for message in messages {
+                        sink.feed(message).await.map_err(|error| end_of(&error))?;
+                    }
+                    return Err(end);
                 }
-            }
-        }
-        while let Some(frame) = unordered.take().or_else(|| lane.try_next()) {
+            };
             bytes += frame.len();
-            if let Err(error) = sink.feed(Message::Binary(frame)).await {
-                return end_of(&error);
+            messages.push(Message::Binary(frame));
+            if bytes < BATCH_BYTES {
+                next = backlog.next().now_or_never();
             }
         }
-        if let Err(error) = sink.flush().await {
-            return end_of(&error);
-        }
-        peers.context().metrics.peer_sent(bytes as u64);
+        let unordered = unordered.into_iter().chain(std::iter::from_fn(|| lane.try_next()));
+        messages.extend(unordered.map(Message::Binary));
     }
 }
 
@@ -304,10 +347,10 @@ const AWAY: u16 = 1001;
 const REASON_BYTES: usize = 123;
 /// Maximum number of received peer frames that are passed on as one batch.
 const BATCH_FRAMES: usize = 256;
-/// A batch of received peer frames is passed on once it reaches this many bytes.
+/// A batch of peer frames is passed to the node or the socket once it reaches this many bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// Maximum number of outgoing frame batches written to a peer connection before a flush.
-const BATCHES_PER_FLUSH: usize = 64;
+/// How often the node is told of bytes that complete no frame.
+const RECEIVING_INTERVAL: Duration = Duration::from_millis(25);
 /// The size of a peer connection's read buffer. It is small, because the WebSocket library zeroes the buffer before
 /// every read.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
