@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::{
     api::{self, JSON},
-    command::run,
+    command::{run, run_with_stdin},
     pusher::{self, Socket},
     server::{Server, new_directory},
     tokens::{self, Issuer},
@@ -133,6 +133,7 @@ impl Recording {
         self.assert_retries(server).await;
         self.assert_reads(server, &expected["reads"]).await;
         self.assert_counts(server).await;
+        self.assert_held_rules(server).await;
         self.assert_reopened_sessions(server).await;
         for subject in list(&expected["revoked"]) {
             let hello = json!({ "token": self.token(text(subject)) });
@@ -166,7 +167,8 @@ impl Recording {
         socket.expect_nothing().await;
     }
 
-    /// Waits until the recorded loads and copies have been finished, and checks that every object is intact.
+    /// Waits until the recorded loads and copies have been finished. Checks that every object is intact, and that
+    /// exports have no erased data, although the objects may.
     pub async fn assert_archive(&self, server: &Server) {
         // The recordings before format 6 have no archive.
         let Some(loading) = self.expected["loading"].as_array() else { return };
@@ -188,10 +190,13 @@ impl Recording {
         assert_eq!(verified.code, Some(0), "{verified:?}");
         let summary: Value = serde_json::from_str(&verified.stdout).expect("JSON");
         assert!(summary["checked"].as_u64() > Some(0), "{summary}");
+        for (filter, recorded) in self.expected["exports"].as_object().into_iter().flatten() {
+            self.assert_export(server, filter, recorded).await;
+        }
     }
 
-    /// Makes new writes as members, whose results depend on recorded locks, holdings and archived data. This changes
-    /// the state, so it must follow [`Self::assert_state`].
+    /// Makes new writes as members, whose results depend on recorded locks, holdings and archived data, and
+    /// finishes the recorded imports. This changes the state, so it must follow [`Self::assert_state`].
     pub async fn assert_writes(&self, server: &Server) {
         for write in self.expected["writes"].as_array().into_iter().flatten() {
             let token =
@@ -206,6 +211,7 @@ impl Recording {
             }
             self.assert_reads(server, &write["reads"]).await;
         }
+        self.assert_imports(server).await;
     }
 
     /// Checks that the recorded ephemeral entries and the members' limits still have their owners. This removes the
@@ -282,6 +288,40 @@ impl Recording {
             let found = api::send(server, "POST /v1/counts", &headers, &body).await.expect(200);
             assert!(includes(&found["rooms"], &recorded["rooms"]), "{found} instead of {recorded}");
         }
+    }
+
+    /// From format 8 on, archived rooms keep limits that the configuration omits or lowers.
+    async fn assert_held_rules(&self, server: &Server) {
+        let Some(recorded) = self.expected.get("held_rules") else { return };
+        eventually("the recorded limits are kept", async || {
+            let found = &self.get(server, "/archive").await["held_rules"];
+            if includes(found, recorded) { Ok(()) } else { Err(found.to_string()) }
+        })
+        .await;
+    }
+
+    /// Repeats each interrupted import, which must store only the remaining records.
+    async fn assert_imports(&self, server: &Server) {
+        let url = server.url();
+        let command = ["import", "-", "--json", "--server", &url, "--token", self.backend_token()];
+        for import in self.expected["imports"].as_array().into_iter().flatten() {
+            let resumed = run_with_stdin(&command, text(&import["input"])).await;
+            assert_eq!(resumed.code, Some(0), "{resumed:?}");
+            let summary: Value = serde_json::from_str(&resumed.stdout).expect("JSON");
+            assert!(includes(&summary, &import["summary"]), "{summary}");
+            self.assert_export(server, text(&import["filter"]), &import["lines"]).await;
+        }
+    }
+
+    /// Compares the lines after the header, whose revision varies.
+    async fn assert_export(&self, server: &Server, filter: &str, recorded: &Value) {
+        let url = server.url();
+        let export =
+            run(&["export", filter, "--server", &url, "--token", self.backend_token()]).await;
+        assert_eq!(export.code, Some(0), "{export:?}");
+        let lines = export.stdout.lines().skip(1);
+        let found = lines.map(|line| serde_json::from_str::<Value>(line).expect("JSON")).collect();
+        assert!(includes(&found, recorded), "{filter}: {found} instead of {recorded}");
     }
 
     /// From format 7 on, a reopened session knows since when its results are complete.

@@ -16,6 +16,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 mod export;
+mod import;
 mod replay;
 
 /// Flags that keep the stored sessions from expiring during a test.
@@ -114,6 +115,12 @@ async fn data_directories_and_the_archive_of_format_7_open_whole() {
     directories_open_whole("7", &[&archive_of("7", home.path())]).await;
 }
 
+#[tokio::test]
+async fn data_directories_and_the_archive_of_format_8_open_whole() {
+    let home = new_directory();
+    directories_open_whole("8", &[&archive_of("8", home.path())]).await;
+}
+
 async fn directories_open_whole(format: &str, flags: &[&str]) {
     let (home, recording) = (new_directory(), Recording::new(format, "servers.json.gz"));
     let mut cluster =
@@ -185,8 +192,8 @@ async fn room_rules_are_added_to_released_data_one_server_at_a_time() {
 }
 
 #[tokio::test]
-async fn backups_of_formats_4_to_7_are_restored_whole() {
-    for (format, users) in [("4", 11), ("5", 11), ("6", 45), ("7", 28)] {
+async fn backups_of_formats_4_to_8_are_restored_whole() {
+    for (format, users) in [("4", 11), ("5", 11), ("6", 45), ("7", 28), ("8", 22)] {
         let (home, recording) = (new_directory(), Recording::new(format, "backup.json.gz"));
         let server = restored(format, users, home.path(), &[&recording.flag()]).await;
         recording.assert_whole(&server).await;
@@ -195,18 +202,24 @@ async fn backups_of_formats_4_to_7_are_restored_whole() {
 
 #[tokio::test]
 async fn a_rescued_state_of_format_6_is_restored_with_its_archive() {
-    rescued_state_is_restored("6").await;
+    rescued_state_is_restored("6", "servers.json.gz").await;
 }
 
 #[tokio::test]
 async fn a_rescued_state_of_format_7_is_restored_with_its_archive() {
-    rescued_state_is_restored("7").await;
+    rescued_state_is_restored("7", "servers.json.gz").await;
+}
+
+/// A restore drops the servers' reports, so it keeps only the limits that the backup's rules keep.
+#[tokio::test]
+async fn a_rescued_state_of_format_8_is_restored_with_its_archive() {
+    rescued_state_is_restored("8", "backup.json.gz").await;
 }
 
 /// Unlike a backup, a rescued state leaves its objects in the archive.
-async fn rescued_state_is_restored(format: &str) {
+async fn rescued_state_is_restored(format: &str, report: &str) {
     let home = new_directory();
-    let recording = Recording::new(format, "servers.json.gz");
+    let recording = Recording::new(format, report);
     let archive = archive_of(format, home.path());
     let file = home.path().join("rescued");
     fs::write(file, unpack(&data(format).join("rescued.gz"))).expect("the file is writable");
@@ -251,7 +264,7 @@ async fn a_backup_of_format_1_is_restored() {
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    (1..=7).map(Format).for_each(check_frames);
+    (1..=8).map(Format).for_each(check_frames);
 }
 
 fn check_frames(format: Format) {
@@ -267,5 +280,10 @@ fn check_frames(format: Format) {
         kinds.insert(printed.split([' ', '(']).next().unwrap_or_default().to_owned());
         rest = more;
     }
-    assert_eq!(kinds.len(), if [2, 5, 6, 7].contains(&format.0) { 19 } else { 18 }, "{kinds:?}");
+    let expected = match format.0 {
+        1 | 3 | 4 => 18,
+        2 | 5..=7 => 19,
+        _ => 20,
+    };
+    assert_eq!(kinds.len(), expected, "{kinds:?}");
 }

@@ -17,8 +17,8 @@ use digest::Replay;
 mod digest;
 
 #[test]
-fn journals_of_formats_6_and_7_replay_with_the_released_results() {
-    for format in [Format(6), Format(7)] {
+fn journals_of_formats_6_to_8_replay_with_the_released_results() {
+    for format in [Format(6), Format(7), Format(8)] {
         for server in SERVERS {
             let log = log_of(&format.to_string(), server);
             assert_results(Replay::of(&log), format, "results.gz");
@@ -29,39 +29,52 @@ fn journals_of_formats_6_and_7_replay_with_the_released_results() {
 #[test]
 fn journals_of_all_formats_replay_to_the_released_digests() {
     let check = |format, folder| {
-        assert_digests(Replay::of(&log_of(format, folder)), &format!("format-{format}/{folder}"));
+        assert_digests(Replay::of(&log_of(format, folder)), format, folder);
     };
     // In these formats, server 3 has the same log as server 2.
     for format in ["1", "2", "2-extended", "3", "4", "5"] {
         check(format, "server-1");
         check(format, "server-2");
     }
-    for format in ["6", "7"] {
+    for format in ["6", "7", "8"] {
         for server in SERVERS {
             check(format, server);
         }
     }
     check("5", "lifetimes");
+    check("8", "misdated");
+    check("8", "upgraded/server-3");
 }
 
 /// These commands reach a log only in races, so the recorded journals lack their results.
 #[test]
 fn repeated_late_and_revoked_commands_of_format_7_have_the_released_results() {
-    let directory = Replay::of(&log_of("7", "server-1")).run(|_| ());
-    let commands = unpack(&data("7").join("variants/commands.gz"));
-    let replay = || Replay {
-        directory: directory.clone(),
-        commands: Format(7).read_all(&commands).expect("the commands decode"),
-    };
-    assert_results(replay(), Format(7), "variants/results.gz");
-    assert_digests(replay(), "format-7/variants");
+    assert_variants(Format(7));
 }
 
 #[test]
-fn replayed_journals_of_formats_6_and_7_reach_the_released_snapshots() {
+fn repeated_erasures_imports_and_rules_of_format_8_have_the_released_results() {
+    assert_variants(Format(8));
+}
+
+fn assert_variants(format: Format) {
+    let name = format.to_string();
+    let directory = Replay::of(&log_of(&name, "server-1")).run(|_| ());
+    let commands = unpack(&data(&name).join("variants/commands.gz"));
+    let replay = || Replay {
+        directory: directory.clone(),
+        commands: format.read_all(&commands).expect("the commands decode"),
+    };
+    assert_results(replay(), format, "variants/results.gz");
+    assert_digests(replay(), &name, "variants");
+}
+
+#[test]
+fn replayed_journals_of_formats_6_to_8_reach_the_released_snapshots() {
     assert_snapshots("6", "server-2", &["server-1", "server-3"]);
     let folders = ["server-2", "server-3", "stalled/server-3", "held/server-3"];
     assert_snapshots("7", "server-1", &folders);
+    assert_snapshots("8", "server-1", &["server-2", "server-3", "faults/server-3"]);
 }
 
 /// The data directory `whole` has the whole log, and `folders` have snapshots of it.
@@ -91,11 +104,14 @@ fn assert_results(replay: Replay, format: Format, file: &str) {
     assert_eq!(lines.next(), None, "format {format}: the log after {applied:?} lacks entries");
 }
 
-fn assert_digests(replay: Replay, name: &str) {
-    let digests = text_of("7", "digests.gz");
-    let recorded: Vec<_> = digests.lines().filter_map(|it| it.strip_prefix(name)).collect();
+fn assert_digests(replay: Replay, format: &str, folder: &str) {
+    // The release of format 7 also computed the digests of all earlier formats.
+    let release = Format(format.parse().unwrap_or(0).max(7));
+    let digests = text_of(&release.to_string(), "digests.gz");
+    let name = format!("format-{format}/{folder}");
+    let recorded: Vec<_> = digests.lines().filter_map(|line| line.strip_prefix(&name)).collect();
     assert!(!recorded.is_empty(), "{name} has no digests");
-    let found = replay.digests();
+    let found = replay.digests(release);
     for (found, recorded) in found.iter().zip(&recorded) {
         assert_eq!(found, recorded.trim_start(), "{name}");
     }

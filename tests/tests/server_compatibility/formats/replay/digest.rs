@@ -56,12 +56,12 @@ impl Replay {
     }
 
     /// One line for each stretch of the log: its last index, the digests of all outcomes and of all effects so far,
-    /// and that of the state.
-    pub(super) fn digests(self) -> Vec<String> {
+    /// and that of the state. `format` is the newest one of the release that computed the recorded digests.
+    pub(super) fn digests(self, format: Format) -> Vec<String> {
         let mut remaining = self.commands.len();
         let stretch = remaining.div_ceil(STRETCHES).max(MIN_STRETCH_COMMANDS);
-        let mut outcomes = Digest::new();
-        let mut effects = Digest::new();
+        let mut outcomes = Digest::new(format);
+        let mut effects = Digest::new(format);
         let mut lines = Vec::new();
         self.run(|step| {
             outcomes.add_outcome(&step.outcome);
@@ -69,7 +69,7 @@ impl Replay {
             step.effects.iter().for_each(|it| effects.add_effect(it));
             remaining -= 1;
             if remaining.is_multiple_of(stretch) {
-                let mut state = Digest::new();
+                let mut state = Digest::new(format);
                 state.add(&step.directory.piece(&Cursor::start(), usize::MAX));
                 lines.push(format!(
                     "{} outcomes={} effects={} state={}",
@@ -98,23 +98,27 @@ impl Step<'_> {
     }
 }
 
-struct Digest(Context);
+struct Digest {
+    context: Context,
+    format: Format,
+}
 
 impl Digest {
-    fn new() -> Self {
-        Self(Context::new(&SHA256))
+    fn new(format: Format) -> Self {
+        Self { context: Context::new(&SHA256), format }
     }
 
     fn text(&self) -> String {
-        hex(&self.0.clone().finish().as_ref()[..8])
+        hex(&self.context.clone().finish().as_ref()[..8])
     }
 
     fn add(&mut self, value: &impl Serialize) {
-        self.0.update(&FORMAT.write(value, Vec::new()).expect("the format has the value"));
+        self.context
+            .update(&self.format.write(value, Vec::new()).expect("the format has the value"));
     }
 
     fn add_json(&mut self, value: &impl Serialize) {
-        self.0.update(&serde_json::to_vec(value).expect("wire types serialize"));
+        self.context.update(&serde_json::to_vec(value).expect("wire types serialize"));
     }
 
     fn add_outcome(&mut self, outcome: &Outcome) {
@@ -194,8 +198,6 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-/// The newest format of the release that computed the digests.
-const FORMAT: Format = Format(7);
 /// Encoding the whole state after every command would be slow.
 const STRETCHES: usize = 8;
 const MIN_STRETCH_COMMANDS: usize = 128;
