@@ -22,18 +22,13 @@ function sendAll() {
 }
 
 /**
- * Calls `close` at once, unless the client is connected and has markers to store first.
+ * Starts to store the client's waiting markers. Returns nothing if it has none, or is not connected.
  * @param {{ state: string }} client
- * @param {() => void} close
  */
-export function closeAfterMarkers(client, close) {
+export function flushMarkers(client) {
   const waiting = [...WRITERS.keys()].filter((markers) => WRITERS.get(markers) === client && markers.isWaiting);
-  if (waiting.length === 0 || client.state !== "connected") return close();
-  const timer = setTimeout(close, CLOSE_TIMEOUT_MS);
-  Promise.all(waiting.map((markers) => markers.flush())).then(() => {
-    clearTimeout(timer);
-    close();
-  });
+  if (waiting.length === 0 || client.state !== "connected") return undefined;
+  return Promise.all(waiting.map((markers) => markers.flush()));
 }
 
 /** The copies of one user's waiting markers. */
@@ -75,5 +70,3 @@ export class MarkerCopies {
     return `rollcall.marker:${this.#scope()} ${room}`;
   }
 }
-
-const CLOSE_TIMEOUT_MS = 2000;

@@ -5,11 +5,11 @@
 import init, { Rollcall as Bindings, Watch } from "./rollcall_bindings.js";
 import { readOptions, readStrictOptions, readToken, requestToken, toName, toNames } from "./arguments.js";
 import { decodeBytes } from "./bytes.js";
+import { closeAfterQueues, delayClose } from "./closing.js";
 import { EarlySockets, takeEarlyJoin } from "./early_sockets.js";
 import { inflater } from "./inflate.js";
 import { bindHandle } from "./handle.js";
 import { claim, releaseUnclaimed } from "./handover.js";
-import { closeAfterMarkers } from "./last_markers.js";
 import { listen, notifications } from "./listen.js";
 import { load, source } from "./loader.js";
 import { Membership } from "./membership.js";
@@ -53,8 +53,13 @@ Rollcall.prototype.commit = async function (commit) {
   return this.sendRequest("Commit", readCommit(commit));
 };
 const { close } = Bindings.prototype;
+// Declared as `void`: a promise type would break released test doubles, effect cleanups and lint runs.
 Rollcall.prototype.close = function () {
-  closeAfterMarkers(this, () => close.call(this));
+  return closeAfterQueues(this, () => close.call(this));
+};
+// For the queues of other entries, which may come from another bundle.
+Rollcall.prototype[Symbol.for("rollcall.delayClose")] = function (done) {
+  delayClose(this, done);
 };
 const { next } = Watch.prototype;
 Watch.prototype.next = async function () {

@@ -219,7 +219,9 @@ impl Rollcall {
     }
 
     /// Ends this client's registrations and closes its connections. Pending calls reject with
-    /// code `closed`. Waiting read markers are stored first, which delays this by at most 2 s.
+    /// code `closed`. It first stores waiting read markers, for at most 2 s, and queued Socket.IO packets, for at
+    /// most 5 s. `await` it to wait for the end; it never rejects. The result is a promise, although it is typed as
+    /// `void`.
     pub fn close(&self) {
         self.driver.close();
     }

@@ -193,6 +193,7 @@ export async function calls(rollcall: Rollcall): Promise<void> {
   exactly<Promise<Status>>()(rollcall.getStatus());
   exactly<Welcome | null>()(rollcall.welcome);
   exactly<State>()(rollcall.state);
+  // A promise type would break test doubles, effect cleanups and lint runs. `await` accepts `void` too.
   exactly<void>()(rollcall.close());
 }
 

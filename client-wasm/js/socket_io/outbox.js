@@ -5,6 +5,7 @@
 // messages.
 
 import { Buffer, nextTurn, sleep } from "./builtins.js";
+import { CloseDelay } from "./close_delay.js";
 import { EVENT, PART_BYTES, decode, encode, split } from "./codec.js";
 import { adapterError, isClientClosed, isTemporary, pause } from "./errors.js";
 
@@ -20,6 +21,9 @@ export class Outbox {
   /** @type {Map<number, Item>} By id, oldest first. */
   #unread = new Map();
   #unreadBytes = 0;
+  /** The unread records that are no requests. */
+  #unreadPackets = 0;
+  #closeDelay;
   /** @type {Map<string, { count: number, lastId: number }>} The unread records that select or exclude each room. */
   #naming = new Map();
   /** @type {Set<{ id: number, action: () => void }>} The calls of `afterRead`, oldest first. */
@@ -50,6 +54,7 @@ export class Outbox {
     this.#name = name;
     this.#role = role;
     this.#onDrop = onDrop;
+    this.#closeDelay = new CloseDelay(settings.rollcall);
   }
 
   get lastId() {
@@ -76,11 +81,13 @@ export class Outbox {
     }
     this.#unread.set(id, item);
     this.#unreadBytes += item.bytes.length;
+    if (!record.wantsResponse) this.#unreadPackets++;
     for (const room of roomsNamedBy(record)) {
       this.#naming.set(room, { count: (this.#naming.get(room)?.count ?? 0) + 1, lastId: id });
     }
     this.#unpacked.push(item);
     this.#wake();
+    this.#updateCloseDelay();
     return id;
   }
 
@@ -100,6 +107,8 @@ export class Outbox {
       const naming = this.#naming.get(room);
       if (naming && --naming.count === 0) this.#naming.delete(room);
     }
+    if (!item.record.wantsResponse) this.#unreadPackets--;
+    this.#updateCloseDelay();
   }
 
   /**
@@ -181,6 +190,16 @@ export class Outbox {
     this.start();
     while (this.#sending) await this.#sending;
     this.#end ??= new Error("the Socket.IO server is closed");
+    this.#updateCloseDelay();
+  }
+
+  /**
+   * The client's `close` waits until each packet has been read back, or reported as dropped. It does not wait for a
+   * request, which fails at its caller.
+   */
+  #updateCloseDelay() {
+    const canProgress = !this.#end || this.#sending !== undefined;
+    this.#closeDelay.update(this.#dropped > 0 || (this.#unreadPackets > 0 && canProgress));
   }
 
   #wake() {
@@ -201,7 +220,8 @@ export class Outbox {
         while (parts.length > 0) await this.#publish(parts.splice(0, COMMIT_PARTS));
         if (this.#role === "emitter") for (const { id } of items) this.remove(id);
       } catch (error) {
-        if (this.#isClosing) this.#end ??= /** @type {Error} */ (error);
+        const isFinal = this.#isClosing || isClientClosed(this.#settings.rollcall, error);
+        if (isFinal) this.#end ??= /** @type {Error} */ (error);
         this.#drop(
           this.#end ? items.concat(this.#unpacked.splice(0)) : items,
           this.#end ?? /** @type {Error} */ (error),
@@ -212,6 +232,7 @@ export class Outbox {
     } while (this.#unpacked.length > 0);
     this.#sending = undefined;
     this.endFlushes();
+    this.#updateCloseDelay();
   }
 
   /** @param {Part[]} parts */
@@ -245,8 +266,9 @@ export class Outbox {
    * @param {Error} cause
    */
   #drop(items, cause) {
-    for (const { id } of items) this.remove(id);
     this.#dropped += items.length;
+    for (const { id } of items) this.remove(id);
+    this.#updateCloseDelay();
     queueMicrotask(() => {
       const packets = this.#dropped;
       this.#dropped = 0;
@@ -256,6 +278,7 @@ export class Outbox {
         );
       }
       for (const { id } of items) this.#onDrop(id, cause);
+      this.#updateCloseDelay();
     });
   }
 }

@@ -3,6 +3,7 @@
 // Every write is conditional, so a process that has lost a session to another one cannot overwrite or delete it.
 
 import { Buffer, createHash, nextTurn } from "./builtins.js";
+import { CloseDelay } from "./close_delay.js";
 import { PART_BYTES, decode, encode } from "./codec.js";
 import { adapterError, isClientClosed, isTemporary, pause } from "./errors.js";
 
@@ -25,6 +26,7 @@ export class SessionStore {
   #queue = new Map();
   /** @type {Promise<void> | undefined} */
   #writing;
+  #closeDelay;
   #isClosing = false;
   #isFailing = false;
 
@@ -37,6 +39,7 @@ export class SessionStore {
     this.#settings = settings;
     this.#lifetimeMs = lifetimeMs;
     this.#keeper = keeper;
+    this.#closeDelay = new CloseDelay(settings.rollcall);
   }
 
   /**
@@ -80,6 +83,7 @@ export class SessionStore {
   }
 
   async #run() {
+    this.#closeDelay.update(true);
     do {
       // Lets a connection handler finish its joins and set `socket.data`.
       await nextTurn();
@@ -92,6 +96,7 @@ export class SessionStore {
       }
     } while (this.#queue.size > 0);
     this.#writing = undefined;
+    this.#closeDelay.update(false);
   }
 
   #takeBatch() {

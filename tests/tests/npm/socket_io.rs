@@ -44,6 +44,11 @@ async fn emitters_and_released_processes_work_with_current_ones() {
 }
 
 #[tokio::test]
+async fn closing_the_client_sends_or_reports_what_is_queued() {
+    passes("closing.mjs").await;
+}
+
+#[tokio::test]
 async fn every_entry_resolves_under_the_settings_of_nestjs() {
     succeeds(node(&project()).arg("commonjs.mjs")).await;
 }

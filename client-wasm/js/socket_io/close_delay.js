@@ -1,0 +1,23 @@
+// Makes `rollcall.close()` wait while a queue has writes. An idle queue is unknown to the client, and can be collected.
+
+export class CloseDelay {
+  #rollcall;
+  /** @type {(() => void) | undefined} */
+  #release;
+
+  /** @param {any} rollcall A client before 0.7.0 does not wait. */
+  constructor(rollcall) {
+    this.#rollcall = rollcall;
+  }
+
+  /** @param {boolean} isBusy */
+  update(isBusy) {
+    if (!isBusy) {
+      this.#release?.();
+      this.#release = undefined;
+    } else if (!this.#release) {
+      const done = new Promise((resolve) => (this.#release = () => resolve(undefined)));
+      this.#rollcall[Symbol.for("rollcall.delayClose")]?.(done);
+    }
+  }
+}
