@@ -15,9 +15,9 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const RELEASES: [&str; 5] = ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23"];
+const RELEASES: [&str; 6] = ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70"];
 /// The releases whose Python and npm packages are frozen.
-const PACKAGED: [&str; 2] = ["bccc726c", "022eca23"];
+const PACKAGED: [&str; 3] = ["bccc726c", "022eca23", "c6b93d70"];
 const MODULE: &str = r#"{ "type": "module", "exports": "./index.js" }"#;
 
 /// The name under which a project has the current npm package. A release's package is named after its commit.
@@ -26,7 +26,8 @@ const CURRENT: &str = "rollcall-client";
 #[tokio::test]
 async fn the_python_programs_work() {
     let programs = RELEASES.map(|release| (release, "program.py"));
-    let workers = ["f04dab1a", "bccc726c", "022eca23"].map(|release| (release, "worker.py"));
+    let workers =
+        ["f04dab1a", "bccc726c", "022eca23", "c6b93d70"].map(|release| (release, "worker.py"));
     for (release, file) in programs.into_iter().chain(workers) {
         let (server, mut python) = (server_for(release), python(&format!("{release}/{file}")));
         assert_eq!(within(release, output(python.arg(server.url()))).await, "ok\n");
@@ -50,14 +51,14 @@ async fn the_released_python_packages_work() {
 
 #[tokio::test]
 async fn the_python_package_keeps_its_names_and_parameters() {
-    for program in ["f04dab1a/signatures.py", "bccc726c/signatures.py", "022eca23/signatures.py"] {
-        assert_eq!(output(&mut python(program)).await, "ok\n");
+    for release in ["f04dab1a", "bccc726c", "022eca23", "c6b93d70"] {
+        assert_eq!(output(&mut python(&format!("{release}/signatures.py"))).await, "ok\n");
     }
 }
 
 #[tokio::test]
 async fn the_http_back_ends_work() {
-    for release in ["6aee268", "f04dab1a", "bccc726c", "022eca23"] {
+    for release in ["6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70"] {
         // Set no timeout here. The Python script has its own, so that it always stops the server that it starts.
         let mut python = python(&format!("{release}/backend.py"));
         let directory = new_directory();
@@ -123,9 +124,18 @@ async fn the_programs_of_bccc726c_work_with_released_packages_and_the_current_on
 
 #[tokio::test]
 async fn the_programs_of_022eca23_work_with_its_package_and_the_current_one() {
+    check_chat_programs("022eca23").await;
+}
+
+#[tokio::test]
+async fn the_programs_of_c6b93d70_work_with_its_package_and_the_current_one() {
+    check_chat_programs("c6b93d70").await;
+}
+
+/// Runs the TypeScript programs of a release from 022eca23 on.
+async fn check_chat_programs(release: &str) {
     let directory = project_with_peer_dependencies();
     let project = directory.path();
-    let release = "022eca23";
     let files = ["check.ts", "program.ts", "backend.ts", "adapter.ts", "app.tsx"];
     compile(project, release, &files, &["--skipLibCheck"]).await;
     install_package(release, project);

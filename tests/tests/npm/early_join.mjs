@@ -74,9 +74,9 @@ class Tab {
   }
 
   /** Runs the script, whose timer fires only on request, and resolves to the data of its messages. */
-  async run(options) {
+  async run(options, render = earlyJoinScript) {
     const { server, token, room } = this;
-    const html = earlyJoinScript({ server, token, room, as: "ann", history: 50, ...options });
+    const html = render({ server, token, room, as: "ann", history: 50, ...options });
     new Function("setTimeout", html.replace(/<\/?script>/g, ""))((fire, ms) => void (this.timer = { fire, ms }));
     return (await globalThis.rollcallEarly.messages)?.map(({ data }) => data);
   }
@@ -146,6 +146,27 @@ for (const [script, join = script] of [
       assert.deepEqual([others.length, sent.includes("Unsubscribe")], [0, false]);
     });
   }
+}
+
+/** Renders the script as a back end does that copied it from the manual of 0.6.0. */
+function renderReleased(options) {
+  const html = readFileSync(new URL("../../releases/c6b93d70/early-join-script.txt", import.meta.url), "utf8");
+  return html.replace("OPTIONS", () => JSON.stringify(options));
+}
+
+for (const [server, options] of [
+  [SERVER, {}],
+  [SERVER, { exact: true, reactions: "summary", meta: { away: false } }],
+  [OPEN_SERVER, { reactions: true }],
+]) {
+  test(`the script of 0.6.0 hands over a join with ${JSON.stringify(options)}`, async (context) => {
+    const tab = await Tab.open(context, server);
+    assert.deepEqual(await tab.run(options, renderReleased), ["old"]);
+    await tab.publish("loading");
+    await tab.join(await tab.connect(), options, ["old", "loading"]);
+    tab.assertAdopted();
+    assert.equal(tab.sockets.length, 1);
+  });
 }
 
 inTab("a client that loads before the socket opens still takes it", async (tab) => {

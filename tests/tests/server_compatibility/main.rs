@@ -18,6 +18,9 @@ mod program_6aee268;
 #[path = "../../releases/bccc726c/program.rs"]
 mod program_bccc726c;
 #[allow(deprecated)]
+#[path = "../../releases/c6b93d70/program.rs"]
+mod program_c6b93d70;
+#[allow(deprecated)]
 #[path = "../../releases/f04dab1a/program.rs"]
 mod program_f04dab1a;
 #[allow(deprecated)]
@@ -33,6 +36,9 @@ mod types_6aee268;
 #[allow(warnings, clippy::all, reason = "only compiled")]
 #[path = "../../releases/bccc726c/types.rs"]
 mod types_bccc726c;
+#[allow(warnings, clippy::all, reason = "only compiled")]
+#[path = "../../releases/c6b93d70/types.rs"]
+mod types_c6b93d70;
 #[allow(warnings, clippy::all, reason = "generated, and only compiled")]
 #[rustfmt::skip]
 #[path = "../../releases/f04dab1a/types/mod.rs"]
@@ -74,6 +80,14 @@ async fn the_rust_program_with_unread_counts_and_reactions_works() {
     let config = include_str!("../../releases/022eca23/rollcall.toml");
     let server = Server::with_auth(config, &[secret], &[]);
     within("the program", program_022eca23::run(server.url())).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_with_summaries_and_room_groups_works() {
+    let secret = ("secret.txt", include_str!("../../releases/c6b93d70/secret.txt"));
+    let config = include_str!("../../releases/c6b93d70/rollcall.toml");
+    let server = Server::with_auth(config, &[secret], &[]);
+    within("the program", program_c6b93d70::run(server.url())).await.expect("the program succeeds");
 }
 
 #[test]
