@@ -5,7 +5,6 @@
 //! to and from the node, on the node's thread. The replica interprets the frames and decides which servers may
 //! connect. The connections also carry status reports (`backend/cluster/report.rs`) and [`unordered`] messages.
 
-mod backlog;
 mod dial;
 pub(crate) mod headers;
 mod link;
@@ -112,7 +111,7 @@ pub(crate) enum Arrival {
 /// Capacity of the channel from peer connections to the node. Connections stop reading when it is full.
 pub(crate) const FROM_PEERS: usize = 64;
 /// Capacity of a peer connection's send queue, in batches of frames. While the socket is blocked, it fills only
-/// after the connection's [`backlog`] has.
+/// after the connection's backlog has.
 const TO_PEER: usize = 1024;
 /// Capacity of the channel for incoming peer connections.
 pub(crate) const ARRIVALS: usize = 16;

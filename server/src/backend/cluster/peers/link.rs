@@ -2,6 +2,8 @@
 //!
 //! It reads and writes concurrently, so two servers that both write cannot deadlock.
 
+mod backlog;
+
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
@@ -25,13 +27,13 @@ use tokio_tungstenite::tungstenite::error::CapacityError;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::backlog::Backlog;
 use super::unordered::Lane;
 use super::{Current, FromPeer, Peers, ToPeer};
 use crate::backend::cluster::report::Report;
 use crate::net::metered_stream::Metered;
 use crate::net::stream::Traffic;
 use crate::runtime::clock;
+use backlog::Backlog;
 
 /// Why a peer connection closed.
 #[derive(Debug)]

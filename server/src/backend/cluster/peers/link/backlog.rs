@@ -12,8 +12,7 @@ use rollcall_replica::consensus::peer::CloseReason;
 use rollcall_replica::{Format, wire};
 use tokio::sync::mpsc;
 
-use super::ToPeer;
-use super::link::End;
+use super::{End, ToPeer};
 
 pub(super) struct Backlog {
     format: Format,
