@@ -24,4 +24,5 @@ mod sizes;
 mod snapshot_transfer;
 mod status;
 mod subscriptions;
+mod thin_link;
 mod unordered;

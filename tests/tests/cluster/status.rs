@@ -5,8 +5,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
-    http::{Metrics, get_as_operator},
+    command::run,
+    http::{Metrics, get, get_as_operator},
+    server::new_directory,
     slow_line::SlowLine,
+    tokens::{Issuer, keys, now},
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
@@ -79,6 +82,30 @@ async fn a_slow_line_between_two_servers_appears_in_the_status_of_the_third() {
         round_trip_us(&cluster).await?.map_or(Ok(()), |us| Err(us.to_string()))
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_operators_jwt_shows_only_the_latencies_without_a_quorum() {
+    let issuer = Issuer::new("key");
+    let directory = new_directory();
+    let [config, key_file] = ["rollcall.toml", "keys.json"].map(|name| directory.path().join(name));
+    std::fs::write(&key_file, keys(&[&issuer])).unwrap();
+    std::fs::write(&config, format!("[auth]\nkeys = '{}'\n", key_file.display())).unwrap();
+    let mut cluster = Cluster::on_disk(3, &["--config", config.to_str().unwrap()]).await;
+    cluster.kill9(2);
+    cluster.kill9(3);
+    let status = async |is_admin: bool| {
+        let claims = json!({ "sub": "ops", "exp": now() + 900, "rollcall": { "admin": is_admin } });
+        run(&["status", "--server", &cluster.url(1), "--token", &issuer.sign(&claims)]).await
+    };
+    let text = eventually("the cluster is unavailable", async || match status(true).await {
+        finished if finished.code == Some(1) => Ok(finished.stdout),
+        finished => Err(finished.stdout),
+    })
+    .await;
+    assert!(text.contains("\nlatency  1  sync ") && !text.contains("\nversion"), "{text}");
+    let (of_user, public) = tokio::join!(status(false), get(cluster.server(1), "/v1/status"));
+    assert!(!of_user.stdout.contains("latency") && !public.text().contains("latency"));
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rollcall_tests::{
     cluster::Cluster,
+    http::get_as_operator,
     roaming::request_once,
     strace::Injection,
     wire::{Client, eventually},
@@ -56,6 +57,22 @@ async fn a_failover_with_stalled_disks_succeeds_and_logs_what_it_waits_for() {
     eventually("a write succeeds", async || {
         let reply = request_once(cluster.endpoint(next), "GetSequenceNumber", &json!({})).await;
         reply.filter(|it| it["payload"]["first"].is_u64()).ok_or_else(|| "refused".to_owned())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_status_shows_a_sync_that_has_not_returned() {
+    let cluster = Cluster::on_disk(1, &[]).await;
+    let server = cluster.server(1);
+    let mut client = Client::new(server).await;
+    let _hung = Injection::begin(server.pid(), "fdatasync", "delay_enter=60000000");
+    client.submit("GetSequenceNumber", json!({})).await;
+    eventually("the waiting sync is reported", async || {
+        let status = get_as_operator(server, "/v1/status").await.text();
+        let status: Value = serde_json::from_str(&status).map_err(|error| error.to_string())?;
+        let sync_us = status["members"][0]["latency"]["sync_us"].as_u64();
+        if sync_us > Some(500_000) { Ok(()) } else { Err(status.to_string()) }
     })
     .await;
 }

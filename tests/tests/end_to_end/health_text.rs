@@ -11,7 +11,7 @@ async fn every_cluster_state_has_the_expected_health_text() {
     let server = Server::start();
     let console = Console::open("verdicts", &server).await;
     let cases = members().into_iter().chain(blank_servers()).chain(links()).chain(lost_links());
-    for (picture, expected) in cases.chain(archive_faults()) {
+    for (picture, expected) in cases.chain(archive_faults()).chain(catching_up()) {
         let script = format!("const given = {picture}; {ASSESS}");
         let mut found = console.page.value(&script).await;
         // Mask the time of day, which depends on the machine's time zone.
@@ -86,6 +86,18 @@ fn members() -> [Case; 7] {
             ],
         ),
     ]
+}
+
+/// Server 1 is catching up, as seen by the leader and by itself.
+fn catching_up() -> [Case; 2] {
+    let hint = "Server 1 is catching up. Another failure would lose the quorum.";
+    [(3, json!(3)), (1, Value::Null)].map(|(node, leader)| {
+        let mut status = of_three(["candidate", "follower", "leader"], leader);
+        status["node"] = json!(node);
+        status["members"][0]["catching_up"] = json!(true);
+        let picture = json!({ "status": status, "unledSince": 0 });
+        (picture, ["warn", "Degraded: 2 of 3, server 3 leads", hint, "", ""])
+    })
 }
 
 fn archive_faults() -> [Case; 4] {

@@ -99,6 +99,20 @@ async fn console_opened_without_a_quorum_shows_the_banner() {
 }
 
 #[tokio::test]
+async fn an_operator_still_sees_the_latencies_without_a_quorum() {
+    let mut cluster = Cluster::on_disk(3, &[]).await;
+    let console = Console::open_as_operator("latency-without-quorum", cluster.server(1)).await;
+    let is_shown = "return !document.getElementById('latency-zone').hidden";
+    console.page.wait_true("the latencies", is_shown).await;
+    cluster.kill9(2);
+    cluster.kill9(3);
+    let state = "return document.body.dataset.state";
+    console.page.wait_equal("a disconnected page", state, "disconnected").await;
+    console.page.value("(await import('/latency.js')).showLatency([]); return null").await;
+    console.page.wait_true("fresh latencies", is_shown).await;
+}
+
+#[tokio::test]
 async fn console_of_a_starting_cluster_names_the_missing_servers() {
     let member = |id: u32| format!("{id}=ws://127.0.0.1:{id}/peer");
     let server = Server::with(&["--member", &member(2), "--member", &member(3)]);

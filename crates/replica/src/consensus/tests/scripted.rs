@@ -24,6 +24,7 @@ mod batches;
 mod followers;
 mod leaders;
 mod silences;
+mod thin_links;
 mod transfers;
 
 /// The server under test, with a disk that completes writes immediately.
@@ -38,6 +39,8 @@ struct Scripted {
     closed: Vec<(u32, CloseReason)>,
     read: Vec<ReadId>,
     stopped: Option<StopReason>,
+    /// The format of new connections.
+    format: Format,
 }
 
 const CLUSTER: ClusterId = ClusterId(77);
@@ -66,8 +69,9 @@ impl Scripted {
         let (now, disk) = (Instant::from_millis(1_000), Stored::empty(NodeId(me)));
         let core = Consensus::new(now, config, disk.clone());
         let (links, sent, closed, read) = Default::default();
+        let format = Format::NEWEST;
         let mut scripted =
-            Self { now, core, links, stored: 0, disk, sent, closed, read, stopped: None };
+            Self { now, core, links, stored: 0, disk, sent, closed, read, stopped: None, format };
         scripted.drain();
         scripted
     }
@@ -137,8 +141,7 @@ impl Scripted {
     fn link_as(&mut self, peer: u32, cluster: Option<ClusterId>) {
         let link = PeerLink(self.links.values().map(|(link, _)| link.0).max().unwrap_or(0) + 1);
         self.links.insert(peer, (link, 0));
-        self.core
-            .handle(self.now, Input::LinkUp { peer: NodeId(peer), link, format: Format::NEWEST });
+        self.core.handle(self.now, Input::LinkUp { peer: NodeId(peer), link, format: self.format });
         let hello = Hello {
             node: NodeId(peer),
             boot: first_boot(peer),
