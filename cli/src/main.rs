@@ -40,10 +40,10 @@ fn main() -> ExitCode {
         name_service::use_built_in_sources();
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    match run(&arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => output::failure(&failure),
-    }
+    let status =
+        run(&arguments).map_or_else(|failure| output::failure(&failure), |()| ExitCode::SUCCESS);
+    output::flush();
+    status
 }
 
 /// Rollcall is a WebSocket server for presence and pub/sub messaging. It delivers joins, leaves and messages to all
@@ -194,8 +194,19 @@ fn unread_file_warning(command: &Command, file: Option<&str>) -> Option<String> 
 
 /// Runs the command that the arguments specify.
 fn run(arguments: &[OsString]) -> Result<(), Failure> {
-    let Invocation { cli, matches, mut warnings, file, origins, .. } =
-        resolve(arguments, "\nerror: ").map_err(settings::variables::explain)?;
+    let resolved = resolve(arguments, "\nerror: ").map_err(settings::variables::explain);
+    let runs_servers = match &resolved {
+        Ok(invocation) => invocation.cli.command.runs_servers(),
+        // A server with invalid settings must exit too, so that its supervisor notices.
+        Err(_) => {
+            arguments.iter().any(|word| word == "serve" || word == "gateway" || word == "dev")
+        }
+    };
+    if runs_servers {
+        output::start_queues()
+            .map_err(|error| Failure::Refused(format!("cannot start a thread: {error}")))?;
+    }
+    let Invocation { cli, matches, mut warnings, file, origins, .. } = resolved?;
     warnings.extend(settings::variables::warnings(""));
     warnings.extend(unread_file_warning(&cli.command, file.as_deref()));
     logging::start(cli.log_filter(), cli.global.log_format, cli.command.server());
@@ -224,12 +235,11 @@ fn dispatch(
     match command {
         Command::Serve(serve) => {
             let config = serve.config();
-            current_thread()?.block_on(serve.server.run(config, || reload_settings(arguments)))
+            run_server(serve.server, config, arguments)
         }
         Command::Gateway(gateway) => {
             let config = gateway.config();
-            let ended = current_thread()?
-                .block_on(gateway.server.run(config, || reload_settings(arguments)));
+            let ended = run_server(gateway.server, config, arguments);
             ended.map_err(|failure| resume::restart_if_resumed(failure, arguments))
         }
         Command::Init(init) => init.run(),
@@ -268,6 +278,19 @@ fn dispatch(
         Command::Rescue(rescue) => current_thread()?.block_on(rescue.run()),
         Command::Completions(completions) => completions.run(),
     }
+}
+
+fn run_server(
+    server: serve::ServerArgs,
+    config: Config,
+    arguments: &[OsString],
+) -> Result<(), Failure> {
+    let runtime = current_thread()?;
+    let arguments = arguments.to_vec();
+    let ended = runtime.block_on(server.run(config, move || reload_settings(&arguments)));
+    // Do not wait for a file read or a DNS lookup that hangs.
+    runtime.shutdown_background();
+    ended
 }
 
 /// Builds a single-threaded runtime. It is enough for I/O-bound commands. Servers use it too, because they start

@@ -2,25 +2,66 @@
 //! standard error.
 //!
 //! Every line is flushed, so that the next program in a pipeline sees it immediately. A closed pipe is
-//! [`Failure::OutputClosed`].
+//! [`Failure::OutputClosed`]. A command that runs servers must not wait for a reader, so it writes through queues.
 
 pub(crate) mod escape;
 pub(crate) mod failure;
 pub(crate) mod logging;
 pub(crate) mod panics;
 pub(crate) mod progress;
+mod queue;
 
 use std::fmt;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
 use self::escape::{Escaped, needs_escape};
 use self::failure::Failure;
+use self::queue::{Priority, Queue};
+
+struct Queues {
+    stdout: Arc<Queue>,
+    stderr: Arc<Queue>,
+}
+
+static QUEUES: OnceLock<Queues> = OnceLock::new();
+
+/// How long an exit waits for queued lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a queued line of standard output waits for earlier logs, and then for its own result.
+const LINE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Sends all further output through queues. The process must then call [`flush`] before it exits.
+pub(crate) fn start_queues() -> io::Result<()> {
+    if QUEUES.get().is_none() {
+        let stdout = Queue::start("stdout", io::stdout(), logging::report_dropped)?;
+        let stderr = Queue::start("stderr", io::stderr(), logging::report_dropped)?;
+        QUEUES.get_or_init(|| Queues { stdout, stderr });
+    }
+    Ok(())
+}
+
+/// Waits a limited time for queued lines to be written.
+pub(crate) fn flush() {
+    let Some(Queues { stdout, stderr }) = QUEUES.get() else { return };
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
+    for queue in [stdout, stderr] {
+        // There is no way left to report an error.
+        let _ = queue.flush(deadline.saturating_duration_since(Instant::now()));
+    }
+}
 
 /// Writes a line to standard output and flushes it.
 pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
+    if let Some(Queues { stdout, stderr }) = QUEUES.get() {
+        let _ = stderr.flush(LINE_TIMEOUT);
+        stdout.push(format!("{text}\n").into_bytes(), Priority::Essential);
+        return Ok(stdout.flush(LINE_TIMEOUT)?);
+    }
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "{text}")?;
     stdout.flush()?;
@@ -30,8 +71,15 @@ pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
 /// Writes a line to standard error in a single write, so that it does not interleave with the output of child
 /// processes.
 pub(crate) fn stderr_line(text: impl fmt::Display) {
-    // A closed standard error is no reason to stop the command.
-    let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
+    write_stderr(format!("{text}\n").into_bytes(), Priority::Essential);
+}
+
+fn write_stderr(line: Vec<u8>, priority: Priority) {
+    match QUEUES.get() {
+        Some(queues) => queues.stderr.push(line, priority),
+        // A closed standard error is no reason to stop the command.
+        None => drop(io::stderr().write_all(&line)),
+    }
 }
 
 /// Prints a failure to standard error and returns its exit status, as listed in `docs/reference/cli.md`.
@@ -56,7 +104,9 @@ pub(crate) fn failure(failure: &Failure) -> ExitCode {
 fn print_clap_error(error: &clap::Error) {
     let plain = error.render().to_string();
     if plain.chars().any(|c| c != '\n' && needs_escape(c)) {
-        eprint!("{}", Escaped::lines(&plain));
+        write_stderr(Escaped::lines(&plain).to_string().into_bytes(), Priority::Essential);
+    } else if error.use_stderr() && QUEUES.get().is_some() && !io::stderr().is_terminal() {
+        write_stderr(plain.into_bytes(), Priority::Essential);
     } else {
         let _ = error.print();
     }

@@ -156,12 +156,29 @@ impl Context {
     }
 
     /// Replaces the access settings.
-    pub(crate) fn set_access(&self, mut access: Access) {
-        if let (Some(auth), Some(previous)) = (&mut access.auth, &self.access().auth) {
-            auth.inherit_keys(previous);
-        }
+    pub(crate) fn set_access(&self, access: Access) {
+        self.set_access_if(access, |_| true);
+    }
+
+    /// Replaces the access settings if the current ones are as expected. Returns whether it did.
+    pub(crate) fn set_access_if(
+        &self,
+        mut access: Access,
+        is_expected: impl FnOnce(&Arc<Access>) -> bool,
+    ) -> bool {
         log_warnings(&access);
-        self.access.send_replace(Arc::new(access));
+        let mut replaced = None;
+        self.access.send_if_modified(|current| {
+            if !is_expected(current) {
+                return false;
+            }
+            if let (Some(auth), Some(previous)) = (&mut access.auth, &current.auth) {
+                auth.inherit_keys(previous);
+            }
+            // The old settings are freed after the lock is released.
+            replaced = Some(std::mem::replace(current, Arc::new(access)));
+            true
+        })
     }
 
     /// Makes every shard (client thread) check its connections' tokens against the current verification keys.

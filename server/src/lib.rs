@@ -20,6 +20,8 @@ pub mod health;
 pub mod import;
 mod key_refresh;
 mod limits;
+#[doc(hidden)]
+pub mod logs;
 mod net;
 pub mod operator_key;
 #[doc(hidden)]

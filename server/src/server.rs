@@ -16,6 +16,7 @@ use std::time::Duration;
 use rollcall_shared::id::NodeId;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
 
 use self::threads::{Started, Threads};
 use crate::access::Access;
@@ -49,7 +50,7 @@ pub struct Reloader(Arc<Context>, Weak<Service>);
 
 impl Reloader {
     /// Applies the tokens, keys, certificate, origins, webhooks and room rules of this configuration. Only connections whose
-    /// token is no longer accepted are closed.
+    /// token is no longer accepted are closed. It reads files, so call it on another thread than [`Server::run`].
     ///
     /// # Errors
     /// The configuration is invalid or needs a restart. The previous settings stay in effect.
@@ -317,15 +318,21 @@ fn open_port(address: SocketAddr) -> Result<TcpListener, StartError> {
     open().map_err(|error| StartError::Listen(address, error))
 }
 
-/// Reloads the keys and the certificate whenever their files change.
+/// Reloads the keys and the certificate whenever their files change. A file system can hang, and this thread accepts
+/// connections, so a helper thread reads the files.
 async fn reload_changed_files(context: &Context) -> Infallible {
     loop {
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        match context.access().reload_if_changed() {
+        let before = context.access();
+        let checked = Arc::clone(&before);
+        let reloaded = spawn_blocking(move || checked.reload_if_changed()).await;
+        match reloaded.expect("a panic ends the process") {
             None => {}
             Some(Ok(access)) => {
-                tracing::info!("reloaded changed keys or certificate");
-                context.set_access(access);
+                // A reload of the whole configuration may have overtaken this one.
+                if context.set_access_if(access, |current| Arc::ptr_eq(current, &before)) {
+                    tracing::info!("reloaded changed keys or certificate");
+                }
             }
             Some(Err(why)) => {
                 // The file may be only partly written, so keep the old settings and try again.

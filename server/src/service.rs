@@ -68,7 +68,7 @@ pub(crate) struct Service {
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) archive: Archive,
     /// Allows one rendering of the metrics at a time.
-    pub(crate) scrapes: Semaphore,
+    pub(crate) scrapes: Arc<Semaphore>,
     /// The key that authenticates the user who runs this server.
     pub(crate) operator_key: OperatorKey,
     pub(crate) shards: ShardJobs,
@@ -79,7 +79,7 @@ impl Service {
         let links = Arc::new(Semaphore::new(context.config.tuning.max_connections));
         let operator_key = OperatorKey::new(context.config.data_dir.as_deref());
         let quotas = Quotas::new(&context.config.tuning);
-        let scrapes = Semaphore::new(1);
+        let scrapes = Arc::new(Semaphore::new(1));
         let archive = Archive::new(&context, &backend, &quotas);
         let shards = ShardJobs::default();
         Arc::new(Self { context, backend, links, quotas, archive, scrapes, operator_key, shards })

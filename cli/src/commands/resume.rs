@@ -49,6 +49,7 @@ impl Resume {
 pub(crate) fn restart_if_resumed(failure: Failure, arguments: &[OsString]) -> Failure {
     if let (Failure::StoreResumed(_), [program, arguments @ ..]) = (&failure, arguments) {
         tracing::info!(target: TARGET, "store resumed; restarting");
+        output::flush();
         let error = Command::new(program).args(arguments).exec();
         tracing::error!(target: TARGET, %error, "restart failed");
     }

@@ -3,6 +3,7 @@
 //! This module handles the flags, the startup line and signals. The server itself is in the `rollcall-server`
 //! library.
 
+use std::convert::Infallible;
 use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,9 +12,11 @@ use std::time::Duration;
 use clap::Args;
 use rollcall_config_files::units::Unit::Milliseconds;
 use rollcall_server::config::{self, Config};
-use rollcall_server::{RunError, Server, StartError};
+use rollcall_server::{Reloader, RunError, Server, StartError};
 use rollcall_shared::id::NodeId;
+use tokio::signal::unix::Signal;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
 use super::signals::Signals;
 use crate::output;
@@ -126,7 +129,7 @@ impl ServerArgs {
     pub(crate) async fn run(
         self,
         config: Config,
-        reload_settings: impl Fn() -> Result<(Config, String), Failure>,
+        reload_settings: impl Fn() -> Result<(Config, String), Failure> + Clone + Send + 'static,
     ) -> Result<(), Failure> {
         let exit_with_stdin = self.exit_with_stdin;
         let notice = Duration::from_millis(self.shutdown_notice_ms);
@@ -136,7 +139,7 @@ impl ServerArgs {
             config.requires_token() && !is_encrypted && !config.listen.ip().is_loopback();
         let clients = if config.requires_token() { "by token" } else { "open to all" };
         let mut signals = Signals::listen()?;
-        let mut hang_ups = signals.take_sighup()?;
+        let hang_ups = signals.take_sighup()?;
         let server = tokio::select! {
             server = Server::bind(config) => server.map_err(|error| start_failure(id, &error))?,
             // Startup must be interruptible, because a gateway may wait a long time for its log store.
@@ -152,7 +155,8 @@ impl ServerArgs {
         output::line(format_args!("server {id} pid {} {}", std::process::id(), server.url()))?;
         notify_systemd();
 
-        let reloader = server.reloader();
+        let reloads = reload_on_sighup(hang_ups, server.reloader(), reload_settings);
+        let mut reloads = std::pin::pin!(reloads);
         let (stop, stopped) = oneshot::channel();
         // The server also stops if the sending half of this channel is dropped.
         let run = server.run(async move { stopped.await.unwrap_or_default() });
@@ -173,17 +177,7 @@ impl ServerArgs {
                     tracing::info!(target: TARGET, "shutting down; send a second signal to exit immediately");
                     let _ = stop.send(notice);
                 }
-                _ = hang_ups.recv() => match reload_settings() {
-                    Ok((config, filter)) => match reloader.reload(&config) {
-                        Ok(()) => {
-                            logging::set_filter(&filter);
-                            tracing::info!(target: TARGET, "configuration reloaded (tokens, keys, certificates, origins, webhooks, \
-                                Pusher apps, room rules, AWS profile, log level); other settings require a restart");
-                        }
-                        Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
-                    },
-                    Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
-                },
+                never = &mut reloads => match never {},
                 () = wait(&mut stdin) => {
                     stdin = None;
                     if let Some(stop) = stop.take() {
@@ -215,6 +209,31 @@ impl ServerArgs {
         self.common.clone().apply(&mut config);
         config.set_client_address_header(self.client_address_header.clone());
         config
+    }
+}
+
+/// Reloads the configuration on each SIGHUP. A file system can hang, and this thread accepts connections, so a helper
+/// thread reads the files.
+async fn reload_on_sighup(
+    mut hang_ups: Signal,
+    reloader: Reloader,
+    settings: impl Fn() -> Result<(Config, String), Failure> + Clone + Send + 'static,
+) -> Infallible {
+    loop {
+        hang_ups.recv().await;
+        let (reloader, settings) = (reloader.clone(), settings.clone());
+        let reload = move || {
+            let (config, filter) = settings().map_err(|why| why.to_string())?;
+            reloader.reload(&config).map(|()| filter).map_err(|why| why.to_string())
+        };
+        match spawn_blocking(reload).await.expect("a panic ends the process") {
+            Ok(filter) => {
+                logging::set_filter(&filter);
+                tracing::info!(target: TARGET, "configuration reloaded (tokens, keys, certificates, origins, webhooks, \
+                    Pusher apps, room rules, AWS profile, log level); other settings require a restart");
+            }
+            Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
+        }
     }
 }
 

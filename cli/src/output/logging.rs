@@ -7,7 +7,9 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::OnceLock;
 
+use rollcall_server::logs::AUDIT;
 use rollcall_shared::id::NodeId;
+use tracing::Metadata;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
@@ -17,6 +19,8 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::reload;
 
 use super::escape::{Escaped, needs_escape};
+use super::panics;
+use super::queue::{Dropped, Priority};
 use crate::settings::flags::LogFormat;
 
 /// Starts logging the events that pass `filter` to standard error, tagged with the `server` id if there is one.
@@ -25,7 +29,8 @@ use crate::settings::flags::LogFormat;
 /// If called twice.
 pub(crate) fn start(filter: &str, format: LogFormat, server: Option<NodeId>) {
     let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let (subscriber, set_filter) = subscriber(filter, format, server, colour, io::stderr);
+    let (subscriber, set_filter) =
+        subscriber(filter, format, server, colour, Stderr(Priority::Ordinary));
     tracing::dispatcher::set_global_default(subscriber).expect("the log is started once");
     let _ = SET_FILTER.set(set_filter);
 }
@@ -36,6 +41,14 @@ pub(crate) fn set_filter(filter: &str) {
         set(filter);
     }
 }
+
+pub(super) fn report_dropped(Dropped { audit, other }: Dropped) {
+    let lines = audit + other;
+    tracing::warn!(target: TARGET, lines, audit_lines = audit, "log lines dropped; the output was blocked");
+}
+
+/// The `target` of log lines, which operators use in `--log` filters.
+const TARGET: &str = "rollcall::logging";
 
 /// The log targets of libraries that log every retry, whose result the server already reports.
 const QUIET: [&str; 2] = ["async_nats", "object_store"];
@@ -83,6 +96,36 @@ where
     (subscriber.into(), Box::new(move |filter| drop(handle.reload(parse(filter)))))
 }
 
+/// Writes each event to standard error with the priority of its kind.
+struct Stderr(Priority);
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        match (event.name(), event.target()) {
+            (AUDIT, _) => Self(Priority::Audit),
+            (_, TARGET | panics::TARGET) => Self(Priority::Essential),
+            _ => self.make_writer(),
+        }
+    }
+}
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        super::write_stderr(line.to_vec(), self.0);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Formats the start of a log line: the time and the server id.
 struct Stamp(Option<NodeId>);
 
@@ -114,6 +157,10 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Json<W> {
 
     fn make_writer(&'a self) -> Self::Writer {
         JsonWriter(self.0.make_writer(), self.1)
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
+        JsonWriter(self.0.make_writer_for(event), self.1)
     }
 }
 

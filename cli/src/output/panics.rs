@@ -13,6 +13,7 @@ use crate::output;
 pub(crate) fn install_hook() {
     std::panic::set_hook(Box::new(|panic| {
         log_panic(panic);
+        output::flush();
         std::process::exit(1);
     }));
 }
@@ -38,13 +39,12 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 }
 
 /// The `target` of log lines, which operators use in `--log` filters.
-const TARGET: &str = "rollcall::panics";
+pub(super) const TARGET: &str = "rollcall::panics";
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead as _, BufReader};
-
-    use std::process::{Command, Stdio};
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::process::{Child, Command, Stdio};
 
     /// The environment variable that makes this test act as the server in a child process.
     const IS_SERVER: &str = "TEST_IS_SERVER";
@@ -56,20 +56,7 @@ mod tests {
         if std::env::var_os(IS_SERVER).is_some() {
             return serve_until_a_task_panics();
         }
-        let this = "a_panic_in_any_task_ends_a_server_with_status_1_and_a_line_in_its_log";
-        let mut server = Command::new(std::env::current_exe().expect("the test binary has a path"))
-            .args([this, "--nocapture"])
-            .env(IS_SERVER, "1")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the test binary starts");
-        // Closing standard input starts the panic, once the server has printed its address.
-        let mut printed =
-            BufReader::new(server.stdout.take().expect("standard output is piped")).lines();
-        printed.find(|line| line.as_ref().is_ok_and(|it| it.contains("server 1 pid")));
-        drop(server.stdin.take());
+        let mut server = panicking_server(Stdio::piped());
         let log = BufReader::new(server.stderr.take().expect("standard error is piped")).lines();
         let log: Vec<String> = log.map(|line| line.expect("the log is UTF-8")).collect();
         let status = server.wait().expect("the child process can be awaited");
@@ -82,6 +69,34 @@ mod tests {
         let message = last["message"].as_str().unwrap_or_default();
         let expected = ["panicked at cli/src/output/panics.rs:", "as planned", "please report"];
         assert!(expected.iter().all(|part| message.contains(part)), "{message}");
+    }
+
+    #[test]
+    fn a_panic_ends_a_server_whose_standard_error_is_full() {
+        let (_unread, mut full) = std::io::pipe().expect("a pipe can be created");
+        rustix::io::ioctl_fionbio(&full, true).expect("the pipe becomes non-blocking");
+        while full.write(&[b'\n'; 4096]).is_ok() {}
+        rustix::io::ioctl_fionbio(&full, false).expect("the pipe becomes blocking");
+        let status = panicking_server(full.into()).wait();
+        assert_eq!(status.expect("the child process can be awaited").code(), Some(1));
+    }
+
+    fn panicking_server(stderr: Stdio) -> Child {
+        let test = "a_panic_in_any_task_ends_a_server_with_status_1_and_a_line_in_its_log";
+        let mut server = Command::new(std::env::current_exe().expect("the test binary has a path"))
+            .args([test, "--nocapture"])
+            .env(IS_SERVER, "1")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr)
+            .spawn()
+            .expect("the test binary starts");
+        // Closing standard input starts the panic, once the server has printed its address.
+        let mut printed =
+            BufReader::new(server.stdout.take().expect("standard output is piped")).lines();
+        printed.find(|line| line.as_ref().is_ok_and(|it| it.contains("server 1 pid")));
+        drop(server.stdin.take());
+        server
     }
 
     fn serve_until_a_task_panics() {

@@ -7,7 +7,8 @@ use rollcall_shared::id::NodeId;
 use tokio::{
     select,
     sync::mpsc::{Receiver, Sender},
-    time::sleep,
+    task::spawn_blocking,
+    time::{sleep, timeout},
 };
 
 use crate::{engine::Client, interface::Event, settings::Settings};
@@ -75,8 +76,7 @@ impl<C: Client> LeaseHolder<C> {
             if let Some((number, at)) = client.join(about, *node, *duration, lease).await {
                 *node = Some(number);
                 if let (Some(file), Some(lease)) = (file, lease) {
-                    // Best effort: without the file, a lease that this process does not release simply expires.
-                    let _ = fs::write(file, format!("{number} {lease}\n"));
+                    save(file.clone(), format!("{number} {lease}\n")).await;
                 }
                 return (number, at);
             }
@@ -91,5 +91,28 @@ impl<C: Client> LeaseHolder<C> {
             self.lease = None;
         }
         self.lease.is_none()
+    }
+}
+
+/// Writes the lease file on a helper thread, because a hung disk must not stop the requests to the store. Best effort:
+/// without the file, a lease that this process does not release simply expires.
+async fn save(file: PathBuf, text: String) {
+    let _ = timeout(SAVE_TIMEOUT, spawn_blocking(move || fs::write(file, text))).await;
+}
+
+const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_hung_lease_file_does_not_block_the_thread() {
+        // Opening a named pipe blocks until its other end is opened.
+        let file = std::env::temp_dir().join(format!("rollcall-lease-{}", std::process::id()));
+        assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success());
+        save(file.clone(), "1 2".to_owned()).await;
+        assert_eq!(fs::read_to_string(&file).unwrap(), "1 2");
+        fs::remove_file(file).unwrap();
     }
 }

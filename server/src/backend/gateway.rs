@@ -143,10 +143,10 @@ impl JoinedLog {
                 stored::store(folder, salt()?, base.directory(), &initial.state)
                     .map_err(storage_error)?;
             }
-            let file = CheckpointFile::open(folder)
-                .and_then(|file| checkpoint_file.insert(file).write(&checkpoint));
+            let file = CheckpointFile::create(folder, &checkpoint).map(Some);
             let path = folder.path().join(checkpoint::FILE);
-            file.map_err(|error| StartError::Folder(FolderError::Unusable(path, error)))?;
+            checkpoint_file =
+                file.map_err(|error| StartError::Folder(FolderError::Unusable(path, error)))?;
         }
         let (to_log, requests) = mpsc::channel(REQUESTS);
         let (to_node, mut events) = mpsc::channel(EVENTS);
@@ -234,6 +234,8 @@ fn run_log(
         // Keep the channel's sender on this thread. Dropping it signals the thread's exit, even after a panic.
         let _ended = ended;
         runtime.block_on(log.run(requests, events));
+        // Do not wait for a pending DNS lookup or file write.
+        runtime.shutdown_background();
     })?;
     Ok(has_ended)
 }

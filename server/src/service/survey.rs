@@ -100,7 +100,7 @@ impl Service {
             Query::Who(identity) => Ok(json!(self.user_report(identity).await)),
             Query::Refusals => Ok(json!(self.context.refusals.read())),
             Query::Top => Ok(json!(self.ranking().await)),
-            Query::Leftovers => Ok(json!(self.leftovers())),
+            Query::Leftovers => Ok(json!(self.leftovers().await)),
             Query::Forget { name } => {
                 self.forget_locally(name);
                 Ok(Value::Null)

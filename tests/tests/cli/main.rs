@@ -5,6 +5,7 @@
 mod backup;
 mod backup_pipes;
 mod bench;
+mod blocked;
 mod check_config;
 mod cluster;
 mod commands;

@@ -49,8 +49,7 @@ pub(super) struct Node {
     base: Base,
     folder: Option<DiskFolder>,
     checkpoint_file: Option<CheckpointFile>,
-    /// The log position and applied index that this gateway last wrote to its checkpoint file, and the time of that
-    /// write.
+    /// The log position and applied index that this gateway last wrote to its checkpoint file, and when.
     checkpointed: Option<((Position, Index), Instant)>,
     trimmer: Trimmer,
     /// The queue of the maintenance thread, which starts with the first task.
@@ -391,7 +390,7 @@ impl Node {
         let mut checkpoint = self.published.checkpoint();
         checkpoint.next_number = checkpoint.next_number.max(state.directory.next_number());
         (checkpoint.time_ms, checkpoint.evidence) = (clock::unix_millis(), self.log.evidence());
-        if let Some(Err(error)) = self.checkpoint_file.as_mut().map(|file| file.write(&checkpoint))
+        if let Some(Err(error)) = self.checkpoint_file.as_ref().map(|file| file.write(&checkpoint))
         {
             let message = format!("cannot write the checkpoint file: {error}");
             self.published.context.throttled_log.warn("checkpoint", &message);
@@ -503,10 +502,11 @@ impl Node {
 
     fn save(&mut self) {
         let Some(folder) = self.folder.clone() else { return };
+        let Some(checkpoint) = self.checkpoint_file.clone() else { return };
         let (state, directory) = (self.gateway.state().clone(), self.base.directory());
         self.saved_at = Some((state.directory.applied().0, self.gateway.bytes_read()));
         self.saving.spawn("snapshot", move || async move {
-            if let Err(error) = CheckpointFile::sync(&folder) {
+            if let Err(error) = checkpoint.sync(&folder) {
                 tracing::error!(%error, "cannot sync the checkpoint file");
                 return None;
             }

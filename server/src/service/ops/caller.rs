@@ -27,6 +27,7 @@ use super::{results, wait};
 use crate::archive::Party;
 use crate::auth::Grant;
 use crate::limits::writes::Group;
+use crate::logs::AUDIT;
 use crate::runtime::clock;
 use crate::service::archived::Waiter;
 use crate::service::link::{Link, Sink, Ticket};
@@ -153,7 +154,7 @@ impl Caller {
         results::done(&shard.service, self.commit(shard, call).await?)?;
         let (by, address) = (self.grant.as_ref().map(Grant::name), self.address.ip());
         let ttl_s = until_ms / 1000 - issued_before;
-        tracing::info!(subject = subject.as_str(), issued_before, ttl_s, by, %address, "tokens revoked");
+        tracing::info!(name: AUDIT, subject = subject.as_str(), issued_before, ttl_s, by, %address, "tokens revoked");
         Ok(Revoked::new(issued_before))
     }
 

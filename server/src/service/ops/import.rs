@@ -19,6 +19,7 @@ use crate::import::{
     BATCH_ITEMS, Batch, Check, Demand, ImportOptions, ImportSource, Parsed, Part, Stored, Totals,
     convert,
 };
+use crate::logs::AUDIT;
 use crate::service::{Service, error_texts};
 
 /// An operator's request, with a state that includes every earlier batch.
@@ -73,6 +74,7 @@ impl<'a> Importer<'a> {
         let Some(first) = imports.first() else { return Ok(stored) };
         // This precedes the writes, because the request may be cancelled after any of them.
         tracing::info!(
+            name: AUDIT,
             first = first.source.room.describe(),
             position = first.position,
             rooms = imports.len(),

@@ -8,6 +8,7 @@ use rollcall_shared::wire::{Error, Request};
 
 use super::admit::Input;
 use crate::auth::Grant;
+use crate::logs::AUDIT;
 use crate::service::authorize::authors;
 use crate::service::error_texts;
 use crate::service::link::{Link, Pending, Ticket};
@@ -47,6 +48,7 @@ impl Shard {
                 let caller = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
                 let ip = link.peer.ip();
                 tracing::info!(
+                    name: AUDIT,
                     "{caller} at {ip} requested termination of the session of {username}"
                 );
             }

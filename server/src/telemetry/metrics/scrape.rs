@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use prometheus_client::encoding::EncodeGaugeValue;
@@ -14,6 +14,7 @@ use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::logs::{DROPPED_AUDIT_LINES, DROPPED_OTHER_LINES};
 use crate::platform::{OPEN_FILES, resident_bytes};
 
 /// The metrics computed for one scrape.
@@ -47,7 +48,12 @@ impl Scrape {
             let help = "Maximum number of open file descriptors";
             to.register("process_max_fds", help, ConstGauge::new(max));
         }
-        Self { process: to, server }
+        let mut scrape = Self { process: to, server };
+        let help = "Lines dropped because standard error or output was blocked or failed, by kind: audit or other";
+        let dropped = [("audit", &DROPPED_AUDIT_LINES), ("other", &DROPPED_OTHER_LINES)];
+        let dropped = dropped.map(|(kind, count)| (kind, count.load(Ordering::Relaxed)));
+        scrape.counters("log_lines_dropped", help, "kind", dropped);
+        scrape
     }
 
     /// Adds the size and free space of the file system that holds `folder`, if they are available.

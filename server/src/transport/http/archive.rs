@@ -23,6 +23,7 @@ use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
+use crate::logs::AUDIT;
 use crate::net::reply::{Reply, json_text, text};
 use crate::runtime::clock;
 use crate::service::Service;
@@ -75,7 +76,7 @@ pub(super) async fn verify(Operator(operator): Operator, exchange: Exchange) -> 
         Ok(suspension) => suspension,
         Err(cause) => return unavailable(cause),
     };
-    tracing::info!(by = operator, "archive verification requested");
+    tracing::info!(name: AUDIT, by = operator, "archive verification requested");
     let database = service.backend.state().database.clone();
     let auditor = Auditor::new(service, &database);
     if let Err(defect) = auditor.check_access(&database).await {
@@ -176,7 +177,7 @@ pub(super) async fn discard(
         if !service.discard_stub(stub).await {
             return Ok(unavailable("the discard is not confirmed; run the command again"));
         }
-        tracing::warn!(room, object = %stub.id(), by = operator, "archived data discarded");
+        tracing::warn!(name: AUDIT, room, object = %stub.id(), by = operator, "archived data discarded");
     }
     let lines = lost.iter().map(|(stub, defect)| describe(stub, defect));
     Ok(json_text(

@@ -11,6 +11,7 @@ use super::download::{self, Aborted, Parts};
 use super::error::text_error;
 use super::exchange::{Exchange, Operator};
 use crate::backend::BackupWriter;
+use crate::logs::AUDIT;
 use crate::net::reply::Reply;
 use crate::service::audit::{Auditor, Scanned};
 use crate::service::ops::archive::Suspension;
@@ -22,7 +23,7 @@ pub(super) async fn serve(Operator(operator): Operator, exchange: Exchange) -> R
     if !exchange.is_readable().await {
         return unavailable(NO_LEADER, "no leader");
     }
-    tracing::info!("backup requested by {operator}");
+    tracing::info!(name: AUDIT, "backup requested by {operator}");
     let service = exchange.service();
     let suspension = match Suspension::begin(service).await {
         Ok(suspension) => suspension,

@@ -7,6 +7,7 @@ use hyper::{HeaderMap, StatusCode, Uri};
 use super::exchange::{Exchange, Operator};
 use super::{monitoring, query};
 use crate::config::DRAIN_MS_RANGE;
+use crate::logs::AUDIT;
 use crate::net::reply::{Reply, text};
 
 /// Starts a drain and responds with the server's status: 202 if the drain is new, 200 if one was already running.
@@ -27,7 +28,7 @@ pub(super) async fn begin(
     let is_new = exchange.service().context.begin_drain(Duration::from_millis(over_ms));
     if is_new {
         let links = exchange.service().context.metrics.connections();
-        tracing::info!(links, over_ms, "drain requested by {operator}");
+        tracing::info!(name: AUDIT, links, over_ms, "drain requested by {operator}");
     }
     let mut reply = monitoring::status(exchange, headers).await;
     *reply.status_mut() = if is_new { StatusCode::ACCEPTED } else { StatusCode::OK };

@@ -15,6 +15,7 @@ use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::{body, operators};
+use crate::logs::AUDIT;
 use crate::net::reply::Reply;
 use crate::protocol::json::bodies;
 use crate::service::ops::erase::{Erasure, Mode, Tally};
@@ -49,13 +50,14 @@ fn decode(body: &[u8]) -> Result<Erase, Error> {
 async fn stream(erasure: Erasure, by: String, parts: Parts) -> Result<(), Aborted> {
     let filter = erasure.filter().to_string();
     let tally = erasure.tally();
-    tracing::info!(filter, dry_run = tally.report().dry_run, by, "erasure requested");
+    tracing::info!(name: AUDIT, filter, dry_run = tally.report().dry_run, by, "erasure requested");
     let result = tokio::select! {
         result = erasure.run(&tally) => result,
         () = send_progress(&tally, &parts) => Err("the client has disconnected".to_owned()),
     };
     let report = tally.report().done(result.is_ok()).error(result.err());
     tracing::info!(
+        name: AUDIT,
         filter,
         dry_run = report.dry_run,
         by,

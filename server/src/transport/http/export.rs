@@ -16,6 +16,7 @@ use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
 use crate::export::{Encoder, Line, Totals};
+use crate::logs::AUDIT;
 use crate::net::reply::Reply;
 use crate::service::error_texts::because;
 use crate::service::scan::{Scan, ScanError};
@@ -35,7 +36,7 @@ pub(super) async fn serve(
         _ => Heartbeat::Space,
     };
     SendWrapper::new(exchange.host.shard.current_database()).await?;
-    tracing::info!(%filter, "export requested by {operator}");
+    tracing::info!(name: AUDIT, %filter, "export requested by {operator}");
     let scan = Scan::begin(exchange.service(), filter).await;
     let scan = scan.map_err(|cause| because(ErrorCode::Overloaded, OTHER, &cause))?;
     Ok(download::start("application/x-ndjson", move |parts| async move {
@@ -44,11 +45,11 @@ pub(super) async fn serve(
         drop(scan);
         match result {
             Ok(totals) => {
-                tracing::info!(operator, %totals, "export finished");
+                tracing::info!(name: AUDIT, operator, %totals, "export finished");
                 parts.finish().await
             }
             Err(error) => {
-                tracing::warn!(operator, error, "export failed");
+                tracing::warn!(name: AUDIT, operator, error, "export failed");
                 parts.linger().await;
                 Err(Aborted)
             }

@@ -2,17 +2,20 @@
 
 mod forward;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{StatusCode, Uri};
 use rollcall_replica::MemberChange;
 use rollcall_shared::id::NodeId;
 use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::exchange::{Exchange, Operator};
 use super::query;
 use crate::config::{archive, is_plain_loopback, peer_url};
+use crate::logs::AUDIT;
 use crate::net::remote::{Channel, Remote};
 use crate::net::reply::{Reply, text};
 use crate::service::Service;
@@ -53,9 +56,13 @@ async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
     let context = &service.context;
     if let MemberChange::Add(_, url) | MemberChange::Move(_, url) = &change
         && (context.access().rooms.has_archive() || service.backend.state().database.uses_archive())
-        && let Err(error) = archive::check(&context.config, [url.as_str()])
     {
-        return text(StatusCode::CONFLICT, format!("{error}\n"));
+        // The check looks at the data directory, whose disk may hang.
+        let (context, url) = (Arc::clone(context), url.clone());
+        let checked = spawn_blocking(move || archive::check(&context.config, [url.as_str()])).await;
+        if let Err(error) = checked.expect("a panic ends the process") {
+            return text(StatusCode::CONFLICT, format!("{error}\n"));
+        }
     }
     let is_member = |id| service.backend.cluster().members.iter().any(|it| it.status.node == id);
     if let MemberChange::Add(id, url) | MemberChange::Move(id, url) = &change
@@ -73,7 +80,7 @@ async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
     match changed {
         Ok(true) => text(StatusCode::OK, "done\n"),
         Ok(false) => {
-            tracing::info!("membership change requested by {operator}: {change:?}");
+            tracing::info!(name: AUDIT, "membership change requested by {operator}: {change:?}");
             text(StatusCode::ACCEPTED, IN_PROGRESS)
         }
         Err(why) => {

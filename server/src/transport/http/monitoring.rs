@@ -94,10 +94,14 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
     let is_serving = timeout(SCRAPE_PROBE_TIMEOUT, exchange.is_readable()).await.unwrap_or(false);
     let service = Arc::clone(exchange.service());
     // Render one scrape at a time, so that concurrent scrapes do not take more CPU from clients.
-    let _permit = exchange.service().scrapes.acquire().await;
+    let permit = Arc::clone(&service.scrapes).acquire_owned().await;
     // Counting a hundred thousand open files is slow and must not block this shard's connections.
-    let body = spawn_blocking(move || service.metrics_text(is_serving, open)).await;
-    let body = body.expect("a panic ends the process");
+    let render = move || {
+        // The permit outlasts a cancelled request, so that a hung disk occupies only one helper thread.
+        let _permit = permit;
+        service.metrics_text(is_serving, open)
+    };
+    let body = spawn_blocking(render).await.expect("a panic ends the process");
     let mut reply = text(StatusCode::OK, body);
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     reply

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
+use crate::logs::AUDIT;
 use crate::net::reply::{Reply, json_text, text};
 use crate::service::Service;
 use crate::service::audit::Auditor;
@@ -25,7 +26,7 @@ pub(super) async fn leave(
     };
     Ok(match result {
         Ok(folder) => {
-            tracing::warn!(folder, by = operator, "leaving the archive folder on request");
+            tracing::warn!(name: AUDIT, folder, by = operator, "leaving the archive folder on request");
             json_text(StatusCode::OK, json!({ "old_folder": folder }).to_string())
         }
         Err((status, cause)) => text(status, format!("{cause}\n")),

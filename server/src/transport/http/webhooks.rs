@@ -7,6 +7,7 @@ use rollcall_shared::wire::Error;
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
+use crate::logs::AUDIT;
 use crate::net::reply::{Reply, text};
 
 pub(super) async fn skip(
@@ -18,6 +19,6 @@ pub(super) async fn skip(
     let missing = || Error::in_field("revision", "revision is missing; add it to the query");
     let revision: Revision = Query(&uri).value("revision")?.ok_or_else(missing)?;
     exchange.service().skip_webhook(&endpoint, revision).await?;
-    tracing::info!(endpoint, %revision, by = operator, "webhook event skipped");
+    tracing::info!(name: AUDIT, endpoint, %revision, by = operator, "webhook event skipped");
     Ok(text(StatusCode::OK, "skipped\n"))
 }

@@ -69,14 +69,19 @@ async fn report_archive(service: &Service, database: &Database, tally: &Tally) {
 
 impl Service {
     /// What keeps erased data on this server's disk, as phrases that follow the server's name.
-    pub(crate) fn leftovers(&self) -> Vec<String> {
-        let directory = self.context.config.data_dir.iter();
-        let entries = directory.flat_map(std::fs::read_dir).flatten().flatten();
-        let names = entries.filter_map(|it| it.file_name().into_string().ok());
-        let aside = names.filter(|it| it.starts_with("damaged-") || it.starts_with("outdated-"));
-        let mut found: Vec<_> = aside
-            .map(|it| format!("keeps a copy in {it} in its data directory; delete it"))
-            .collect();
+    pub(crate) async fn leftovers(&self) -> Vec<String> {
+        let directory = self.context.config.data_dir.clone();
+        let list = move || {
+            let entries = directory.iter().flat_map(std::fs::read_dir).flatten().flatten();
+            let names = entries.filter_map(|it| it.file_name().into_string().ok());
+            let aside =
+                names.filter(|it| it.starts_with("damaged-") || it.starts_with("outdated-"));
+            aside
+                .map(|it| format!("keeps a copy in {it} in its data directory; delete it"))
+                .collect()
+        };
+        let listed = tokio::task::spawn_blocking(list).await;
+        let mut found: Vec<_> = listed.expect("a panic ends the process");
         if self.context.metrics.storage().lacks_snapshot_space() {
             found.push("has no space for a snapshot, and erases nothing until it has".to_owned());
         }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{PROGRESS_INTERVAL, describe, unavailable};
+use crate::logs::AUDIT;
 use crate::net::reply::{Reply, text};
 use crate::service::audit::{Auditor, Defect};
 use crate::service::ops::archive::Suspension;
@@ -47,7 +48,7 @@ pub(in crate::transport::http) async fn recover(
     if let Err(defect) = Auditor::new(&service, &database).check_access(&database).await {
         return Ok(unavailable(&defect.to_string()));
     }
-    tracing::info!(by = operator, older = accepts_older, "archive recovery requested");
+    tracing::info!(name: AUDIT, by = operator, older = accepts_older, "archive recovery requested");
     Ok(download::start("application/x-ndjson", move |parts| async move {
         let _suspension = suspension;
         let recoverer = Recoverer {
@@ -88,7 +89,7 @@ async fn run(recoverer: &Recoverer<'_>, parts: &Parts) -> Result<Value, String> 
         let outcome = outcome?;
         if let Outcome::Recovered { items, is_older } = outcome {
             recovered += 1;
-            tracing::warn!(room = %stub.room, object = %stub.id(), items, expected = stub.items(), older = is_older,
+            tracing::warn!(name: AUDIT, room = %stub.room, object = %stub.id(), items, expected = stub.items(), older = is_older,
                 "archived data recovered");
         }
         send(parts, &line(stub, defect, &outcome)).await.map_err(|_| "the client is gone")?;

@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::logs::AUDIT;
 use crate::net::cluster_secret::ClusterSecret;
 use crate::net::reply::{Reply, text};
 use crate::service::Service;
@@ -27,7 +28,7 @@ pub(super) async fn to_leader(uri: &Uri, operator: &str, service: &Service) -> O
     let (status, body) =
         response.inspect_err(|error| tracing::debug!(%error, "cannot reach the leader")).ok()?;
     if body == super::IN_PROGRESS {
-        tracing::info!(operator, query, "membership change forwarded to the leader");
+        tracing::info!(name: AUDIT, operator, query, "membership change forwarded to the leader");
     }
     let is_decision = status.is_success() || status == StatusCode::CONFLICT;
     is_decision.then(|| text(status, String::from_utf8_lossy(&body).into_owned()))
