@@ -11,14 +11,18 @@ const DELAYS = new WeakMap();
 const CLOSINGS = new WeakMap();
 
 /**
- * Makes `close()` wait for `done`, which must not reject, and must resolve soon after the client has closed.
+ * Makes `close()` wait until the returned function is called, which must be soon after the client has closed.
  * @param {Rollcall} client
- * @param {Promise<void>} done
  */
-export function delayClose(client, done) {
+export function delayClose(client) {
   const delays = DELAYS.get(client) ?? new Set();
+  let resolve = () => {};
+  const done = new Promise((settle) => (resolve = () => settle(undefined)));
   DELAYS.set(client, delays.add(done));
-  done.then(() => delays.delete(done));
+  return () => {
+    delays.delete(done);
+    resolve();
+  };
 }
 
 /**

@@ -58,8 +58,8 @@ Rollcall.prototype.close = function () {
   return closeAfterQueues(this, () => close.call(this));
 };
 // For the queues of other entries, which may come from another bundle.
-Rollcall.prototype[Symbol.for("rollcall.delayClose")] = function (done) {
-  delayClose(this, done);
+Rollcall.prototype[Symbol.for("rollcall.delayClose")] = function () {
+  return delayClose(this);
 };
 const { next } = Watch.prototype;
 Watch.prototype.next = async function () {

@@ -12,12 +12,11 @@ export class CloseDelay {
 
   /** @param {boolean} isBusy */
   update(isBusy) {
-    if (!isBusy) {
+    if (isBusy) {
+      this.#release ??= this.#rollcall[Symbol.for("rollcall.delayClose")]?.();
+    } else {
       this.#release?.();
       this.#release = undefined;
-    } else if (!this.#release) {
-      const done = new Promise((resolve) => (this.#release = () => resolve(undefined)));
-      this.#rollcall[Symbol.for("rollcall.delayClose")]?.(done);
     }
   }
 }

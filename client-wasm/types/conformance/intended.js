@@ -23,6 +23,9 @@ export const INTENDED = [
   ...["set", "append", "delete"].map((name) => `client SharedState.${name} result.value is not declared`),
   "ai RollcallChatTransport.sendMessages result cannot be null",
 
+  // A promise type would break released test doubles, effect cleanups and lint runs.
+  "client Rollcall.close result cannot be Promise<void>",
+
   // The application passes this object in.
   "ai FollowedVueChat has no object in samples.js",
 
