@@ -63,7 +63,7 @@ export interface Reaction {
   revision: number;
   /** The name of the member that reacts, without the room. */
   by: string;
-  /** Usually an emoji: 1 to 32 bytes. U+FE0F is ignored, and events have the spelling that the message stored first. */
+  /** Usually an emoji: 1 to 32 bytes. U+FE0F is ignored, and events have the message's spelling, normally that of `members_react`. */
   key: string;
 }
 

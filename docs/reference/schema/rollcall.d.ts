@@ -1144,7 +1144,7 @@ export type ServerMessage = {
     by: Username;
     /** The number of names that have this key after the event. Absent without the feature `reaction_summary`. */
     count?: number;
-    /** The reaction, in the spelling that the message stored first. */
+    /** The reaction, in the spelling that the message has. For a listed key, that is normally the rule's. */
     key: ReactionKey;
     /** Whether the reaction was added, rather than removed. */
     on: boolean;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rollcall_replica::archive::Blocked;
-use rollcall_replica::command::{Commit, Principal, Write};
+use rollcall_replica::command::{Commit, Principal, Reaction, Write};
 use rollcall_replica::{Database, LinkId, StoredMessage};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{
@@ -175,6 +175,8 @@ pub(crate) struct Pending {
     pub(crate) registration: Option<(Username, Device)>,
     /// If the request is a `Commit`, its content, for error messages.
     pub(crate) commit: Option<Arc<Commit>>,
+    /// If the request adds a reaction, that reaction, to recognize a retry that was proposed in another spelling.
+    pub(crate) reaction: Option<Box<Reaction>>,
     /// The write, if it may have to wait for the archive.
     pub(crate) kept: Option<Box<Kept>>,
 }

@@ -101,6 +101,7 @@ impl Sessions<'_> {
             named,
             registration: None,
             commit: None,
+            reaction: None,
             kept: None,
         });
         if is_anonymous {

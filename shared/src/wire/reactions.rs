@@ -31,7 +31,7 @@ objects! {
         pub reacted: Revision,
         /// The name of the member that reacted, without the room.
         pub by: Username,
-        /// The reaction, in the spelling that the message stored first.
+        /// The reaction, in the spelling that the message has. For a listed key, that is normally the rule's.
         pub key: ReactionKey,
         /// Whether the reaction was added, rather than removed.
         pub on: bool,

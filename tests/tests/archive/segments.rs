@@ -218,10 +218,11 @@ async fn write_and_change(servers: &[&Server]) -> History {
     history
 }
 
-/// Reacts to an archived message as `bob`, and counts from within the archived part of the history.
+/// Reacts to an archived message as `bob`, in another spelling than the rule's, and counts from within the archived part of the history.
 async fn react_and_count(bob: &mut Client, history: &History) {
     let (old, unread) = (history.0[2].0, history.0.len() - 3);
-    bob.call("React", json!({ "room": "chat", "revision": old, "by": "bob", "key": "+" })).await;
+    let react = json!({ "room": "chat", "revision": old, "by": "bob", "key": "+\u{FE0F}" });
+    bob.call("React", react).await;
     let page = json!({ "room": "chat", "before": old + 1, "limit": 1, "reactions": true });
     let page = bob.call("GetMessages", page).await;
     assert_eq!(page["messages"][0]["reactions"], json!({ "+": ["bob"] }));

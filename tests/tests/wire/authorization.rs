@@ -10,6 +10,7 @@ mod muting;
 mod revocation;
 mod rooms;
 mod shares;
+mod spellings;
 
 use rollcall_tests::{
     api::{self, JSON},

@@ -73,6 +73,14 @@ async fn export_import_and_export_give_the_same_content() {
 }
 
 #[tokio::test]
+async fn an_imported_reaction_keeps_its_spelling() {
+    let server = Server::with_auth("[[rooms]]\nprefix = ''\nmembers_react = ['👍']", &[], &[]);
+    let records = [with(message("chat", 1), &json!({ "reactions": { "👍\u{FE0F}": ["ann"] } }))];
+    import(&server, export_of(&records), &[], 0).await;
+    assert_exports(&server, &records).await;
+}
+
+#[tokio::test]
 async fn a_refused_input_changes_nothing() {
     let server =
         Server::with_auth("[[rooms]]\nprefix = 'small/'\nroom_message_bytes = 4096", &[], &[]);

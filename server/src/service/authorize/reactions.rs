@@ -1,8 +1,10 @@
-//! Decides who may react to a message. The replicated state checks that a member's session holds the name.
+//! Decides who may react to a message, and in which spelling. The replicated state checks that a member's session
+//! holds the name.
 
+use rollcall_replica::command::Reaction;
 use rollcall_replica::directory::Reactions;
 use rollcall_replica::{Format, MembersSend, Rule};
-use rollcall_shared::id::Username;
+use rollcall_shared::id::{ReactionKey, Username};
 use rollcall_shared::wire::{Error, ErrorCode, React};
 
 use super::emoji::is_emoji;
@@ -43,9 +45,7 @@ pub(super) fn allow(
 
 fn allow_key(rule: &Rule, react: &React, format: Format) -> Result<(), Error> {
     let key = react.key.as_str();
-    let identity = Reactions::identity(key, format);
-    let is_listed =
-        rule.members_react.iter().any(|it| Reactions::identity(it.as_str(), format) == identity);
+    let is_listed = listed_key(rule, &react.key, format).is_some();
     let is_extended = format >= Reactions::EXTENDED;
     let allows_emoji = is_extended && rule.members_react_emoji.is_some();
     // A reaction stays removable after its key has left the list.
@@ -71,6 +71,23 @@ fn allow_key(rule: &Rule, react: &React, format: Format) -> Result<(), Error> {
     Err(Error::in_field("key", message).code(ErrorCode::Forbidden))
 }
 
+/// The first key of `members_react` that a log in `format` counts as the same reaction as `key`.
+fn listed_key<'a>(rule: &'a Rule, key: &ReactionKey, format: Format) -> Option<&'a ReactionKey> {
+    let identity = Reactions::identity(key.as_str(), format);
+    rule.members_react
+        .iter()
+        .find(|listed| Reactions::identity(listed.as_str(), format) == identity)
+}
+
+/// The reaction to propose. A listed key gets the rule's spelling, because a message keeps the one that it stores first.
+pub(in crate::service) fn to_reaction(rule: &Rule, react: React, format: Format) -> Reaction {
+    let React { room, revision, by, key, on, .. } = react;
+    let on = on != Some(false);
+    // A removal stores no spelling. Left as it is, it has the same digest in every attempt (R23).
+    let listed = listed_key(rule, &key, format).filter(|_| on);
+    Reaction { room, revision, by, key: listed.cloned().unwrap_or(key), on }
+}
+
 /// The username that the session of an authorized reaction must hold, or `None` if the caller may act for anyone.
 pub(in crate::service) fn member(link: &Link, react: &React) -> Result<Option<Username>, Error> {
     let name = member_name(&react.room, &react.by)?;
@@ -93,5 +110,23 @@ mod tests {
             assert!(allow_key(&rule, &react, Format(7)).is_err());
             assert!(allow_key(&rule, &react, Format(8)).is_ok());
         }
+    }
+
+    #[test]
+    fn a_key_gets_the_first_listed_spelling_in_every_format_that_merges_spellings() {
+        let listed = ["❤\u{FE0F}", "❤"].map(|key| key.parse().unwrap());
+        let rule = Rule { members_react: listed.into(), ..Rule::default() };
+        let proposed = |key: &str, format| {
+            let by = "ann".parse().unwrap();
+            let react = React::new("a".parse().unwrap(), Revision(1), by, key.parse().unwrap());
+            to_reaction(&rule, react, format).key.to_string()
+        };
+        for key in ["❤", "❤\u{FE0F}", "\u{FE0F}❤"] {
+            assert_eq!(proposed(key, Format::NEWEST), "❤\u{FE0F}");
+            assert_eq!(proposed(key, Format(8)), "❤\u{FE0F}");
+            // These are different reactions here, so a removal would miss a renamed one.
+            assert_eq!(proposed(key, Format(7)), key);
+        }
+        assert_eq!(proposed("👍\u{FE0F}", Format::NEWEST), "👍\u{FE0F}");
     }
 }

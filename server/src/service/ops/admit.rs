@@ -11,13 +11,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rollcall_replica::command::{
-    Call, Edit, Editor, Idempotency, MessageOptions, Publication, Reaction, Write,
+    Call, Edit, Editor, Idempotency, MessageOptions, Publication, Write,
 };
 use rollcall_shared::id::RequestId;
 use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
 use rollcall_shared::wire::{
-    DeleteMessage, EditMessage, EndSession, Error, Publish, React, Request, Revoke, SendMessage,
-    Target,
+    DeleteMessage, EditMessage, EndSession, Error, Publish, Request, Revoke, SendMessage, Target,
 };
 
 use crate::auth::Grant;
@@ -223,8 +222,10 @@ fn to_write(
         Request::React(react) => {
             check_visible("by", react.by.as_str())?;
             let member = reactions::member(link, &react)?;
-            let React { room, revision, by, key, on, .. } = react;
-            let reaction = Box::new(Reaction { room, revision, by, key, on: on != Some(false) });
+            let rules = service.rules();
+            let rule = rules.of_room(&react.room);
+            let format = service.backend.state().database.format();
+            let reaction = Box::new(reactions::to_reaction(rule, react, format));
             Write::React { reaction, member, after }
         }
         Request::EndSession(EndSession { username, device, .. }) => {

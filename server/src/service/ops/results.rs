@@ -65,7 +65,15 @@ pub(in crate::service) fn complete(
         Written::Early => Err(early()),
         Written::Blocked(blocked) => Err(archived::refusal(service, &blocked)),
         Written::Revoked => Err(revoked_meanwhile()),
-        Written::Reused => Err(reused()),
+        // The rule decides a key's spelling, which is part of the digest (R23). A retry after a change of the rule, or
+        // of an attempt through an older server, therefore looks like a different write.
+        Written::Reused => match pending.reaction {
+            Some(reaction) if state.database.has_reaction(&reaction) => {
+                let outcome = Outcome::Reacted { revision: state.database.revision() };
+                response(service, outcome, Details::default())
+            }
+            _ => Err(reused()),
+        },
         Written::NotCurrent => Err(Error::new(
             ErrorCode::Overloaded,
             "the session expired during the request; retry the request",

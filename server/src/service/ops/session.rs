@@ -95,10 +95,12 @@ pub(super) fn submit(shard: &Shard, link: &Rc<Link>, ticket: Ticket, write: Writ
     let registration = write.operation().registration();
     let commit =
         if let Write::Commit { commit, .. } = &write { Some(Arc::clone(commit)) } else { None };
+    let reaction = if let Write::React { reaction, .. } = &write { Some(reaction) } else { None };
+    let reaction = reaction.filter(|reaction| reaction.on).cloned();
     shard.sessions().announce_link(link);
     shard.submit_or_hold(
         link,
-        Pending { ticket, named: None, registration, commit, kept: None },
+        Pending { ticket, named: None, registration, commit, reaction, kept: None },
         write,
     );
 }

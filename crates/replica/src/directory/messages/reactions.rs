@@ -11,8 +11,8 @@ use rollcall_shared::{limits, wire};
 use serde::{Deserialize, Serialize};
 
 use super::StoredMessage;
-use crate::Format;
 use crate::command::{Reaction, ReactionLimit};
+use crate::{Database, Format};
 use line::Line;
 pub use view::{ReactionForm, ReactionView};
 
@@ -29,7 +29,7 @@ pub struct Reactions {
 /// The effect of a reaction on its message.
 pub(in crate::directory) struct Reacted {
     pub(in crate::directory) message: StoredMessage,
-    /// The spelling that the message stored first.
+    /// The spelling that the message has.
     pub(in crate::directory) key: ReactionKey,
     /// The number of names that now have the key.
     pub(in crate::directory) count: u32,
@@ -89,6 +89,21 @@ impl Reaction {
     pub(in crate::directory) fn growth(&self) -> usize {
         let names = self.key.as_str().len() + self.by.as_str().len();
         if self.on { FIXED_BYTES + names + 2 } else { 0 }
+    }
+}
+
+impl Database {
+    /// Whether a message in memory lists the reaction's name under its key, in any spelling.
+    #[must_use]
+    pub fn has_reaction(&self, reaction: &Reaction) -> bool {
+        let Some(stored) = self.messages().find(&reaction.room, reaction.revision) else {
+            return false;
+        };
+        let format = self.format();
+        let identity = Reactions::identity(reaction.key.as_str(), format);
+        stored.reaction_lines(format).iter().any(|line| {
+            Reactions::identity(line.key, format) == identity && line.has(reaction.by.as_str())
+        })
     }
 }
 
