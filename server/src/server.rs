@@ -136,6 +136,7 @@ impl Server {
         let Ok(access) = Access::load(config) else { return Vec::new() };
         let mut warnings = access.warnings();
         warnings.extend(gateway::broker::warning(config, &access.rooms).map(str::to_owned));
+        warnings.extend(gateway::password_warning(config));
         let store = archive::open(config).ok().flatten();
         warnings.extend(store.iter().flat_map(|it| archive::warnings(config, it)));
         warnings

@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use rollcall_config_files::environment;
-use rollcall_server::auth::issue::{self, Judge, SigningKey, Wish};
+use rollcall_server::auth::issue::{self, Judge, SigningKey, SigningSecret, Wish};
 use serde_json::Value;
 
 use self::auth_table::AuthTable;
@@ -110,7 +110,7 @@ impl Token {
         let of_environment = || secret_of_environment().filter(|_| !has_chosen_key);
         let of_table = || auth.only_secret().filter(|_| !is_set("signing_key") && !is_set("keys"));
         let token = match &self.secret_file.clone().or_else(of_environment).or_else(of_table) {
-            Some(file) => request.sign_with_secret(file).map_err(|error| of_file(file, &error))?,
+            Some(file) => sign_with_secret(file, &request)?,
             None => self.sign_with_key(&request)?,
         };
         if let Some(warning) = auth.warning(&token, &request) {
@@ -135,6 +135,14 @@ impl Token {
         }
         key.sign(request).map_err(|error| failed(&error))
     }
+}
+
+fn sign_with_secret(file: &Path, request: &Wish<'_>) -> Result<String, Failure> {
+    let secret = SigningSecret::open(file).map_err(|error| of_file(file, &error))?;
+    if let Some(warning) = secret.warning() {
+        output::stderr_line(format_args!("warning: {}: {warning}", file.display()));
+    }
+    secret.sign(request).map_err(|error| failed(&error))
 }
 
 /// The secret with which a server in this environment verifies tokens, as a path.

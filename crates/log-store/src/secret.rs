@@ -20,14 +20,15 @@ impl Secret {
     /// The file is unreadable, is not text, or contains only comments.
     pub fn from_file(path: &Path) -> io::Result<Self> {
         let text = read(path)?;
-        if text.is_empty() {
-            tracing::warn!(file = %path.display(), "store password file is empty");
-        } else if text.trim() != text {
-            tracing::warn!(file = %path.display(), "store password starts or ends with white space, which is kept");
-        }
         // Keep the path for rereading the password only if it is a regular file, because a pipe can be read only
         // once.
         Ok(Self { text, file: path.is_file().then(|| path.to_owned()) })
+    }
+
+    /// A warning if the content of the password's file is probably unintended.
+    #[must_use]
+    pub fn warning(&self) -> Option<&'static str> {
+        warning(&self.text)
     }
 
     pub(crate) fn is_set(&self) -> bool {
@@ -37,10 +38,25 @@ impl Secret {
     /// The password to log in with. If its file has become unreadable, this is the one read at startup.
     pub(crate) fn current(&self) -> String {
         let Some(file) = &self.file else { return self.text.clone() };
-        read(file).unwrap_or_else(|error| {
+        let text = read(file).unwrap_or_else(|error| {
             tracing::warn!(file = %file.display(), %error, "cannot read store password file; using the initial password");
             self.text.clone()
-        })
+        });
+        if let Some(warning) = warning(&text).filter(|_| text != self.text) {
+            tracing::warn!(file = %file.display(), "{warning}");
+        }
+        text
+    }
+}
+
+fn warning(password: &str) -> Option<&'static str> {
+    if password.is_empty() {
+        Some("store password file is empty")
+    } else if password.contains('\n') {
+        Some("store password file has several lines, which count as one password; keep one line")
+    } else {
+        (password.trim() != password)
+            .then_some("store password starts or ends with white space, which is kept")
     }
 }
 

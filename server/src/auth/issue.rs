@@ -22,6 +22,9 @@ pub struct SigningKey {
     public: Jwk,
 }
 
+/// A shared secret that signs tokens with HS256.
+pub struct SigningSecret(super::keys::Secret);
+
 /// The claims of a token to be issued.
 #[derive(Clone, Debug)]
 pub struct Wish<'a> {
@@ -43,9 +46,7 @@ impl Wish<'_> {
     /// # Errors
     /// The file is unreadable or unsuitable as a `secret_file`.
     pub fn sign_with_secret(&self, file: &Path) -> io::Result<String> {
-        let secret = super::keys::read_secret(file).map_err(io::Error::other)?;
-        let key = EncodingKey::from_secret(&secret).map_err(io::Error::other)?;
-        encode(&Header::new(Algorithm::HS256), &self.claims(), &key).map_err(io::Error::other)
+        SigningSecret::open(file)?.sign(self)
     }
 
     fn claims(&self) -> Value {
@@ -61,6 +62,31 @@ impl Wish<'_> {
             claims["rollcall"] = rights.clone();
         }
         claims
+    }
+}
+
+impl SigningSecret {
+    /// Reads a secret as a server reads its `secret_file`.
+    ///
+    /// # Errors
+    /// The file is unreadable or unsuitable as a `secret_file`.
+    pub fn open(file: &Path) -> io::Result<Self> {
+        super::keys::read_secret(file).map(Self).map_err(io::Error::other)
+    }
+
+    /// A warning if the file is valid but probably not what its author intended.
+    #[must_use]
+    pub const fn warning(&self) -> Option<&str> {
+        self.0.warning
+    }
+
+    /// Signs a token with the given claims.
+    ///
+    /// # Errors
+    /// Signing fails.
+    pub fn sign(&self, wish: &Wish<'_>) -> io::Result<String> {
+        let key = EncodingKey::from_secret(&self.0.bytes).map_err(io::Error::other)?;
+        encode(&Header::new(Algorithm::HS256), &wish.claims(), &key).map_err(io::Error::other)
     }
 }
 

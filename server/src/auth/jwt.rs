@@ -89,6 +89,9 @@ fn not_a_jwt(token: &str) -> String {
 fn mismatch(header: &Header, keys: &[&Key]) -> String {
     let id = |id: Option<&str>| quoted(id.map(Value::from).as_ref());
     let actual = format!("`kid` is {} and `alg` is {:?}", id(header.kid.as_deref()), header.alg);
+    if let Some(warning) = keys.iter().find_map(|key| key.warning.filter(|_| key.suits(header))) {
+        return format!("invalid signature ({actual}); in `secret_file`, {warning}");
+    }
     if keys.iter().any(|key| key.suits(header)) {
         return format!("invalid signature ({actual}); sign with the configured key or secret");
     }

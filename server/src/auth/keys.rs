@@ -21,6 +21,14 @@ pub(super) struct Key {
     /// The allowed algorithms. They are of one family, so a token cannot make a public key serve as an HMAC secret.
     pub(super) algorithms: Vec<Algorithm>,
     pub(super) key: DecodingKey,
+    /// What is probably unintended about the key's file.
+    pub(super) warning: Option<&'static str>,
+}
+
+/// The content of a `secret_file`.
+pub(super) struct Secret {
+    pub(super) bytes: Vec<u8>,
+    pub(super) warning: Option<&'static str>,
 }
 
 /// The usable keys of one file or URL.
@@ -97,14 +105,14 @@ impl Key {
         // Detect a key that does not match its algorithm at load time, not when the first client connects.
         crypto::verify("", b"", &key, algorithms[0])
             .map_err(|_| format!("is not a valid {:?} key", algorithms[0]))?;
-        Ok(Self { id: None, fingerprint, algorithms: algorithms.to_vec(), key })
+        Ok(Self { id: None, fingerprint, algorithms: algorithms.to_vec(), key, warning: None })
     }
 
     /// Reads the HS256 key of `secret_file`.
     pub(super) fn from_secret_file(file: &Path) -> Result<Self, String> {
-        let secret = read_secret(file)?;
-        let key = DecodingKey::from_secret(&secret).map_err(|error| error.to_string())?;
-        Self::new(key, &[Algorithm::HS256], sha256(&secret))
+        let Secret { bytes, warning } = read_secret(file)?;
+        let key = DecodingKey::from_secret(&bytes).map_err(|error| error.to_string())?;
+        Ok(Self { warning, ..Self::new(key, &[Algorithm::HS256], sha256(&bytes))? })
     }
 
     /// Whether a token with this header can have been signed with this key.
@@ -136,13 +144,19 @@ impl Key {
         };
         let key = DecodingKey::from_jwk(jwk).map_err(|_| INVALID)?;
         let algorithm = algorithm.ok_or("uses an unsupported algorithm")?;
-        let thumbprint = jwk.thumbprint(ThumbprintHash::SHA256).map_err(|_| INVALID)?;
-        Self::new(key, &[algorithm], sha256(thumbprint))
+        let fingerprint = match &jwk.algorithm {
+            // A secret that moves between `keys` and `secret_file` must stay the same key, or its clients are closed.
+            AlgorithmParameters::OctetKey(_) => {
+                sha256(key.try_get_as_bytes().map_err(|_| INVALID)?)
+            }
+            _ => sha256(jwk.thumbprint(ThumbprintHash::SHA256).map_err(|_| INVALID)?),
+        };
+        Self::new(key, &[algorithm], fingerprint)
     }
 }
 
 /// Reads a shared secret: the only line of a text file, or else all bytes without a final newline.
-pub(super) fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
+pub(super) fn read_secret(file: &Path) -> Result<Secret, String> {
     let bytes = rollcall_config_files::read_bytes(file).map_err(|error| error.to_string())?;
     // A binary secret can look like UTF-16 by chance, so treat the file as text only if it is UTF-8 or decodes to
     // ASCII.
@@ -164,7 +178,11 @@ pub(super) fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
             secret.len()
         ));
     }
-    Ok(secret.to_vec())
+    // Random bytes contain line breaks by chance.
+    let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    let is_binary = text.is_none() && secret.iter().any(is_control);
+    let has_several_lines = !is_binary && secret.iter().any(|byte| matches!(byte, b'\n' | b'\r'));
+    Ok(Secret { bytes: secret.to_vec(), warning: has_several_lines.then_some(SEVERAL_LINES) })
 }
 
 /// Parses JSON, ignoring comment lines.
@@ -229,6 +247,9 @@ const MIN_KEY_BYTES: usize = 32;
 /// Minimum RSA key size, from RFC 7518, section 3.3.
 const MIN_RSA_BITS: usize = 2048;
 
+const SEVERAL_LINES: &str = "the secret has several lines, which count as one secret, so a token signed with one \
+    line is refused; keep one line, and list a second secret as an `oct` key in `keys`";
+
 #[cfg(test)]
 mod tests {
     use base64::Engine as _;
@@ -287,7 +308,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |bytes: &[u8]| {
             std::fs::write(&file, bytes).unwrap();
-            read_secret(file.path())
+            read_secret(file.path()).map(|secret| secret.bytes)
         };
         let secret = "# thirty-two bytes, with spaces ";
         for form in ["@", "@\n", "\u{feff}@\r\n"] {
@@ -299,5 +320,28 @@ mod tests {
             assert_eq!(read(&[&verbatim[..], b"\n"].concat()).unwrap(), verbatim);
         }
         assert!(read(format!("{}\n", &line[1..]).as_bytes()).unwrap_err().contains("31 bytes"));
+    }
+
+    #[test]
+    fn only_a_secret_of_several_lines_has_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let warns = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            read_secret(file.path()).unwrap().warning.is_some()
+        };
+        let line = "k".repeat(32);
+        let single = ["@", "@\n", "@\r\n", "\u{feff}@\r\n", "\n@\n \n", "# old\n@\n"];
+        let several = ["@\n@", "@\r\n@\r\n", "@\r@", "\u{feff}@\n\n# new\n@\n"];
+        for form in single.iter().chain(&several) {
+            let text = form.replace('@', &line);
+            let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(
+                [warns(text.as_bytes()), warns(&utf16)],
+                [several.contains(form); 2],
+                "{form:?}"
+            );
+        }
+        assert!(warns(&[b"# Latin-1: \xfc\n", line.as_bytes()].concat()));
+        assert!(!warns(&b"\x80\x01\n\xff".repeat(8)));
     }
 }

@@ -87,7 +87,10 @@ impl Auth {
                 self.warnings.extend(skipped.iter().map(warn));
             }
             "secret_file" => {
-                let key = self.read(name, string()?, Key::from_secret_file)?;
+                let file = string()?;
+                let key = self.read(name, file, Key::from_secret_file)?;
+                let warn = |warning| format!("[auth] secret_file {file}: {warning}");
+                self.warnings.extend(key.warning.map(warn));
                 self.verifier.local.push(key);
             }
             "issuer" => self.rules.issuer = Some(string()?.to_owned()),

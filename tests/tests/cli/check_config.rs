@@ -82,6 +82,21 @@ async fn gateway_configuration_is_checked_as_a_gateway_reads_it() {
 }
 
 #[tokio::test]
+async fn several_lines_in_the_store_password_file_cause_a_warning() {
+    let directory = new_directory();
+    let folder = directory.path();
+    let config = "[gateway]\nstore = 'etcds://127.0.0.1:1'\nstore_user = 'me'\nstore_password_file = 'login'";
+    fs::write(folder.join("rollcall.toml"), config).expect("the file is writable");
+    for (text, warns) in [("\u{feff}# new\r\nhush\r\n\r\n", false), ("hush\nhush2\n", true)] {
+        fs::write(folder.join("login"), text).expect("the file is writable");
+        let checked = run_with(&["check-config", "rollcall.toml"], &[], folder).await;
+        check(&checked, &[]);
+        assert_eq!(checked.stderr.contains("several lines"), warns, "{}", checked.stderr);
+        assert!(!checked.stderr.contains("hush"), "{}", checked.stderr);
+    }
+}
+
+#[tokio::test]
 async fn startup_errors_are_found_without_changing_any_file() {
     let mut server = Server::on_disk(&[]);
     let data = server.data_dir().display().to_string();

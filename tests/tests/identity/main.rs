@@ -5,6 +5,7 @@ mod claims;
 mod jwks;
 mod key_server;
 mod libraries;
+mod secrets;
 
 use rollcall_tests::command::{Finished, run_with};
 use rollcall_tests::server::{Server, new_directory};

@@ -181,8 +181,15 @@ impl Base {
 /// The settings for opening the log store, for a gateway with this data directory.
 pub(super) fn settings(log: &Log, folder: Option<&DiskFolder>) -> Result<Settings, LogError> {
     let Log { address, user, password_file, ca, cert, key } = log.clone();
-    let read =
-        |file: PathBuf| Secret::from_file(&file).map_err(|why| LogError::Password(file, why));
+    let read = |file: PathBuf| match Secret::from_file(&file) {
+        Ok(password) => {
+            if let Some(warning) = password.warning() {
+                tracing::warn!(file = %file.display(), "{warning}");
+            }
+            Ok(password)
+        }
+        Err(why) => Err(LogError::Password(file, why)),
+    };
     let password = password_file.map(read).transpose()?.unwrap_or_else(|| String::new().into());
     let user = Some((user.unwrap_or_default(), password));
     let lease_file = folder.map(|folder| folder.path().join("place"));
