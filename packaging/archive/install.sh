@@ -8,6 +8,7 @@ umask 022
 
 install -D -m 755 rollcall "$root/usr/bin/rollcall"
 install -D -m 644 -t "$root/usr/share/man/man1" man/*.1
+install -D -m 644 -t "$root/usr/share/doc/rollcall" LICENSE-* THIRD-PARTY-NOTICES.txt
 install -D -m 644 -t "$root/etc/systemd/system" rollcall.service
 install -D -m 644 rollcall.sysusers "$root/etc/sysusers.d/rollcall.conf"
 [ -e "$root/etc/rollcall/rollcall.toml" ] || install -D -m 644 -t "$root/etc/rollcall" rollcall.toml

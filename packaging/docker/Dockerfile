@@ -4,11 +4,13 @@ WORKDIR /rollcall
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo install --locked --path cli --root /out \
+    && cargo xtask notices \
     && strip /out/bin/rollcall \
     && mkdir /out/data
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 COPY --from=build /out/bin/rollcall /usr/bin/rollcall
+COPY --from=build /rollcall/LICENSE-* /rollcall/target/THIRD-PARTY-NOTICES.txt /usr/share/doc/rollcall/
 # A new volume inherits the owner of this directory.
 COPY --from=build --chown=nonroot:nonroot /out/data /var/lib/rollcall
 # The server replaces `PORT` with the variable of that name, or with 7101.

@@ -10,6 +10,7 @@ mod registries;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::notices::{self, Notices};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{dev, npm, python, tools, web};
@@ -54,6 +55,7 @@ fn build(workspace: &Workspace, profile: &str, dist: &Path) -> Result {
         let tree = workspace.root.join(DEBIAN_TREE);
         web::sync_dir(&tree, &web::Files::new())?;
         Task::words("cp -R man completions")
+            .arg(notices::FILE)
             .arg(tree.display().to_string())
             .run(&dist.join(TREE))?;
         tools::package_for_debian(workspace, profile, dist)?;
@@ -69,10 +71,13 @@ fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result {
     }
     let name = format!("{TREE}-{VERSION}-{}-{}", std::env::consts::ARCH, std::env::consts::OS);
     write_tree(workspace, binary, &dist.join(&name))?;
+    let third_party = Notices::collect(workspace)?;
+    fs::write(dist.join(&name).join(notices::FILE), third_party.of_binary())?;
     tools::compress(dist, &name, &format!("{name}.tar.gz"))?;
     fs::rename(dist.join(name), dist.join(TREE))?;
-    registries::pack(workspace, &dist.join(TREE).join("rollcall"), dist)?;
-    npm::pack(workspace, dist)?;
+    registries::pack(workspace, &dist.join(TREE), dist)?;
+    let of_client = third_party.of_client(workspace)?.into_bytes();
+    npm::pack(workspace, dist, web::Files::from([(notices::FILE.to_owned(), of_client)]))?;
     python::build_wheel(workspace, dist).map(drop)
 }
 
@@ -124,7 +129,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The directory with the archive's contents. In the archive, its name also has the version and the platform.
 const TREE: &str = "rollcall";
 
-/// The directory in which `cli/Cargo.toml` expects the man pages and completions of the Debian package.
+/// The directory in which `cli/Cargo.toml` expects the generated files of the Debian package.
 const DEBIAN_TREE: &str = "target/debian-tree";
 
 /// The size limit of the stripped binary, in bytes.

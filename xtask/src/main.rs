@@ -11,6 +11,7 @@ mod figures;
 mod fuzz;
 mod javascript;
 mod lint;
+mod notices;
 mod npm;
 mod packaged;
 mod pages;
@@ -82,6 +83,8 @@ enum Command {
     /// Write the JavaScript client's tarball to target/npm
     Npm,
     Dist(dist::Dist),
+    /// Write the notices of the third-party code in the binary to target/THIRD-PARTY-NOTICES.txt
+    Notices,
     /// Write the manual, the contributors' book and llms.txt to target/site, and check their links
     Site,
 }
@@ -121,6 +124,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Fuzz(fuzz) => fuzz.run(workspace),
         Command::Web => web::run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Dist(dist) => dist.run(workspace).map(|()| ExitCode::SUCCESS),
+        Command::Notices => notices::run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Site => site::run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Npm => npm::run(workspace).map(|()| ExitCode::SUCCESS),
     }

@@ -10,11 +10,12 @@ use crate::web::{self, Files};
 use crate::workspace::Workspace;
 use crate::{javascript, pages, tools};
 
-/// Writes the tarball, and unpacks it beside itself, so that tests and linters see exactly what is shipped.
+/// Writes the tarball, and unpacks it beside itself, so that tests and linters see exactly the code that is shipped.
+/// Only `dist` adds the third-party notices, because their tool takes a minute to install.
 pub(crate) fn run(workspace: &Workspace) -> Result {
     require_node()?;
     let (tarball, dir) = (tarball(workspace), package_dir(workspace));
-    pack(workspace, &workspace.root.join(OUTPUT))?;
+    pack(workspace, &workspace.root.join(OUTPUT), Files::new())?;
     web::sync_dir(&dir, &Files::new())?;
     Task::words("tar --strip-components=1 -xf").arg(tarball.display().to_string()).run(&dir)?;
     eprintln!("wrote the npm package; in an application: npm install {}", tarball.display());
@@ -31,9 +32,9 @@ pub(crate) fn require_node() -> Result {
     Ok(())
 }
 
-/// Writes the package's tarball to `dir`.
-pub(crate) fn pack(workspace: &Workspace, dir: &Path) -> Result {
-    let mut files = web::modules(workspace)?;
+/// Writes the package's tarball to `dir`, with these additional files.
+pub(crate) fn pack(workspace: &Workspace, dir: &Path, mut files: Files) -> Result {
+    files.extend(web::modules(workspace)?);
     files.retain(|name, _| !name.starts_with("served"));
     files.extend(pages::for_package(&workspace.root, "client-wasm/README.md", &PAGES)?);
     add(workspace, &mut files, "protocol.d.ts", "docs/reference/schema/rollcall.d.ts")?;

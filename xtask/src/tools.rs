@@ -19,6 +19,10 @@ const CARGO_DENY: CargoTool =
 const CARGO_DEB: CargoTool =
     CargoTool { name: "cargo-deb", version: "3.8.0", flags: &[], is_packaged: false };
 
+/// The tool that finds the licence texts of crates.
+const BUNDLE_LICENSES: CargoTool =
+    CargoTool { name: "cargo-bundle-licenses", version: "5.0.0", flags: &[], is_packaged: false };
+
 /// The documentation site generator, without its web server, which would double the build.
 const MDBOOK: CargoTool = CargoTool {
     name: "mdbook",
@@ -403,6 +407,22 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> Result {
 /// Ensures that cargo-deb is installed.
 pub(crate) fn cargo_deb(workspace: &Workspace) -> Result {
     CARGO_DEB.install(workspace)
+}
+
+/// Ensures that cargo-bundle-licenses is installed.
+pub(crate) fn cargo_bundle_licenses(workspace: &Workspace) -> Result {
+    BUNDLE_LICENSES.install(workspace)
+}
+
+/// Returns the licence texts of all dependencies as JSON.
+pub(crate) fn bundle_licenses(workspace: &Workspace) -> Result<String> {
+    cargo_bundle_licenses(workspace)?;
+    BUNDLE_LICENSES
+        .task(workspace)?
+        .args(["--format", "json", "--prefer", "MIT"])
+        // It warns about crates that are not shipped, and about missing texts that the caller supplies.
+        .env("RUST_LOG", "error")
+        .output(&workspace.root)
 }
 
 /// Ensures that mdBook is installed.

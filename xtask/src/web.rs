@@ -140,11 +140,13 @@ fn compile(workspace: &Workspace) -> Result<PathBuf> {
     Ok(workspace.target.join("wasm32-unknown-unknown/wasm/rollcall_client_wasm.wasm"))
 }
 
+/// The arguments with which cargo selects the browser client.
+pub(crate) const PACKAGE: [&str; 4] =
+    ["--package", "rollcall-client-wasm", "--target", "wasm32-unknown-unknown"];
+
 /// A cargo command on the browser client. Commands with the same settings share their compiled macros.
 pub(crate) fn cargo(command: &str) -> Task {
-    let task = Task::words(&format!(
-        "cargo {command} --locked --package rollcall-client-wasm --target wasm32-unknown-unknown --profile wasm"
-    ));
+    let task = Task::words(&format!("cargo {command} --locked --profile wasm")).args(PACKAGE);
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let Some(home) = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))) else {
         return task;

@@ -28,6 +28,15 @@ async fn the_generated_signing_key_is_ignored_by_git_and_docker() {
 }
 
 #[test]
+fn the_image_has_the_third_party_notices() {
+    let file = read("packaging/docker/Dockerfile");
+    let (build, image) = file.rsplit_once("\nFROM ").unwrap();
+    assert!(build.contains("&& cargo xtask notices"), "{build}");
+    let copied = " /rollcall/target/THIRD-PARTY-NOTICES.txt /usr/share/doc/rollcall/\n";
+    assert!(image.contains(copied), "{image}");
+}
+
+#[test]
 fn deployments_grant_scheduling_priority() {
     assert_line("packaging/debian/rollcall.service", "LimitNICE=-5");
     assert_line("packaging/docker/compose.yaml", "ulimits: {nice: 25}");

@@ -3,6 +3,7 @@
 //! The packages are in `ROLLCALL_PACKAGES`, or else in `target/dist`.
 
 mod managers;
+mod notices;
 mod pages;
 
 use std::{
@@ -98,6 +99,7 @@ async fn the_archive_installs_a_service_with_its_user() {
     fs::write(system.join("etc/rollcall/rollcall.toml"), "id = 2").unwrap();
     install().await;
     assert_eq!(read("etc/rollcall/rollcall.toml"), "id = 2");
+    assert!(read(&format!("usr/share/doc/rollcall/{}", notices::FILE)).contains("jemalloc"));
 
     let unit = read("etc/systemd/system/rollcall.service");
     let has = |start: &str| unit.lines().any(|line| line.starts_with(start));

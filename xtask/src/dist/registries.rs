@@ -11,10 +11,13 @@ use serde_json::{Map, Value, json};
 
 use super::{VERSION, copy_into};
 use crate::process::{Result, Task};
-use crate::tools;
 use crate::workspace::Workspace;
+use crate::{notices, tools};
 
-pub(super) fn pack(workspace: &Workspace, program: &Path, dist: &Path) -> Result {
+/// `tree` has the contents of the archive.
+pub(super) fn pack(workspace: &Workspace, tree: &Path, dist: &Path) -> Result {
+    let program = tree.join("rollcall");
+    let notices = tree.join(notices::FILE);
     let platform = PLATFORMS.iter().find(|platform| platform.rust == (OS, ARCH));
     let platform = platform.ok_or_else(|| format!("there are no packages for {ARCH} {OS}"))?;
     let (name, (os, cpu)) = (platform.npm_name(), platform.node);
@@ -22,7 +25,7 @@ pub(super) fn pack(workspace: &Workspace, program: &Path, dist: &Path) -> Result
     // removes their commands, so a shared name would be removed too.
     let fields =
         json!({ "bin": { &name: "rollcall" }, "os": [os], "cpu": [cpu], "preferUnplugged": true });
-    pack_for_npm(workspace, &name, fields, program, dist)?;
+    pack_for_npm(workspace, &name, fields, &[&program, &notices], dist)?;
     let peers = |value: Value| -> Map<_, _> {
         PLATFORMS.iter().map(|it| (it.npm_name(), value.clone())).collect()
     };
@@ -31,10 +34,16 @@ pub(super) fn pack(workspace: &Workspace, program: &Path, dist: &Path) -> Result
         "peerDependencies": peers(VERSION.into()),
         "peerDependenciesMeta": peers(json!({ "optional": true })),
     });
-    pack_for_npm(workspace, NAME, fields, &workspace.root.join("packaging/npm/rollcall"), dist)?;
+    pack_for_npm(
+        workspace,
+        NAME,
+        fields,
+        &[&workspace.root.join("packaging/npm/rollcall"), &notices],
+        dist,
+    )?;
     Task::words("python3 packaging/pypi/build_wheel.py")
         .args([VERSION, platform.wheel_tags])
-        .args([program, dist].map(|path| path.display().to_string()))
+        .args([&*program, &notices, dist].map(|path| path.display().to_string()))
         .run(&workspace.root)
 }
 
@@ -42,7 +51,7 @@ fn pack_for_npm(
     workspace: &Workspace,
     name: &str,
     mut manifest: Value,
-    command: &Path,
+    files: &[&Path],
     dist: &Path,
 ) -> Result {
     manifest["name"] = name.into();
@@ -53,7 +62,9 @@ fn pack_for_npm(
     let dir = dist.join("package");
     fs::create_dir(&dir)?;
     fs::write(dir.join("package.json"), format!("{manifest:#}\n"))?;
-    fs::copy(command, dir.join("rollcall"))?;
+    for file in files {
+        fs::copy(file, dir.join(file.file_name().ok_or("a file has a name")?))?;
+    }
     fs::copy(workspace.root.join("packaging/description.txt"), dir.join("README.md"))?;
     copy_into(workspace, &["LICENSE-MIT", "LICENSE-APACHE"], &dir)?;
     tools::compress(dist, "package", &format!("{name}-{VERSION}.tgz"))?;

@@ -30,10 +30,8 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -
     steps.extend(searches(workspace, build).map(|step| step.on(Lane::Search)));
     steps.extend(client_packages().map(|step| step.on(Lane::Tools)));
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
-    steps.push(
-        call(Package, "dist", &[optimized.step, "node", "systemd", "flit", "cargo-deb"], dist)
-            .on(Lane::Package),
-    );
+    let needs = [optimized.step, "node", "systemd", "flit", "cargo-deb", "cargo-bundle-licenses"];
+    steps.push(call(Package, "dist", &needs, dist).on(Lane::Package));
     steps.extend(checks(workspace));
     steps
         .extend(suites(workspace, optimized, server).into_iter().map(|step| step.on(Lane::Suites)));
@@ -110,6 +108,12 @@ fn installations() -> Vec<Step> {
         }),
         install("cargo-deny", "cargo-deny (in target/tools)", &[], tools::cargo_deny),
         install("cargo-deb", "cargo-deb (in target/tools)", &[], tools::cargo_deb),
+        install(
+            "cargo-bundle-licenses",
+            "cargo-bundle-licenses (in target/tools)",
+            &[],
+            tools::cargo_bundle_licenses,
+        ),
     ]
 }
 
