@@ -9,6 +9,7 @@
 
 mod accessors;
 pub mod admissions;
+mod backoff;
 mod candidate;
 mod catch_up;
 mod clocks;

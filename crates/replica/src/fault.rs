@@ -225,11 +225,14 @@ pub enum Fault {
     PatchNeverFolded,
     /// Injected bug: a server dates and expires data by its own wall clock.
     OwnClockTrusted,
+    /// Injected bug: a leader without a lease answers a read once any acknowledgement arrives after it, even that of
+    /// an earlier heartbeat.
+    ConfirmedByEarlierHeartbeat,
 }
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 103] = [
+    pub const ALL: [Self; 104] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -333,6 +336,7 @@ impl Fault {
         Self::ExpiredNeverCut,
         Self::PatchNeverFolded,
         Self::OwnClockTrusted,
+        Self::ConfirmedByEarlierHeartbeat,
     ];
 }
 

@@ -14,7 +14,8 @@ impl Service {
     /// has just succeeded. May block while querying the disk's free space.
     pub(crate) fn metrics_text(&self, is_available: bool, open_metrics: bool) -> String {
         let mut now = self.context.metrics.scrape();
-        let help = "1 if this server can serve lookups and writes (probed with a 250 ms timeout), otherwise 0";
+        let help =
+            "1 if this server can serve lookups and writes (probed with a read), otherwise 0";
         now.gauge("available", help, u64::from(is_available));
         let cluster = self.backend.cluster();
         self.add_cluster(&mut now, &cluster);

@@ -6,6 +6,7 @@
 
 mod bad_peers;
 mod crashes;
+mod distance;
 mod file_limit;
 mod members;
 mod messages;

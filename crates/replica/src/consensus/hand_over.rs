@@ -1,15 +1,25 @@
-//! Leadership transfer (R24), for a leader that is shutting down or being drained.
+//! Leadership transfer (R24), for a leader that is shutting down, being drained or too slow to hold a lease.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rollcall_shared::id::NodeId;
+
+use super::backoff::Backoff;
 use super::io::StopReason;
+use super::leader::{Leader, Progress};
 use super::message::Message;
+use super::quorum::commits;
 use super::timers::Timer;
 use super::{Consensus, Role};
 
 /// How long a leader waits for a successor.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a leader serves without a lease before it hands over.
+const WITHOUT_LEASE: Duration = Duration::from_secs(2);
+/// The shortest and the longest pause between one server's attempts to hand over for lack of a lease.
+const PAUSE: RangeInclusive<Duration> = Duration::from_secs(4)..=Duration::from_hours(1);
 
 impl Consensus {
     /// Starts shutting down. A leader first transfers its leadership.
@@ -25,6 +35,31 @@ impl Consensus {
     pub(super) fn handle_hand_over(&mut self) {
         if !self.timers.is_set(Timer::Leave) {
             self.seek_successor(Timer::CancelHandOver);
+        }
+    }
+
+    /// Transfers leadership if this leader has been without a lease for a while, because another server may be closer
+    /// to a quorum. If all are equally slow, the growing pause makes the transfers rare.
+    pub(super) fn hand_over_without_lease(&mut self) {
+        let holds_lease = self.holds_lease(self.now);
+        // A new cluster's leader gets its first lease only once all servers have joined (R26).
+        if let Role::Leader(leader) = &mut self.role
+            && (holds_lease || !leader.complete)
+        {
+            leader.leased = self.now;
+        }
+        let Role::Leader(leader) = &self.role else { return };
+        let pause = self.leases.hand_over_pause;
+        let is_due = self.now.since(leader.leased) >= WITHOUT_LEASE
+            && !pause.is_some_and(|pause| pause.is_active(self.now));
+        if !is_due || !self.takes_commands() {
+            return;
+        }
+        // A successor that needs this server for its quorum would be just as slow.
+        let others = self.voters(leader, |follower| follower.acked.is_some());
+        if commits(&self.config.members, others.len(), true) {
+            self.leases.hand_over_pause = Some(Backoff::after(pause, self.now, PAUSE));
+            self.handle_hand_over();
         }
     }
 
@@ -48,29 +83,56 @@ impl Consensus {
         matches!(&self.role, Role::Leader(leader) if leader.leaving)
     }
 
-    /// During a leadership transfer, asks the successor to take over once it has persisted the whole log. The
-    /// successor is the connected voter that comes next in the round-robin order of leaders.
+    /// During a leadership transfer, asks the successor to take over. Asking a second server while the first is
+    /// connected would start a rival election.
     pub(super) fn hand_over(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if !leader.leaving {
             return;
         }
-        let live = leader.followers.keys().filter(|node| self.counts_now(**node)).copied();
-        let live: BTreeSet<_> = live.collect();
-        let Some(epoch) = self.config.members.next_epoch(self.stored.promised, &live) else {
+        let asked = leader.successor.filter(|node| self.counts_now(*node));
+        let Some(successor) = asked.or_else(|| self.choose_successor(leader)) else { return };
+        let only = BTreeSet::from([successor]);
+        let Some(epoch) = self.config.members.next_epoch(self.stored.promised, &only) else {
             return;
         };
-        let successor = self.config.members.leader(epoch);
-        let acked = leader.followers.get(&successor).and_then(|follower| follower.acked);
-        if acked.is_some_and(|(_, durable)| durable >= self.stored.log.last()) {
-            self.send(successor, Message::Elect { epoch });
+        if let Role::Leader(leader) = &mut self.role {
+            leader.successor = Some(successor);
         }
+        self.send(successor, Message::Elect { epoch });
+    }
+
+    /// The next suitable voter in the round-robin order of leaders, once it is ready to take over.
+    fn choose_successor(&self, leader: &Leader) -> Option<NodeId> {
+        let members = &self.config.members;
+        let next = |among| Some(members.leader(members.next_epoch(self.stored.promised, &among)?));
+        let has = |follower: &Progress, index| {
+            follower.acked.is_some_and(|(_, durable)| durable >= index)
+        };
+        if !self.holds_lease(self.now) {
+            // Waiting for the acknowledgement of the whole log could outlast the transfer. ELECT follows the entries
+            // in flight on the same connection.
+            return next(self.voters(leader, |follower| has(follower, self.commit)));
+        }
+        let hold = self.config.timings.hold;
+        let is_prompt =
+            |follower: &Progress| follower.echo.is_some_and(|sent| self.now.since(sent) < hold);
+        let successor =
+            next(self.voters(leader, is_prompt)).or_else(|| next(self.voters(leader, |_| true)))?;
+        has(leader.followers.get(&successor)?, self.stored.log.last()).then_some(successor)
+    }
+
+    /// The connected voters whose progress satisfies `filter`.
+    fn voters(&self, leader: &Leader, filter: impl Fn(&Progress) -> bool) -> BTreeSet<NodeId> {
+        let followers = leader.followers.iter().filter(|(_, follower)| filter(follower));
+        followers.map(|(node, _)| *node).filter(|node| self.counts_now(*node)).collect()
     }
 
     /// Resumes leading after no successor took over in time.
     pub(super) fn cancel_hand_over(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.leaving = false;
+            leader.successor = None;
         }
     }
 

@@ -12,13 +12,15 @@ use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 
 use super::admissions::Admissions;
+use super::backoff::Backoff;
 use super::digest::ahead;
 use super::entry::{Entry, Op};
-use super::ids::{Boot, Epoch, Index, ReadId};
+use super::ids::{Boot, Epoch, Index};
 use super::journal::Record;
 use super::message::{Heartbeat, Message};
 use super::peer::Violation;
 use super::quorum::commits;
+use super::read::FollowerReads;
 use super::retry::Delay;
 use super::silence::LeaderLoss;
 use super::timers::Timer;
@@ -47,6 +49,8 @@ pub(super) struct Leader {
     pub(super) confirmed: Instant,
     /// When this server became the leader.
     since: Instant,
+    /// The last heartbeat at which this leader held its lease, or when this leadership began.
+    pub(super) leased: Instant,
     /// The servers that voted for this leader in this epoch, excluding those replaced by another server with the same
     /// id.
     promised: BTreeSet<NodeId>,
@@ -61,6 +65,8 @@ pub(super) struct Leader {
     stuck: Option<(Instant, Epoch)>,
     /// Whether the leader is transferring its leadership (R24).
     pub(super) leaving: bool,
+    /// The server that has been asked to take over in the current transfer.
+    pub(super) successor: Option<NodeId>,
 }
 
 /// The leader's view of a follower's progress, valid for one connection and one epoch.
@@ -73,21 +79,13 @@ pub(super) struct Progress {
     /// The commit index most recently sent to the follower.
     sent_commit: Index,
     /// The send time of the newest heartbeat that the follower acknowledged, by the leader's clock.
-    echo: Option<Instant>,
+    pub(super) echo: Option<Instant>,
     /// When the follower sent its newest heartbeat acknowledgement, by the follower's clock.
     sent: Option<Instant>,
     /// The index of the leader's last compacted entry when its announcement of the epoch (NEWEPOCH) was last sent to
     /// the follower.
     greeted: Index,
-    /// The follower's pending read point (read index) request, which waits until the leader has a lease.
-    pub(super) pending_read: Option<ReadId>,
-}
-
-/// A period without read leases for a follower that made a write wait until its lease expired (R18).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Penalty {
-    until: Instant,
-    lasts: Duration,
+    pub(super) reads: FollowerReads,
 }
 
 /// The maximum number of unacknowledged entries in flight to a follower.
@@ -107,11 +105,11 @@ impl Leader {
     /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest<H: Hasher>(&self, now: Instant, hasher: &mut H) {
         (3, self.epoch, self.init, self.unstored, &self.promised).hash(hasher);
-        (self.settled, self.complete, self.announced, self.leaving).hash(hasher);
+        (self.settled, self.complete, self.announced, self.leaving, self.successor).hash(hasher);
         (ahead(self.commit_from, now), self.stuck.map(|(_, epoch)| epoch)).hash(hasher);
         for (node, follower) in &self.followers {
-            let Progress { acked, next, sent_commit, pending_read, .. } = follower;
-            (node, acked, next, sent_commit, pending_read).hash(hasher);
+            let Progress { acked, next, sent_commit, .. } = follower;
+            (node, acked, next, sent_commit).hash(hasher);
         }
     }
 
@@ -147,12 +145,14 @@ impl Consensus {
             acknowledged: Instant::default(),
             confirmed: self.now,
             since: self.now,
+            leased: self.now,
             promised,
             followers: BTreeMap::new(),
             appended: VecDeque::new(),
             unstored: init.next(),
             stuck: None,
             leaving: false,
+            successor: None,
         }));
         self.outputs.push_back(Output::Leading { epoch });
         self.committed(commit.min(init));
@@ -289,6 +289,7 @@ impl Consensus {
             self.send_heartbeat(node);
         }
         self.hand_over();
+        self.hand_over_without_lease();
     }
 
     fn send_heartbeat(&mut self, node: NodeId) {
@@ -321,7 +322,7 @@ impl Consensus {
         };
         let old = |(at, _): &&(Instant, Index)| self.now.since(*at) > timings.lease / 2;
         let due = leader.appended.iter().rev().find(old).map_or(leader.init, |(_, last)| *last);
-        let penalised = self.leases.penalties.get(&node).is_some_and(|p| p.until > self.now);
+        let penalised = self.leases.penalties.get(&node).is_some_and(|p| p.is_active(self.now));
         let keeps_up = received >= self.commit.max(due);
         // While commits wait for earlier leases to expire, grant no read lease: a follower could pick a read index
         // that cannot commit yet. Without a lease, it asks the leader, which returns an earlier read index (R15).
@@ -340,14 +341,12 @@ impl Consensus {
 
     /// Withholds read leases from `node` for a while, because a write had to wait for its lease to expire.
     pub(super) fn penalise(&mut self, node: NodeId) {
-        let before = self.leases.penalties.get(&node);
-        let again = before.filter(|before| self.now.since(before.until) < PENALTY_MAX);
-        let lasts = again.map_or(PENALTY, |before| (before.lasts * 2).min(PENALTY_MAX));
-        self.leases.penalties.insert(node, Penalty { until: self.now + lasts, lasts });
+        let before = self.leases.penalties.get(&node).copied();
+        self.leases.penalties.insert(node, Backoff::after(before, self.now, PENALTY..=PENALTY_MAX));
     }
 
     /// The latest time such that a commit quorum acknowledged a heartbeat sent at or after it (R17).
-    fn quorum_time(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn quorum_time(&self, now: Instant) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
         let times = leader.followers.iter().filter(|(node, _)| self.counts_now(**node));
         let mut times: Vec<_> = times.filter_map(|(_, follower)| follower.echo).collect();
@@ -399,7 +398,7 @@ impl Consensus {
         })
     }
 
-    /// Whether this server leads and may answer reads at `now`.
+    /// Whether this server leads and may answer reads at `now` without a round trip.
     #[must_use]
     pub fn holds_lease(&self, now: Instant) -> bool {
         if planted(Fault::ReadsWithoutLease) {

@@ -12,9 +12,9 @@ use std::time::Duration;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 
+use super::backoff::Backoff;
 use super::digest::ahead;
 use super::ids::{Epoch, PeerLink};
-use super::leader::Penalty;
 use super::timings::Timings;
 
 /// This server's lease state: the leases that it holds, the read leases that it has granted, and the leaders'
@@ -35,7 +35,9 @@ pub(super) struct Leases {
     /// leader at that time (R34).
     pub(super) confirmed: Instant,
     /// Followers that get no read lease for a while, because a write had to wait for their last one to expire (R18).
-    pub(super) penalties: BTreeMap<NodeId, Penalty>,
+    pub(super) penalties: BTreeMap<NodeId, Backoff>,
+    /// The pause after this server last tried to hand over for lack of a lease (R24).
+    pub(super) hand_over_pause: Option<Backoff>,
     /// When this server last started a new epoch because a follower had voted in a higher epoch and so rejected it
     /// as leader (R12a).
     pub(super) forced: Option<Instant>,
@@ -72,6 +74,7 @@ impl Leases {
             read: None,
             confirmed: now,
             penalties: BTreeMap::new(),
+            hand_over_pause: None,
             forced: None,
         }
     }

@@ -1,6 +1,6 @@
 //! Read points: the index that a server must have applied before it answers a read (R19).
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
@@ -14,34 +14,59 @@ use crate::fault::{Fault, planted};
 /// The reads that are waiting for a read point (read index).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
-    waiting: BTreeSet<ReadId>,
-    in_flight: Option<ReadPointRequest>,
+    /// In arrival order, so the reads that a request covers come first.
+    waiting: VecDeque<WaitingRead>,
+    last_request: Option<ReadPointRequest>,
     /// The id of the most recent read point (read index) request.
     number: u64,
 }
 
-/// A read point (read index) request in flight to the leader. It covers the reads that were waiting when it was
-/// sent.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct WaitingRead {
+    read: ReadId,
+    arrived: Instant,
+    /// The first request to the leader that was sent after the read arrived. Any later request covers it too.
+    request: Option<ReadId>,
+}
+
+/// A read point (read index) request to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct ReadPointRequest {
     node: NodeId,
     epoch: Epoch,
-    read: ReadId,
-    serves: BTreeSet<ReadId>,
+    sent: Instant,
 }
 
 impl Reads {
-    /// Requeues the request in flight if it was sent to `node`, whose connection has closed.
+    /// Requeues the requests in flight if they were sent to `node`, whose connection has closed.
     pub(super) fn link_ended(&mut self, node: NodeId) {
-        if self.in_flight.as_ref().is_some_and(|request| request.node == node) {
+        if self.last_request.is_some_and(|request| request.node == node) {
             self.requeue();
         }
     }
 
-    /// Requeues the reads of the request in flight, which will get no response.
+    /// Requeues the reads of the requests in flight, which will get no response.
     pub(super) fn requeue(&mut self) {
-        let serves = self.in_flight.take().map(|request| request.serves);
-        self.waiting.extend(serves.into_iter().flatten());
+        self.last_request = None;
+        self.waiting.iter_mut().for_each(|waiting| waiting.request = None);
+    }
+}
+
+/// One follower's read point (read index) requests that the leader has not answered, with their arrival times.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FollowerReads(VecDeque<(ReadId, Instant)>);
+
+impl FollowerReads {
+    /// At the limit, a request replaces the one before it, because its response covers both.
+    fn push(&mut self, request: ReadId, now: Instant) {
+        self.0.truncate(MAX_FOLLOWER_READS - 1);
+        self.0.push_back((request, now));
+    }
+
+    /// Removes the requests that arrived before `time`, and returns the newest.
+    fn take_before(&mut self, time: Instant) -> Option<ReadId> {
+        let count = self.0.partition_point(|(_, arrived)| *arrived < time);
+        self.0.drain(..count).next_back().map(|(request, _)| request)
     }
 }
 
@@ -52,9 +77,7 @@ impl Consensus {
         self.now = now;
         match self.read_point(self.now) {
             Some(point) => self.outputs.push_back(Output::ReadPoint { read, point }),
-            None => {
-                self.reads.waiting.insert(read);
-            }
+            None => self.reads.waiting.push_back(WaitingRead { read, arrived: now, request: None }),
         }
     }
 
@@ -66,9 +89,8 @@ impl Consensus {
 
     /// Cancels a read that no longer needs its read point (read index).
     pub fn forget_read(&mut self, read: ReadId) {
-        self.reads.waiting.remove(&read);
-        if let Some(request) = &mut self.reads.in_flight {
-            request.serves.remove(&read);
+        if let Some(at) = self.reads.waiting.iter().position(|waiting| waiting.read == read) {
+            self.reads.waiting.remove(at);
         }
     }
 
@@ -107,62 +129,106 @@ impl Consensus {
         (current && now < lease.until).then(|| (self.stored.log.last(), lease.until))
     }
 
-    /// Gives the waiting reads their read point (read index), or sends the leader one request for all of them.
+    /// A time until which no other leader can have committed anything. This leader may act on the requests and timers
+    /// from strictly before it (R19). It is the end of the lease, or else the send time of the newest heartbeat that a
+    /// commit quorum has acknowledged.
+    #[must_use]
+    pub fn sole_leader_until(&self, now: Instant) -> Option<Instant> {
+        let Role::Leader(leader) = &self.role else { return None };
+        if planted(Fault::ReadsWithoutLease) {
+            return Some(Instant::from_micros(u64::MAX));
+        }
+        let acknowledged = self.quorum_time(now).filter(|_| leader.complete)?;
+        let lease_end = acknowledged + self.config.timings.hold;
+        if lease_end > now {
+            return Some(lease_end);
+        }
+        Some(if planted(Fault::ConfirmedByEarlierHeartbeat) {
+            leader.confirmed
+        } else {
+            acknowledged
+        })
+    }
+
+    /// Gives the waiting reads their read point (read index), or requests one from the leader.
     pub(super) fn request_read_point(&mut self) {
-        self.answer_read_requests();
         let epoch = self.min_epoch();
         let leader = self.contact.filter(|contact| contact.leads).map(|contact| contact.with);
         // A read index request to a former leader, or from an earlier epoch, will get no response.
-        let request = self.reads.in_flight.as_ref();
+        let request = self.reads.last_request;
         if request.is_some_and(|request| Some(request.node) != leader || request.epoch != epoch) {
             self.reads.requeue();
+        }
+        if matches!(self.role, Role::Leader(_)) {
+            return self.answer_reads_as_leader();
         }
         if self.reads.waiting.is_empty() {
             return;
         }
         if let Some(point) = self.read_point(self.now) {
-            for read in std::mem::take(&mut self.reads.waiting) {
-                self.outputs.push_back(Output::ReadPoint { read, point });
-            }
-            return;
+            return self.give_read_point(point, |_| true);
         }
         // A non-member serves no reads.
-        let may_request = self.reads.in_flight.is_none() && self.is_member(self.config.me);
-        let Some(node) = leader.filter(|_| may_request) else { return };
-        if self.peers.get(&node).is_none_or(|peer| peer.hello.is_none()) {
-            return;
+        let Some(node) = leader.filter(|_| self.is_member(self.config.me)) else { return };
+        let is_connected = self.peers.get(&node).is_some_and(|peer| peer.hello.is_some());
+        if is_connected && self.is_request_due() {
+            self.reads.number += 1;
+            let read = ReadId(self.reads.number);
+            let newest = self.reads.waiting.iter_mut().rev();
+            for waiting in newest.take_while(|waiting| waiting.request.is_none()) {
+                waiting.request = Some(read);
+            }
+            self.reads.last_request = Some(ReadPointRequest { node, epoch, sent: self.now });
+            self.send(node, Message::Read { read });
         }
-        self.reads.number += 1;
-        let read = ReadId(self.reads.number);
-        let serves = std::mem::take(&mut self.reads.waiting);
-        self.reads.in_flight = Some(ReadPointRequest { node, epoch, read, serves });
-        self.send(node, Message::Read { read });
+    }
+
+    /// New reads share the next request, which follows the last one's response. They wait no longer than a heartbeat
+    /// for it, because a leader without a lease takes two round trips to respond.
+    fn is_request_due(&self) -> bool {
+        let Reads { waiting, last_request, .. } = &self.reads;
+        let is_new = |waiting: &WaitingRead| waiting.request.is_none();
+        let heartbeat = self.config.timings.heartbeat;
+        let is_late = last_request.is_some_and(|request| self.now.since(request.sent) >= heartbeat);
+        waiting.back().is_some_and(is_new) && (waiting.front().is_some_and(is_new) || is_late)
+    }
+
+    /// Gives `point` to the oldest reads, as far as it covers them.
+    fn give_read_point(&mut self, point: Index, covers: impl Fn(&WaitingRead) -> bool) {
+        while let Some(waiting) = self.reads.waiting.pop_front_if(|waiting| covers(waiting)) {
+            self.outputs.push_back(Output::ReadPoint { read: waiting.read, point });
+        }
     }
 
     pub(super) fn handle_read(&mut self, node: NodeId, read: ReadId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(follower) = leader.followers.get_mut(&node)
         {
-            follower.pending_read = Some(read);
+            follower.reads.push(read, self.now);
         }
     }
 
-    /// Responds to the followers' read point (read index) requests, if this server is a leader with a lease.
-    fn answer_read_requests(&mut self) {
+    /// Answers the reads of this leader and its followers that arrived while no other leader could commit.
+    fn answer_reads_as_leader(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        if leader.followers.values().all(|follower| follower.pending_read.is_none()) {
+        let is_idle = self.reads.waiting.is_empty()
+            && leader.followers.values().all(|follower| follower.reads.0.is_empty());
+        // After a membership change, the new members commit without replacing this leader (R40).
+        if is_idle || self.is_closed() {
             return;
         }
-        let Some(point) = self.read_point(self.now) else { return };
+        let Some(until) = self.sole_leader_until(self.now) else { return };
         let Role::Leader(leader) = &mut self.role else { return };
         let epoch = leader.epoch;
-        let take_pending = |(node, follower): (&NodeId, &mut super::leader::Progress)| {
-            follower.pending_read.take().map(|read| (*node, read))
-        };
-        for (node, read) in leader.followers.iter_mut().filter_map(take_pending).collect::<Vec<_>>()
-        {
+        let point = self.commit.max(leader.init);
+        let followers = leader.followers.iter_mut();
+        let answered: Vec<_> = followers
+            .filter_map(|(node, follower)| Some((*node, follower.reads.take_before(until)?)))
+            .collect();
+        for (node, read) in answered {
             self.send(node, Message::ReadPoint { read, epoch, point });
         }
+        self.give_read_point(point, |waiting| waiting.arrived < until);
     }
 
     pub(super) fn handle_read_point(
@@ -172,13 +238,12 @@ impl Consensus {
         _epoch: Epoch,
         point: Index,
     ) {
-        let answered = |request: &ReadPointRequest| request.node == node && request.read == read;
-        if !self.reads.in_flight.as_ref().is_some_and(answered) {
-            return;
-        }
-        let serves = self.reads.in_flight.take().map(|request| request.serves);
-        for read in serves.into_iter().flatten() {
-            self.outputs.push_back(Output::ReadPoint { read, point });
+        let was_asked = self.reads.last_request.is_some_and(|request| request.node == node);
+        if was_asked && read.0 <= self.reads.number {
+            self.give_read_point(point, |waiting| waiting.request.is_some_and(|sent| sent <= read));
         }
     }
 }
+
+/// The most requests that a leader queues per follower. A follower sends about 40 in the second that a read waits.
+const MAX_FOLLOWER_READS: usize = 64;

@@ -26,7 +26,7 @@ impl Replica {
     /// Whether this server delivers the webhooks: it leads, and has applied the entries of earlier leaders.
     #[must_use]
     pub fn sends_webhooks(&self) -> bool {
-        self.leading.is_some() && self.consensus.is_settled() && self.settles.is_none()
+        self.leading.is_some() && self.may_decide()
     }
 
     pub(super) fn flush_calls(&mut self) {

@@ -222,7 +222,7 @@ impl Replica {
     ) {
         let after = self.consensus.last();
         if let Some(leading) = &mut self.leading {
-            leading.attach(PendingAttach { node, on, link, identity, after });
+            leading.attach(PendingAttach { node, on, link, identity, after, arrived: self.now });
         }
     }
 
@@ -232,7 +232,8 @@ impl Replica {
         let mut done = false;
         while self.may_decide() {
             let Some(leading) = &mut self.leading else { break };
-            let Some(pending) = leading.poll_pending(self.applied) else { break };
+            let is_confirmed = |arrived| self.consensus.sole_leader_until(self.now) > Some(arrived);
+            let Some(pending) = leading.poll_pending(self.applied, is_confirmed) else { break };
             if self.live_generation(&pending.identity).is_some() {
                 let session = self.session_of(&pending.identity);
                 self.answer_attach(&pending, session);
@@ -251,12 +252,10 @@ impl Replica {
         done
     }
 
-    /// Whether this server, as the leader, may make decisions about client sessions. It must hold its lease, and
-    /// the log that it was elected with must have reached a quorum. It must also have applied the entries committed
-    /// by then.
+    /// Whether this server, as the leader, may make decisions from its state. The log that it was elected with must
+    /// have reached a quorum, and it must have applied the entries committed by then.
     pub(super) fn may_decide(&self) -> bool {
-        let settled = self.consensus.is_settled() && self.settles.is_none();
-        settled && self.consensus.holds_lease(self.now)
+        self.consensus.is_settled() && self.settles.is_none()
     }
 
     fn session_of(&self, identity: &Identity) -> Result<Session, NoSession> {
@@ -303,6 +302,12 @@ impl Replica {
         if self.may_decide() && !self.is_behind() {
             for _ in 0..MAX_EXPIRED {
                 let Some(leading) = &mut self.leading else { return };
+                let Some(due) = leading.timers().next().filter(|due| *due <= self.now) else {
+                    return;
+                };
+                if self.consensus.sole_leader_until(self.now) <= Some(due) {
+                    break;
+                }
                 let Some(identity) = leading.timers_mut().poll(self.now) else { return };
                 if !self.expire(&identity) {
                     break;

@@ -7,6 +7,7 @@ mod attaching;
 mod cluster;
 mod compaction;
 mod cut_off;
+mod distant;
 mod members;
 mod order;
 mod partial_partitions;

@@ -55,6 +55,8 @@ pub(crate) struct PendingAttach {
     pub(crate) identity: Identity,
     /// The leader's last log index when the request arrived, which must be applied before responding.
     pub(crate) after: Index,
+    /// When the request arrived.
+    pub(crate) arrived: Instant,
 }
 
 impl Attached {
@@ -171,11 +173,17 @@ impl Attached {
         &mut self.timers
     }
 
-    /// The next session request that can be answered from the state at index `applied`.
-    pub(crate) fn poll_pending(&mut self, applied: Index) -> Option<PendingAttach> {
+    /// The next session request that can be answered from the state at index `applied`. `is_confirmed` tells whether
+    /// this server is known to have still led at a request's arrival time.
+    pub(crate) fn poll_pending(
+        &mut self,
+        applied: Index,
+        is_confirmed: impl Fn(Instant) -> bool,
+    ) -> Option<PendingAttach> {
         // Each request waits for the log index `after`. A leader's log only grows, so the queue is already sorted
         // by that index.
-        self.pending.pop_front_if(|pending| pending.after <= applied)
+        self.pending
+            .pop_front_if(|pending| pending.after <= applied && is_confirmed(pending.arrived))
     }
 
     /// Records that the entry at `index` opens a session for a waiting connection.

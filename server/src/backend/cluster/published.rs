@@ -238,9 +238,8 @@ impl Published {
         let until = replica.readable_until(now).unwrap_or_default();
         self.readable_until.store(until.as_micros(), Ordering::Release);
         let (mut known, before) = (Leadership::of(replica), **self.leadership.load());
-        if until == Instant::default() {
-            // Without a read lease, this server's copy of the cluster-wide settings may be stale, so keep the
-            // previously published ones.
+        if known.leader.is_none() || replica.is_behind() {
+            // A replay passes through earlier cluster-wide settings, so keep the previously published ones.
             known.settings = before.settings;
         }
         if known != before {

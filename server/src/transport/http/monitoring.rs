@@ -91,7 +91,9 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
         true => "application/openmetrics-text; version=1.0.0; charset=utf-8",
         false => "text/plain; version=0.0.4; charset=utf-8",
     };
-    let is_serving = timeout(SCRAPE_PROBE_TIMEOUT, exchange.is_readable()).await.unwrap_or(false);
+    let has_leader = exchange.service().backend.cluster().leader.is_some();
+    let limit = if has_leader { PROBE_TIMEOUT } else { SCRAPE_PROBE_TIMEOUT };
+    let is_serving = timeout(limit, exchange.is_readable()).await.unwrap_or(false);
     let service = Arc::clone(exchange.service());
     // Render one scrape at a time, so that concurrent scrapes do not take more CPU from clients.
     let permit = Arc::clone(&service.scrapes).acquire_owned().await;
@@ -115,6 +117,6 @@ async fn is_available(exchange: &Exchange) -> bool {
 /// Timeout for the test read that checks whether this server is available. It is longer than the time that a read
 /// waits for a leader.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Timeout for the test read with which a metrics scrape checks availability. It is short because a scraper polls
-/// many servers. Clients also switch to another server after waiting this long.
+/// Timeout for the test read of a metrics scrape while no leader is known. It is short, so that monitoring stays
+/// responsive during an outage.
 const SCRAPE_PROBE_TIMEOUT: Duration = Duration::from_millis(250);

@@ -26,6 +26,7 @@ mod leaders;
 mod silences;
 mod thin_links;
 mod transfers;
+mod without_lease;
 
 /// The server under test, with a disk that completes writes immediately.
 struct Scripted {
@@ -106,16 +107,20 @@ impl Scripted {
 
     /// The leader of epoch 0, with its log on a quorum, in a three-server cluster that is in use.
     fn leader() -> Self {
-        let mut scripted = Self::new(3, 3, first_boot(3));
-        for peer in [1, 2] {
+        Self::leader_of(3)
+    }
+
+    fn leader_of(members: u32) -> Self {
+        let mut scripted = Self::new(members, members, first_boot(members));
+        for peer in 1..members {
             scripted.link_as(peer, None);
         }
-        for peer in [1, 2] {
+        for peer in 1..members {
             scripted.link(peer);
             scripted.receive(peer, ack(1));
         }
         scripted.write();
-        for peer in [1, 2] {
+        for peer in 1..members {
             scripted.receive(peer, ack(2));
         }
         assert!(scripted.core.is_settled() && scripted.core.commit() == Index(2));

@@ -197,7 +197,7 @@ fn mass_expiry_is_split_into_batches() {
 }
 
 #[test]
-fn leader_defers_expiry_until_it_holds_its_lease() {
+fn leader_defers_expiry_until_a_quorum_confirms_it() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     connect(&mut world, 3, link, 1, "ann");

@@ -52,6 +52,7 @@ fn pending_attach(client_index: usize, node: u32, link: u64, after: u64) -> Pend
         link: LinkId(link),
         identity: identity(client_index),
         after: Index(after),
+        arrived: Instant::default(),
     }
 }
 
@@ -127,14 +128,14 @@ fn attach_response_waits_until_earlier_entries_are_applied() {
     let mut attached = attached();
     attached.attach(pending_attach(0, 1, 1, 3));
     attached.attach(pending_attach(2, 1, 2, 5));
-    assert!(attached.poll_pending(Index(2)).is_none());
-    let first = attached.poll_pending(Index(4)).unwrap();
+    assert!(attached.poll_pending(Index(2), |_| true).is_none());
+    let first = attached.poll_pending(Index(4), |_| true).unwrap();
     assert_eq!(first.link, LinkId(1));
-    assert!(attached.poll_pending(Index(4)).is_none());
+    assert!(attached.poll_pending(Index(4), |_| true).is_none());
     attached.requeue(first);
-    assert_eq!(attached.poll_pending(Index(5)).unwrap().link, LinkId(1));
-    assert_eq!(attached.poll_pending(Index(5)).unwrap().link, LinkId(2));
-    assert!(attached.poll_pending(Index(9)).is_none());
+    assert_eq!(attached.poll_pending(Index(5), |_| true).unwrap().link, LinkId(1));
+    assert_eq!(attached.poll_pending(Index(5), |_| true).unwrap().link, LinkId(2));
+    assert!(attached.poll_pending(Index(9), |_| true).is_none());
 }
 
 #[test]
@@ -146,10 +147,10 @@ fn detach_and_server_loss_cancel_pending_attach_responses() {
     attached.attach(pending_attach(2, 3, 3, 0));
     attached.detach(now, NodeId(1), &identity(0), true, false);
     attached.server_lost(now, NodeId(3));
-    let left = attached.poll_pending(Index(0)).unwrap();
+    let left = attached.poll_pending(Index(0), |_| true).unwrap();
     assert_eq!(left.link, LinkId(2));
     attached.opening(Index(4), left);
     attached.server_lost(now, NodeId(2));
     assert!(attached.opened(Index(4)).is_none());
-    assert!(attached.poll_pending(Index(0)).is_none());
+    assert!(attached.poll_pending(Index(0), |_| true).is_none());
 }
