@@ -33,7 +33,7 @@ mod truth;
 mod webhooks;
 
 use rollcall_replica::command::{CallId, Called};
-use rollcall_replica::consensus::ids::Index;
+use rollcall_replica::consensus::ids::{Index, ReadId};
 use rollcall_replica::consensus::journal::{Record, Stored};
 use rollcall_replica::{Change, Directory, LinkId, Output, Refused, Replica};
 use rollcall_shared::id::{ClientId, RequestId, Revision, SessionNumber};
@@ -84,6 +84,8 @@ pub enum Event<'a> {
     Committed { index: Index },
     /// A server's lease lets it answer reads from the state after entry `point`.
     ReadPoint { node: u32, point: Index },
+    /// A read reached a server's replica state machine.
+    ReadArrived { node: u32, read: ReadId },
     /// A server's replica state machine produced an output for the threads that serve clients.
     Output { node: u32, output: &'a Output, replica: &'a Replica },
     /// A server exposed a whole new state to its clients, at startup or after installing a snapshot.

@@ -3,6 +3,7 @@
 //! The modules `crowd` and `watch` simulate clients and subscribers. A `World` provides the servers.
 
 mod archive;
+mod availability;
 mod backend;
 mod careless;
 mod chaos;
@@ -22,6 +23,7 @@ mod progress;
 mod room_sets;
 mod server;
 mod session_checks;
+mod sickness;
 mod snapshot_thread;
 mod storing;
 mod trace;

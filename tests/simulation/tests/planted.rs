@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 96] = [
+const FAULTS: [(Fault, Kind, u64); 97] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -115,6 +115,7 @@ const FAULTS: [(Fault, Kind, u64); 96] = [
     (ExpiredNeverCut, Archive, 200),
     (PatchNeverFolded, Archive, 200),
     (OwnClockTrusted, Careless, 50),
+    (ConfirmedByEarlierHeartbeat, Leases, 2_000),
 ];
 
 /// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers

@@ -26,7 +26,9 @@ async fn servers_200_ms_apart_serve_everything() {
         assert_eq!(port_of(cluster.server(id % 3 + 1), &name).await, Some(id));
         eventually("the leader's setting applies", async || {
             let welcome = request_with_retries(&cluster, &[id], &name, 2, "Hello", json!({})).await;
-            (welcome["session_grace_ms"] == 120_000).then_some(()).ok_or(welcome.to_string())
+            (welcome["session_grace_ms"] == 120_000)
+                .then_some(())
+                .ok_or_else(|| welcome.to_string())
         })
         .await;
         cluster.wait_ready_of(id).await;

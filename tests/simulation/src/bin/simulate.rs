@@ -16,7 +16,7 @@ Simulates clusters and gateways from seeds and checks their protocols after ever
 
   --members M   only clusters of M servers, 1 to 7
   --plan K      only runs of one kind: general, sessions, first-start, snapshots, hand-over,
-                lost-disks, liveness, leases, restored, gateways, members, archive, careless
+                lost-disks, liveness, leases, restored, gateways, members, archive, careless, sick
   --twice       each seed two times: equal seeds must give equal runs
   --repeat N    as --twice, for the first N seeds only
 

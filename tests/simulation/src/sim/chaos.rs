@@ -1,5 +1,6 @@
 //! Injects faults into a simulated cluster, and heals them.
 
+use super::cluster::BOOTSTRAP_TIME;
 use super::storing::DiskOutcome;
 use super::{Count, Kind, Next, Outcome, Sim};
 use rollcall_replica::consensus::{MemberChange, RoleKind, Unchanged};
@@ -20,9 +21,11 @@ pub(crate) enum FaultKind {
     FailedDisk,
     FullDisk,
     Change,
+    Sicken,
+    RestartHealthy,
 }
 
-const FAULT_KINDS: [FaultKind; 11] = [
+const FAULT_KINDS: [FaultKind; 13] = [
     FaultKind::Crash,
     FaultKind::Pause,
     FaultKind::Cut,
@@ -34,6 +37,8 @@ const FAULT_KINDS: [FaultKind; 11] = [
     FaultKind::FailedDisk,
     FaultKind::FullDisk,
     FaultKind::Change,
+    FaultKind::Sicken,
+    FaultKind::RestartHealthy,
 ];
 
 impl Sim {
@@ -57,6 +62,8 @@ impl Sim {
             FaultKind::FailedDisk => faults.failed_disk,
             FaultKind::FullDisk => faults.full_disk,
             FaultKind::Change => faults.change,
+            FaultKind::Sicken => faults.sicken,
+            FaultKind::RestartHealthy => faults.restart_healthy,
         };
         self.schedule_randomly(mean, Next::Fault(fault));
     }
@@ -107,6 +114,9 @@ impl Sim {
             FaultKind::FailedDisk => self.fail_disk(node)?,
             FaultKind::FullDisk => self.fill_disk(node),
             FaultKind::Change => self.change_members(node)?,
+            FaultKind::Sicken | FaultKind::RestartHealthy if self.now < BOOTSTRAP_TIME => {}
+            FaultKind::Sicken => self.sicken(node),
+            FaultKind::RestartHealthy => self.restart_healthy(node)?,
             FaultKind::SlowDisks => {
                 self.counts.add(Count::SlowDisks);
                 self.world.slow_until = self.now + self.random.between(1, 800_000);
@@ -152,7 +162,7 @@ impl Sim {
         Ok(())
     }
 
-    fn shut_down(&mut self, node: u32) -> Outcome {
+    pub(super) fn shut_down(&mut self, node: u32) -> Outcome {
         let Some(replica) =
             self.world.servers.get(&node).and_then(|server| server.replica.as_ref())
         else {

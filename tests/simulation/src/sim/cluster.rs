@@ -10,19 +10,27 @@ use rollcall_replica::consensus::ids::{Epoch, PeerLink};
 use rollcall_replica::{ClientInput, Directory, Format, Input};
 use rollcall_shared::id::NodeId;
 
+use super::availability::Customer;
 use super::chaos::FaultKind;
 use super::incarnations::Incarnations;
 use super::network::Network;
 use super::server::Server;
-use super::{Outcome, Plan, Sim, World};
-use crate::invariants::{self, Invariant};
+use super::sickness::Sickness;
+use super::{Kind, Outcome, Plan, Sim, World};
+use crate::invariants::{self, Event, Invariant};
 use crate::random::Random;
+
+/// The time within which healthy servers bootstrap, in microseconds. Bootstrap needs all of them (R26).
+pub(super) const BOOTSTRAP_TIME: u64 = 2_000_000;
 
 /// The simulated servers and the network between them.
 pub(crate) struct Cluster {
     pub(super) servers: BTreeMap<u32, Server>,
     pub(super) network: Network,
     pub(super) slow_until: u64,
+    /// The latest sickness, which may have ended.
+    pub(super) sickness: Option<Sickness>,
+    pub(super) customers: BTreeMap<u32, Customer>,
     pub(super) lost_disks: u32,
     pub(super) incarnations: Incarnations,
     /// The highest epoch whose leader has committed the entries that it had when elected, and the time of that
@@ -64,6 +72,8 @@ pub(crate) enum Next {
     Client { client: usize },
     /// A subscriber takes its next step.
     Watcher { watcher: usize },
+    /// The clients that check availability take their next step.
+    Customers,
     /// Inject a fault.
     Fault(FaultKind),
 }
@@ -77,6 +87,8 @@ impl World for Cluster {
             servers: servers.collect(),
             network: Network::default(),
             slow_until: 0,
+            sickness: None,
+            customers: BTreeMap::new(),
             lost_disks: 0,
             incarnations: Incarnations::default(),
             settled: None,
@@ -110,6 +122,9 @@ impl World for Cluster {
     }
 
     fn schedule_faults(sim: &mut Sim<Self>) {
+        if sim.plan.kind == Kind::Sick {
+            sim.at(BOOTSTRAP_TIME, Next::Customers);
+        }
         sim.schedule_faults();
     }
 
@@ -218,6 +233,7 @@ impl Sim {
     }
 
     fn handle(&mut self, next: Next) -> Outcome {
+        next.node().into_iter().for_each(|node| self.throttle(node));
         // A paused process handles no events until it resumes, so they all arrive late.
         if let Some(node) = next.node()
             && let Some(until) =
@@ -262,6 +278,7 @@ impl Sim {
             Next::Start { node } => self.start(node),
             Next::Client { client } => self.client_step(client),
             Next::Watcher { watcher } => self.watch(watcher),
+            Next::Customers => self.serve_customers(),
             Next::Fault(trouble) => self.inject_fault(trouble),
         }
     }
@@ -281,6 +298,9 @@ impl Sim {
 
     /// Passes an input to a server and processes its outputs.
     pub(super) fn submit(&mut self, node: u32, input: Input) -> Outcome {
+        if let Input::Client(ClientInput::Read { read }) = input {
+            self.observe(&Event::ReadArrived { node, read })?;
+        }
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let Some(replica) = &mut server.replica else { return Ok(()) };
@@ -311,6 +331,7 @@ impl Next {
             | Self::SpaceFreed { .. }
             | Self::Client { .. }
             | Self::Watcher { .. }
+            | Self::Customers
             | Self::Fault(_) => None,
         }
     }

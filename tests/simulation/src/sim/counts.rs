@@ -20,6 +20,12 @@ counted! {
     Crash: "crashes",
     /// A server process was paused.
     Pause: "pauses",
+    /// The links, the disk or the CPU of a server became slow.
+    Sickness: "sick servers",
+    /// A step of a client that checks availability succeeded.
+    CustomerServed: "checked requests",
+    /// Such a step failed, and was retried.
+    CustomerRefused: "checked requests retried",
     /// The network was partitioned.
     Cut: "cuts",
     /// An HTTP call (a write without a session) returned its result.

@@ -138,7 +138,7 @@ impl<W: World> Sim<W> {
     fn send_request(&mut self, mut operation: Operation) -> Outcome {
         let client = operation.client;
         let late = u64::try_from(RETRY_TIMEOUT.as_micros()).unwrap_or(u64::MAX);
-        operation.retry_at = self.now + late;
+        operation.retry_at = self.now + late + 8 * self.plan.distance;
         if let Some(known) = self.clients.get_mut(client) {
             known.open = Some(operation.clone());
         }

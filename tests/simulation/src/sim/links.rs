@@ -48,8 +48,8 @@ impl Sim {
             return;
         }
         let link = self.world.network.next_link();
-        let first = self.now + self.random.between(50, 50 + self.plan.delay);
-        let second = first + self.random.between(50, 50 + self.plan.delay);
+        let first = self.now + self.transit(a, b, 50);
+        let second = first + self.transit(a, b, 50);
         self.world.network.comes_up(b, a, first);
         self.world.network.comes_up(a, b, second);
         self.at(first, Next::LinkUp { node: a, peer: b, link });
@@ -78,7 +78,7 @@ impl Sim {
             };
             wire.frame = frame;
         }
-        let delay = self.random.between(20, 20 + self.plan.delay);
+        let delay = self.transit(from, to, 20);
         let wire = OnWire { at: self.now + delay, ..wire };
         if self.injecting_faults && self.random.one_in(self.plan.damage) {
             self.counts.add(Count::Damage);
@@ -108,7 +108,7 @@ impl Sim {
             server.links.remove(&peer);
         }
         if !self.world.network.is_cut(node, peer) {
-            let at = self.now + self.random.between(20, 20 + self.plan.delay);
+            let at = self.now + self.transit(node, peer, 20);
             self.at(at, Next::LinkDown { node: peer, peer: node, link });
         }
         self.dial_later(node, peer);

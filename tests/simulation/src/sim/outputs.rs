@@ -179,7 +179,10 @@ impl Sim {
                 observe(&mut self.invariants, &self.truth, &event)
                     .map_err(|(property, what)| self.failure(property, what))?;
                 match &output {
-                    Output::Client(output) => self.handle_client_output(node, output)?,
+                    Output::Client(output) => {
+                        self.answer_customer(node, output);
+                        self.handle_client_output(node, output)?;
+                    }
                     Output::Changed(change) => self.changed(node, change)?,
                     Output::Installed { revision } => self.installed(node, *revision)?,
                     _ => {}

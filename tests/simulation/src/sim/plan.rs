@@ -42,11 +42,13 @@ pub enum Kind {
     Archive,
     /// An operator who misconfigures the servers of archived rooms. Only the seed of the plan applies.
     Careless,
+    /// One slow server at a time, or servers that are all far apart. Clients must be served within a bound.
+    Sick,
 }
 
 impl Kind {
     /// All kinds of simulation run, with their command-line names.
-    pub const ALL: [(&str, Self); 13] = [
+    pub const ALL: [(&str, Self); 14] = [
         ("general", Self::General),
         ("sessions", Self::Sessions),
         ("first-start", Self::FirstStart),
@@ -60,6 +62,7 @@ impl Kind {
         ("members", Self::Members),
         ("archive", Self::Archive),
         ("careless", Self::Careless),
+        ("sick", Self::Sick),
     ];
 }
 
@@ -83,6 +86,8 @@ pub struct Plan {
     pub fault_duration: u64,
     /// Maximum network delay, in microseconds.
     pub delay: u64,
+    /// The further delay of every peer message until the faults heal, in microseconds.
+    pub distance: u64,
     /// Maximum duration of an fsync, in microseconds.
     pub fsync: u64,
     /// Whether every crash loses the disk.
@@ -174,6 +179,10 @@ pub struct FaultIntervals {
     pub full_disk: u64,
     /// A membership change is requested.
     pub change: u64,
+    /// A server's links, disk or CPU become slow, unless another server's are.
+    pub sicken: u64,
+    /// A server that is not slow restarts, unless another one is down.
+    pub restart_healthy: u64,
 }
 
 impl Plan {
@@ -193,6 +202,7 @@ impl Plan {
             9 => Kind::Members,
             10 if seed.is_multiple_of(2) => Kind::Archive,
             10 if seed % 4 == 1 => Kind::Careless,
+            10 => Kind::Sick,
             _ => Kind::General,
         };
         Self::directed(kind, seed, members)
@@ -216,6 +226,10 @@ impl Plan {
             Kind::Restored => plan.of_restored(&mut random),
             Kind::Gateways => plan.of_gateways(members, &mut random),
             Kind::Members => plan.of_members(members, &mut random),
+            Kind::Sick => plan.of_sick(members, &mut random),
+        }
+        if matches!(kind, Kind::Leases | Kind::Members) {
+            plan.without_leases(&mut Random::new(seed.rotate_left(12)));
         }
         if kind != Kind::Members {
             plan.initial_members = plan.members;
@@ -226,7 +240,8 @@ impl Plan {
         let mut random = Random::new(seed.rotate_left(48));
         plan.apply_at_once = *random.pick(&steps).unwrap_or(&1);
         plan.of_transfers(&mut Random::new(seed.rotate_left(16)));
-        plan.resets = Random::new(seed.rotate_left(8)).one_in(4);
+        // Limits that refuse writes would fail the check of availability.
+        plan.resets = kind != Kind::Sick && Random::new(seed.rotate_left(8)).one_in(4);
         // The old version does not support membership changes.
         plan.upgrades =
             plan.members > 1 && kind != Kind::Members && Random::new(seed.rotate_left(4)).one_in(4);
@@ -247,8 +262,7 @@ impl Plan {
             shutdown: random_interval(random, 2_500, 4),
             slow_disks: random_interval(random, 3_000, 4),
             failed_disk: random_interval(random, 2_500, 5),
-            full_disk: 0,
-            change: 0,
+            ..FaultIntervals::default()
         };
         let millis = Duration::from_millis;
         let quick = random.one_in(2);
@@ -270,6 +284,7 @@ impl Plan {
             history: *random.pick(&[2, 8, 40]).unwrap_or(&8),
             fault_duration: random.between(1_000, 6_000) * 1_000,
             delay: *random.pick(&[200, 2_000, 20_000, 120_000]).unwrap_or(&200),
+            distance: 0,
             fsync: *random.pick(&[1, 200, 5_000, 60_000, 250_000]).unwrap_or(&200),
             in_memory: random.one_in(12),
             storage: Settings::default(),
@@ -344,7 +359,7 @@ impl Plan {
         let rewrite_bytes = if random.one_in(2) { random.below(8 << 10) } else { 0 };
         self.storage = Settings { segment_bytes, snapshot_after, rewrite_bytes };
         self.rot = random.between(2, 4);
-        if !matches!(self.kind, Kind::FirstStart | Kind::Sessions | Kind::Leases) {
+        if !matches!(self.kind, Kind::FirstStart | Kind::Sessions | Kind::Leases | Kind::Sick) {
             self.faults.full_disk = random_interval(random, 3_000, 4);
         }
     }
@@ -371,7 +386,9 @@ impl Plan {
             self.delay = *random.pick(&[5_000, 20_000]).unwrap_or(&5_000);
             self.faults.flap = random.between(50, 400);
         }
-        if self.kind == Kind::Restored || self.has_backend() && self.delay > 200 {
+        if matches!(self.kind, Kind::Restored | Kind::Sick)
+            || self.has_backend() && self.delay > 200
+        {
             // Use the production snapshot chunk size. This run's state is so large that transferring it one item
             // per chunk would take many seconds.
             self.piece_bytes = Config::PIECE_BYTES;
@@ -392,6 +409,36 @@ impl Plan {
             shutdown: random_interval(random, 400, 2),
             ..FaultIntervals::default()
         };
+    }
+
+    /// Makes some runs too slow for the leader's lease, so that reads without one meet the other faults (R19).
+    const fn without_leases(&mut self, random: &mut Random) {
+        match random.below(6) {
+            0 => self.distance = random.between(70_000, 120_000),
+            1 => self.faults.sicken = 300,
+            _ => {}
+        }
+    }
+
+    fn of_sick(&mut self, members: Option<u32>, random: &mut Random) {
+        self.members =
+            members.unwrap_or_else(|| *random.pick(&[3, 3, 3, 4, 5, 5, 7]).unwrap_or(&3));
+        self.clients = 1;
+        self.fault_duration = 20_000_000;
+        self.delay = *random.pick(&[200, 2_000]).unwrap_or(&200);
+        self.fsync = *random.pick(&[200, 5_000]).unwrap_or(&200);
+        self.timings = Timings::default();
+        self.snapshot_every = self.snapshot_every.max(200);
+        self.in_memory = false;
+        self.damage = 0;
+        self.crash_within = 0;
+        self.faults = FaultIntervals::default();
+        if random.one_in(10) {
+            self.distance = 100_000;
+        } else {
+            self.faults.sicken = 500;
+            self.faults.restart_healthy = random_interval(random, 6_000, 2);
+        }
     }
 
     fn of_sessions(&mut self, random: &mut Random) {

@@ -18,8 +18,10 @@ impl Sim {
     /// A silent connection is detected after 0.4 s, or 1.2 s after false alarms, and an election follows. A client
     /// waits 0.7 s before retrying on another server. Slow networks and disks add a few dozen sequential delays.
     /// The bound is empirical: no tested seed took longer.
-    pub(super) const fn bound(&self) -> u64 {
-        3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync
+    pub(super) fn bound(&self) -> u64 {
+        // A connection that a sick server has begun to open still takes a slow round trip.
+        let sick = self.world.sickness.map_or(0, |sickness| 2 * sickness.delay);
+        3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync + sick
     }
 
     /// Whether the cluster has converged: all servers have applied the same entries, a leader has committed the log

@@ -232,10 +232,11 @@ impl Sim {
         self.world.network.drop_of(node);
         for (peer, link) in links {
             if !self.world.network.is_cut(node, peer) {
-                let at = self.now + self.random.between(20, 20 + self.plan.delay);
+                let at = self.now + self.transit(node, peer, 20);
                 self.at(at, Next::LinkDown { node: peer, peer: node, link });
             }
         }
+        self.disconnect_customer(node);
         self.drop_clients_of(node);
         self.drop_watchers_of(node);
         // Sometimes restart before the peers notice the crash.

@@ -6,6 +6,7 @@ use rollcall_replica::consensus::journal::{Record, Stored};
 use rollcall_storage::{Failed, OpenError};
 
 use super::server::Server;
+use super::sickness::Part;
 use super::{Count, Failure, Next, Outcome, Sim};
 use crate::invariants::{Event, observe, same};
 
@@ -36,7 +37,8 @@ impl Sim {
 
     fn begin_sync(&mut self, node: u32) {
         let slow = if self.world.slow_until > self.now { 20 } else { 1 };
-        let takes = self.random.between(1, self.plan.fsync.max(1)) * slow;
+        let takes =
+            self.random.between(1, self.plan.fsync.max(1)) * slow + self.slowness(node, Part::Disk);
         let Some(server) = self.world.servers.get(&node) else { return };
         let process = server.process;
         self.at(self.now + takes, Next::Synced { node, process });

@@ -237,6 +237,6 @@ impl Sim {
 /// Maximum network delay and fsync duration during the scripted final scenarios, in microseconds.
 const QUICK: u64 = 2_000;
 /// The index that marks a read id as a probe client's. No regular client or subscriber has this index.
-const PROBES: u64 = READERS / 2 - 1;
+pub(super) const PROBES: u64 = READERS / 2 - 1;
 /// The first connection id of the probe clients that check availability, above those of regular clients.
 const PROBE_LINKS: u64 = 1 << 40;
