@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use rollcall_shared::id::NodeId;
-use tokio::{sync::mpsc::Sender, time::timeout};
+use tokio::{select, sync::mpsc::Sender, time::sleep};
 use tonic::Status;
 
 use super::{
@@ -84,20 +84,13 @@ async fn watch(
         return Err(worker.access.verifier.halt().into());
     }
     progress.to_skip = progress.delivered;
-    let mut newest = 0;
     loop {
-        let answer = match timeout(worker.client.timeout, answers.message()).await {
-            Ok(answer) => answer?.ok_or_else(|| Status::unavailable("etcd closed the watch"))?,
-            // The log is known to have a newer entry, but the etcd watch timed out again without delivering it. The
-            // watch is stuck.
-            Err(_) if newest > progress.at => return Err(timed_out()),
-            // A silent etcd watch may be idle, or its etcd member may be partitioned. To tell which, check whether
-            // the log has advanced.
-            Err(_) => {
-                newest = position(worker.newest_batch().await?);
-                continue;
-            }
+        let answer = select! {
+            biased;
+            answer = answers.message() => answer?,
+            error = detect_stall(worker, progress.at) => return Err(error),
         };
+        let answer = answer.ok_or_else(|| Status::unavailable("etcd closed the watch"))?;
         if answer.is_refused && answer.trimmed_to == 0 {
             return Err(Status::permission_denied(answer.why));
         }
@@ -110,6 +103,24 @@ async fn watch(
         for change in answer.changes {
             let Some((at, entry)) = progress.take(change, &worker.keys) else { continue };
             let _ = events.send(Event::Entry { at, entry }).await;
+        }
+    }
+}
+
+/// Completes if a watch that stays silent after position `delivered` is stuck, and not merely idle.
+///
+/// The watch must be read meanwhile. On a slow disk, etcd answers this check no sooner than it delivers the next
+/// entry, and a new watch costs several such requests.
+async fn detect_stall(worker: &mut Worker, delivered: u64) -> Status {
+    let mut newest = 0;
+    loop {
+        sleep(worker.client.timeout).await;
+        if newest > delivered {
+            return timed_out();
+        }
+        match worker.newest_batch().await {
+            Ok(at) => newest = position(at),
+            Err(error) => return error,
         }
     }
 }
