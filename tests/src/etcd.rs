@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    foreign::Process,
+    foreign::{Process, wrapped},
     http::fetch,
     server::{free_port, new_directory},
     wire::settles,
@@ -24,6 +24,15 @@ pub const PROGRAM: &str = "etcd";
 /// Starts an etcd cluster of `size` members with additional flags. Given a directory from [`certificates`], they
 /// use TLS and require client certificates.
 pub fn launch(size: usize, flags: &[&str], certificates: Option<&Path>) -> Vec<Process> {
+    launch_wrapped(size, flags, certificates, &[])
+}
+
+fn launch_wrapped(
+    size: usize,
+    flags: &[&str],
+    certificates: Option<&Path>,
+    wrapper: &[String],
+) -> Vec<Process> {
     let ports: Vec<_> = (0..size).map(|_| (free_port(), free_port())).collect();
     let all = (0..).zip(&ports).map(|(id, (_, peer))| format!("e{id}=http://127.0.0.1:{peer}"));
     let all = all.collect::<Vec<_>>().join(",");
@@ -44,7 +53,7 @@ pub fn launch(size: usize, flags: &[&str], certificates: Option<&Path>) -> Vec<P
                 }
                 command.arg("--key-file").arg(folder.join(KEY)).arg("--client-cert-auth");
             }
-            command
+            wrapped(wrapper, command)
         })
     };
     ports.iter().enumerate().map(start).collect()
@@ -70,7 +79,16 @@ impl Etcd {
     /// Starts a cluster with additional flags.
     pub async fn start_with(size: usize, flags: &[&str]) -> Self {
         // Skip fsync: tests kill processes but not the machine, so written data survives.
-        let members = launch(size, &[&["--unsafe-no-fsync"], flags].concat(), None);
+        Self::of(launch(size, &[&["--unsafe-no-fsync"], flags].concat(), None)).await
+    }
+
+    /// Starts a cluster whose members sync their writes, and run under a wrapper command.
+    pub async fn syncing(size: usize, wrapper: &[String]) -> Self {
+        Self::of(launch_wrapped(size, &[], None, wrapper)).await
+    }
+
+    async fn of(members: Vec<Process>) -> Self {
+        let size = members.len();
         let etcd = Self { members, running: vec![true; size] };
         for member in &etcd.members {
             member.listens().await;

@@ -104,4 +104,18 @@ impl Drop for Process {
     }
 }
 
+/// Runs `command` under a wrapper command, such as [`crate::strace::injecting`], unless that is empty.
+pub fn wrapped(wrapper: &[String], command: Command) -> Command {
+    let Some((program, arguments)) = wrapper.split_first() else { return command };
+    let mut wrapped = Command::new(program);
+    wrapped.args(arguments).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => wrapped.env(name, value),
+            None => wrapped.env_remove(name),
+        };
+    }
+    wrapped
+}
+
 const LOG: &str = "log";

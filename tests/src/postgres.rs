@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::{
     etcd::{CERTIFICATE, KEY},
-    foreign::Process,
+    foreign::{Process, wrapped},
     server::{free_port, new_directory},
     wire::settles,
 };
@@ -51,6 +51,15 @@ impl Postgres {
 
     /// Starts a server with the authentication method `auth`, which may be followed by more `initdb` flags.
     pub async fn start_with(auth: &str, flags: &[String]) -> Self {
+        Self::create(auth, flags, &[]).await
+    }
+
+    /// Starts a server that syncs its writes, and runs under a wrapper command.
+    pub async fn syncing(wrapper: &[String]) -> Self {
+        Self::create("trust", &["--fsync=on".to_owned()], wrapper).await
+    }
+
+    async fn create(auth: &str, flags: &[String], wrapper: &[String]) -> Self {
         let (folder, port) = (new_directory(), free_port());
         give_to_nobody(folder.path());
         let data = folder.path().join("data");
@@ -59,7 +68,7 @@ impl Postgres {
         init.args(format!("--auth={auth}").split(' '));
         let made = init.arg("--pgdata").arg(data).current_dir(folder.path());
         run_checked(made);
-        Self::run(folder, port, flags).await
+        Self::run(folder, port, flags, wrapper).await
     }
 
     /// Starts a synchronous standby, which has every later commit and can be promoted.
@@ -77,7 +86,7 @@ impl Postgres {
         run_checked(
             copy.arg("--pgdata").arg(folder.path().join("data")).current_dir(folder.path()),
         );
-        let copy = Self::run(folder, port, &[]).await;
+        let copy = Self::run(folder, port, &[], &[]).await;
         self.configure("synchronous_standby_names", "*").await;
         self.returns(
             "SELECT sync_state FROM pg_stat_replication WHERE application_name = 'walreceiver'",
@@ -87,14 +96,14 @@ impl Postgres {
         copy
     }
 
-    async fn run(folder: TempDir, port: u16, flags: &[String]) -> Self {
+    async fn run(folder: TempDir, port: u16, flags: &[String], wrapper: &[String]) -> Self {
         let data = folder.path().join("data");
         let server = Process::start_in(folder, port, |_| {
             let mut command = program("postgres");
             // `-F` disables fsync: tests kill processes but not the machine, so written data survives.
             command.args(["-F", "-h", "127.0.0.1", "-k", "", "-p", &port.to_string()]);
             command.arg("-D").arg(data).args(flags);
-            command
+            wrapped(wrapper, command)
         });
         let server = Self(server);
         server.accepts_logins().await;

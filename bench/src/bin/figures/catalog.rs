@@ -11,7 +11,7 @@ use crate::{
     figure::{Figure, Row, row},
     heavy_reader, herd, history, messages, node,
     outage::{self, Outage, Role},
-    reactions, revocations, scale, sessions, state, store, webhooks,
+    reactions, revocations, scale, sessions, slow_store, state, store, webhooks,
 };
 
 /// All benchmarks, in the order in which they run.
@@ -232,6 +232,7 @@ pub(crate) const FIGURES: &[Figure] = &[
         ],
         measure: |_| store::snapshots().boxed_local(),
     },
+    slow_store::FIGURE,
     Figure {
         name: "etcd-leader-killed",
         description: "The leader of a three-member etcd is killed while clients of three gateways write and read.",

@@ -26,6 +26,7 @@ mod revocations;
 mod rounds;
 mod scale;
 mod sessions;
+mod slow_store;
 mod state;
 mod store;
 mod turns;
