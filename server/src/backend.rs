@@ -209,6 +209,17 @@ pub(crate) trait Backend: Send + Sync {
         self.is_readable()
     }
 
+    /// Whether this server still holds back sessions and writes after its start, although it may serve lookups.
+    fn is_starting(&self) -> bool {
+        false
+    }
+
+    /// How much longer a request that has waited this long may wait at least, because the log store is slow but
+    /// responds (G6).
+    fn patience(&self, _waited: Duration) -> Duration {
+        Duration::ZERO
+    }
+
     /// The cluster's status as seen by this server.
     fn cluster(&self) -> Cluster;
 
@@ -276,6 +287,8 @@ pub(crate) struct Cluster {
     pub(crate) behind: Duration,
     /// On a gateway, how long the store has left the current batch unconfirmed. Zero in the built-in cluster.
     pub(crate) append_wait: Duration,
+    /// On a gateway, whether a write has just timed out. False in the built-in cluster.
+    pub(crate) has_write_timeouts: bool,
     /// How many servers a client should connect to: all of the built-in cluster, or a few of the gateways.
     pub(crate) client_links: usize,
     /// The cluster's servers, ordered by id.

@@ -20,6 +20,8 @@ pub(crate) struct Caller {
     unsent: BTreeSet<CallId>,
     bytes: usize,
     retry_at: Instant,
+    /// Replaces [`TIMEOUT`] while it is longer.
+    extended_timeout: Duration,
     answers: VecDeque<(CallId, Result<Called, Refused>)>,
 }
 
@@ -60,6 +62,11 @@ impl Caller {
         self.unsent.insert(id);
     }
 
+    /// Lets calls wait for `timeout` if that is longer than usual, until this is called again.
+    pub(crate) const fn extend_timeout(&mut self, timeout: Duration) {
+        self.extended_timeout = timeout;
+    }
+
     /// Schedules a retry of every pending write, because earlier attempts or their results may be lost.
     pub(crate) fn retry_all(&mut self, now: Instant) {
         self.unsent = self.pending.keys().copied().collect();
@@ -76,7 +83,7 @@ impl Caller {
     ) {
         let is_supported = directory.database().supports_app_api();
         let (timeout, why) = if is_supported || directory.applied() == Index(0) {
-            (TIMEOUT, Refused::NoQuorum)
+            (self.timeout(), Refused::NoQuorum)
         } else {
             (FORMAT_TIMEOUT, Refused::Unsupported)
         };
@@ -122,7 +129,7 @@ impl Caller {
 
     /// When [`Caller::flush`] must next run, to retry or time out a pending write.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let deadline = self.pending.values().next()?.started + TIMEOUT;
+        let deadline = self.pending.values().next()?.started + self.timeout();
         Some(if self.unsent.is_empty() { deadline } else { deadline.min(self.retry_at) })
     }
 
@@ -132,6 +139,10 @@ impl Caller {
 
     pub(crate) fn poll_answer(&mut self) -> Option<(CallId, Result<Called, Refused>)> {
         self.answers.pop_front()
+    }
+
+    fn timeout(&self) -> Duration {
+        self.extended_timeout.max(TIMEOUT)
     }
 
     fn refuse(&mut self, id: CallId, why: Refused) {

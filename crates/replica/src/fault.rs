@@ -91,6 +91,8 @@ pub enum Fault {
     DepartedBatchApplied,
     /// Injected bug: a gateway continues reading past unread entries that were trimmed from the log.
     GapSkipped,
+    /// Injected bug: a gateway's requests time out although the log store confirms its batches.
+    SlowStoreTimesOut,
     /// Injected bug: the coordinator trims log entries that the snapshot in the log store does not cover yet.
     TrimBeforeSnapshot,
     /// Injected bug: servers use clocks that time synchronization can speed up or slow down by up to 1/12 (R20).
@@ -232,7 +234,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 104] = [
+    pub const ALL: [Self; 105] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -273,6 +275,7 @@ impl Fault {
         Self::BatchTwice,
         Self::DepartedBatchApplied,
         Self::GapSkipped,
+        Self::SlowStoreTimesOut,
         Self::TrimBeforeSnapshot,
         Self::SlewedClocks,
         Self::ClosedLogContinues,

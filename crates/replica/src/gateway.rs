@@ -13,6 +13,7 @@ mod coordinator;
 pub mod entry;
 mod erasure;
 mod log_contact;
+mod patience;
 mod queue;
 mod reads;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub use config::Config;
 use coordinator::Coordinator;
 use entry::{Batch, Entry, Step, Unreadable};
 use log_contact::LogContact;
+use patience::Patience;
 use queue::{Queue, Waiter};
 use reads::Reads;
 use state::State;
@@ -129,7 +131,7 @@ pub struct Gateway {
     checksums: VecDeque<(Index, u64)>,
     /// Whether one of this gateway's checksums differed from the coordinator's.
     has_diverged: bool,
-    /// Requests that wait for their connection's session, each with its deadline.
+    /// Requests that wait for their connection's session, each with its arrival time.
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
     /// The log position up to which this gateway's state is saved and survives a restart.
     saved_position: Position,
@@ -139,6 +141,7 @@ pub struct Gateway {
     /// When `handle_timeout` last ran.
     ticked: Instant,
     log_contact: LogContact,
+    patience: Patience,
     /// The total bytes of the batches read from the log, now and at this gateway's last report of its saved state.
     bytes_read: u64,
     bytes_read_at_last_batch: u64,
@@ -186,6 +189,7 @@ impl Gateway {
             unanswered: VecDeque::new(),
             ticked: now,
             log_contact: LogContact::default(),
+            patience: Patience::default(),
             bytes_read: 0,
             bytes_read_at_last_batch: 0,
             last_sent: (0, now),
@@ -258,11 +262,15 @@ impl Gateway {
             Input::Entry(at, entry) => {
                 if let Entry::Batch(bytes) = &entry {
                     self.bytes_read += bytes.len() as u64;
+                    self.patience.record_commit(now);
                 }
                 self.log_contact.record_received();
                 self.entries.push_back((at, entry));
             }
-            Input::Appended(number) => self.queue.appended(number),
+            Input::Appended(number) => {
+                self.patience.record_commit(now);
+                self.queue.appended(number);
+            }
             Input::ReadPoint { ticket, point } => {
                 self.reads.answered(ticket, point);
                 self.answer_reads();
@@ -427,15 +435,6 @@ impl Gateway {
             }
         }
         self.answer_reads();
-    }
-
-    fn answer_reads(&mut self) {
-        if self.has_diverged {
-            return;
-        }
-        for read in self.reads.release(self.state.position) {
-            self.outputs.push_back(Output::Client(ClientOutput::Readable { read }));
-        }
     }
 
     fn begin(&mut self, at: Position, entry: Entry) {

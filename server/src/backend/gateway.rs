@@ -12,11 +12,13 @@ mod resume;
 mod rollback;
 mod snapshots;
 mod startup;
+mod store_waits;
 mod transfers;
 
 use std::io;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use axum::body::Body;
 use futures::FutureExt as _;
@@ -330,6 +332,14 @@ impl Backend for GatewayHandle {
 
     fn is_in_contact(&self) -> bool {
         self.published.is_up_to_date()
+    }
+
+    fn is_starting(&self) -> bool {
+        self.published.awaits_clocks()
+    }
+
+    fn patience(&self, waited: Duration) -> Duration {
+        self.published.patience(waited)
     }
 
     fn cluster(&self) -> Cluster {

@@ -241,6 +241,7 @@ impl Backend for InMemory {
             readable: self.is_readable(),
             behind: Duration::ZERO,
             append_wait: Duration::ZERO,
+            has_write_timeouts: false,
             client_links: 1,
             members: vec![Member { urls: vec![ADVERTISED_URL.to_owned()], peer_url: None, status }],
             peer_urls: vec![PEER_URL.to_owned()],

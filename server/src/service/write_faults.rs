@@ -41,6 +41,9 @@ impl Service {
         if cluster.readable && cluster.append_wait >= APPEND_WAIT {
             add("log", "The log store accepts no writes; check its free space, its quota and the gateway's logs".to_owned());
         }
+        if cluster.has_write_timeouts {
+            add("log", "Writes time out in the log store; check its latency, its disk and the gateway's logs".to_owned());
+        }
         if database.registrations() >= cluster.bounds.registrations {
             add("max_registrations", "Joins are refused; raise max_registrations".to_owned());
         }

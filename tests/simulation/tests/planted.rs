@@ -18,7 +18,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 97] = [
+const FAULTS: [(Fault, Kind, u64); 98] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -56,6 +56,7 @@ const FAULTS: [(Fault, Kind, u64); 97] = [
     (BatchTwice, Gateways, 100),
     (DepartedBatchApplied, Gateways, 100),
     (GapSkipped, Gateways, 100),
+    (SlowStoreTimesOut, Gateways, 100),
     (TrimBeforeSnapshot, Gateways, 100),
     (SlewedClocks, Sessions, 1_000),
     (ClosedLogContinues, Members, 200),

@@ -27,6 +27,7 @@ mod moving;
 mod rollback;
 mod snapshots;
 mod support;
+mod waiting;
 mod webhooks;
 
 const ALL: [u64; 3] = [1, 2, 3];

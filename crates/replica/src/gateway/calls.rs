@@ -18,9 +18,13 @@ impl Gateway {
     }
 
     /// The next result of a call (a write outside a session). Drain it after [`Self::poll_output`]; every call gets
-    /// one within 3 seconds.
+    /// one within 3 seconds, or within `cutoff` if the log store is slow (G6).
     pub fn poll_called(&mut self) -> Option<(CallId, Result<Called, Refused>)> {
-        self.caller.poll_answer()
+        let answer = self.caller.poll_answer()?;
+        if matches!(answer.1, Err(Refused::NoQuorum | Refused::OutcomeUnknown)) {
+            self.patience.record_failed_write(self.now);
+        }
+        Some(answer)
     }
 
     /// Whether this gateway delivers webhooks, which only the coordinator does.
@@ -31,6 +35,7 @@ impl Gateway {
 
     pub(super) fn flush_calls(&mut self) {
         let is_ready = self.is_ready();
+        self.caller.extend_timeout(self.write_timeout());
         self.caller.flush(self.now, &self.state.directory, |mut submitted| {
             if !is_ready {
                 return Attempt::Unavailable;

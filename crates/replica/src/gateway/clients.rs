@@ -1,6 +1,7 @@
 //! A gateway's handling of client connections, sessions and requests.
 
 use rollcall_shared::id::{ClientId, RequestId};
+use rollcall_shared::time::Instant;
 
 use super::entry::Step;
 use super::queue::Waiter;
@@ -27,7 +28,7 @@ impl Gateway {
             ClientInput::Write { link, request, write, issued_at_s } => {
                 self.write(link, request, write, issued_at_s);
             }
-            ClientInput::Read { read } => self.reads.push(read, self.now + self.config.timeout),
+            ClientInput::Read { read } => self.reads.push(read, self.now),
             ClientInput::Suspect { link } => self.suspect(link),
             ClientInput::Unlinked { link } => self.handle_disconnected(link),
         }
@@ -59,7 +60,7 @@ impl Gateway {
         if (needs_attach && self.queue.is_full()) || known.push_waiting(request).is_err() {
             return self.refuse(link, id, Refused::Overloaded);
         }
-        self.unanswered.push_back((self.now + self.config.timeout, link, id));
+        self.unanswered.push_back((self.now, link, id));
         if needs_attach {
             self.attach(link);
         }
@@ -133,7 +134,7 @@ impl Gateway {
                 self.queue_date();
             }
         }
-        let waiter = Waiter::Write(link, request, self.now + self.config.timeout);
+        let waiter = Waiter::Write(link, request, self.now);
         self.queue.push(Step::Command(command), waiter);
     }
 
@@ -149,24 +150,45 @@ impl Gateway {
         self.outputs.push_back(Output::Client(ClientOutput::Refused { link, request, why }));
     }
 
-    /// Fails the requests whose deadline has passed.
+    pub(super) fn answer_reads(&mut self) {
+        if self.has_diverged {
+            return;
+        }
+        while let Some(reads) = self.reads.release(self.state.position) {
+            self.patience.record_read(self.now);
+            let readable = reads.map(|read| Output::Client(ClientOutput::Readable { read }));
+            self.outputs.extend(readable);
+        }
+    }
+
+    /// Fails the requests that have waited too long (G6).
     pub(super) fn expire_requests(&mut self) {
-        while let Some((_, link, request)) = self.unanswered.pop_front_if(|it| it.0 <= self.now) {
+        let now = self.now;
+        let timeout = self.write_timeout();
+        let is_overdue = |arrived: Instant| now.since(arrived) >= timeout;
+        while let Some((_, link, request)) =
+            self.unanswered.pop_front_if(|(arrived, ..)| is_overdue(*arrived))
+        {
             let waits = self.links.get_mut(link).and_then(|known| known.take_waiting(request));
             if waits.is_some() {
-                self.refuse(link, request, Refused::NoQuorum);
+                self.time_out(link, request, Refused::NoQuorum);
             }
         }
-        let [not_done, unknown] = self.queue.take_expired(self.now);
+        let [not_done, unknown] = self.queue.take_writes(is_overdue);
         for (link, request) in not_done {
-            self.refuse(link, request, Refused::NoQuorum);
+            self.time_out(link, request, Refused::NoQuorum);
         }
         for (link, request) in unknown {
-            self.refuse(link, request, Refused::OutcomeUnknown);
+            self.time_out(link, request, Refused::OutcomeUnknown);
         }
-        for read in self.reads.take_expired(self.now) {
+        for read in self.reads.take_expired(now, self.read_timeout()) {
             self.outputs.push_back(Output::Client(ClientOutput::Unreadable { read }));
         }
+    }
+
+    fn time_out(&mut self, link: LinkId, request: RequestId, why: Refused) {
+        self.patience.record_failed_write(self.now);
+        self.refuse(link, request, why);
     }
 
     /// Whether `identity` has a live session with no connection on any current gateway.

@@ -127,6 +127,8 @@ impl Gateway {
             || self.exchange.asked_at.is_some_and(|at| self.now.since(at) >= ANSWER_TIMEOUT);
         if is_complete && !self.exchange.has_compared {
             self.exchange.has_compared = true;
+            // The requests that were held back are sent only now, so the store's silence counts from here.
+            self.patience.record_commit(self.now);
             self.attach_all();
         }
     }

@@ -14,10 +14,10 @@ pub struct Config {
     pub bounds: Bounds,
     /// The message retention limits.
     pub messages: MessageBounds,
-    /// How long a request waits for the log store before it fails.
+    /// How long a request waits for a silent log store before it fails.
     pub timeout: Duration,
     /// How long the log store may be silent before clients are disconnected, and how long an append may take before
-    /// this gateway gives up its lease.
+    /// this gateway gives up its lease. Requests wait this long for a store that is slow, but makes progress.
     pub cutoff: Duration,
     /// How long the log retains entries that no current gateway needs. A starting gateway may still need them, if
     /// it has loaded another gateway's snapshot but has not joined yet.
@@ -32,7 +32,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The default time that a request waits for the log store before it fails.
+    /// The default time that a request waits for a silent log store before it fails.
     pub const TIMEOUT: Duration = Duration::from_secs(1);
     /// The default time without log store contact after which a gateway disconnects its clients. It is longer than
     /// an etcd leader election.

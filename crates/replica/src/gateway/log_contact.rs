@@ -37,9 +37,8 @@ impl LogContact {
         self.loading_since = Some(now);
     }
 
-    /// Adds the elapsed running time `ran` to the time spent without log store contact. That time is reset instead
-    /// if the gateway's state was confirmed as up to date meanwhile. Returns the actions that the gateway must
-    /// take.
+    /// Adds the elapsed running time `ran` to the time spent without log store contact. Returns the actions that
+    /// the gateway must take.
     pub(super) fn advance(
         &mut self,
         ran: Duration,
@@ -47,8 +46,9 @@ impl LogContact {
         current_as_of: Instant,
         config: &Config,
     ) -> ContactLoss {
-        let is_fresh = now.since(current_as_of) <= 2 * reads::POLL_INTERVAL;
-        let add = |time: Duration| if is_fresh { Duration::ZERO } else { time + ran };
+        // A slow store's confirmations are old when they arrive, but each still limits the time without contact.
+        let overdue = now.since(current_as_of).saturating_sub(2 * reads::POLL_INTERVAL);
+        let add = |time: Duration| (time + ran).min(overdue);
         (self.unconfirmed, self.silent) = (add(self.unconfirmed), add(self.silent));
         // Limit how long a gateway waits for a requested snapshot. One that never receives it must give up its
         // membership, so that it cannot become the coordinator.

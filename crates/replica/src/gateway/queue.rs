@@ -21,7 +21,7 @@ pub(super) enum Waiter {
     None,
     /// A connection that waits for its session.
     Session(LinkId),
-    /// A client's write request, with its deadline.
+    /// A client's write request, with the time at which it was queued.
     Write(LinkId, RequestId, Instant),
     /// A call (a write outside a session) that this gateway submitted.
     Call(CallId),
@@ -119,16 +119,10 @@ impl Queue {
         first.map(|(_, waiters)| waiters).unwrap_or_default()
     }
 
-    /// Removes the writes that timed out. The first list has unsent writes, which will never be applied; the second
-    /// has sent writes, whose outcome is unknown.
-    pub(super) fn take_expired(&mut self, now: Instant) -> [Vec<(LinkId, RequestId)>; 2] {
-        self.take(|due| due <= now)
-    }
-
     /// Empties the outgoing queue after this gateway has left the cluster, and returns the waiting writes. Batches
     /// that were sent but not read back will never be applied.
     pub(super) fn reset(&mut self) -> Vec<(LinkId, RequestId)> {
-        let waiting = self.take(|_| true).concat();
+        let waiting = self.take_writes(|_| true).concat();
         // Keep the batch counter, because confirmations of earlier batches may still arrive.
         *self = Self { last: self.last, ..Self::default() };
         waiting
@@ -145,18 +139,23 @@ impl Queue {
         waiting
     }
 
-    fn take(&mut self, is_over: impl Fn(Instant) -> bool) -> [Vec<(LinkId, RequestId)>; 2] {
+    /// Removes the writes whose queueing time satisfies `is_over`. The first list has unsent writes, which will never
+    /// be applied; the second has sent writes, whose outcome is unknown.
+    pub(super) fn take_writes(
+        &mut self,
+        is_over: impl Fn(Instant) -> bool,
+    ) -> [Vec<(LinkId, RequestId)>; 2] {
         let (mut not_done, mut unknown) = (Vec::new(), Vec::new());
         self.waiting.retain(|(_, waiter)| match waiter {
-            Waiter::Write(link, request, due) if is_over(*due) => {
+            Waiter::Write(link, request, queued) if is_over(*queued) => {
                 not_done.push((*link, *request));
                 false
             }
             _ => true,
         });
         for waiter in self.sent.iter_mut().flat_map(|(_, waiters)| waiters) {
-            if let Waiter::Write(link, request, due) = *waiter
-                && is_over(due)
+            if let Waiter::Write(link, request, queued) = *waiter
+                && is_over(queued)
             {
                 unknown.push((link, request));
                 *waiter = Waiter::None;

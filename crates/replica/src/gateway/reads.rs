@@ -13,7 +13,7 @@ use crate::consensus::ids::{Position, ReadId};
 
 #[derive(Clone, Debug)]
 pub(super) struct Reads {
-    /// Reads that no read point (read index) request covers yet, each with its deadline.
+    /// Reads that no read point (read index) request covers yet, each with its arrival time.
     waiting: Vec<(ReadId, Instant)>,
     /// The read point (read index) request in flight.
     in_flight: Option<ReadPointRequest>,
@@ -36,8 +36,8 @@ impl Reads {
         Self { waiting, in_flight: None, known, last: 0, current_as_of: now }
     }
 
-    pub(super) fn push(&mut self, read: ReadId, until: Instant) {
-        self.waiting.push((read, until));
+    pub(super) fn push(&mut self, read: ReadId, now: Instant) {
+        self.waiting.push((read, now));
     }
 
     /// Starts a read point (read index) request and returns its number, if one is due and none is in flight.
@@ -69,21 +69,21 @@ impl Reads {
         }
     }
 
-    /// Removes and returns the reads that a state at `position` can answer.
-    pub(super) fn release(&mut self, position: Position) -> Vec<ReadId> {
-        let mut released = Vec::new();
-        while let Some((_, request)) = self.known.pop_front_if(|(point, _)| *point <= position) {
-            self.current_as_of = self.current_as_of.max(request.at);
-            released.extend(request.reads.into_iter().map(|(read, _)| read));
-        }
-        released
+    /// Removes the oldest read point if a state at `position` has reached it, and returns its reads.
+    pub(super) fn release(
+        &mut self,
+        position: Position,
+    ) -> Option<impl Iterator<Item = ReadId> + use<>> {
+        let (_, request) = self.known.pop_front_if(|(point, _)| *point <= position)?;
+        self.confirm_current(request.at);
+        Some(request.reads.into_iter().map(|(read, _)| read))
     }
 
-    /// Removes and returns the reads whose deadline has passed.
-    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<ReadId> {
+    /// Removes and returns the reads that have waited for `timeout`.
+    pub(super) fn take_expired(&mut self, now: Instant, timeout: Duration) -> Vec<ReadId> {
         let requested = self.known.iter_mut().map(|(_, request)| request);
         let requested = requested.chain(&mut self.in_flight).map(|request| &mut request.reads);
-        let over = |(_, until): &mut (ReadId, Instant)| *until <= now;
+        let over = |(_, arrived): &mut (ReadId, Instant)| now.since(*arrived) >= timeout;
         let over = requested.chain([&mut self.waiting]).flat_map(|it| it.extract_if(.., over));
         over.map(|(read, _)| read).collect()
     }

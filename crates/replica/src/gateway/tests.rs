@@ -3,6 +3,7 @@
 mod calls;
 mod clocks;
 mod erasure;
+mod patience;
 mod rules;
 mod standby;
 
@@ -587,14 +588,4 @@ fn diverged_gateway_answers_no_reads_until_it_installs_a_snapshot() {
     let outputs = world.client_input(2, ClientInput::Read { read: ReadId(6) });
     let readable = |it: &ClientOutput| matches!(it, ClientOutput::Readable { read: ReadId(6) });
     assert!(outputs.iter().any(readable), "{outputs:?}");
-}
-
-#[test]
-fn a_lookup_that_cannot_catch_up_is_refused_within_two_seconds() {
-    let (mut world, read) = (World::new(1), ReadId(1));
-    world.gateways[0].can_read = false;
-    world.join(2);
-    assert!(world.client_input(1, ClientInput::Read { read }).is_empty());
-    world.advance(Duration::from_secs(2));
-    assert!(matches!(world.gateways[0].outputs[..], [ClientOutput::Unreadable { .. }]));
 }

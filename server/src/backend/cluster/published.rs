@@ -534,6 +534,7 @@ impl Published {
             readable: self.is_readable(),
             behind: Duration::ZERO,
             append_wait: Duration::ZERO,
+            has_write_timeouts: false,
             client_links: members.len(),
             members,
             peer_urls: servers.members.servers().iter().map(|(_, url)| url.clone()).collect(),

@@ -293,6 +293,7 @@ impl Node {
 
     /// Handles an event from the log store.
     fn handle_event(&mut self, event: Event) {
+        self.published.record_event(&event);
         let input = match event {
             Event::Joined { node, at } if node == self.published.context.node() => {
                 tracing::info!("gateway rejoined the log");
@@ -303,10 +304,7 @@ impl Node {
                 Some(entry) => Input::Entry(Position(at), entry),
                 None => return self.fail(&LogError::Unreadable.to_string()),
             },
-            Event::Appended { number } => {
-                self.published.set_appending_since(None);
-                Input::Appended(number)
-            }
+            Event::Appended { number } => Input::Appended(number),
             Event::ReadPoint { ticket, at } => Input::ReadPoint { ticket, point: Position(at) },
             Event::Trimmed => Input::Trimmed,
             Event::Unreachable { why } => return tracing::warn!(error = %why, "store unavailable"),
@@ -324,7 +322,6 @@ impl Node {
                 Output::Changed(change) => due.changed(change),
                 Output::Installed { revision } => due.installed(revision),
                 Output::Append(number, batch) => {
-                    self.published.set_appending_since(Some(clock::now()));
                     self.send_to_log(StoreRequest::Append { number, batch: Bytes::from(batch) });
                 }
                 Output::RequestReadPoint(ticket) => {
@@ -343,8 +340,8 @@ impl Node {
             }
         }
         let current_as_of = self.gateway.current_as_of();
-        let is_recent =
-            current_as_of > self.started && clock::now().since(current_as_of) < UP_TO_DATE;
+        let max_age = UP_TO_DATE.max(self.gateway.read_timeout());
+        let is_recent = current_as_of > self.started && clock::now().since(current_as_of) < max_age;
         let is_up_to_date = is_recent && self.halt.0.is_none() && !self.gateway.awaits_clocks();
         self.checkpoint(is_up_to_date);
         let replicated = self.gateway.state();
@@ -353,8 +350,8 @@ impl Node {
             self.state = Arc::clone(changed);
         }
         self.published.context.time.publish(self.gateway.clock());
-        self.published.publish(changed, replicated.position, current_as_of);
-        self.published.publish_status(GatewayStatus::new(replicated, is_up_to_date));
+        self.published.publish(changed, &self.gateway);
+        self.published.publish_status(GatewayStatus::new(&self.gateway, is_up_to_date));
         let sessions = replicated.directory.live_sessions();
         let metrics = &self.published.context.metrics;
         metrics.applied(inputs, sessions);
@@ -446,6 +443,7 @@ impl Node {
 
     fn send_to_log(&self, request: StoreRequest) {
         let Some(to_log) = &self.to_log else { return };
+        self.published.record_request(&request);
         // The channel to the log store is never full, because it has space for one request of each kind.
         let is_full = matches!(to_log.try_send(request), Err(mpsc::error::TrySendError::Full(_)));
         assert!(!is_full, "only one request of each kind is in flight");

@@ -6,16 +6,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use rollcall_log_store::{Event, Request as StoreRequest};
 use rollcall_replica::consensus::ids::{ClusterId, Position};
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::gateway::entry::GatewayInfo;
 use rollcall_replica::gateway::state::State as ReplicatedState;
+use rollcall_replica::gateway::{Config, Gateway};
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
-use rollcall_shared::wire::{Latency, MemberState, MemberStatus, Role};
+use rollcall_shared::wire::{MemberState, MemberStatus, Role};
 
 use super::broker::{Broker, Token};
 use super::checkpoint::Checkpoint;
+use super::store_waits::StoreWaits;
 use crate::backend::{Cluster, Member, State};
 use crate::context::Context;
 use crate::runtime::clock;
@@ -32,8 +35,9 @@ pub(super) struct Published {
     position: AtomicU64,
     /// When the state was last confirmed to include the whole log, in microseconds of the monotonic clock.
     current_as_of: AtomicU64,
-    /// When the batch in flight was sent to the store, on the same clock, or `u64::MAX` without one.
-    appending_since: AtomicU64,
+    /// When the store counts as silent unless it responds before, on the same clock.
+    silent_at: AtomicU64,
+    store_waits: Mutex<StoreWaits>,
     status: ArcSwap<GatewayStatus>,
 }
 
@@ -42,6 +46,8 @@ pub(super) struct Published {
 pub(super) struct GatewayStatus {
     /// Whether the store is reachable and the state is current.
     is_up_to_date: bool,
+    has_compared_clocks: bool,
+    has_write_timeouts: bool,
     /// The coordinator: the gateway that expires sessions and trims the log.
     coordinator: Option<NodeId>,
     grace_ms: u64,
@@ -52,11 +58,14 @@ pub(super) struct GatewayStatus {
 }
 
 impl GatewayStatus {
-    pub(super) fn new(replicated: &ReplicatedState, is_up_to_date: bool) -> Self {
+    pub(super) fn new(gateway: &Gateway, is_up_to_date: bool) -> Self {
+        let replicated = gateway.state();
         let gateways = replicated.gateways.iter();
         let gateways = gateways.map(|(node, it)| (*node, it.joined, it.about.clone()));
         Self {
             is_up_to_date,
+            has_compared_clocks: !gateway.awaits_clocks(),
+            has_write_timeouts: gateway.has_write_timeouts(),
             coordinator: replicated.coordinator().map(|(node, _)| node),
             grace_ms: u64::try_from(replicated.directory.grace().as_millis()).unwrap_or(u64::MAX),
             bounds: replicated.directory.bounds(),
@@ -81,7 +90,8 @@ impl Published {
             view: ArcSwap::from_pointee(state),
             position: AtomicU64::new(replicated.position.0),
             current_as_of: AtomicU64::new(clock::now().as_micros()),
-            appending_since: AtomicU64::new(u64::MAX),
+            silent_at: AtomicU64::new(0),
+            store_waits: Mutex::default(),
             status: ArcSwap::default(),
         }
     }
@@ -101,17 +111,13 @@ impl Published {
     }
 
     /// Publishes the new state. Must be called before any output that depends on it is sent.
-    pub(super) fn publish(
-        &self,
-        state: Option<Arc<State>>,
-        position: Position,
-        current_as_of: Instant,
-    ) {
+    pub(super) fn publish(&self, state: Option<Arc<State>>, gateway: &Gateway) {
         if let Some(state) = state {
             self.view.store(state);
         }
-        self.position.store(position.0, Ordering::Relaxed);
-        self.current_as_of.store(current_as_of.as_micros(), Ordering::Relaxed);
+        self.position.store(gateway.state().position.0, Ordering::Relaxed);
+        self.current_as_of.store(gateway.current_as_of().as_micros(), Ordering::Relaxed);
+        self.silent_at.store(gateway.silent_at().map_or(0, Instant::as_micros), Ordering::Relaxed);
     }
 
     /// Publishes the status, and logs changes that matter to operators.
@@ -150,25 +156,30 @@ impl Published {
         self.status.load().is_up_to_date && self.behind() < UP_TO_DATE
     }
 
-    /// Notes the start of an append or, with `None`, its completion.
-    pub(super) fn set_appending_since(&self, since: Option<Instant>) {
-        if since.is_none() {
-            self.context.metrics.store.appended(self.append_wait());
+    pub(super) fn awaits_clocks(&self) -> bool {
+        !self.status.load().has_compared_clocks
+    }
+
+    /// See [`crate::backend::Backend::patience`].
+    pub(super) fn patience(&self, waited: Duration) -> Duration {
+        let silent_at = Instant::from_micros(self.silent_at.load(Ordering::Relaxed));
+        silent_at.since(clock::now()).min(Config::CUTOFF.saturating_sub(waited))
+    }
+
+    pub(super) fn record_request(&self, request: &StoreRequest) {
+        let latency = &self.context.metrics.store.recent;
+        self.store_waits().handle_request(clock::now(), request, latency);
+    }
+
+    pub(super) fn record_event(&self, event: &Event) {
+        let appended = self.store_waits().handle_event(clock::now(), event);
+        if let Some(took) = appended {
+            self.context.metrics.store.appended(took);
         }
-        self.appending_since.store(since.map_or(u64::MAX, Instant::as_micros), Ordering::Relaxed);
     }
 
-    fn append_wait(&self) -> Duration {
-        let since = self.appending_since.load(Ordering::Relaxed);
-        Duration::from_micros(clock::now().as_micros().saturating_sub(since))
-    }
-
-    fn latency(&self) -> Latency {
-        let mut latency = self.context.metrics.storage_latency();
-        // A store that hangs completes no measurement.
-        let waited_us = u64::try_from(self.append_wait().as_micros()).ok().filter(|it| *it > 0);
-        latency.store_us = latency.store_us.max(waited_us);
-        latency
+    fn store_waits(&self) -> MutexGuard<'_, StoreWaits> {
+        self.store_waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn behind(&self) -> Duration {
@@ -199,10 +210,11 @@ impl Published {
                 .epoch(joined.0)
                 .links((*node == me).then_some(links))
                 .polling_links(self.context.metrics.polling_connections().filter(|_| *node == me))
-                .latency((*node == me).then(|| self.latency()))
+                .latency((*node == me).then(|| self.context.metrics.storage_latency()))
                 .version(Token::split(&about.version).0.to_owned());
             Member { urls: about.urls.clone(), peer_url: None, status }
         };
+        let append_wait = self.store_waits().write_wait(clock::now());
         Cluster {
             id: format!("{:016x}", self.directory.0),
             role: role(me),
@@ -213,7 +225,8 @@ impl Published {
             bounds: standing.bounds,
             readable: standing.is_up_to_date,
             behind: self.behind(),
-            append_wait: self.append_wait(),
+            append_wait,
+            has_write_timeouts: standing.has_write_timeouts,
             client_links: CLIENT_LINKS,
             peer_urls: Vec::new(),
             leader_peer_url: None,

@@ -17,7 +17,6 @@ use rollcall_shared::wire::{
 };
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
 
 use super::admit::{Admitted, Input};
 use super::{session, wait};
@@ -48,7 +47,7 @@ type Outcome = Result<Response, Error>;
 impl Adapter<'_> {
     /// Waits until this server has a leader and the name prefix of Pusher apps is reserved.
     pub(crate) async fn ready(&self, deadline: Duration) -> Result<(), Error> {
-        within(deadline, async {
+        self.within(deadline, async {
             self.read_point().await?;
             self.shard.service.reserve().await
         })
@@ -84,7 +83,7 @@ impl Adapter<'_> {
             });
         };
         self.shard.hub.in_turn(self.link, start).await;
-        within(DEADLINE, async { result.await.map_err(|_| unavailable()) }).await
+        self.within(DEADLINE, async { result.await.map_err(|_| unavailable()) }).await
     }
 
     pub(crate) fn unsubscribe(&self, subscription: SubscriptionId) {
@@ -216,7 +215,16 @@ impl Adapter<'_> {
             let is_closing = is_retry && self.link.state().closing.is_some();
             if is_closing { Some(Err(unavailable())) } else { attempt().await }
         };
-        wait::for_leader(DEADLINE, unless_closing).await.unwrap_or_else(|| Err(unavailable()))
+        self.within(DEADLINE, wait::retry(unless_closing)).await
+    }
+
+    async fn within<T>(
+        &self,
+        deadline: Duration,
+        operation: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let result = wait::for_backend(&*self.shard.service.backend, deadline, operation).await;
+        result.unwrap_or_else(|| Err(unavailable()))
     }
 }
 
@@ -252,13 +260,6 @@ impl Shard {
             }
         });
     }
-}
-
-async fn within<T>(
-    deadline: Duration,
-    operation: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    timeout(deadline, operation).await.unwrap_or_else(|_| Err(unavailable()))
 }
 
 fn unavailable() -> Error {

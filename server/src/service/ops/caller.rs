@@ -18,7 +18,7 @@ use rollcall_shared::wire::{
     Commit, Committed, Error, ErrorCode, Filter, Publish, Request, RequestKind, Revoke, Revoked,
 };
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::adapter::{Adapter, Requests};
 use super::admit::{Admitted, Input, Rejected};
@@ -260,10 +260,10 @@ impl Caller {
         };
         let mut attempts = pin!(wait::retry(attempt));
         let has_waited = |link: Rc<Link>| link.state().deferred.has_waited;
-        match timeout(DEADLINE, &mut attempts).await {
-            Ok(result) => result,
-            Err(_) if current.take().upgrade().is_some_and(has_waited) => attempts.await,
-            Err(_) => Err(not_readable()),
+        match wait::for_backend(&*shard.service.backend, DEADLINE, &mut attempts).await {
+            Some(result) => result,
+            None if current.take().upgrade().is_some_and(has_waited) => attempts.await,
+            None => Err(not_readable()),
         }
     }
 }
@@ -282,7 +282,8 @@ impl Shard {
     /// end.
     pub(crate) async fn current_database(&self) -> Result<Database, Error> {
         let attempt = |_| async { self.is_readable().await.then_some(()) };
-        wait::for_leader(DEADLINE, attempt).await.ok_or_else(not_readable)?;
+        let readable = wait::for_backend(&*self.service.backend, DEADLINE, wait::retry(attempt));
+        readable.await.ok_or_else(not_readable)?;
         Ok(self.service.backend.state().database.clone())
     }
 }

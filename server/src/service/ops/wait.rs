@@ -3,20 +3,35 @@
 //! Writes without a session do not use it. The state machine retries those itself, because only it can deduplicate
 //! the attempts.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-/// Repeats `attempt` until it returns a value, or returns `None` at the deadline. Its argument is
-/// whether this is a retry.
-pub(super) async fn for_leader<T, F: Future<Output = Option<T>>>(
+use crate::backend::Backend;
+
+/// Awaits `work`, which needs the backend. Returns `None` at the deadline, or later if the backend's own requests
+/// still wait for a slow log store then.
+pub(super) async fn for_backend<T>(
+    backend: &dyn Backend,
     deadline: Duration,
-    attempt: impl FnMut(bool) -> F,
+    work: impl Future<Output = T>,
 ) -> Option<T> {
-    timeout(deadline, retry(attempt)).await.ok()
+    let started = Instant::now();
+    let mut work = pin!(work);
+    let mut remaining = deadline;
+    loop {
+        if let Ok(value) = timeout(remaining, &mut work).await {
+            return Some(value);
+        }
+        remaining = backend.patience(started.elapsed());
+        if remaining.is_zero() {
+            return None;
+        }
+    }
 }
 
-/// Like [`for_leader`], without a deadline.
+/// Repeats `attempt` until it returns a value. Its argument is whether this is a retry.
 pub(super) async fn retry<T, F: Future<Output = Option<T>>>(
     mut attempt: impl FnMut(bool) -> F,
 ) -> T {

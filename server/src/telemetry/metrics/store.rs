@@ -17,7 +17,7 @@ pub(crate) struct StoreMetrics {
     pub(crate) snapshot_bytes: Gauge<u64, AtomicU64>,
     pub(crate) rolled_back: Gauge,
     appends: Histogram,
-    pub(super) recent: RecentMean,
+    pub(crate) recent: RecentMean,
 }
 
 impl Default for StoreMetrics {

@@ -27,10 +27,14 @@ pub(super) async fn health(exchange: Exchange, request: Request) -> Reply {
 }
 
 pub(super) async fn ready(exchange: Exchange) -> Reply {
-    if exchange.service().context.leaving.load(Ordering::Relaxed) {
-        text(StatusCode::SERVICE_UNAVAILABLE, "shutting down\n")
-    } else if is_available(&exchange).await {
-        let service = exchange.service();
+    let service = exchange.service();
+    if service.context.leaving.load(Ordering::Relaxed) {
+        return text(StatusCode::SERVICE_UNAVAILABLE, "shutting down\n");
+    }
+    let probe = Probe::run(&exchange, PROBE_TIMEOUT).await;
+    if service.backend.is_starting() {
+        text(StatusCode::SERVICE_UNAVAILABLE, "starting\n")
+    } else if probe.is_available() {
         service.context.webhooks.before_ready(&*service.backend).await;
         text(StatusCode::OK, "ready\n")
     } else {
@@ -42,12 +46,12 @@ pub(super) async fn ready(exchange: Exchange) -> Reply {
 /// not grant those fields, a response header gives the reason.
 pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
-    let available = is_available(&exchange).await;
+    let probe = Probe::run(&exchange, PROBE_TIMEOUT).await;
     // Check the token after the availability check. That check is a linearizable read, so this server then knows every
     // revocation.
     let privilege = operators::privilege(&headers, remote, service);
     let is_operator = matches!(privilege, Privilege::Operator(_));
-    let denial = denial(privilege, available);
+    let denial = denial(privilege, probe == Probe::Succeeded);
     let is_full = denial.is_none();
     let url_choice = UrlChoice::new(remote.local, &service.context, &headers);
     let webhooks = is_full.then(|| service.context.webhooks.monitor.status(&*service.backend));
@@ -56,7 +60,7 @@ pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
         // The latencies may explain the outage, and are harmless if this server has missed the JWT's revocation.
         service.add_latencies(&mut status);
     }
-    let checkup = health::check(status, available);
+    let checkup = health::check(status, probe.is_available());
     let mut reply =
         in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())));
     if let Some(denial) = denial.filter(|_| operators::bearer_token(&headers).is_some()) {
@@ -93,7 +97,7 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
     };
     let has_leader = exchange.service().backend.cluster().leader.is_some();
     let limit = if has_leader { PROBE_TIMEOUT } else { SCRAPE_PROBE_TIMEOUT };
-    let is_serving = timeout(limit, exchange.is_readable()).await.unwrap_or(false);
+    let is_serving = Probe::run(&exchange, limit).await.is_available();
     let service = Arc::clone(exchange.service());
     // Render one scrape at a time, so that concurrent scrapes do not take more CPU from clients.
     let permit = Arc::clone(&service.scrapes).acquire_owned().await;
@@ -109,9 +113,31 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
     reply
 }
 
-/// Whether a read succeeds in time. An overloaded server counts as unavailable.
-async fn is_available(exchange: &Exchange) -> bool {
-    timeout(PROBE_TIMEOUT, exchange.is_readable()).await.unwrap_or(false)
+/// The result of a test read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Probe {
+    Succeeded,
+    /// The read still waits for a slow log store, which has served earlier ones.
+    Delayed,
+    Failed,
+}
+
+impl Probe {
+    /// Waits for a read for up to `limit`. An overloaded server counts as failed.
+    async fn run(exchange: &Exchange, limit: Duration) -> Self {
+        let backend = &exchange.service().backend;
+        match timeout(limit, exchange.is_readable()).await {
+            Ok(true) => Self::Succeeded,
+            Err(_) if !backend.patience(limit).is_zero() && backend.cluster().readable => {
+                Self::Delayed
+            }
+            Ok(false) | Err(_) => Self::Failed,
+        }
+    }
+
+    fn is_available(self) -> bool {
+        self != Self::Failed
+    }
 }
 
 /// Timeout for the test read that checks whether this server is available. It is longer than the time that a read

@@ -122,3 +122,24 @@ fn readings_that_are_read_late_are_replaced() {
     assert_eq!(clock.date(), Some(Date::exact(world.true_ms())));
     assert!(clock.skews().iter().map(|it| it.node).eq([NodeId(3)]));
 }
+
+#[test]
+fn sessions_and_writes_outlast_the_wait_for_a_crashed_gateway() {
+    let mut world = World::new(2);
+    world.run_only_first(true);
+    world.run_ahead(&[0, 0], 100);
+    world.link(1, 1, "ann");
+    let write = Write::Sequence { count: 1 };
+    let request = RequestId(1);
+    world
+        .client_input(1, ClientInput::Write { link: LinkId(1), request, write, issued_at_s: None });
+    world.run_ahead(&[0, 0], 1800);
+    assert!(world.gateways[0].gateway.awaits_clocks());
+    // The store gets its whole timeout for the batch that follows the wait.
+    world.gateways[0].can_write = false;
+    world.run_ahead(&[0, 0], 1100);
+    assert!(!world.gateways[0].gateway.awaits_clocks());
+    world.gateways[0].can_write = true;
+    world.run();
+    assert!(world.gateways[0].outputs.iter().filter_map(answered).eq([(1, None)]));
+}

@@ -1,9 +1,12 @@
-//! Checks the gateways' guarantees to clients: every request gets a timely response, a write reported as not
-//! applied is never applied, and sessions do not expire early.
+//! Checks the gateways' guarantees to clients: every request gets a timely response, none times out while the store
+//! confirms batches, a write reported as not applied is never applied, and sessions do not expire
+//! early.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rollcall_replica::consensus::ids::{Position, ReadId};
+use rollcall_replica::gateway::Gateway;
 use rollcall_replica::{ClientInput, ClientOutput, LinkId, Refused};
 use rollcall_shared::id::{ClientId, RequestId};
 
@@ -17,6 +20,9 @@ pub(super) struct Obligations {
     links: BTreeMap<LinkId, Link>,
     /// Requests that await a response, by process, with the time at which each started waiting.
     owed: BTreeMap<(u64, PendingResponse), u64>,
+    /// When each process first received each request. A retry does not postpone the first attempt's timeout.
+    first_received: BTreeMap<(u64, PendingResponse), u64>,
+    contacts: BTreeMap<u64, StoreContact>,
     /// Two counts per gateway process and write: how often the process received the write, and how often it
     /// reported the write as not applied.
     attempts: BTreeMap<(u64, ClientId, RequestId), (u32, u32)>,
@@ -26,6 +32,15 @@ pub(super) struct Obligations {
     joined: BTreeMap<Position, u64>,
     /// When each client last had a connection that kept its session alive.
     held_until: BTreeMap<ClientId, u64>,
+}
+
+/// The latest events between a process and its log store.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StoreContact {
+    /// When the process received anything, or was still applying it.
+    pub(super) heard_at: u64,
+    pub(super) confirmed_at: Option<u64>,
+    pub(super) installed_at: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +61,10 @@ struct Link {
 impl Obligations {
     pub(super) fn joined(&mut self, at: Position, process: u64) {
         self.joined.insert(at, process);
+    }
+
+    pub(super) fn contact(&mut self, process: u64) -> &mut StoreContact {
+        self.contacts.entry(process).or_default()
     }
 
     /// Records a client input to a gateway.
@@ -85,6 +104,7 @@ impl Obligations {
             ClientInput::Read { read } => PendingResponse::Read(*read),
         };
         self.owed.insert((process, owed), now);
+        self.first_received.entry((process, owed)).or_insert(now);
     }
 
     /// Restarts the response deadlines of a process that resumed from a pause.
@@ -105,6 +125,7 @@ impl Sim<Gateways> {
         let Some(process) = self.world.machines.get(&node).map(|machine| machine.process) else {
             return Ok(());
         };
+        self.check_patience(node, output)?;
         let now = self.now;
         let duties = &mut self.world.duties;
         let (link, request) = match output {
@@ -148,14 +169,51 @@ impl Sim<Gateways> {
         Ok(())
     }
 
+    /// Checks that no request times out before the cutoff while the store confirms its gateway's batches (G6).
+    fn check_patience(&mut self, node: u32, output: &ClientOutput) -> Outcome {
+        let owed = match *output {
+            ClientOutput::Unreadable { read } => PendingResponse::Read(read),
+            ClientOutput::Refused {
+                link,
+                request,
+                why: Refused::NoQuorum | Refused::OutcomeUnknown,
+            } => PendingResponse::Request(link, request),
+            _ => return Ok(()),
+        };
+        let Gateways { machines, duties, settings, .. } = &mut self.world;
+        let machine = &machines[&node];
+        let contact = *duties.contact(machine.process);
+        // A lost lease and a snapshot also fail requests.
+        let is_member = machine.gateway.as_ref().is_some_and(|gateway| gateway.joined().is_some());
+        let is_timeout = is_member && contact.installed_at != Some(self.now);
+        // The margin allows for clock drift.
+        let is_within = |since: u64, time| self.now - since < micros(time) * 9 / 10;
+        let received = duties.first_received.get(&(machine.process, owed));
+        if is_timeout
+            && contact.confirmed_at.is_some_and(|at| is_within(at, settings.timeout))
+            && received.is_some_and(|at| is_within(*at, settings.cutoff))
+        {
+            let what = format!("{node} fails {owed:?} despite {contact:?}");
+            return Err(self.failure("a slow store fails no request", what));
+        }
+        Ok(())
+    }
+
     /// Checks that a running gateway has no overdue responses.
     pub(super) fn check_answers(&mut self, node: u32) -> Outcome {
         let Some(machine) = self.world.machines.get(&node) else { return Ok(()) };
-        let (process, timeout) = (machine.process, self.world.settings.timeout);
-        // A write can wait one request timeout for its session to open, and another for the log store.
-        let timeout = 2 * u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX) + SLACK;
+        let process = machine.process;
+        let contact = self.world.duties.contact(process);
+        if machine.gateway.as_ref().is_some_and(Gateway::is_behind) {
+            contact.heard_at = self.now;
+        }
+        let heard_at = contact.heard_at;
+        let timeout = micros(self.world.settings.timeout);
+        let cutoff = micros(self.world.settings.cutoff).max(timeout);
+        // A write can wait once for its session to open, and once more for the log store.
+        let deadline = |since: u64| (since + 2 * cutoff).min(since.max(heard_at) + 2 * timeout);
         let late = |((of, _), since): &(&(u64, PendingResponse), &u64)| {
-            *of == process && **since + timeout < self.now
+            *of == process && deadline(**since) + SLACK < self.now
         };
         let late = self.world.duties.owed.iter().find(late);
         let what = late.map(|(owed, since)| format!("{node} owes {owed:?} since {since}"));
@@ -208,7 +266,7 @@ impl Sim<Gateways> {
                 self.observe(&Event::EndedWhileLinked { client: &ended })?;
             }
             let duties = &self.world.duties;
-            let grace = u64::try_from(self.plan.timings.grace.as_micros()).unwrap_or(u64::MAX);
+            let grace = micros(self.plan.timings.grace);
             let held = duties.held_until.iter().find(|(client, _)| client.as_str() == ended);
             // Shorten the required grace period slightly, to allow for clock drift.
             if let Some((_, until)) = held
@@ -220,6 +278,10 @@ impl Sim<Gateways> {
         }
         Ok(())
     }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Allowance in microseconds for timer granularity and clock drift.

@@ -205,6 +205,11 @@ impl Sim<Gateways> {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
         let Some(gateway) = &mut machine.gateway else { return Ok(()) };
+        let contact = self.world.duties.contact(machine.process);
+        contact.heard_at = now;
+        if matches!(input, Input::Appended(_)) {
+            contact.confirmed_at = Some(now);
+        }
         gateway.handle(machine.clock.local(now), input);
         if self.random.one_in(4) {
             self.at(now, Next::Wake { node });
@@ -267,6 +272,7 @@ impl Sim<Gateways> {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
         let Some(gateway) = &mut machine.gateway else { return Ok(()) };
+        self.world.duties.contact(machine.process).heard_at = now;
         let now = machine.clock.local(now);
         inputs.into_iter().for_each(|input| gateway.handle(now, input));
         self.drain(node)
@@ -408,6 +414,9 @@ impl Sim<Gateways> {
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
         let Some(gateway) = &mut machine.gateway else { return Ok(()) };
         if gateway.install(state) {
+            let contact = self.world.duties.contact(process);
+            contact.heard_at = self.now;
+            contact.installed_at = Some(self.now);
             (machine.loads, machine.follows) = (false, Some(position));
             self.schedule_delivery(node);
         }

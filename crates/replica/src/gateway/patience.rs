@@ -1,0 +1,82 @@
+//! Decides how long a gateway's requests wait for the log store (G6).
+//!
+//! A slow store needs several round trips for one request, so a request's age alone does not show a failure. The
+//! store's silence does.
+
+use std::time::Duration;
+
+use rollcall_shared::time::Instant;
+
+use super::Gateway;
+use crate::fault::{Fault, planted};
+
+/// When the log store last made progress, and when it last failed a write.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Patience {
+    /// When the store last confirmed or delivered a batch. Those of other gateways count, because PostgreSQL serves
+    /// the gateways in turns.
+    committed_at: Option<Instant>,
+    /// When the state last reached a read point. That is no progress for writes, because a full store serves reads.
+    read_at: Option<Instant>,
+    write_failed_at: Option<Instant>,
+}
+
+impl Patience {
+    pub(super) const fn record_commit(&mut self, now: Instant) {
+        self.committed_at = Some(now);
+    }
+
+    pub(super) const fn record_read(&mut self, now: Instant) {
+        self.read_at = Some(now);
+    }
+
+    pub(super) const fn record_failed_write(&mut self, now: Instant) {
+        self.write_failed_at = Some(now);
+    }
+
+    fn responded_at(&self) -> Option<Instant> {
+        self.committed_at.max(self.read_at)
+    }
+}
+
+impl Gateway {
+    /// The age at which a read fails now.
+    #[must_use]
+    pub fn read_timeout(&self) -> Duration {
+        self.timeout_after(self.patience.responded_at())
+    }
+
+    /// When the log store counts as silent, unless it responds before.
+    #[must_use]
+    pub fn silent_at(&self) -> Option<Instant> {
+        Some(self.patience.responded_at()? + self.config.timeout)
+    }
+
+    /// Whether a write, a call or a session request has timed out in the last few seconds.
+    #[must_use]
+    pub fn has_write_timeouts(&self) -> bool {
+        self.patience.write_failed_at.is_some_and(|at| self.now.since(at) < REPORTED_FOR)
+    }
+
+    /// The age at which a write or a session request fails now.
+    pub(super) fn write_timeout(&self) -> Duration {
+        // The gateway itself holds writes back while it compares clocks, so no batch can show progress.
+        if self.awaits_clocks() {
+            return self.read_timeout();
+        }
+        self.timeout_after(self.patience.committed_at)
+    }
+
+    fn timeout_after(&self, progress: Option<Instant>) -> Duration {
+        let timeout = self.config.timeout;
+        let is_progressing = progress.is_some_and(|at| self.now.since(at) < timeout);
+        if is_progressing && !planted(Fault::SlowStoreTimesOut) {
+            self.config.cutoff.max(timeout)
+        } else {
+            timeout
+        }
+    }
+}
+
+/// How long the status reports a timeout. An operator asks after the failed write.
+const REPORTED_FOR: Duration = Duration::from_secs(10);
