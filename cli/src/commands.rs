@@ -11,6 +11,7 @@ pub(crate) mod drain;
 pub(crate) mod end_session;
 pub(crate) mod erase;
 pub(crate) mod export;
+pub(crate) mod finish_upgrade;
 pub(crate) mod gateway;
 pub(crate) mod import;
 pub(crate) mod init;

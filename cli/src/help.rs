@@ -8,7 +8,10 @@ use clap::{Arg, Command};
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Rooms", &["join", "send", "publish", "watch", "state"]),
     ("Directory", &["connect", "lookup", "sequence"]),
-    ("Servers", &["dev", "init", "check-config", "serve", "gateway", "member", "drain"]),
+    (
+        "Servers",
+        &["dev", "init", "check-config", "serve", "gateway", "member", "drain", "finish-upgrade"],
+    ),
     ("Access", &["token", "revoke", "end-session"]),
     ("Diagnosis", &["status", "who", "top", "refusals", "bench"]),
     ("Data", &["export", "erase", "import", "backup", "restore"]),

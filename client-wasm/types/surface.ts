@@ -425,6 +425,13 @@ export type StatusIs = Holds<
       archive_faults?: { code: string; message: string }[];
       write_faults?: { code: string; message: string }[];
       warnings?: { code: string; message: string }[];
+      format_switch?: {
+        from: number;
+        to: number;
+        waiting_for: { running: boolean; node?: number; version?: string; urls?: string[]; until_ms?: number }[];
+        waiting_for_store: boolean;
+        until_ms?: number;
+      };
     }
   >
 >;

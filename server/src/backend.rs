@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use rollcall_replica::directory::Bounds;
+use rollcall_replica::gateway::format_switch::Wait;
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{
     ClientInput, ClientOutput, Database, Directory, History, LinkId, MemberChange, ReadId,
@@ -232,6 +233,14 @@ pub(crate) trait Backend: Send + Sync {
     fn peer_key(&self) -> Option<&str> {
         None
     }
+
+    /// What a gateway's switch to the newest format waits for.
+    fn format_wait(&self) -> Option<Wait> {
+        None
+    }
+
+    /// Makes the gateways stop waiting for the older ones that have left.
+    fn end_format_wait(&self) {}
 
     /// Transfers leadership if this server is the leader. Completes when another server leads or the transfer
     /// fails.

@@ -10,6 +10,7 @@ pub(crate) mod authorize;
 mod clock_warnings;
 pub(crate) mod disconnects;
 pub(crate) mod error_texts;
+pub(crate) mod format_switch;
 pub(crate) mod heartbeat;
 pub(crate) mod hub;
 pub(crate) mod limits;

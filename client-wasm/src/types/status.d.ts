@@ -47,6 +47,14 @@ export interface Status {
   write_faults?: { code: string; message: string }[];
   /** The problems that refuse no writes, if there are any. Only for operators. */
   warnings?: { code: string; message: string }[];
+  /** On a gateway, the pending switch to a newer storage format. Only for operators. */
+  format_switch?: {
+    from: number;
+    to: number;
+    waiting_for: { running: boolean; node?: number; version?: string; urls?: string[]; until_ms?: number }[];
+    waiting_for_store: boolean;
+    until_ms?: number;
+  };
   /** This field and the following ones may be omitted for clients that are not operators. */
   version?: string;
   uptime_ms?: number;

@@ -38,6 +38,12 @@ impl Evidence {
         Self { length: position.try_into().unwrap_or(i64::MAX), ..Self::default() }
     }
 
+    /// The highest log position that the process has seen.
+    #[must_use]
+    pub fn position(&self) -> u64 {
+        self.length.try_into().unwrap_or_default()
+    }
+
     /// Merges in the log entries that `other` records as seen. The store must still contain them too, or it has
     /// been rolled back.
     pub fn merge(&mut self, other: &Self) {

@@ -1,6 +1,10 @@
 //! Acquires, renews and releases the lease under which a gateway holds its node id.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use futures::future::pending;
 use rollcall_shared::id::NodeId;
@@ -27,15 +31,32 @@ pub(crate) struct LeaseHolder<C> {
     file: Option<PathBuf>,
 }
 
+/// The content of a [lease file](Settings::lease_file).
+#[derive(Clone, Copy, Debug)]
+pub struct SavedLease {
+    /// The node id that the lease held.
+    pub node: NodeId,
+    id: i64,
+}
+
+impl SavedLease {
+    /// Reads the last lease of the previous process, if it saved one.
+    #[must_use]
+    pub fn load(file: &Path) -> Option<Self> {
+        let text = fs::read_to_string(file).ok()?;
+        let (node, id) = text.trim_end().split_once(' ')?;
+        Some(Self { node: NodeId(node.parse().ok()?), id: id.parse().ok()? })
+    }
+}
+
 impl<C: Client> LeaseHolder<C> {
     /// Loads the previous process's node id and lease, if they were saved. That lease is released before a new one
     /// is acquired.
     pub(crate) fn new(client: C, settings: &Settings) -> Self {
         let Settings { lease: duration, lease_file: file, .. } = settings.clone();
-        let written = file.as_ref().and_then(|file| fs::read_to_string(file).ok());
-        let saved = written.as_deref().and_then(|text| text.trim_end().split_once(' '));
-        let lease = saved.and_then(|(_, lease)| lease.parse().ok());
-        let node = saved.and_then(|(node, _)| node.parse().ok()).map(NodeId);
+        let saved = file.as_deref().and_then(SavedLease::load);
+        let lease = saved.map(|saved| saved.id);
+        let node = saved.map(|saved| saved.node);
         Self { client, duration, lease, node, file }
     }
 

@@ -31,6 +31,7 @@ pub use address::{Address, InvalidAddress};
 pub use error::OpenError;
 pub use evidence::Evidence;
 pub use interface::{BATCH_BYTES_MAX, Entry, Event, Gateway, Request};
+pub use lease::SavedLease;
 pub use log::{Log, open, open_existing};
 pub use records::Records;
 pub use secret::Secret;

@@ -12,7 +12,10 @@ mod config;
 mod coordinator;
 pub mod entry;
 mod erasure;
+pub mod format_switch;
+mod interface;
 mod log_contact;
+pub mod memberships;
 mod patience;
 mod queue;
 mod reads;
@@ -27,7 +30,7 @@ pub mod trimmer;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rollcall_shared::id::{RequestId, Revision};
+use rollcall_shared::id::RequestId;
 use rollcall_shared::time::Instant;
 
 use crate::budget::Budget;
@@ -35,75 +38,24 @@ use crate::caller::Caller;
 use crate::clock::Clock;
 use crate::command::Opened;
 use crate::consensus::ids::{Index, Position};
-use crate::directory::{Change, Effect, Outcome};
+use crate::directory::{Effect, Outcome};
 use crate::fault::{Fault, planted};
 use crate::rule_sync::RuleSync;
 use crate::sessions::Identity;
 use crate::sessions::links::{LinkSession, Links};
 use crate::sessions::message::Session;
-use crate::{ClientInput, ClientOutput, LinkId, NoSession, Refused};
+use crate::{ClientOutput, LinkId, NoSession, Refused};
 use clocks::Exchange;
 pub use config::Config;
 use coordinator::Coordinator;
-use entry::{Batch, Entry, Step, Unreadable};
+use entry::{Batch, Entry, Step};
+use format_switch::FormatSwitch;
+pub use interface::{Input, Output};
 use log_contact::LogContact;
 use patience::Patience;
 use queue::{Queue, Waiter};
 use reads::Reads;
 use state::State;
-
-/// An input to the gateway state machine.
-#[derive(Clone, Debug)]
-pub enum Input {
-    /// A client request or connection event.
-    Client(ClientInput),
-    /// This gateway has joined the cluster. Its join entry is at this log position, which it may not have read yet.
-    Joined(Position),
-    /// The next entry of the log.
-    Entry(Position, Entry),
-    /// The log store has appended the batch with this number.
-    Appended(u64),
-    /// The log store's response to a read point (read index) request.
-    ReadPoint {
-        /// The number of the read point (read index) request.
-        ticket: u64,
-        /// A position at or after every entry that the log had when the request was made.
-        point: Position,
-    },
-    /// Entries that this gateway has not read were trimmed from the log.
-    Trimmed,
-    /// This gateway's state up to this log position is saved and survives a restart.
-    Saved(Position),
-}
-
-/// An action that the gateway's driver must perform, in order.
-#[derive(Clone, Debug)]
-pub enum Output {
-    /// A response or notification for clients.
-    Client(ClientOutput),
-    /// The replicated state changed.
-    Changed(Change),
-    /// The replicated state was replaced by a snapshot. The changes in between are not reported individually.
-    Installed {
-        /// The revision of the newly installed state. Later changes continue from it.
-        revision: Revision,
-    },
-    /// Append the batch with this number, retrying until the log store confirms it. Duplicates are harmless.
-    Append(u64, Vec<u8>),
-    /// Request the log's latest position under this request number, retrying until the log store responds.
-    RequestReadPoint(u64),
-    /// No gateway needs the log entries up to this position. Pass the position to [`trimmer::Trimmer::request`].
-    Trim(Position),
-    /// Join the set of gateways again, because this gateway was removed from it or is giving up its lease.
-    Join,
-    /// This gateway's state has diverged from the coordinator's, which indicates a bug. It answers no requests
-    /// until a snapshot is installed; [`Output::Load`] follows.
-    Diverged,
-    /// Fetch a newer snapshot for [`Gateway::install`], then follow the log from its position.
-    Load,
-    /// The log contains an entry that this version cannot decode, so the gateway must stop.
-    Stop(Unreadable),
-}
 
 /// The gateway state machine. After each input or group of inputs, drain [`Gateway::poll_output`], then set a timer
 /// for [`Gateway::poll_timeout`].
@@ -127,6 +79,7 @@ pub struct Gateway {
     caller: Caller,
     reads: Reads,
     coordinator: Coordinator,
+    format_switch: FormatSwitch,
     /// Recent checksums of the state, each with the applied index at which it was computed.
     checksums: VecDeque<(Index, u64)>,
     /// Whether one of this gateway's checksums differed from the coordinator's.
@@ -174,6 +127,7 @@ impl Gateway {
             rules: RuleSync::default(),
             saved_position: state.position,
             save_point: state.save_point(),
+            format_switch: FormatSwitch::new(now, &state),
             state,
             me: None,
             entries: VecDeque::new(),
@@ -341,6 +295,7 @@ impl Gateway {
         self.log_contact.record_received();
         self.entries.retain(|(at, _)| *at > state.position);
         (self.save_point, self.state) = (state.save_point(), state);
+        self.observe_snapshot();
         self.checksums.clear();
         self.exchange.restart();
         self.has_diverged = false;
@@ -452,11 +407,12 @@ impl Gateway {
                 self.applying = Some(Applying { at, gateway: head.gateway, steps, waiters });
             }
             Ok(None) if is_gone => {
+                self.observe_members();
                 self.coordinator.start_scan();
                 self.check_standby(None);
                 self.rejoin_if_departed();
             }
-            Ok(None) => {}
+            Ok(None) => self.observe_members(),
             Err(why) => {
                 self.has_stopped = true;
                 self.outputs.push_back(Output::Stop(why));

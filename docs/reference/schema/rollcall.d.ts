@@ -27,6 +27,20 @@ export type ArchiveFault = {
   message: string;
 };
 
+/** A gateway that delays the switch of the storage format. */
+export type AwaitedGateway = {
+  /** The gateway's last id. Absent if this item stands for an unknown number of gateways. */
+  node?: NodeId;
+  /** Whether the gateway is still a member. */
+  running: boolean;
+  /** When a departed gateway stops counting, in Unix milliseconds. */
+  until_ms?: number;
+  /** The gateway's advertised URLs, if known. */
+  urls?: string[];
+  /** The gateway's software version, if known. */
+  version?: string;
+};
+
 /** A random identifier that the client chooses: 1–64 of `A-Z a-z 0-9 . _ -`. It names the client's session and is a secret: anyone who knows it can act as that client. */
 export type ClientId = string;
 
@@ -406,6 +420,20 @@ export type ErrorCode = "malformed" | "unknown_type" | "invalid_argument" | "too
 
 /** An application's name for a message: 1 to 200 bytes of UTF-8. */
 export type EventName = string;
+
+/** A switch of the gateways' storage format that has not happened yet. */
+export type FormatSwitch = {
+  /** The format in use. */
+  from: number;
+  /** The newest format of the responding gateway. */
+  to: number;
+  /** When the wait ends, in Unix milliseconds. Absent while an older gateway is running. */
+  until_ms?: number;
+  /** The running and departed gateways that may not support that format. */
+  waiting_for: AwaitedGateway[];
+  /** Whether the responding gateway has yet to read or write the store's record of these gateways. */
+  waiting_for_store: boolean;
+};
 
 /** How long a server waits for its peers, disk and storage. Each time is the mean of the latest 5 to 10 seconds with measurements, or the age of an operation that is still waiting if that is higher. It is absent before the first. */
 export type Latency = {
@@ -849,6 +877,8 @@ export type ServerMessage = {
     ends_in_ms?: number;
     /** The current epoch (leadership term). */
     epoch: number;
+    /** On a gateway, the pending switch to a newer storage format. It requires the same permission as `version`. */
+    format_switch?: FormatSwitch;
     /** The id of the cluster's leader, if known. */
     leader: NodeId | null;
     /** The status of every server in the cluster. */
@@ -1305,7 +1335,7 @@ export type StateKey = string;
 
 /** A condition that needs an operator. */
 export type StatusWarning = {
-  /** In `write_faults`, the setting concerned, such as `state_bytes` or `log`. In `warnings`, `rules_differ`, `rule_held` or `clock_skew`. Later versions may add codes. */
+  /** In `write_faults`, the setting concerned, such as `state_bytes` or `log`. In `warnings`, `rules_differ`, `rule_held`, `clock_skew` or `format_switch`. Later versions may add codes. */
   code: string;
   /** A human-readable description, with the remedy. */
   message: string;

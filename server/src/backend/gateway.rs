@@ -6,7 +6,9 @@
 
 pub(crate) mod broker;
 mod checkpoint;
+mod format_switch;
 mod node;
+mod pending;
 mod published;
 mod resume;
 mod rollback;
@@ -29,6 +31,7 @@ use rollcall_replica::Directory;
 use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Position;
 use rollcall_replica::gateway::entry::{Entry, GatewayInfo};
+use rollcall_replica::gateway::format_switch::Wait;
 use rollcall_replica::gateway::state::State as ReplicatedState;
 use rollcall_shared::id::NodeId;
 use rollcall_storage::{Failed, gateway as stored};
@@ -126,7 +129,7 @@ impl JoinedLog {
         let secret =
             ClusterSecret::load(config.cluster_secret.as_deref()).map_err(StartError::Secret)?;
         let mut known = transfers::checkpoints(&log, &base, urls, secret.as_ref()).await;
-        known.extend(folder.as_ref().and_then(Checkpoint::load));
+        known.extend(folder.as_ref().and_then(|folder| checkpoint.take_over(folder)));
         known.push(checkpoint.clone());
         if !rollback::verify(&log, &base, &known).await.unwrap_or(false) {
             rollback::wait_until_usable(&log, &base, &known).await;
@@ -352,6 +355,14 @@ impl Backend for GatewayHandle {
 
     fn peer_key(&self) -> Option<&str> {
         Some(&self.snapshot_requests.key)
+    }
+
+    fn format_wait(&self) -> Option<Wait> {
+        self.published.format_wait.get()
+    }
+
+    fn end_format_wait(&self) {
+        self.published.format_wait.request_end();
     }
 
     /// Does nothing, because gateways have no leadership to transfer.

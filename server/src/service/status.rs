@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::http::uri::Uri;
 use rollcall_shared::id::NodeId;
-use rollcall_shared::wire::{Member, MemberState, Status, StatusWarning};
+use rollcall_shared::wire::{FormatSwitch, Member, MemberState, Status, StatusWarning};
 
 use super::Service;
 use super::url_choice::{self, UrlChoice};
@@ -61,7 +61,9 @@ impl Service {
         let archive_faults =
             Some(self.archive_faults(&cluster, audience)).filter(|it| !it.is_empty());
         let write_faults = Some(self.write_faults(&cluster, audience)).filter(|it| !it.is_empty());
-        let warnings = is_full.then(|| self.warnings()).filter(|it| !it.is_empty());
+        let format_switch = self.format_switch().filter(|_| is_full);
+        let warnings =
+            is_full.then(|| self.warnings(format_switch.as_ref())).filter(|it| !it.is_empty());
         let Cluster { id, role, leader, epoch, commit, members, readable, .. } = cluster;
         let members = members.iter().map(|member| {
             let mut status = member.status.clone().url(url_choice.choose(&member.urls));
@@ -97,6 +99,7 @@ impl Service {
         .archive_faults(archive_faults)
         .write_faults(write_faults)
         .warnings(warnings)
+        .format_switch(format_switch)
     }
 
     /// Adds the members' latencies to a status without the operator's fields.
@@ -110,9 +113,10 @@ impl Service {
     }
 
     /// The problems that need an operator, but refuse no writes.
-    fn warnings(&self) -> Vec<StatusWarning> {
+    fn warnings(&self, format_switch: Option<&FormatSwitch>) -> Vec<StatusWarning> {
         let mut warnings = self.clock_warnings();
         warnings.extend(self.rule_warnings());
+        warnings.extend(format_switch.map(super::format_switch::warning));
         warnings
     }
 }

@@ -18,6 +18,7 @@ mod events;
 mod exchange;
 mod export;
 mod files;
+mod finish_upgrade;
 mod guards;
 mod handshake;
 mod import;

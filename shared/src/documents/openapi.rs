@@ -2,6 +2,7 @@
 
 mod on_call;
 mod top;
+mod upgrade;
 
 use serde_json::{Value, json};
 
@@ -40,6 +41,7 @@ pub(super) fn document() -> Value {
         "/v1/status": { "get": status(known) },
         "/top": { "get": top::load(known) },
         "/top/rooms": { "get": top::rooms(known) },
+        "/upgrade/finish": { "post": upgrade::finish(known) },
         "/who": { "get": on_call::who(known) },
         "/refusals": { "get": on_call::refusals(known) },
     });

@@ -49,13 +49,45 @@ objects! {
         pub write_faults: Option<Vec<StatusWarning>>,
         /// The problems that refuse no writes, if there are any. They require the same permission as `version`.
         pub warnings: Option<Vec<StatusWarning>>,
+        /// On a gateway, the pending switch to a newer storage format. It requires the same permission as `version`.
+        pub format_switch: Option<FormatSwitch>,
+    }
+
+    /// A switch of the gateways' storage format that has not happened yet.
+    #[non_exhaustive]
+    pub struct FormatSwitch {
+        /// The format in use.
+        pub from: u32,
+        /// The newest format of the responding gateway.
+        pub to: u32,
+        /// The running and departed gateways that may not support that format.
+        pub waiting_for: Vec<AwaitedGateway>,
+        /// Whether the responding gateway has yet to read or write the store's record of these gateways.
+        pub waiting_for_store: bool,
+        /// When the wait ends, in Unix milliseconds. Absent while an older gateway is running.
+        pub until_ms: Option<u64>,
+    }
+
+    /// A gateway that delays the switch of the storage format.
+    #[non_exhaustive]
+    pub struct AwaitedGateway {
+        /// Whether the gateway is still a member.
+        pub running: bool,
+        /// The gateway's last id. Absent if this item stands for an unknown number of gateways.
+        pub node: Option<NodeId>,
+        /// The gateway's software version, if known.
+        pub version: Option<String>,
+        /// The gateway's advertised URLs, if known.
+        pub urls: Option<Vec<String>>,
+        /// When a departed gateway stops counting, in Unix milliseconds.
+        pub until_ms: Option<u64>,
     }
 
     /// A condition that needs an operator.
     #[non_exhaustive]
     pub struct StatusWarning {
         /// In `write_faults`, the setting concerned, such as `state_bytes` or `log`. In `warnings`, `rules_differ`,
-        /// `rule_held` or `clock_skew`. Later versions may add codes.
+        /// `rule_held`, `clock_skew` or `format_switch`. Later versions may add codes.
         pub code: String,
         /// A human-readable description, with the remedy.
         pub message: String,

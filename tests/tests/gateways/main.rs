@@ -27,6 +27,7 @@ mod moving;
 mod rollback;
 mod snapshots;
 mod support;
+mod upgrade;
 mod waiting;
 mod webhooks;
 

@@ -160,8 +160,7 @@ impl Gateway {
     /// Queues the due format, settings and retention commands, and requests a log trim if one is due.
     fn maintain(&mut self) {
         let directory = &self.state.directory;
-        let known = self.state.gateways.values().map(|member| member.about.format);
-        let format = known.min().unwrap_or_default().min(Format::NEWEST);
+        let format = self.allowed_format();
         let (grace, bounds) = (self.config.grace, self.config.bounds);
         let due = [
             (directory.format() < format).then_some(Command::Format(format)),

@@ -1,6 +1,6 @@
 //! Tests that a gateway applies a backlog of the log in rounds of bounded changes and bytes.
 
-use rollcall_shared::id::NodeId;
+use rollcall_shared::id::{NodeId, Revision};
 
 use super::entry::{GatewayInfo, Head};
 use super::*;

@@ -3,20 +3,22 @@
 mod calls;
 mod clocks;
 mod erasure;
+mod format_switch;
 mod patience;
 mod rules;
 mod standby;
+mod trimming;
 
-use rollcall_shared::id::{ClientId, NodeId, Username};
+use rollcall_shared::id::{ClientId, NodeId, Revision, Username};
 use rollcall_shared::wire::Presence;
 
 use super::checksums::CHECKSUM_EVERY;
 use super::entry::GatewayInfo;
 use super::*;
-use crate::Format;
 use crate::command::{Applied, Command, Principal, Write, Written};
 use crate::consensus::ids::{Index, ReadId};
 use crate::directory::{Bounds, Directory, MessageBounds};
+use crate::{ClientInput, Format};
 
 /// An in-memory log and the gateways that read it.
 struct World {
@@ -452,37 +454,6 @@ fn sessions_expire_while_the_coordinator_keeps_lagging() {
         world.run();
     }
     assert_eq!(world.users(), 0);
-}
-
-#[test]
-fn log_is_trimmed_only_up_to_what_all_gateways_saved() {
-    let mut world = World::new(1);
-    (0..20).for_each(|_| _ = world.write(Entry::Gone { node: NodeId(9) }));
-    world.join(2);
-    world.write(Entry::Gone { node: NodeId(1) });
-    world.advance(Duration::from_secs(3));
-    assert_eq!(world.trimmed, Position(0));
-    for gateway in [1, 2] {
-        world.deliver(gateway, Input::Saved(Position(3_000 + gateway as u64)));
-        world.advance(Duration::from_secs(3));
-    }
-    assert_eq!(world.trimmed, Position(3_001));
-}
-
-#[test]
-fn large_log_is_trimmed_despite_a_gateway_that_never_saved() {
-    let mut world = World::new(2);
-    for reader in &mut world.gateways {
-        let config = &mut reader.gateway.config;
-        (config.trimmed_after, config.trimmed_after_bytes) = (Duration::from_secs(3_600), 300);
-    }
-    world.link(1, 1, "ann");
-    world.deliver(1, Input::Saved(Position(3_000)));
-    for request in 1..=30 {
-        world.connect(1, 1, request, "ann");
-        world.advance(Duration::from_secs(1));
-    }
-    assert_eq!(world.trimmed, Position(3_000));
 }
 
 #[test]

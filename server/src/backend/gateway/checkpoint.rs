@@ -7,11 +7,14 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use rollcall_log_store::{Evidence, Log};
+use rollcall_log_store::{Evidence, Log, SavedLease};
+use rollcall_replica::Format;
+use rollcall_replica::consensus::ids::Position;
+use rollcall_replica::gateway::memberships::Predecessor;
 use rollcall_replica::gateway::state::State as ReplicatedState;
 use serde::{Deserialize, Serialize};
 
-use super::startup::Base;
+use super::startup::{Base, LEASE_FILE};
 use crate::backend::folder::DiskFolder;
 use crate::runtime::clock;
 
@@ -30,6 +33,10 @@ pub(super) struct Checkpoint {
     pub(super) next_number: u64,
     pub(super) time_ms: u64,
     pub(super) evidence: Evidence,
+    /// The newest format of the writer's release. Releases before 0.7.0 omit it.
+    format: Option<Format>,
+    /// The older gateway that last used the data directory (G18). A downgraded gateway drops this field.
+    pub(super) predecessor: Option<Predecessor>,
 }
 
 impl Checkpoint {
@@ -44,11 +51,30 @@ impl Checkpoint {
             next_number: state.directory.next_number(),
             time_ms: clock::unix_millis(),
             evidence: Evidence::of_length(state.position.0),
+            format: Some(Format::NEWEST),
+            predecessor: None,
         }
     }
 
+    /// Returns the checkpoint of a data directory, and learns from it which older gateway last ran there. Call it
+    /// before joining, which replaces the lease file.
+    pub(super) fn take_over(&mut self, folder: &DiskFolder) -> Option<Self> {
+        let previous = Self::load(folder);
+        let older = |seen: &Evidence| {
+            let lease = SavedLease::load(&folder.path().join(LEASE_FILE))?;
+            Some(Predecessor { node: lease.node, seen: Position(seen.position()) })
+        };
+        self.predecessor = match &previous {
+            Some(previous) if previous.directory != self.directory => None,
+            Some(previous) if previous.format >= self.format => previous.predecessor,
+            Some(previous) => older(&previous.evidence),
+            None => older(&self.evidence),
+        };
+        previous
+    }
+
     /// Reads the checkpoint of a data directory.
-    pub(super) fn load(folder: &DiskFolder) -> Option<Self> {
+    fn load(folder: &DiskFolder) -> Option<Self> {
         let path = folder.path().join(FILE);
         match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(checkpoint) => Some(checkpoint),

@@ -4,9 +4,7 @@
 //! It makes no protocol decisions. Slow work, such as loading or saving a snapshot, runs on other threads.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +21,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::checkpoint::CheckpointFile;
+use super::format_switch::FormatSwitch;
+use super::pending::Pending;
 use super::published::{GatewayStatus, Published, UP_TO_DATE};
 use super::startup::{Base, CatchUp, InitialState};
 use super::{JoinedLog, entry_of, rollback, salt, snapshots, transfers};
@@ -51,6 +51,7 @@ pub(super) struct Node {
     checkpoint_file: Option<CheckpointFile>,
     /// The log position and applied index that this gateway last wrote to its checkpoint file, and when.
     checkpointed: Option<((Position, Index), Instant)>,
+    format_switch: FormatSwitch,
     trimmer: Trimmer,
     /// The queue of the maintenance thread, which starts with the first task.
     jobs: Option<mpsc::Sender<snapshots::Job>>,
@@ -73,37 +74,6 @@ pub(super) struct Node {
     retry_save_at: Instant,
     /// The channel for reporting why the gateway's task stopped. `None` after that report has been sent.
     stopped: Option<oneshot::Sender<StopResult>>,
-}
-
-/// The pending result of work on another thread.
-struct Pending<T>(Option<oneshot::Receiver<T>>);
-
-impl<T: Send + 'static> Pending<T> {
-    /// Runs `work` on a new thread.
-    fn spawn<F: Future<Output = Option<T>>>(
-        &mut self,
-        name: &str,
-        work: impl FnOnce() -> F + Send + 'static,
-    ) {
-        let (to, from) = oneshot::channel();
-        let run = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let done = runtime.ok().and_then(|runtime| runtime.block_on(work()));
-            // Ignore a send error: the gateway's task, which waits for the result, may already have exited.
-            done.map(|done| to.send(done));
-        };
-        // If the thread cannot be spawned, nothing is pending and the work can be started again.
-        let spawned = thread::Builder::new().name(name.to_owned()).spawn(run);
-        self.0 = spawned.is_ok().then_some(from);
-    }
-
-    /// Waits for the result. Returns `None` if the work failed, and never completes if nothing is pending.
-    async fn next(&mut self) -> Option<T> {
-        let Some(from) = &mut self.0 else { return std::future::pending().await };
-        let result = from.await.ok();
-        self.0 = None;
-        result
-    }
 }
 
 /// The event that woke the gateway's main task.
@@ -161,7 +131,9 @@ impl Node {
         let started = clock::now();
         let mut gateway = Gateway::new(started, config, initial);
         gateway.handle(clock::now(), Input::Joined(joined));
+        let predecessor = published.checkpoint().predecessor;
         let mut node = Self {
+            format_switch: FormatSwitch::new(&log, &base, source, predecessor, &mut gateway),
             state: published.state(),
             published,
             gateway,
@@ -359,6 +331,7 @@ impl Node {
             metrics.was_cut_off();
             tracing::warn!(code = 4002, "store unavailable; closing client connections");
         }
+        self.format_switch.drive(&mut self.gateway, &self.published.format_wait);
         self.shards.deliver(&self.state, due, self.stopped.is_none());
         self.log.set_read_delay(self.shards.read_delay());
         crate::archive::rules::log_lowered(self.gateway.take_lowered());

@@ -18,6 +18,7 @@ use rollcall_shared::wire::{MemberState, MemberStatus, Role};
 
 use super::broker::{Broker, Token};
 use super::checkpoint::Checkpoint;
+use super::format_switch::SharedWait;
 use super::store_waits::StoreWaits;
 use crate::backend::{Cluster, Member, State};
 use crate::context::Context;
@@ -27,6 +28,7 @@ use crate::runtime::clock;
 pub(super) struct Published {
     pub(super) context: Arc<Context>,
     pub(super) broker: Option<Broker>,
+    pub(super) format_wait: SharedWait,
     directory: ClusterId,
     checkpoint: Mutex<Checkpoint>,
     /// The replicated state as applied on this gateway. It is updated before any response or event that depends on
@@ -85,6 +87,7 @@ impl Published {
         Self {
             context,
             broker,
+            format_wait: SharedWait::default(),
             directory: ClusterId(checkpoint.directory),
             checkpoint: Mutex::new(checkpoint),
             view: ArcSwap::from_pointee(state),

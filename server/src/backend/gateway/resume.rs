@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rollcall_log_store::{Event, Log, Records, Request};
 use rollcall_replica::consensus::ids::Position;
+use rollcall_replica::gateway::entry::{Entry, Unreadable};
 use rollcall_replica::gateway::state::State as ReplicatedState;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -105,6 +106,15 @@ async fn successor(
 
 /// Brings `state` up to date by applying all later entries of the log.
 async fn catch_up(log: &Log, state: &mut ReplicatedState) -> io::Result<()> {
+    catch_up_with(log, state, ReplicatedState::replay).await
+}
+
+/// Passes all later entries of the log to `replay`, which must advance the position of `state`.
+pub(super) async fn catch_up_with(
+    log: &Log,
+    state: &mut ReplicatedState,
+    mut replay: impl FnMut(&mut ReplicatedState, Position, Entry) -> Result<(), Unreadable>,
+) -> io::Result<()> {
     let (requests, requested) = mpsc::channel(REQUESTS);
     let (sender, mut events) = mpsc::channel(EVENTS);
     let apply = async move {
@@ -117,7 +127,7 @@ async fn catch_up(log: &Log, state: &mut ReplicatedState) -> io::Result<()> {
         while state.position.0 < end {
             match timeout(TIMEOUT, events.recv()).await.ok().flatten() {
                 Some(Event::Entry { at, entry }) => entry_of(entry)
-                    .and_then(|entry| state.replay(Position(at), entry).ok())
+                    .and_then(|entry| replay(state, Position(at), entry).ok())
                     .ok_or_else(|| io::Error::other(LogError::Unreadable))?,
                 Some(Event::ReadPoint { at, .. }) => end = at,
                 Some(Event::Trimmed) => return Err(io::Error::other(INCOMPLETE)),

@@ -89,7 +89,7 @@ impl Manifest {
         format!("{CHUNKS}{}/{number:06}", self.name)
     }
 
-    const fn stored(&self) -> Stored {
+    pub(super) const fn stored(&self) -> Stored {
         Stored { position: self.position, bytes: self.bytes }
     }
 }

@@ -159,6 +159,11 @@ impl Base {
         self.restored.is_some()
     }
 
+    /// Whether `rollcall resume` began this incarnation.
+    pub(super) const fn is_resumed(&self) -> bool {
+        !self.replaced.is_empty()
+    }
+
     /// The state before the first log entry, including a restored backup if there is one.
     pub(super) fn state(&self, begins_at: u64, restored: Option<&Directory>) -> ReplicatedState {
         let bounds = Bounds { registrations: self.max_registrations, ..Bounds::default() };
@@ -192,7 +197,7 @@ pub(super) fn settings(log: &Log, folder: Option<&DiskFolder>) -> Result<Setting
     };
     let password = password_file.map(read).transpose()?.unwrap_or_else(|| String::new().into());
     let user = Some((user.unwrap_or_default(), password));
-    let lease_file = folder.map(|folder| folder.path().join("place"));
+    let lease_file = folder.map(|folder| folder.path().join(LEASE_FILE));
     Ok(Settings { user, ca, client_cert: cert.zip(key), lease_file, ..Settings::new(address) })
 }
 
@@ -259,3 +264,6 @@ fn name_of(restored: &Directory) -> String {
 pub(super) fn restored(folder: &DiskFolder) -> Result<Option<Directory>, StartError> {
     stored::restored(folder).map_err(|error| StartError::Storage(folder.path().to_owned(), error))
 }
+
+/// The file in a data directory that names the last node id and lease.
+pub(super) const LEASE_FILE: &str = "place";

@@ -69,6 +69,7 @@ fn routes() -> Routes {
         .operator("/refusals", get(refusals::list))
         .operator("/who", get(who::describe))
         .operator("/top", get(top::load))
+        .operator("/upgrade/finish", destructive(Scope::CLEAR, post(super::finish_upgrade::finish)))
         .operator("/v1/erasures", destructive(Scope::ERASURE, post(super::erasures::create)))
         .operator("/webhooks/skip", destructive(Scope::SINGLE, post(webhooks::skip)))
         .internal("/archive", get(archive::status))

@@ -60,6 +60,7 @@ async fn routes_refuse_what_would_have_narrowed_them() {
         ("POST /archive/discard?room=r", r#"{"kind": "state"}"#, "kind"),
         ("POST /drain?over_ms=0", r#"{"over_ms": 60000}"#, "over_ms"),
         ("POST /members?remove=2", r#"{"dry_run": true}"#, "dry_run"),
+        ("POST /upgrade/finish?dry_run=1", "", "dry_run"),
         ("POST /webhooks/skip?name=app&revision=1&dry_run=1", "", "dry_run"),
     ] {
         let found = outcome(&server, &as_operator, request, body).await;

@@ -19,8 +19,11 @@ fn new_writes_are_refused_while_an_older_gateway_is_present() {
     let outputs = world.client_input(1, close.clone());
     assert!(matches!(outputs[..], [ClientOutput::Refused { why: Refused::Unsupported, .. }]));
     world.write(Entry::Gone { node: NodeId(9) });
-    world.advance(Duration::from_secs(2));
-    let outputs = world.client_input(1, close);
+    world.run();
+    world.gateways[0].gateway.end_format_wait();
+    let mut upgrade = format_switch::Upgrade::of(world);
+    assert!(upgrade.switches_within(2));
+    let outputs = upgrade.world.client_input(1, close);
     assert!(matches!(outputs[..], [ClientOutput::Written { written: Written::Applied(_), .. }]));
 }
 

@@ -11,10 +11,13 @@ fn rules_follow_the_format_that_supports_them_without_a_pause() {
     world.join(1);
     world.gateways[0].gateway.set_rules(Rules::new(Rule::default(), Vec::new()));
     assert!(!world.gateways[0].gateway.state().directory.database().supports_rules());
-    // The last gateway of an older release leaves. No time passes afterwards.
     world.write(Entry::Gone { node: NodeId(9) });
     world.run();
-    assert!(world.gateways[0].gateway.state().directory.database().has_rules());
+    world.gateways[0].gateway.end_format_wait();
+    let mut upgrade = format_switch::Upgrade::of(world);
+    // No time passes after the switch.
+    assert!(upgrade.switches_within(2));
+    assert!(upgrade.world.gateways[0].gateway.state().directory.database().has_rules());
 }
 
 #[test]

@@ -1,0 +1,217 @@
+//! Decides when the log may switch to a newer format, which ends every gateway of an older release (G18).
+//!
+//! Each gateway keeps the [`Memberships`] while the log's format is not its newest, and merges them with a record in
+//! the store. The driver runs those [`Task`]s, one at a time.
+
+use std::time::Duration;
+
+use rollcall_shared::time::Instant;
+
+use super::Gateway;
+use super::entry::Entry;
+use super::memberships::{Awaited, Memberships, Predecessor};
+use super::state::State;
+use crate::Format;
+
+/// A gateway's part in the switch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FormatSwitch {
+    memberships: Memberships,
+    /// When the remaining times in `memberships` were last reduced.
+    aged_at: Instant,
+    predecessor: Option<Predecessor>,
+    running: Option<Running>,
+    sync_at: Instant,
+    /// Whether the last merge with the store's record succeeded, and began after this gateway last skipped entries.
+    is_synced: bool,
+    has_recalled: bool,
+    /// Whether this gateway may have written the record.
+    has_record: bool,
+    /// The format that the driver knows of. `None` during the replay of a time in which this gateway did not exist.
+    announced: Option<Format>,
+    is_changed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Running {
+    Sync,
+    /// The result is merged, but does not prove that this gateway knows all that the others have recorded.
+    Other,
+}
+
+/// Work on the store, whose result goes to [`Gateway::handle_switch_task`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Task {
+    /// Merge the record into these memberships, write them if they improve on it, and return them.
+    Sync(Memberships),
+    /// Return the memberships in the store's snapshot and the log after it.
+    Recall,
+    /// Delete the record.
+    Delete,
+}
+
+/// What the switch to [`Format::NEWEST`] waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// The log's format.
+    pub format: Format,
+    /// The running and departed gateways that may not support the newest format.
+    pub gateways: Vec<Awaited>,
+    /// The time from which their remaining times count.
+    pub as_of: Instant,
+    /// Whether the store's record is known. If not, the switch waits for that too.
+    pub is_synced: bool,
+}
+
+impl FormatSwitch {
+    pub(super) fn new(now: Instant, state: &State) -> Self {
+        let was_member = !state.gateways.is_empty();
+        let announced = was_member.then(|| state.directory.format());
+        let mut switch = Self { aged_at: now, announced, ..Self::default() };
+        switch.observe(now, state);
+        switch
+    }
+
+    fn observe(&mut self, now: Instant, state: &State) {
+        if state.directory.format() < Format::NEWEST {
+            self.age(now);
+            self.memberships.observe(state);
+            self.is_changed = true;
+        }
+    }
+
+    fn age(&mut self, now: Instant) {
+        self.memberships.age(now.since(self.aged_at));
+        self.aged_at = self.aged_at.max(now);
+    }
+}
+
+impl Gateway {
+    /// Declares that an older gateway last used this one's data directory.
+    pub const fn set_predecessor(&mut self, predecessor: Predecessor) {
+        self.format_switch.predecessor = Some(predecessor);
+    }
+
+    /// Declares that the log has replaced an incarnation whose gateways may return, and of which nothing is known.
+    pub fn expect_unlisted_gateways(&mut self) {
+        self.format_switch.memberships.expect_unlisted();
+        self.observe_members();
+    }
+
+    /// Stops waiting for the gateways that have left so far, on an operator's request.
+    pub fn end_format_wait(&mut self) {
+        self.observe_members();
+        self.format_switch.memberships.clear(self.state.position);
+        self.format_switch.sync_at = self.now;
+    }
+
+    /// The next task for the store, if one is due. Call it after draining the outputs.
+    pub fn poll_switch_task(&mut self) -> Option<Task> {
+        let is_newest = self.state.directory.format() >= Format::NEWEST;
+        let is_member = self.has_read_own_join();
+        let switch = &mut self.format_switch;
+        if switch.running.is_some() || self.now < switch.sync_at {
+            return None;
+        }
+        if is_newest {
+            switch.running = std::mem::take(&mut switch.has_record).then_some(Running::Other);
+            return switch.running.map(|_| Task::Delete);
+        }
+        if !is_member {
+            return None;
+        }
+        switch.age(self.now);
+        if let Some(predecessor) = switch.predecessor {
+            switch.memberships.succeed(predecessor);
+        }
+        let is_unknown = |awaited: Awaited| awaited.node.is_some() && awaited.about.is_none();
+        if switch.is_synced && !switch.has_recalled && switch.memberships.awaited().any(is_unknown)
+        {
+            switch.has_recalled = true;
+            switch.running = Some(Running::Other);
+            return Some(Task::Recall);
+        }
+        switch.has_record = true;
+        switch.running = Some(Running::Sync);
+        switch.sync_at = self.now + SYNC_INTERVAL;
+        Some(Task::Sync(switch.memberships.clone()))
+    }
+
+    /// Handles the result of the running task, which is `None` if it failed.
+    pub fn handle_switch_task(&mut self, result: Option<&Memberships>) {
+        let switch = &mut self.format_switch;
+        if switch.running.take() == Some(Running::Sync) {
+            switch.is_synced = result.is_some();
+        }
+        // The time that has passed must not be deducted from the merged departures.
+        switch.age(self.now);
+        if let Some(memberships) = result {
+            switch.memberships.merge(memberships);
+        }
+        self.observe_members();
+    }
+
+    /// The log's new format, once after each switch.
+    pub fn take_format_switch(&mut self) -> Option<Format> {
+        let format = self.state.directory.format();
+        let announced = self.format_switch.announced.as_mut().filter(|known| **known < format)?;
+        *announced = format;
+        self.format_switch.is_changed = true;
+        Some(format)
+    }
+
+    /// Whether [`Self::format_wait`] may have changed since the last call.
+    pub fn take_wait_change(&mut self) -> bool {
+        std::mem::take(&mut self.format_switch.is_changed)
+    }
+
+    /// What the switch waits for. `None` if the log has the newest format, or before this gateway has caught up.
+    #[must_use]
+    pub fn format_wait(&self) -> Option<Wait> {
+        let switch = &self.format_switch;
+        let format = self.state.directory.format();
+        (format < Format::NEWEST && self.has_read_own_join()).then(|| Wait {
+            format,
+            gateways: switch.memberships.awaited().collect(),
+            as_of: switch.aged_at,
+            is_synced: switch.is_synced,
+        })
+    }
+
+    /// The newest format to which the coordinator may switch the log.
+    pub(super) fn allowed_format(&self) -> Format {
+        let current = self.state.directory.format();
+        // An entry that is read but not yet applied may bring an older gateway.
+        let is_changing = self.entries.iter().any(|(_, entry)| !matches!(entry, Entry::Batch(_)));
+        if is_changing || !self.format_switch.is_synced {
+            return current;
+        }
+        let awaited = self.format_switch.memberships.awaited();
+        let awaited = awaited.map(|gateway| gateway.about.map_or(current, |about| about.format));
+        let members = self.state.gateways.values().map(|member| member.about.format);
+        awaited.chain(members).fold(Format::NEWEST, Format::min)
+    }
+
+    /// Records the current members. Call it whenever they may have changed.
+    pub(super) fn observe_members(&mut self) {
+        if self.has_read_own_join() {
+            self.format_switch.announced.get_or_insert_with(|| self.state.directory.format());
+        }
+        self.format_switch.observe(self.now, &self.state);
+    }
+
+    /// Records the members of a snapshot. Other gateways may have joined and left in the entries that it replaced.
+    pub(super) fn observe_snapshot(&mut self) {
+        let switch = &mut self.format_switch;
+        switch.is_synced = false;
+        switch.running = switch.running.map(|_| Running::Other);
+        self.observe_members();
+    }
+
+    fn has_read_own_join(&self) -> bool {
+        self.me.is_some_and(|me| me <= self.state.position)
+    }
+}
+
+/// How often a gateway merges its memberships with the store's record.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
