@@ -169,10 +169,15 @@ impl Cluster {
 
     /// Starts one gateway per log address, and waits until all are ready. The addresses may be equal.
     pub async fn of_gateways(logs: &[String], storage: StorageMode) -> Self {
+        Self::of_gateways_with(logs, storage, &[]).await
+    }
+
+    /// Like [`Self::of_gateways`], with additional flags.
+    pub async fn of_gateways_with(logs: &[String], storage: StorageMode, flags: &[&str]) -> Self {
         let mut members = BTreeMap::new();
         for (id, log) in (1..).zip(logs) {
-            let flags =
-                LONG_TIMEOUT_FLAGS.iter().map(ToString::to_string).chain([format!("--log={log}")]);
+            let flags = LONG_TIMEOUT_FLAGS.iter().chain(flags).map(ToString::to_string);
+            let flags = flags.chain([format!("--log={log}")]);
             let mut server = Server::begin_with_storage(id, storage.clone(), flags.collect());
             // Start gateways one at a time, because node ids are assigned in join order.
             server.listens().await;

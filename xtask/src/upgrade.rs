@@ -9,8 +9,9 @@ use crate::{dev, figures, tools};
 
 /// Run a rolling upgrade from an earlier version under load
 ///
-/// Replaces the servers one at a time, with a rollback of two in between, and then kills leaders. Fails if an
-/// acknowledged write is lost or a client waits longer than a second during the upgrade. Needs SeaweedFS for the archive.
+/// Replaces the servers one at a time, with a rollback in between, and then kills leaders: in a cluster, and then in
+/// gateways on etcd and on PostgreSQL, where old gateways also restart and pause. Fails if an acknowledged write is lost
+/// or a client waits longer than a second for a replaced server. Needs SeaweedFS for the archive.
 /// The earlier version, 0.4.0 or later, is built in target/before.
 #[derive(clap::Args)]
 pub(crate) struct Upgrade {
@@ -22,6 +23,8 @@ pub(crate) struct Upgrade {
 impl Upgrade {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result<ExitCode> {
         tools::seaweedfs(workspace)?;
+        tools::etcd(workspace)?;
+        tools::postgresql(workspace)?;
         dev::build_release(workspace)?;
         let before = dev::build_earlier(workspace, &self.commit)?;
         let this = workspace.binary("release").display().to_string();

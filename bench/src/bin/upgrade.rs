@@ -1,13 +1,15 @@
-//! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback of a cluster while clients write, read,
-//! subscribe, change room state and fill archived rooms. It then kills three leaders.
+//! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback while clients write, read, subscribe, change
+//! room state and fill archived rooms. It then kills three leaders. It does so in a cluster, and in gateways on etcd
+//! and on PostgreSQL.
 //!
 //! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no response or
-//! event is wrong. `ROLLCALL_BIN` names the older binary, of release bccc726c or later, and the argument the newer one.
+//! event is wrong. `ROLLCALL_BIN` names the older binary, of release bccc726c or later, and the first argument the
+//! newer one. Further arguments select among the backends.
 
 use std::{
     collections::BTreeMap,
     fs,
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
     sync::{
         Arc,
@@ -18,15 +20,19 @@ use std::{
 
 use rollcall_tests::{
     cluster::Cluster,
-    http::Metrics,
+    etcd::Etcd,
+    http::{Metrics, get_as_operator},
+    log_store::LogStore,
+    postgres::Postgres,
     print_line,
     roaming::{Notes, Roaming},
     seaweed::Seaweed,
-    server::{binary, new_directory},
-    wire::{Client, eventually, revision, succeeded},
+    server::{StorageMode, binary, new_directory},
+    wire::{Client, eventually, revision, settles, succeeded},
     witness::Witness,
 };
 use serde_json::{Value, json};
+use tokio::task::JoinHandle;
 
 /// The longest allowed gap between a client's acknowledged writes.
 const MAX_WRITE_GAP: Duration = Duration::from_secs(1);
@@ -54,65 +60,44 @@ message_bytes = 4194304
 room_message_bytes = 4194304
 ";
 
+const ALL: [u64; 3] = [1, 2, 3];
 const ARCHIVED_ROOMS: usize = 8;
 /// This many messages of 8 kB fill the budget of the archived rooms one and a half times.
 const FILLING_MESSAGES: usize = 750;
 
+/// How long old gateways stay absent once they are missed. A coordinator considers a switch every second.
+const ABSENCE: Duration = Duration::from_secs(5);
+
+const BACKENDS: [&str; 3] = ["cluster", "etcd", "postgres"];
+
 #[tokio::main]
 async fn main() -> ExitCode {
-    let (older, newer) =
-        (binary(), std::env::args().nth(1).expect("`cargo xtask upgrade` names it"));
-    let newer = Path::new(&newer);
+    let mut arguments = std::env::args().skip(1);
+    let newer = arguments.next().expect("`cargo xtask upgrade` names it");
+    let binaries = Binaries { older: binary(), newer: newer.into() };
+    let chosen: Vec<_> = arguments.collect();
+    if let Some(unknown) = chosen.iter().find(|name| !BACKENDS.contains(&name.as_str())) {
+        print_line(format_args!("unknown backend {unknown}; choose from {}", BACKENDS.join(", ")));
+        return ExitCode::FAILURE;
+    }
     let folder = new_directory();
     let config = folder.path().join("rollcall.toml");
     fs::write(&config, SETTINGS).expect("the folder is writable");
-    let bucket = Seaweed::start().await;
-    let flags = [bucket.flags(), vec![format!("--config={}", config.display())]].concat();
-    let mut cluster = Cluster::on_disk(3, &Vec::from_iter(flags.iter().map(String::as_str))).await;
-    let mut chat = Chat::new(&cluster).await;
-    chat.fill(&cluster).await;
-    let mut history = Vec::new();
-    let mut witness = Witness::start_with(cluster.endpoints(), false).await;
-    let (member, is_done) = (Roaming::new(cluster.endpoints(), Notes::new()), Arc::default());
-    let answer = tokio::spawn(stream_answer(member, Arc::clone(&is_done)));
-    let chat = tokio::spawn(chat.write_until(Arc::clone(&is_done)));
-    let steps = [
-        (1, newer, "server 1 is upgraded"),
-        (3, newer, "server 3 is upgraded, which led"),
-        (3, &older, "server 3 goes back"),
-        (1, &older, "server 1 goes back"),
-        (1, newer, "server 1 is upgraded"),
-        (2, newer, "server 2 is upgraded"),
-        (3, newer, "server 3 is upgraded, the last one"),
-    ];
     let mut longest = Duration::ZERO;
-    for (id, version, step) in steps {
-        witness.reset_longest_gap();
-        cluster.replace(id, version).await;
-        cluster.wait_admitted(id).await;
-        witness.wait_for_progress(&[1, 2, 3]).await;
-        let gap = witness.counts().longest_gap;
-        print_line(format_args!("{step}: no write for {} ms", gap.as_millis()));
-        longest = longest.max(gap);
-        commit_and_edit(&cluster, id, history.len(), step).await;
-        history.push(step);
-        check_room(&cluster, &history).await;
-        check_unordered(&cluster).await;
+    for backend in BACKENDS {
+        if !chosen.is_empty() && !chosen.iter().any(|name| name == backend) {
+            continue;
+        }
+        print_line(format_args!("--- {backend}"));
+        let bucket = Seaweed::start().await;
+        let flags = [bucket.flags(), vec![format!("--config={}", config.display())]].concat();
+        let flags = Vec::from_iter(flags.iter().map(String::as_str));
+        longest = longest.max(match backend {
+            "cluster" => upgrade_cluster(&binaries, &flags).await,
+            "etcd" => upgrade_gateways(&binaries, &Etcd::start(1).await, &flags).await,
+            _ => upgrade_gateways(&binaries, &Postgres::start().await, &flags).await,
+        });
     }
-    check_late_rollback(&mut cluster, &older, newer).await;
-    for _ in 0..2 {
-        kill_leader(&mut cluster, &mut witness).await;
-    }
-    check_room(&cluster, &history).await;
-    is_done.store(true, Ordering::Relaxed);
-    let (_member, appends) = answer.await.expect("every append succeeds");
-    check_answer(&cluster, appends).await;
-    let mut chat = chat.await.expect("every write succeeds");
-    chat.fill(&cluster).await;
-    kill_leader(&mut cluster, &mut witness).await;
-    chat.check(&cluster).await;
-    let counts = witness.finish(&[1, 2, 3]).await;
-    print_line(format_args!("{counts:?}"));
     if longest > MAX_WRITE_GAP {
         print_line(format_args!(
             "a client waited for {} ms, and {} are allowed",
@@ -122,6 +107,159 @@ async fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+struct Binaries {
+    older: PathBuf,
+    newer: PathBuf,
+}
+
+/// Returns the longest gap between a client's writes while a server was replaced.
+async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -> Duration {
+    let mut run = Run::start(Cluster::on_disk(3, flags).await).await;
+    let steps = [
+        (1, newer, "server 1 is upgraded"),
+        (3, newer, "server 3 is upgraded, which led"),
+        (3, older, "server 3 goes back"),
+        (1, older, "server 1 goes back"),
+        (1, newer, "server 1 is upgraded"),
+        (2, newer, "server 2 is upgraded"),
+        (3, newer, "server 3 is upgraded, the last one"),
+    ];
+    for (id, version, step) in steps {
+        run.replace(id, version, step).await;
+        check_unordered(&run.cluster).await;
+    }
+    check_late_rollback(&mut run.cluster, older, newer).await;
+    run.finish().await
+}
+
+/// Like [`upgrade_cluster`]. Twice, only upgraded gateways are left for a while, which must not switch the format.
+async fn upgrade_gateways(
+    Binaries { older, newer }: &Binaries,
+    log_store: &impl LogStore,
+    flags: &[&str],
+) -> Duration {
+    let logs = vec![log_store.address("upgrade"); 3];
+    let mut run =
+        Run::start(Cluster::of_gateways_with(&logs, StorageMode::OnDisk, flags).await).await;
+    run.replace(1, newer, "gateway 1 is upgraded, which coordinated").await;
+    let has_new_format = is_switch_pending(&run.cluster).await;
+
+    run.cluster.stop(2).await;
+    run.cluster.stop(3).await;
+    run.serve_without(&[2, 3]).await;
+    run.cluster.cont(2);
+    run.cluster.cont(3);
+    run.cluster.wait_ready().await;
+    run.check(2, "the old gateways 2 and 3 return from a pause").await;
+
+    run.replace(2, newer, "gateway 2 is upgraded").await;
+    run.cluster.terminate(3);
+    run.cluster.exited(3).await;
+    run.serve_without(&[3]).await;
+    run.cluster.restart(3).await;
+    run.cluster.wait_ready().await;
+    run.check(3, "the last old gateway 3 restarts").await;
+
+    run.replace(2, older, "gateway 2 goes back").await;
+    run.replace(3, newer, "gateway 3 is upgraded").await;
+    assert_eq!(is_switch_pending(&run.cluster).await, has_new_format, "the switch is early");
+    run.replace(2, newer, "gateway 2 is upgraded, the last one").await;
+    if has_new_format {
+        for id in ALL {
+            run.cluster.server(id).wait_for_log("switching to format").await;
+        }
+        print_line("every gateway has logged the switch");
+    }
+    run.finish().await
+}
+
+async fn is_switch_pending(cluster: &Cluster) -> bool {
+    get_as_operator(cluster.server(1), "/v1/status").await.expect(200)["format_switch"].is_object()
+}
+
+/// Three servers under load.
+struct Run {
+    cluster: Cluster,
+    witness: Witness,
+    chat: JoinHandle<Chat>,
+    answer: JoinHandle<(Roaming, usize)>,
+    is_done: Arc<AtomicBool>,
+    /// The steps so far, each of which has left a message.
+    history: Vec<&'static str>,
+    longest_gap: Duration,
+}
+
+impl Run {
+    async fn start(cluster: Cluster) -> Self {
+        let mut chat = Chat::new(&cluster).await;
+        chat.fill(&cluster).await;
+        let witness = Witness::start_with(cluster.endpoints(), false).await;
+        let member = Roaming::new(cluster.endpoints(), Notes::new());
+        let is_done = Arc::default();
+        Self {
+            cluster,
+            witness,
+            answer: tokio::spawn(stream_answer(member, Arc::clone(&is_done))),
+            chat: tokio::spawn(chat.write_until(Arc::clone(&is_done))),
+            is_done,
+            history: Vec::new(),
+            longest_gap: Duration::ZERO,
+        }
+    }
+
+    async fn replace(&mut self, id: u64, version: &Path, step: &'static str) {
+        self.witness.reset_longest_gap();
+        self.cluster.replace(id, version).await;
+        self.cluster.wait_admitted(id).await;
+        let gap = self.check(id, step).await;
+        self.longest_gap = self.longest_gap.max(gap);
+    }
+
+    /// Checks all servers after a step that concerned server `id`, and returns the step's longest gap between writes.
+    async fn check(&mut self, id: u64, step: &'static str) -> Duration {
+        self.witness.wait_for_progress(&ALL).await;
+        let gap = self.witness.counts().longest_gap;
+        print_line(format_args!("{step}: no write for {} ms", gap.as_millis()));
+        commit_and_edit(&self.cluster, id, self.history.len(), step).await;
+        self.history.push(step);
+        check_room(&self.cluster, &self.history).await;
+        gap
+    }
+
+    /// Keeps the load on the other gateways until the leases of those in `absent` have been gone for a while.
+    async fn serve_without(&mut self, absent: &[u64]) {
+        self.witness.reset_longest_gap();
+        let present = self.cluster.running_but(absent);
+        settles("the absent gateways have left", async || {
+            let status = self.cluster.expect_status(1).await;
+            let members = status["members"].as_array().map(Vec::len);
+            if members == Some(present.len()) { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
+        self.witness.wait_for_progress(&present).await;
+        tokio::time::sleep(ABSENCE).await;
+    }
+
+    /// Kills three leaders, reads everything back, and returns the longest gap during a replacement.
+    async fn finish(self) -> Duration {
+        let Self { mut cluster, mut witness, chat, answer, is_done, history, longest_gap } = self;
+        for _ in 0..2 {
+            kill_leader(&mut cluster, &mut witness).await;
+        }
+        check_room(&cluster, &history).await;
+        is_done.store(true, Ordering::Relaxed);
+        let (_member, appends) = answer.await.expect("every append succeeds");
+        check_answer(&cluster, appends).await;
+        let mut chat = chat.await.expect("every write succeeds");
+        chat.fill(&cluster).await;
+        kill_leader(&mut cluster, &mut witness).await;
+        chat.check(&cluster).await;
+        let counts = witness.finish(&ALL).await;
+        print_line(format_args!("{counts:?}"));
+        longest_gap
+    }
 }
 
 async fn kill_leader(cluster: &mut Cluster, witness: &mut Witness) {
