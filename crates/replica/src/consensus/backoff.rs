@@ -20,7 +20,8 @@ impl Backoff {
         range: RangeInclusive<Duration>,
     ) -> Self {
         let recent = before.filter(|before| now.since(before.until) < RESET_AFTER);
-        let lasts = recent.map_or(*range.start(), |before| (before.lasts * 2).min(*range.end()));
+        let doubled = recent.map_or(Duration::ZERO, |before| before.lasts * 2);
+        let lasts = doubled.clamp(*range.start(), *range.end());
         Self { until: now + lasts, lasts }
     }
 

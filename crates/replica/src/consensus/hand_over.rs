@@ -41,6 +41,10 @@ impl Consensus {
     /// Transfers leadership if this leader has been without a lease for a while, because another server may be closer
     /// to a quorum. If all are equally slow, the growing pause makes the transfers rare.
     pub(super) fn hand_over_without_lease(&mut self) {
+        // A lease with half of its time left shows that the links are fast again, and not merely at the limit.
+        if self.lease_end(self.now) > Some(self.now + self.config.timings.hold / 2) {
+            self.leases.hand_over_pause = None;
+        }
         let holds_lease = self.holds_lease(self.now);
         // A new cluster's leader gets its first lease only once all servers have joined (R26).
         if let Role::Leader(leader) = &mut self.role

@@ -98,6 +98,8 @@ impl Consensus {
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.confirmed = leader.confirmed + missed;
+            // Repeated pauses make a slow leader, but a single long one does not (R24).
+            leader.leased = leader.leased + missed.saturating_sub(2 * suspect);
         }
         for timer in [Timer::Suspect, Timer::Gather, Timer::Retry] {
             self.timers.delay(timer, missed);

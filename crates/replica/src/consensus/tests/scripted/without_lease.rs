@@ -125,6 +125,19 @@ fn a_leader_without_a_lease_hands_over_with_a_doubling_pause() {
         leader.sent();
     }
     assert_eq!(attempts_s, [2, 6, 14, 30, 62]);
+    let now = leader.now;
+    acknowledge(&mut leader, &[1, 2], now);
+    run(&mut leader, &[1, 2], 2_200);
+    assert!(leader.core.is_handing_over(), "a fast round trip ends the pause");
+}
+
+#[test]
+fn one_long_pause_of_the_process_causes_no_hand_over() {
+    let mut leader = distant_leader(3);
+    leader.now = leader.now + Duration::from_secs(5);
+    leader.core.handle_timeout(leader.now);
+    run(&mut leader, &[1, 2], 500);
+    assert!(successors(&mut leader).is_empty() && leader.core.takes_commands());
 }
 
 #[test]
