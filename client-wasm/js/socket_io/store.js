@@ -29,6 +29,8 @@ export class SessionStore {
   #closeDelay;
   #isClosing = false;
   #isFailing = false;
+  /** Whether the queue has writes from before the client closed, whose loss is not reported yet. */
+  #owesReport = false;
 
   /**
    * @param {Settings} settings
@@ -84,6 +86,7 @@ export class SessionStore {
 
   async #run() {
     this.#closeDelay.update(true);
+    this.#owesReport = this.#settings.rollcall.state !== "closed";
     do {
       // Lets a connection handler finish its joins and set `socket.data`.
       await nextTurn();
@@ -190,8 +193,12 @@ export class SessionStore {
    * @returns {Promise<boolean>} Whether to give up on these writes.
    */
   async #handleFailure(error, writes, changes) {
-    // The channel reports this. The saved sessions remain, as after a killed process.
-    if (isClientClosed(this.#settings.rollcall, error)) return true;
+    // The saved sessions remain, as after a killed process.
+    if (isClientClosed(this.#settings.rollcall, error)) {
+      if (this.#owesReport) this.#settings.report(adapterError("session_failed", "could not save sessions", error));
+      this.#owesReport = false;
+      return true;
+    }
     const isRetried = isTemporary(error) && !this.#isClosing;
     if (!isRetried || !this.#isFailing) {
       this.#settings.report(

@@ -138,3 +138,18 @@ test("close saves an adapter's queued sessions", async (t) => {
   equal(await reconnect(client, nodes[1]), true);
   equal(socketOf(nodes[1], client).rooms.has("late"), true);
 });
+
+test("at the deadline, an adapter reports its unsaved sessions before close resolves", async (t) => {
+  let isStalled = false;
+  const replace = (rollcall) => ({
+    commit: (commit) => (isStalled ? Promise.reject({ code: "no_quorum" }) : rollcall.commit(commit)),
+  });
+  const [node] = await cluster(t, 1, { recovery: {}, replace });
+  const client = await connect(t, node.url);
+  await drain(node.io, [client]);
+  isStalled = true;
+  socketOf(node, client).join("late");
+  await until(() => node.errors.length > 0);
+  await close(t, node.rollcall, DEADLINE_MS);
+  equal(node.errors.filter(({ code }) => code === "session_failed").length, 1);
+});
