@@ -79,4 +79,4 @@ impl Gateway {
 }
 
 /// How long the status reports a timeout. An operator asks after the failed write.
-const REPORTED_FOR: Duration = Duration::from_secs(10);
+const REPORTED_FOR: Duration = Duration::from_secs(5);

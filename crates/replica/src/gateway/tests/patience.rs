@@ -143,7 +143,7 @@ fn a_store_that_only_serves_reads_fails_writes_after_a_second_and_is_reported() 
     let expected = Answers { read: Some(true), call: None, ..Answers::all(Some(false)) };
     assert_eq!(world.answers(), expected);
     world.gateways[0].can_write = true;
-    world.advance(Duration::from_secs(9));
+    world.advance(Duration::from_secs(4));
     assert!(world.gateways[0].gateway.has_write_timeouts());
     world.advance(Duration::from_secs(2));
     assert!(!world.gateways[0].gateway.has_write_timeouts());
