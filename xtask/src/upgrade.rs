@@ -18,6 +18,9 @@ pub(crate) struct Upgrade {
     /// Git revision to start from [default: the latest release]
     #[arg(default_value = dev::RELEASED, hide_default_value = true)]
     commit: String,
+    /// Upgrade only this backend: cluster, etcd or postgres; repeatable [default: all]
+    #[arg(long)]
+    backend: Vec<String>,
 }
 
 impl Upgrade {
@@ -28,6 +31,6 @@ impl Upgrade {
         dev::build_release(workspace)?;
         let before = dev::build_earlier(workspace, &self.commit)?;
         let this = workspace.binary("release").display().to_string();
-        figures::program(&before, "upgrade").arg(this).status(&workspace.root)
+        figures::program(&before, "upgrade").arg(this).args(&self.backend).status(&workspace.root)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
+use rollcall_replica::Format;
 use rollcall_tests::{
     command::run_with,
     etcd::Etcd,
@@ -111,8 +112,8 @@ async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
     migrates("postgres", &postgres.address("it")).await;
 }
 
-/// Starts a gateway on a recorded log store and data directory, and checks that it serves the recorded state. Repeats
-/// the check on a replacement gateway with an empty data directory.
+/// Starts a gateway on a recorded log store and data directory, and checks that it serves the recorded state. Switches
+/// the format, and repeats the check on a replacement gateway with an empty data directory.
 async fn opens_whole(format: &str, kind: &str, store: &str, flags: &[&str]) {
     let recording = Recording::new(format, &format!("gateway/{kind}/state.json.gz"));
     let (_directory, keeps) = data_directory(format, kind);
@@ -122,6 +123,13 @@ async fn opens_whole(format: &str, kind: &str, store: &str, flags: &[&str]) {
     recording.assert_webhooks(&first).await;
     recording.assert_state(&first).await;
     recording.assert_archive(&first).await;
+    // A recorded gateway that left would delay the switch for an hour (G18).
+    let finished = crate::upgrade::finish_upgrade(&first).await;
+    assert_eq!(
+        finished.stdout,
+        format!("the storage format is {}\n", Format::NEWEST),
+        "{finished:?}"
+    );
     stop(first).await;
     let second = start(store, StorageMode::OnDisk, &flags).await;
     recording.assert_state(&second).await;

@@ -129,7 +129,7 @@ async fn waits_for(gateway: &Server, expected: &Value) -> Value {
     .await
 }
 
-async fn finish_upgrade(gateway: &Server) -> Finished {
+pub(crate) async fn finish_upgrade(gateway: &Server) -> Finished {
     command(gateway, &["finish-upgrade", "--timeout=60s"]).await
 }
 
