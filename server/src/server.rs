@@ -331,7 +331,8 @@ async fn reload_changed_files(context: &Context) -> Infallible {
             None => {}
             Some(Ok(access)) => {
                 // A reload of the whole configuration may have overtaken this one.
-                if context.set_access_if(access, |current| Arc::ptr_eq(current, &before)) {
+                let is_set = context.set_access_if(access, |current| Arc::ptr_eq(current, &before));
+                if is_set {
                     tracing::info!("reloaded changed keys or certificate");
                 }
             }

@@ -102,7 +102,7 @@ mod tests {
         drop(to_link);
         for number in 0..count {
             let bytes = backlog.next().await.unwrap();
-            assert_eq!(wire::decode(Format::NEWEST, &bytes).unwrap().number, number);
+            assert_eq!(bytes, wire::encode(Format::NEWEST, &frame(number)).unwrap());
         }
         assert!(matches!(backlog.next().await, Err(End::Lost(_))));
         assert_eq!(backlog.bytes, 0);
