@@ -50,14 +50,9 @@ impl SavedLease {
 }
 
 impl<C: Client> LeaseHolder<C> {
-    /// Loads the previous process's node id and lease, if they were saved. That lease is released before a new one
-    /// is acquired.
     pub(crate) fn new(client: C, settings: &Settings) -> Self {
         let Settings { lease: duration, lease_file: file, .. } = settings.clone();
-        let saved = file.as_deref().and_then(SavedLease::load);
-        let lease = saved.map(|saved| saved.id);
-        let node = saved.map(|saved| saved.node);
-        Self { client, duration, lease, node, file }
+        Self { client, duration, lease: None, node: None, file }
     }
 
     /// Acquires a lease for each join request, and renews it in between.
@@ -89,6 +84,13 @@ impl<C: Client> LeaseHolder<C> {
     }
 
     async fn join(&mut self, about: &[u8]) -> (NodeId, u64) {
+        // Only a join takes over the saved lease. To a run that merely reads the log, it is a running gateway's.
+        if self.node.is_none()
+            && let Some(saved) = self.file.as_deref().and_then(SavedLease::load)
+        {
+            self.node = Some(saved.node);
+            self.lease = Some(saved.id);
+        }
         loop {
             // Release the old lease first, or it would still hold the node id. A failed join may also have created
             // one.

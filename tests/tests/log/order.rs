@@ -4,10 +4,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rollcall_log_store::{
-    BATCH_BYTES_MAX, Entry, Event, Gateway as Known, Request, Settings, open,
+    BATCH_BYTES_MAX, Entry, Event, Gateway as Known, Request, SavedLease, Settings, open,
 };
 use rollcall_shared::id::NodeId;
-use rollcall_tests::{for_both, log_store::LogStore, wire::eventually};
+use rollcall_tests::{for_both, log_store::LogStore, server::new_directory, wire::eventually};
+use tokio::sync::mpsc::channel;
 
 use crate::gateway::{Gateway, is_batch};
 
@@ -25,6 +26,7 @@ fn lasting(log_store: &impl LogStore, name: &str) -> Settings {
 for_both! {
     all_gateways_receive_the_same_entries_in_the_same_order
     lease_ends_with_its_gateway
+    a_reader_with_a_gateways_settings_leaves_its_lease
     expired_lease_frees_the_node_id
     following_from_a_trimmed_position_reports_trimmed
 }
@@ -88,6 +90,22 @@ async fn lease_ends_with_its_gateway(log_store: &impl LogStore) {
     bob.leave();
     ann.wait_for_event("bob's departure", is_gone(NodeId(2))).await;
     assert_eq!([1, 2].map(|id| ann.count(is_gone(NodeId(id)))), [0, 1]);
+}
+
+async fn a_reader_with_a_gateways_settings_leaves_its_lease(log_store: &impl LogStore) {
+    let directory = new_directory();
+    let lease_file = Some(directory.path().join("place"));
+    let settings = Settings { lease_file, ..lasting(log_store, "") };
+    let _ann = Gateway::join(settings.clone(), "ann").await;
+    eventually("the lease is saved", async || {
+        SavedLease::load(&directory.path().join("place")).ok_or_else(String::new)
+    })
+    .await;
+    let log = open(settings, Vec::new()).await.expect("the log opens");
+    let (_, requests) = channel(1);
+    let (events, _) = channel(1);
+    log.clone().run(requests, events).await;
+    assert_eq!(log.gateways().await.expect("the store lists the gateways").len(), 1);
 }
 
 async fn expired_lease_frees_the_node_id(log_store: &impl LogStore) {
