@@ -229,7 +229,7 @@ impl Cluster {
     pub async fn wait_ready_of(&self, id: u64) {
         settles("the server is ready", async || match self.is_ready(id).await {
             true => Ok(()),
-            false => Err(format!("server {id} is not: {:?}", self.status(id).await)),
+            false => Err(format!("server {id} is not: {}", self.log(id))),
         })
         .await;
     }
