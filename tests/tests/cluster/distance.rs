@@ -36,4 +36,9 @@ async fn servers_200_ms_apart_serve_everything() {
         assert_eq!(Metrics::of(cluster.server(id)).await.value("rollcall_read_lease"), 0.0);
     }))
     .await;
+    eventually("a leader logs why it hands over", async || {
+        let logs: String = (1..=3).map(|id| cluster.log(id)).collect();
+        logs.contains("peers respond too slowly for a lease").then_some(()).ok_or(logs)
+    })
+    .await;
 }

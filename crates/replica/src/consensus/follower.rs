@@ -95,6 +95,7 @@ impl Consensus {
         }
         self.contact = Some(Contact { with: node, leads: true });
         self.election.failures = 0;
+        self.silences.leader_loss = None;
         self.timers.stop(Timer::Retry);
         self.timers.stop(Timer::Gather);
         self.await_contact();

@@ -131,6 +131,7 @@ impl Consensus {
     ) {
         let init = self.stored.log.last();
         self.election.failures = 0;
+        self.silences.leader_loss = None;
         self.contact = None;
         for timer in [Timer::Suspect, Timer::Retry, Timer::Gather] {
             self.timers.stop(timer);

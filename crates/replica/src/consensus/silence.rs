@@ -128,7 +128,7 @@ impl Consensus {
         if silent { LeaderLoss::Silent(node) } else { LeaderLoss::Unlinked(node) }
     }
 
-    /// Why this server most recently lost its leader.
+    /// Why this server lost its leader, until it has another. `None` after a leadership transfer.
     #[must_use]
     pub const fn leader_loss(&self) -> Option<LeaderLoss> {
         self.silences.leader_loss

@@ -86,6 +86,7 @@ struct Leadership {
     /// The current leader, if known.
     leader: Option<NodeId>,
     epoch: u64,
+    is_handing_over: bool,
     /// The cluster incarnation, once known.
     cluster: Option<ClusterId>,
     /// The format version that entries of the replicated log may currently use.
@@ -173,7 +174,8 @@ impl Leadership {
         let session_grace_ms = u64::try_from(replica.grace().as_millis()).unwrap_or(u64::MAX);
         let settings = Settings { session_grace_ms, bounds };
         let (cluster, format) = (consensus.cluster(), consensus.format());
-        Self { role, leader, epoch, cluster, format, settings }
+        let is_handing_over = consensus.is_handing_over();
+        Self { role, leader, epoch, is_handing_over, cluster, format, settings }
     }
 }
 
@@ -249,6 +251,10 @@ impl Published {
                 let Bounds { registrations: max_registrations, sessions: max_sessions } = bounds;
                 let what = "cluster settings changed";
                 tracing::info!(session_grace_ms, max_registrations, max_sessions, "{what}");
+            }
+            let starts_transfer = known.is_handing_over && !before.is_handing_over;
+            if starts_transfer && !replica.consensus().holds_lease(now) {
+                tracing::warn!("handing over leadership; peers respond too slowly for a lease");
             }
             if known.format > before.format && before.cluster.is_some() {
                 let format = known.format;

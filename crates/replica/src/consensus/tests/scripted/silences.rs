@@ -101,6 +101,9 @@ fn false_alarms_delay_suspicion_except_after_a_disconnect() {
     server.disconnect(3);
     assert!(server.suspects_a_peer(), "a closed connection is detected at once");
     assert_eq!(server.core.leader_loss(), Some(LeaderLoss::Unlinked(NodeId(3))));
+    server.link(3);
+    server.receive(3, heartbeat(0, 0));
+    assert_eq!(server.core.leader_loss(), None, "the cause does not explain a later transfer");
     // After a period without false alarms, the timeout returns to its initial value.
     server.link(3);
     server.keep_in_contact(11_000, 0);
