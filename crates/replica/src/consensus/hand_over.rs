@@ -59,9 +59,11 @@ impl Consensus {
         if !is_due || !self.takes_commands() {
             return;
         }
-        // A successor that needs this server for its quorum would be just as slow.
+        // A successor that needs this server for its quorum would be just as slow. But no connection opens over a round
+        // trip of `suspect`, so the missing servers may then be up and in reach of a successor.
+        let is_unreachable = self.now.since(leader.acknowledged) >= self.config.timings.suspect;
         let others = self.voters(leader, |follower| follower.acked.is_some());
-        if commits(&self.config.members, others.len(), true) {
+        if is_unreachable || commits(&self.config.members, others.len(), true) {
             self.leases.hand_over_pause = Some(Backoff::after(pause, self.now, PAUSE));
             self.handle_hand_over();
         }

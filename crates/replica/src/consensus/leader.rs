@@ -44,7 +44,7 @@ pub(super) struct Leader {
     /// Nothing is committed before this time, because leases from earlier epochs may still be valid (R15).
     pub(super) commit_from: Instant,
     /// The send time of the newest heartbeat that a commit quorum has acknowledged.
-    acknowledged: Instant,
+    pub(super) acknowledged: Instant,
     /// When the newest quorum acknowledgement arrived, or when this leadership began if there is none.
     pub(super) confirmed: Instant,
     /// When this server became the leader.

@@ -153,11 +153,18 @@ fn a_leader_without_a_lease_asks_one_successor_that_has_the_committed_entries() 
 }
 
 #[test]
-fn a_leader_that_the_others_need_for_a_quorum_stays() {
+fn a_leader_that_the_others_need_for_a_quorum_stays_while_they_can_connect() {
     let mut leader = distant_leader(3);
     leader.disconnect(1);
     run(&mut leader, &[2], 5_000);
     assert!(successors(&mut leader).is_empty() && leader.core.takes_commands());
+    // The round trip grows by 15 ms with each heartbeat, until server 1 could not connect to this leader.
+    for round_trip_ms in (ROUND_TRIP_MS..500).step_by(15) {
+        leader.advance(25);
+        let echo = Instant::from_micros(leader.now.as_micros() - round_trip_ms * 1_000);
+        acknowledge(&mut leader, &[2], echo);
+    }
+    assert_eq!(successors(&mut leader), [2]);
 }
 
 #[test]
