@@ -29,7 +29,7 @@ export class SessionStore {
   #closeDelay;
   #isClosing = false;
   #isFailing = false;
-  /** Whether the queue has writes from before the client closed, whose loss is not reported yet. */
+  /** Whether the queue has writes from before the adapter stopped, whose loss is not reported yet. */
   #owesReport = false;
 
   /**
@@ -86,10 +86,10 @@ export class SessionStore {
 
   async #run() {
     this.#closeDelay.update(true);
-    this.#owesReport = this.#settings.rollcall.state !== "closed";
     do {
       // Lets a connection handler finish its joins and set `socket.data`.
       await nextTurn();
+      this.#owesReport ||= !this.#isClosing && this.#settings.rollcall.state !== "closed";
       const { writes, changes } = this.#takeBatch();
       const sessions = writes.map(({ session }) => session);
       const isDone = await this.#write(sessions, changes).catch((error) => this.#handleFailure(error, writes, changes));
@@ -99,6 +99,7 @@ export class SessionStore {
       }
     } while (this.#queue.size > 0);
     this.#writing = undefined;
+    this.#owesReport = false;
     this.#closeDelay.update(false);
   }
 
