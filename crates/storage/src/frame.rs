@@ -310,11 +310,11 @@ mod tests {
         let other = read_preamble("f", FileKind::Snapshot, &good).unwrap_err();
         assert_eq!(other.to_string(), "f is not a Rollcall snapshot");
         let mut newer = good;
-        newer[8] = 9;
+        newer[8] = 99;
         let crc = crc32fast::hash(&newer[..24]);
         newer[24..28].copy_from_slice(&crc.to_le_bytes());
         let error = read_preamble("f", FileKind::Journal, &newer).unwrap_err();
-        assert!(error.to_string().contains("has format 9"), "{error}");
+        assert!(error.to_string().contains("has format 99"), "{error}");
         for bit in 0..PREAMBLE * 8 {
             let mut bad = good;
             bad[bit / 8] ^= 1 << (bit % 8);
