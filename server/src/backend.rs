@@ -215,6 +215,11 @@ pub(crate) trait Backend: Send + Sync {
         false
     }
 
+    /// Completes once [`Backend::is_starting`] is false.
+    fn started(&self) -> BoxFuture<'_, ()> {
+        std::future::ready(()).boxed()
+    }
+
     /// How much longer a request that has waited this long may wait at least, because the log store is slow but
     /// responds (G6).
     fn patience(&self, _waited: Duration) -> Duration {

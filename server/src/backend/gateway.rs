@@ -341,6 +341,10 @@ impl Backend for GatewayHandle {
         self.published.awaits_clocks()
     }
 
+    fn started(&self) -> BoxFuture<'_, ()> {
+        self.published.clocks_compared().boxed()
+    }
+
     fn patience(&self, waited: Duration) -> Duration {
         self.published.patience(waited)
     }

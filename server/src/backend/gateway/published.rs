@@ -15,6 +15,7 @@ use rollcall_replica::gateway::{Config, Gateway};
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{MemberState, MemberStatus, Role};
+use tokio::sync::Notify;
 
 use super::broker::{Broker, Token};
 use super::checkpoint::Checkpoint;
@@ -41,6 +42,7 @@ pub(super) struct Published {
     silent_at: AtomicU64,
     store_waits: Mutex<StoreWaits>,
     status: ArcSwap<GatewayStatus>,
+    status_changed: Notify,
 }
 
 /// The part of a gateway's status that rarely changes.
@@ -96,6 +98,7 @@ impl Published {
             silent_at: AtomicU64::new(0),
             store_waits: Mutex::default(),
             status: ArcSwap::default(),
+            status_changed: Notify::new(),
         }
     }
 
@@ -152,6 +155,7 @@ impl Published {
             );
         }
         self.status.store(Arc::new(standing));
+        self.status_changed.notify_waiters();
     }
 
     /// Whether the state is current. The clock also reveals a pause of the process that the node has not seen yet.
@@ -161,6 +165,16 @@ impl Published {
 
     pub(super) fn awaits_clocks(&self) -> bool {
         !self.status.load().has_compared_clocks
+    }
+
+    pub(super) async fn clocks_compared(&self) {
+        loop {
+            let changed = self.status_changed.notified();
+            if !self.awaits_clocks() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// See [`crate::backend::Backend::patience`].

@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
 use rollcall_shared::wire::ErrorCode;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::exchange::Exchange;
 use super::operators::{self, Privilege};
@@ -126,8 +126,13 @@ impl Probe {
     /// Waits for a read for up to `limit`. An overloaded server counts as failed.
     async fn run(exchange: &Exchange, limit: Duration) -> Self {
         let backend = &exchange.service().backend;
-        match timeout(limit, exchange.is_readable()).await {
-            Ok(true) => Self::Succeeded,
+        let deadline = Instant::now() + limit;
+        match timeout_at(deadline, exchange.is_readable()).await {
+            Ok(true) => {
+                // A gateway can serve a read just before it reads its own join, which ends most starts.
+                let _ = timeout_at(deadline, backend.started()).await;
+                Self::Succeeded
+            }
             Err(_) if !backend.patience(limit).is_zero() && backend.cluster().readable => {
                 Self::Delayed
             }
