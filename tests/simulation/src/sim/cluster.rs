@@ -30,6 +30,8 @@ pub(crate) struct Cluster {
     pub(super) slow_until: u64,
     /// The latest sickness, which may have ended.
     pub(super) sickness: Option<Sickness>,
+    /// When a healthy server last began to restart.
+    pub(super) restarted_at: u64,
     pub(super) customers: BTreeMap<u32, Customer>,
     pub(super) lost_disks: u32,
     pub(super) incarnations: Incarnations,
@@ -88,6 +90,7 @@ impl World for Cluster {
             network: Network::default(),
             slow_until: 0,
             sickness: None,
+            restarted_at: 0,
             customers: BTreeMap::new(),
             lost_disks: 0,
             incarnations: Incarnations::default(),

@@ -107,6 +107,7 @@ impl Sim {
             return Ok(());
         }
         self.note(|| format!("{node} restarts"));
+        self.world.restarted_at = self.now;
         if self.random.one_in(2) {
             self.shut_down(node)
         } else {
