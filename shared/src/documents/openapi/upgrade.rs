@@ -13,7 +13,7 @@ pub(super) fn finish(known: &mut Known) -> Value {
     let mut operation = for_operators(Operation::new(known, "finishUpgrade", summary, &result));
     let responses = &mut operation["responses"];
     responses["202"] =
-        content("The switch is under way. Repeat the request until it returns 200.", &result);
+        content("The switch is in progress. Repeat the request until it returns 200.", &result);
     responses["409"] = json!({ "description": "An older server is still a member." });
     responses["503"] = json!({ "description": "This server is not up to date." });
     operation

@@ -351,7 +351,7 @@ const REASON_BYTES: usize = 123;
 const BATCH_FRAMES: usize = 256;
 /// A batch of peer frames is passed to the node or the socket once it reaches this many bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// How often the node is told of bytes that complete no frame.
+/// How often the node is notified of bytes that complete no frame.
 const RECEIVING_INTERVAL: Duration = Duration::from_millis(25);
 /// The size of a peer connection's read buffer. It is small, because the WebSocket library zeroes the buffer before
 /// every read.
