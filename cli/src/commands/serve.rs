@@ -221,7 +221,8 @@ async fn reload_on_sighup(
 ) -> Infallible {
     loop {
         hang_ups.recv().await;
-        let (reloader, settings) = (reloader.clone(), settings.clone());
+        let reloader = reloader.clone();
+        let settings = settings.clone();
         let reload = move || {
             let (config, filter) = settings().map_err(|why| why.to_string())?;
             reloader.reload(&config).map(|()| filter).map_err(|why| why.to_string())

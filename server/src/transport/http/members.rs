@@ -58,7 +58,8 @@ async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
         && (context.access().rooms.has_archive() || service.backend.state().database.uses_archive())
     {
         // The check looks at the data directory, whose disk may hang.
-        let (context, url) = (Arc::clone(context), url.clone());
+        let context = Arc::clone(context);
+        let url = url.clone();
         let checked = spawn_blocking(move || archive::check(&context.config, [url.as_str()])).await;
         if let Err(error) = checked.expect("a panic ends the process") {
             return text(StatusCode::CONFLICT, format!("{error}\n"));
