@@ -71,7 +71,7 @@ use call_results::CallResults;
 pub use change::{Change, ChangeKind, ChangeKinds, DirectDeletion, Edges, Event, Route};
 use command::{CallId, Called, Command, Generation, Opened, Principal, Write, Written};
 pub use database::{Database, Holder, Registration, User};
-pub use erase::{ERASURE, RoomContents};
+pub use erase::{ERASURE, FULL_ERASURE, RoomContents};
 use keys::Keys;
 pub(crate) use messages::OverdueScan;
 use messages::room_of;

@@ -89,7 +89,7 @@ pub enum Event {
     Reacted(Arc<MessageReacted>),
     /// An entry of a room's state changed. The change's username is `<room>/`.
     State(Arc<StateEvent>),
-    /// An operator gave up or recovered a room's archived state, whose keys are unknown. No subscription to that state
+    /// An operator erased state of a room, or gave up or recovered its archived state. No subscription to that state
     /// can continue past this change. The change's username is `<room>/`.
     Discarded(RoomName),
     /// One of the device's direct messages was deleted.

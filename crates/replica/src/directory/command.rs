@@ -35,7 +35,7 @@ pub use cost::{Action, Cost};
 pub(crate) use digest::Digest;
 pub use edit::{Edit, Editor, Reaction, ReactionLimit};
 pub(crate) use erasure::{EndedSession, Envelope, batches};
-pub use erasure::{ErasedMessages, Forgotten};
+pub use erasure::{ErasedEntries, ErasedMessages, ErasedState, Forgotten};
 pub use import::{Import, ImportItem, ImportOptions, ImportSource, ImportedEntry};
 pub use publication::{MessageOptions, Publication};
 pub(crate) use write_kind::WriteKind;

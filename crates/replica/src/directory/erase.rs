@@ -1,6 +1,7 @@
-//! Applies an operator's erasure of messages, rooms and ended sessions. [`crate::erasure`] then removes them from disk.
+//! Applies an operator's erasure of messages, state, rooms and ended sessions. [`crate::erasure`] then removes them
+//! from disk.
 
-use rollcall_shared::id::{Device, Revision, Subject, Username};
+use rollcall_shared::id::{Device, Revision, RoomName, Subject, Username};
 use rollcall_shared::wire::Target;
 
 use super::archive::{MessageId, RoomKey};
@@ -10,11 +11,14 @@ use super::timeline::Timeline::{Direct, Public};
 use super::{Change, Database, Directory, Edges, Effect, Event};
 use crate::Format;
 use crate::command::{
-    Applied, Call, Called, EndedSession, ErasedMessages, Forgotten, Principal, batches,
+    Applied, Call, Called, EndedSession, ErasedEntries, ErasedMessages, ErasedState, Forgotten,
+    Principal, batches,
 };
 
 /// The first log format with erasure, and with deletions of direct messages.
 pub const ERASURE: Format = Format(8);
+/// The first log format in which an erasure can delete only state, is announced, and names the revision of its start.
+pub const FULL_ERASURE: Format = Format(9);
 
 /// The numbers of a room's items, in memory and archived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -170,14 +174,60 @@ impl Directory {
         Called::Deleted { revision }
     }
 
+    /// Applies [`Call::EraseState`].
+    pub(super) fn erase_state(&mut self, erased: ErasedState, effects: &mut Vec<Effect>) -> Called {
+        if !self.database.has_rules() {
+            return Called::Conflict;
+        }
+        let ErasedState { room, entries, began } = erased;
+        let ErasedEntries::Listed(keys) = entries else {
+            return self.erase_all_state(room, began, effects);
+        };
+        if let Err(blocked) = self.database.check_resident_state(&room) {
+            return Called::Blocked(blocked);
+        }
+        let result = self.erase_entries(&room, keys, began, effects);
+        self.announce_state_gap(room, effects);
+        result
+    }
+
+    fn erase_all_state(
+        &mut self,
+        room: RoomName,
+        began: Revision,
+        effects: &mut Vec<Effect>,
+    ) -> Called {
+        let key = RoomKey::from(&room);
+        if self.database.messages().has_state_restarted_after(key.history(), began) {
+            return Called::Done;
+        }
+        let count = self.database.state().room_len(&room) as u32;
+        let revision = self.revision().next();
+        self.database.imports.forget_room(&key);
+        self.database.erase_state(&key, revision);
+        self.database.webhooks.record_state_gap(&room, revision, &self.database.reserved);
+        self.announce_state_gap(room, effects);
+        Called::Erased { count }
+    }
+
+    /// Gives the subscribers to a room's state a new snapshot, and keeps replays from passing this revision.
+    fn announce_state_gap(&mut self, room: RoomName, effects: &mut Vec<Effect>) {
+        self.emit_for(&RoomKey::from(&room), Event::Discarded(room), effects);
+    }
+
     fn announce_erasure(&mut self, room: RoomKey, effects: &mut Vec<Effect>) {
+        self.emit_for(&room.clone(), Event::Erased(room), effects);
+    }
+
+    /// Emits an event that has no member, at the next revision.
+    fn emit_for(&mut self, room: &RoomKey, event: Event, effects: &mut Vec<Effect>) {
         // The key of the names without a slash is empty. Any such name stands for it.
         let username = Username::reserved(room.history()).or_else(|_| Username::new("-"));
         let change = Change {
             revision: self.revision().next(),
             username: username.expect("a hyphen is a username"),
             device: Device::default(),
-            event: Event::Erased(room),
+            event,
             edges: Edges::default(),
             previous: Revision(0),
         };

@@ -177,9 +177,10 @@ impl Call {
             Self::Reserve(_) => Operation::Reserve,
             Self::Import(_) => Operation::Import,
             Self::Archive(step) => Operation::Archive(step),
-            Self::EraseMessages(_) | Self::EraseRoom { .. } | Self::ForgetSessions(_) => {
-                Operation::Erase
-            }
+            Self::EraseMessages(_)
+            | Self::EraseRoom { .. }
+            | Self::ForgetSessions(_)
+            | Self::EraseState(_) => Operation::Erase,
         }
     }
 }

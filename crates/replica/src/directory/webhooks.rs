@@ -8,7 +8,7 @@ mod event;
 use std::sync::Arc;
 
 use imbl::OrdSet;
-use rollcall_shared::id::{Prefix, Revision};
+use rollcall_shared::id::{Prefix, Revision, RoomName};
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Database, Directory};
@@ -73,7 +73,23 @@ impl Webhooks {
         if self.backlogs.is_empty() {
             return;
         }
-        let Some(recorded) = Recorded::new(change, self.date_ms).map(Arc::new) else { return };
+        if let Some(recorded) = Recorded::new(change, self.date_ms) {
+            self.queue(recorded, reserved);
+        }
+    }
+
+    /// Queues a gap notice for the endpoints that follow a room's state.
+    pub(super) fn record_state_gap(
+        &mut self,
+        room: &RoomName,
+        revision: Revision,
+        reserved: &OrdSet<Prefix>,
+    ) {
+        self.queue(Recorded::state_gap(room, revision, self.date_ms), reserved);
+    }
+
+    fn queue(&mut self, recorded: Recorded, reserved: &OrdSet<Prefix>) {
+        let recorded = Arc::new(recorded);
         for at in 0..self.backlogs.len() {
             if let Some(types) = recorded.select(self.backlogs[at].endpoint(), reserved) {
                 Arc::make_mut(&mut self.backlogs)[at].push(types, Arc::clone(&recorded));

@@ -8,11 +8,12 @@ use rollcall_shared::id::{ClientId, Prefix, Revision, RoomName, Subject, Usernam
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Commit, Edit, ErasedMessages, Forgotten, Generation, Import, Publication, Reaction,
-    ReactionLimit, Uncommitted,
+    Commit, Edit, ErasedMessages, ErasedState, Forgotten, Generation, Import, Publication,
+    Reaction, ReactionLimit, Uncommitted,
 };
 use crate::archive::{Blocked, RoomKey, Step};
 use crate::consensus::ids::Index;
+use crate::directory::FULL_ERASURE;
 use crate::format::{OnlySince, encoded_bytes};
 use crate::webhooks::Endpoint;
 use crate::{Format, Since};
@@ -123,6 +124,9 @@ pub enum Call {
     /// Stores a batch of an import. The result is [`Called::Done`], or [`Called::Conflict`] if the import is at another
     /// position or the batch does not fit.
     Import(#[serde(with = "OnlySince::<8>")] Box<Import>),
+    /// Deletes state entries, and leaves a gap in the room's state. The result is [`Called::Erased`], or
+    /// [`Called::Done`] if it keeps newer data.
+    EraseState(#[serde(with = "OnlySince::<9>")] Box<ErasedState>),
 }
 
 /// A client's idempotency key and the request that it covers.
@@ -250,7 +254,10 @@ impl Call {
     /// The oldest log format that can encode this call.
     pub(crate) fn min_format(&self) -> Format {
         if let Self::EraseRoom { began: Some(_), .. } = self {
-            return Self::BEGAN_SINCE;
+            return FULL_ERASURE;
+        }
+        if let Self::EraseState(_) = self {
+            return FULL_ERASURE;
         }
         self.operation().min_format().max(Self::SINCE)
     }
@@ -264,6 +271,7 @@ impl Call {
             Self::Publish { messages, .. } => encoded_bytes(self) + size_of_val(&messages[..]),
             Self::EraseMessages(it) => encoded_bytes(self) + size_of_val(&it.messages[..]),
             Self::ForgetSessions(it) => encoded_bytes(self) + size_of_val(&it.sessions[..]),
+            Self::EraseState(erased) => encoded_bytes(self) + erased.list_bytes(),
             Self::Import(it) => encoded_bytes(self) + it.list_bytes(),
             Self::Sequence { .. }
             | Self::Delete { .. }

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use rollcall_shared::id::{ClientId, Revision, Subject, Username};
+use rollcall_shared::id::{ClientId, Revision, RoomName, StateKey, Subject, Username};
 use serde::{Deserialize, Serialize};
 
 use super::{Call, Generation, Principal};
 use crate::archive::{ObjectId, RoomKey};
+use crate::directory::FULL_ERASURE;
 use crate::directory::timeline::Timeline;
 use crate::format::encoded_bytes;
 use crate::{Format, StoredMessage};
@@ -33,6 +34,28 @@ pub(crate) struct Envelope {
     pub(crate) recipients: Vec<Principal>,
 }
 
+/// The state of one room that [`Call::EraseState`] deletes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ErasedState {
+    /// The room, without its nested rooms.
+    pub room: RoomName,
+    /// The entries to delete.
+    pub entries: ErasedEntries,
+    /// The revision at which the erasure began, so that a delayed call spares newer data.
+    pub began: Revision,
+}
+
+/// The entries of an [`ErasedState`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ErasedEntries {
+    /// All entries, archived or not, and the room's import records, unless all were erased since the erasure began.
+    /// Webhooks get a gap.
+    All,
+    /// Those of these entries that have not changed since the erasure began. Archived state must be loaded first.
+    /// Webhooks get deletions.
+    Listed(Vec<StateKey>),
+}
+
 /// The records of a user that [`Call::ForgetSessions`] drops.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Forgotten {
@@ -48,13 +71,10 @@ pub(crate) struct EndedSession {
 }
 
 impl Call {
-    /// The first log format in which the erasure of a room names the revision at which it began.
-    pub(super) const BEGAN_SINCE: Format = Format(9);
-
     /// The call that erases a room in a log of this format, for an erasure that began at the revision `began`.
     #[must_use]
     pub fn erase_room(room: RoomKey, began: Revision, format: Format) -> Self {
-        Self::EraseRoom { room, began: (format >= Self::BEGAN_SINCE).then_some(began) }
+        Self::EraseRoom { room, began: (format >= FULL_ERASURE).then_some(began) }
     }
 
     /// The calls that erase these messages, which were read from `segment`, or else from memory.
@@ -72,6 +92,15 @@ impl Call {
             })
         });
         calls.collect()
+    }
+}
+
+impl ErasedState {
+    pub(super) fn list_bytes(&self) -> usize {
+        match &self.entries {
+            ErasedEntries::All => 0,
+            ErasedEntries::Listed(keys) => size_of_val(&keys[..]),
+        }
     }
 }
 

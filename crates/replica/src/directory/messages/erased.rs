@@ -49,6 +49,20 @@ impl Messages {
         self.rooms.get(key).is_some_and(|room| room.erased().max(room.marks.unknown) > revision)
     }
 
+    /// Like [`Messages::has_restarted_after`], for the room's state alone.
+    pub(in crate::directory) fn has_state_restarted_after(
+        &self,
+        key: &str,
+        revision: Revision,
+    ) -> bool {
+        self.has_restarted_after(key, revision)
+            || self.rooms.get(key).is_some_and(|room| room.marks.rare().state_erased > revision)
+    }
+
+    pub(in crate::directory) fn record_state_erasure(&mut self, key: &str, revision: Revision) {
+        self.room_mut(key).marks.update_rare(|marks| marks.state_erased = revision);
+    }
+
     pub(super) fn is_hidden(&self, stored: &StoredMessage) -> bool {
         !self.erasing.is_empty()
             && stored.message.revision < self.last_erasure(&stored.history_key())

@@ -41,6 +41,8 @@ pub(super) struct RareMarks {
     pub(super) direct_deleted: Revision,
     /// The revision at which the room was last erased.
     pub(super) erased: Revision,
+    /// The revision at which all of the room's state was last erased, without its messages.
+    pub(super) state_erased: Revision,
 }
 
 /// The marks as a snapshot stores them. The field order is part of the stored format.
@@ -59,6 +61,8 @@ pub(crate) struct StoredMarks {
     direct_deleted: Revision,
     #[serde(with = "Since::<8>")]
     pub(super) erased: Revision,
+    #[serde(with = "Since::<9>")]
+    state_erased: Revision,
 }
 
 impl Marks {
@@ -89,7 +93,7 @@ impl From<&Marks> for StoredMarks {
         let Marks {
             first_evicted, changes, reacted, unknown, has_members, has_state, idle, ..
         } = *marks;
-        let RareMarks { direct_evicted, direct_deleted, erased } = marks.rare();
+        let RareMarks { direct_evicted, direct_deleted, erased, state_erased } = marks.rare();
         Self {
             first_evicted,
             direct_evicted,
@@ -101,13 +105,14 @@ impl From<&Marks> for StoredMarks {
             reacted,
             direct_deleted,
             erased,
+            state_erased,
         }
     }
 }
 
 impl From<StoredMarks> for Marks {
     fn from(stored: StoredMarks) -> Self {
-        let StoredMarks { direct_evicted, direct_deleted, erased, .. } = stored;
+        let StoredMarks { direct_evicted, direct_deleted, erased, state_erased, .. } = stored;
         Self {
             first_evicted: stored.first_evicted,
             changes: stored.changes,
@@ -117,7 +122,7 @@ impl From<StoredMarks> for Marks {
             has_state: stored.has_state,
             has_state_stub: false,
             idle: stored.idle,
-            rare: RareMarks { direct_evicted, direct_deleted, erased }.unless_empty(),
+            rare: RareMarks { direct_evicted, direct_deleted, erased, state_erased }.unless_empty(),
         }
     }
 }

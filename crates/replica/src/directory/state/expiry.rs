@@ -1,13 +1,13 @@
 //! Removes the state entries whose lifetime has ended: their time to live (`ttl_s`) has passed, their room was idle for
-//! `state_age_s`, their session has ended or lost its member name, or their room is erased.
+//! `state_age_s`, their session has ended or lost its member name, or an operator erases them.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
-use rollcall_shared::id::{ClientId, Device, RoomName, Username};
+use rollcall_shared::id::{ClientId, Device, Revision, RoomName, StateKey, Username};
 
 use super::RoomStates;
 use crate::archive::Holds;
-use crate::command::{EntryId, Mutation};
+use crate::command::{Called, EntryId, Mutation};
 use crate::directory::{Directory, Effect, Rules};
 use crate::fault::{Fault, planted};
 
@@ -132,6 +132,31 @@ impl Directory {
         let owned = owned.range((by.clone(), EntryId::first_of(&room))..);
         let owned = owned.take_while(|(name, id)| *name == by && id.room == room);
         Some(owned.map(|(_, id)| id.clone()).collect())
+    }
+
+    /// Deletes the listed entries of a room in memory, except those that have changed after `began`.
+    pub(in crate::directory) fn erase_entries(
+        &mut self,
+        room: &RoomName,
+        keys: Vec<StateKey>,
+        began: Revision,
+        effects: &mut Vec<Effect>,
+    ) -> Called {
+        let (state, rules) = self.database.state_mut();
+        let mut changes = Vec::new();
+        let mut has_newer = false;
+        for key in keys {
+            let id = EntryId { room: room.clone(), key };
+            let Some(entry) = state.entries.get(&id) else { continue };
+            if entry.revision > began {
+                has_newer = true;
+            } else {
+                state.put(&id, None, 0, rules);
+                changes.push((id, Mutation::Delete));
+            }
+        }
+        self.announce(&changes, &[], None, false, effects);
+        if has_newer { Called::Done } else { Called::Erased { count: changes.len() as u32 } }
     }
 
     /// Deletes state entries, and reports the deletions as one transaction.

@@ -165,6 +165,8 @@ enum Detail {
     DirectDeleted(#[serde(with = "OnlySince::<8>")] Username, Revision),
     /// The erasure of a room. One without a name can only be reported as a gap.
     Erased(#[serde(with = "OnlySince::<8>")] Option<RoomName>),
+    /// The erasure of all of a room's state, which is reported as a gap.
+    StateErased(#[serde(with = "OnlySince::<9>")] RoomName),
 }
 
 impl Recorded {
@@ -208,6 +210,17 @@ impl Recorded {
         Some(Self { revision, username, device, edges, detail, at_ms })
     }
 
+    pub(super) fn state_gap(room: &RoomName, revision: Revision, at_ms: Option<u64>) -> Self {
+        Self {
+            revision,
+            username: room.prefix().first_username(),
+            device: Device::default(),
+            edges: Edges::default(),
+            detail: Detail::StateErased(room.clone()),
+            at_ms,
+        }
+    }
+
     /// The webhook events of this change that `endpoint` receives, if any. An empty set stands for a gap notice.
     ///
     /// A name under a reserved username prefix matches only if the endpoint's prefix filter also starts with that
@@ -237,6 +250,7 @@ impl Recorded {
                     || takes(EventType::MessageDeleted)
                     || room.is_some() && takes(EventType::StateChanged)
             }
+            Detail::StateErased(_) => takes(EventType::StateChanged),
             _ => has_event,
         };
         is_queued.then_some(types)
@@ -287,7 +301,7 @@ impl Recorded {
             Detail::Transient(event, data) => {
                 data.as_str().len() + event.as_ref().map_or(0, |event| event.as_str().len())
             }
-            Detail::Deleted(room, _) => room.as_str().len(),
+            Detail::Deleted(room, _) | Detail::StateErased(room) => room.as_str().len(),
             Detail::DirectDeleted(to, _) => to.as_str().len(),
             Detail::Erased(room) => room.as_ref().map_or(0, |room| room.as_str().len()),
             Detail::Edited(edit, _) => edit.room.as_str().len() + edit.data.as_str().len(),
@@ -314,7 +328,7 @@ impl Recorded {
             Detail::Message { .. } => &[Type::MessageDirect],
             Detail::Deleted(..) | Detail::DirectDeleted(..) => &[Type::MessageDeleted],
             Detail::Erased(Some(_)) => &[Type::RoomErased],
-            Detail::Erased(None) => &[],
+            Detail::Erased(None) | Detail::StateErased(_) => &[],
             Detail::Edited(..) => &[Type::MessageEdited],
             Detail::State(_) => &[Type::StateChanged],
         };
@@ -357,7 +371,7 @@ impl Recorded {
                     .add_members(object);
             }
             // Only webhook endpoints of protocol adapters can select transient (unstored) messages.
-            Detail::Transient(..) => {}
+            Detail::Transient(..) | Detail::StateErased(_) => {}
             Detail::Edited(edit, is_by_author) => {
                 MessageEdited::new(edit.room, edit.revision, edit.data, revision)
                     .edited_by_author(is_by_author.then_some(true))
