@@ -268,7 +268,8 @@ impl Setting {
             // A variable that is meant for `watch` would silently make an export incomplete.
             ("export", "room" | "nested" | "prefix" | "user" | "backup") => return None,
             // Only the command line may say what is deleted.
-            ("erase", "room" | "nested" | "prefix" | "user" | "yes") => return None,
+            ("erase", "room" | "nested" | "prefix" | "user" | "state" | "yes") => return None,
+            ("erase" | "export", "sent-since") => return None,
             // These select a view, and are not worth a variable each.
             ("top", "by" | "limit") => return None,
             // A forgotten variable must not turn off a safeguard.

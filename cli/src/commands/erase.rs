@@ -1,6 +1,6 @@
 //! `rollcall erase`: calls `POST /v1/erasures` on the first server that accepts it, and follows its reports.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use http_body_util::BodyExt as _;
@@ -21,8 +21,8 @@ use crate::settings::flags::ClientArgs;
 /// Delete a user's messages, or whole rooms
 ///
 /// With --user, deletes the messages sent or published under that name, direct messages from and to it, its reactions,
-/// and the notifications of the subject with that name. Messages record a name and no token subject. Room state
-/// stays. Adding --room limits the rooms, and notifications then stay.
+/// and the notifications and direct messages to the subject with that name. A sender is recorded only by name. Room
+/// state stays without --state. Adding --room limits the rooms, and notifications then stay.
 ///
 /// Without --user, deletes all messages and state of the rooms. Revoke access first, because an open Yjs editor
 /// writes its document back.
@@ -34,6 +34,9 @@ use crate::settings::flags::ClientArgs;
 pub(crate) struct Erase {
     #[command(flatten)]
     filter: FilterArgs,
+    /// Also delete the state entries that the user's export lists. This can damage a Yjs document
+    #[arg(long, requires = "user", conflicts_with = "sent_since")]
+    state: bool,
     /// Delete the data, instead of only printing what would be deleted
     #[arg(long)]
     yes: bool,
@@ -47,6 +50,17 @@ impl Erase {
             return Err(Failure::Usage(
                 "the filter is empty; pass --user, --room or --prefix".to_owned(),
             ));
+        }
+        if let Some(time_ms) = self.filter.sent_since {
+            if self.filter.user.is_none() {
+                return Err(Failure::Usage(
+                    "--sent-since needs --user; rooms are only erased whole".to_owned(),
+                ));
+            }
+            // An age selects less on each run, so a repetition needs this time.
+            let time =
+                humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms));
+            output::stderr_line(format_args!("selecting only the messages sent since {time}"));
         }
         let report = self.follow(self.start().await?.into_body()).await;
         let printed = if self.client.json { output::json(&report) } else { self.print(&report) };
@@ -76,10 +90,13 @@ impl Erase {
     }
 
     async fn request(&self, server: &str) -> Result<Response<Incoming>, OperatorError> {
-        let FilterArgs { room, nested, prefix, user } = self.filter.clone();
+        let FilterArgs { room, nested, prefix, user, sent_since } = self.filter.clone();
         let body = wire::Erase::new().user(user).room(room).prefix(prefix).dry_run(!self.yes);
-        // An older server refuses the field, even if it is false.
-        let body = body.nested(nested.then_some(true));
+        // An older server refuses these fields, even if they are false.
+        let body = body
+            .nested(nested.then_some(true))
+            .state(self.state.then_some(true))
+            .sent_since_ms(sent_since);
         let roots = self.client.roots();
         let operator = client::operator(&roots, server, self.client.token.as_deref()).await?;
         Ok(operator.post(&roots, "/v1/erasures", json::text(&body)).await?)
@@ -158,15 +175,12 @@ fn print_scope(user: &str, rooms_with_state: &[String]) -> Result<(), Failure> {
     if rooms_with_state.is_empty() {
         return Ok(());
     }
+    let rooms: Vec<_> = rooms_with_state.iter().map(|room| quoted(room)).collect();
     output::line(format_args!(
-        "Shared state stays. {name} has entries in these rooms; each command clears the entries of ALL users,\n\
-         or with --prefix {} only the keys under that name:",
-        quoted(&format!("{user}/"))
-    ))?;
-    rooms_with_state.iter().try_for_each(|room| {
-        let separator = if room.starts_with('-') { "-- " } else { "" };
-        output::line(format_args!("  rollcall state clear {separator}{}", quoted(room)))
-    })
+        "Shared state stays. {name} has entries in: {}\n\
+         Add --state to delete them. That can damage a Yjs document, so leave such rooms out with --room or --prefix.",
+        rooms.join(", ")
+    ))
 }
 
 fn totals(report: &ErasureReport) -> String {
@@ -183,7 +197,7 @@ fn totals(report: &ErasureReport) -> String {
     if parts.is_empty() { NOTHING.to_owned() } else { parts.join(", ") }
 }
 
-/// Quotes a name for a shell, because users choose names and the operator copies the commands.
+/// Quotes a name for a shell, because users choose names and the operator copies them into commands.
 fn quoted(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_-.:@".contains(c);
     if !name.is_empty() && name.chars().all(is_plain) {
@@ -203,6 +217,9 @@ EXAMPLES
     rollcall erase --user ann
     rollcall revoke ann
     rollcall erase --user ann --yes
+
+  Delete only her messages of the last two hours:
+    rollcall erase --user ann --sent-since 2h --yes
 
   Delete the room team/7 and its nested rooms:
     rollcall erase --room team/7 --nested --yes";

@@ -16,6 +16,7 @@ use super::client::{self, OperatorError};
 use super::filter::FilterArgs;
 use super::restore::BackupInput;
 use crate::output;
+use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
 use crate::output::progress::Progress;
 use crate::settings::flags::ClientArgs;
@@ -57,8 +58,9 @@ impl Export {
     }
 
     fn read_backup(&self, file: &Path, sink: &mut Sink<impl Write>) -> Result<(), Failure> {
-        let FilterArgs { room, nested, prefix, user } = self.filter.clone();
-        let filter = Filter::new(room, prefix, user).and_then(|filter| filter.with_nested(nested));
+        let FilterArgs { room, nested, prefix, user, sent_since } = self.filter.clone();
+        let filter = Filter::new(room, prefix, user)
+            .and_then(|filter| filter.with_nested(nested)?.with_time(sent_since));
         let filter = filter.map_err(|error| Failure::Usage(error.message))?;
         let mut input = BackupInput::open(file)?;
         let write = |chunk: &str| sink.push(chunk.as_bytes());
@@ -158,6 +160,10 @@ impl<W: Write> Sink<W> {
             Line::Progress(export::Progress { scanned, total, .. }) => {
                 self.show(&format!("exporting: read {scanned} of {total} messages and entries"));
                 return Ok(false);
+            }
+            Line::Warning(text) => {
+                self.progress.iter_mut().for_each(Progress::clear);
+                output::stderr_line(format_args!("warning: {}", Escaped::new(&text)));
             }
             Line::Error(cause) => return Err(cause),
             Line::End(totals) => self.totals = Some(totals),

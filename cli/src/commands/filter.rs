@@ -1,6 +1,10 @@
 //! The flags with which `export` and `erase` select data.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use clap::Args;
+use rollcall_config_files::units::Unit;
+use rollcall_server::export::Filter;
 use rollcall_shared::id::{Prefix, RoomName, Subject};
 
 use super::state::api::parameter;
@@ -16,9 +20,13 @@ pub(crate) struct FilterArgs {
     /// Select the rooms whose name, with a final slash, starts with this text: team/7 also selects team/70
     #[arg(long, value_name = "PREFIX", value_parser = Prefix::reserved)]
     pub(crate) prefix: Option<Prefix>,
-    /// Select the data of this member name, such as ann for general/ann, and the notifications of this subject
+    /// Select the data of this member name, such as ann for general/ann, and what was sent to this subject
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<Subject>,
+    /// Select only the messages sent at or after this time: 2h for two hours ago, 2026-12-31T09:00:00Z, or Unix
+    /// milliseconds
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub(crate) sent_since: Option<u64>,
 }
 
 impl FilterArgs {
@@ -28,11 +36,13 @@ impl FilterArgs {
 
     /// The filter as a query string.
     pub(crate) fn query(&self) -> String {
+        let time = self.sent_since.map(|time| time.to_string()).unwrap_or_default();
         let pairs = [
             ("room", self.room.as_ref().map_or("", RoomName::as_str)),
             ("nested", if self.nested { "true" } else { "" }),
             ("prefix", self.prefix.as_ref().map_or("", Prefix::as_str)),
             ("user", self.user.as_ref().map_or("", Subject::as_str)),
+            ("sent_since_ms", time.as_str()),
         ];
         pairs.map(parameter).concat().trim_start_matches('&').to_owned()
     }
@@ -46,4 +56,48 @@ fn parse_room(text: &str) -> Result<RoomName, String> {
         );
     }
     RoomName::reserved(text).map_err(|error| error.to_string())
+}
+
+fn parse_time(text: &str) -> Result<u64, &'static str> {
+    unix_ms(text, SystemTime::now()).ok_or(
+        "must be an age such as 2h, a UTC time such as 2026-12-31T09:00:00Z, or Unix milliseconds",
+    )
+}
+
+fn unix_ms(text: &str, now: SystemTime) -> Option<u64> {
+    let to_ms =
+        |time: SystemTime| u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok();
+    let time_ms = if let Ok(plain) = text.trim().parse() {
+        plain
+    } else if let Ok(time) = humantime::parse_rfc3339(text) {
+        to_ms(time)?
+    } else {
+        to_ms(now)?.checked_sub(Unit::Milliseconds.parse(text, &(1..=u64::MAX)).ok()?)?
+    };
+    Filter::default().with_time(Some(time_ms)).ok()?.sent_since_ms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_to_erase_from_is_unambiguous() {
+        let now = humantime::parse_rfc3339("2026-12-31T11:00:00Z").unwrap();
+        for text in ["2h", "2026-12-31T09:00:00Z", "1798707600000"] {
+            assert_eq!(unix_ms(text, now), Some(1_798_707_600_000), "{text}");
+        }
+        for text in [
+            "",
+            "0",
+            "2",
+            "1798707600",
+            "1798707600000000",
+            "2026-12-31T09:00:00",
+            "2026-12-31T09:00:00+02:00",
+            "99y",
+        ] {
+            assert_eq!(unix_ms(text, now), None, "{text}");
+        }
+    }
 }

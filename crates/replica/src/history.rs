@@ -1,7 +1,7 @@
 //! Recent changes, retained so that a subscription can resume after its last revision (R36).
 //!
 //! Each kind of change has its own queue, limited by count and by bytes. Filtering is left to the subscriptions. A
-//! replay never reveals content that was later edited away or deleted.
+//! replay never reveals content that was later edited away, deleted or erased.
 
 mod queue;
 
@@ -103,6 +103,12 @@ impl<C: HistoryItem> History<C> {
         let change = item.change();
         assert_eq!(change.revision, self.newest.next(), "changes come without a gap");
         self.newest = change.revision;
+        if let Event::Erasing(erasure) = &change.event {
+            for kind in [ChangeKind::State, ChangeKind::Edit, ChangeKind::Reaction] {
+                Arc::make_mut(&mut self.queues[kind as usize])
+                    .mark_gaps(|past| erasure.covers(past));
+            }
+        }
         let Some(kind) = change.kind() else { return };
         match &change.event {
             Event::Edited(edit) => {
@@ -126,6 +132,7 @@ impl<C: HistoryItem> History<C> {
             | Event::Message(_)
             | Event::State(_)
             | Event::Erased(_)
+            | Event::Erasing(_)
             | Event::Discarded(_) => {}
         }
         Arc::make_mut(&mut self.queues[kind as usize]).push(item, |evicted| {

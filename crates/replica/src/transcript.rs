@@ -142,6 +142,7 @@ pub(crate) fn change_text(change: &Change) -> String {
         Event::Edited(edit) => format!("edits @{}", edit.edited),
         Event::Reacted(it) => format!("gets a reaction @{}", it.reacted),
         Event::Discarded(_) => "loses its state".to_owned(),
+        Event::Erasing(_) => "begins an erasure".to_owned(),
         Event::Erased(_) => "is erased".to_owned(),
         Event::DirectDeleted(it) => format!("deletes @{} to {}", it.deletion.deleted, it.to),
         Event::State(event) => format!("changes {}", event.id.key),

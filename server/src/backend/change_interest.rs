@@ -138,8 +138,8 @@ impl ChangeInterest {
 pub(super) fn audience(change: &Change) -> Option<Audience<'_>> {
     let name = change.username.as_str();
     Some(match change.route() {
-        // Both are rare, and concern more than one scope.
-        Route::DirectDeletion(_) | Route::Erasure(_) => return None,
+        // These are rare, and concern more than one scope.
+        Route::DirectDeletion(_) | Route::Erasure(_) | Route::WebhooksOnly => return None,
         Route::DirectMessage(to, _) => (Scope::of_name(to.as_str()), None),
         Route::UserMessage(user, _) | Route::UserDeletion(user) => {
             (Scope::User(user.as_str().into()), None)

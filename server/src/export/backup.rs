@@ -48,7 +48,7 @@ pub fn from_backup(
     }
     while input.advance()? {}
     input.finish()?;
-    write(&encoder.flush_with(&Line::End(encoder.totals())))
+    write(&encoder.finish())
 }
 
 /// A backup that is read only as far as the scan needs.

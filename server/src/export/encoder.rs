@@ -1,8 +1,11 @@
 //! Turns the batches of a scan into the text of an export. It performs no I/O.
 
-use rollcall_replica::Database;
+use std::collections::BTreeSet;
+
 use rollcall_replica::command::Principal;
 use rollcall_replica::scan::{Batch, Entry, Filter, Item, Place, Rooms};
+use rollcall_replica::{Database, StoredMessage};
+use rollcall_shared::id::Subject;
 
 use super::record::{
     Header, Line, MessageLine, Progress, ReactionLine, StateLine, Totals, VERSION, room_of,
@@ -13,6 +16,9 @@ pub(crate) struct Encoder {
     pending: String,
     totals: Totals,
     progress: Progress,
+    filter: Filter,
+    /// The first subjects that have received direct messages as the filter's user.
+    recipients: BTreeSet<Subject>,
 }
 
 impl Encoder {
@@ -24,6 +30,7 @@ impl Encoder {
             room: None,
             prefix: None,
             user: filter.user.clone(),
+            sent_since_ms: filter.sent_since_ms,
         };
         match filter.rooms.clone() {
             Rooms::All => {}
@@ -33,7 +40,13 @@ impl Encoder {
         let mut pending = String::new();
         Line::Header(header).write(&mut pending);
         let progress = Progress { scanned: 0, total: database.scan_size(filter) as u64 };
-        Self { pending, totals: Totals::default(), progress }
+        Self {
+            pending,
+            totals: Totals::default(),
+            progress,
+            filter: filter.clone(),
+            recipients: BTreeSet::new(),
+        }
     }
 
     /// The chunks that a batch completes. The caller must take all of them.
@@ -41,6 +54,12 @@ impl Encoder {
         let Batch { place, items, scanned, .. } = batch;
         self.progress.scanned += scanned as u64;
         items.into_iter().filter_map(move |item| {
+            if let Item::Message(stored) = &item
+                && self.filter.is_recipient_of(stored)
+            {
+                let space = NAMED_RECIPIENTS - self.recipients.len();
+                self.recipients.extend(subjects(stored).take(space));
+            }
             let record = record(&place, item);
             self.totals.count(&record);
             record.write(&mut self.pending);
@@ -59,6 +78,21 @@ impl Encoder {
         self.flush()
     }
 
+    /// The pending lines, any warning and the totals.
+    pub(crate) fn finish(&mut self) -> String {
+        if self.recipients.len() > 1 {
+            let names: Vec<_> =
+                self.recipients.iter().map(|subject| format!("{subject:?}")).collect();
+            let message = format!(
+                "the direct messages to this user went to several subjects, including {}; check their \
+                 `recipients` before you pass the export on",
+                names.join(", ")
+            );
+            Line::Warning(message).write(&mut self.pending);
+        }
+        self.flush_with(&Line::End(self.totals))
+    }
+
     pub(crate) const fn totals(&self) -> Totals {
         self.totals
     }
@@ -70,17 +104,11 @@ impl Encoder {
 
 fn record(place: &Place, item: Item) -> Line {
     match item {
-        Item::Message(stored) => {
-            let subjects = stored.recipients().iter().filter_map(|recipient| match recipient {
-                Principal::Subject(subject) => Some(subject.clone()),
-                Principal::Client(_) => None,
-            });
-            Line::Message(Box::new(MessageLine {
-                message: stored.with_reactions(),
-                recipients: subjects.collect(),
-                is_locked: stored.is_locked,
-            }))
-        }
+        Item::Message(stored) => Line::Message(Box::new(MessageLine {
+            message: stored.with_reactions(),
+            recipients: subjects(&stored).collect(),
+            is_locked: stored.is_locked,
+        })),
         Item::Reaction { message: stored, key, by } => {
             let room = room_of(&stored.message).unwrap_or_default().to_owned();
             Line::Reaction(ReactionLine { room, revision: stored.message.revision, key, by })
@@ -93,5 +121,14 @@ fn record(place: &Place, item: Item) -> Line {
     }
 }
 
+fn subjects(stored: &StoredMessage) -> impl Iterator<Item = Subject> {
+    stored.recipients().iter().filter_map(|recipient| match recipient {
+        Principal::Subject(subject) => Some(subject.clone()),
+        Principal::Client(_) => None,
+    })
+}
+
+/// The most subjects that a warning names.
+const NAMED_RECIPIENTS: usize = 10;
 /// A chunk ends with the line that reaches this size. It is just below a power of two, to which its buffer grows.
 const CHUNK_BYTES: usize = 60 << 10;

@@ -28,6 +28,8 @@ pub enum Line {
     State(StateLine),
     /// A heartbeat, which an HTTP response has only on request.
     Progress(Progress),
+    /// Something to check before the export is passed on.
+    Warning(String),
     /// The last line of a failed export, with the cause.
     Error(String),
     /// The last line of a complete export.
@@ -50,6 +52,8 @@ pub struct Header {
     pub prefix: Option<Prefix>,
     /// The filter's user.
     pub user: Option<Subject>,
+    /// The filter's time, in Unix milliseconds.
+    pub sent_since_ms: Option<u64>,
 }
 
 /// A message, with the stored facts that clients do not receive.
@@ -153,6 +157,7 @@ impl Line {
             Self::Reaction(_) => "reaction",
             Self::State(_) => "state",
             Self::Progress(_) => "progress",
+            Self::Warning(_) => "warning",
             Self::Error(_) => "error",
             Self::End(_) => "end",
             Self::Unknown(kind) => kind,
@@ -167,6 +172,7 @@ impl Line {
                 header.room.put(object, "room");
                 header.prefix.put(object, "prefix");
                 header.user.put(object, "user");
+                header.sent_since_ms.put(object, "sent_since_ms");
             }
             Self::Message(record) => record.add_members(object),
             Self::Reaction(reaction) => {
@@ -184,7 +190,7 @@ impl Line {
                 progress.scanned.put(object, "scanned");
                 progress.total.put(object, "total");
             }
-            Self::Error(message) => message.put(object, "message"),
+            Self::Warning(message) | Self::Error(message) => message.put(object, "message"),
             Self::End(totals) => {
                 totals.messages.put(object, "messages");
                 totals.direct_messages.put(object, "direct_messages");
@@ -219,6 +225,7 @@ impl Line {
                 scanned: Field::find(object, "scanned")?,
                 total: Field::find(object, "total")?,
             }),
+            "warning" => Self::Warning(Field::find(object, "message")?),
             "error" => Self::Error(Field::find(object, "message")?),
             "end" => Self::End(Totals {
                 messages: Field::find(object, "messages")?,
@@ -246,6 +253,7 @@ impl Header {
             room: Field::find(object, "room")?,
             prefix: Field::find(object, "prefix")?,
             user: Field::find(object, "user")?,
+            sent_since_ms: Field::find(object, "sent_since_ms")?,
         })
     }
 }

@@ -103,7 +103,8 @@ impl Topic {
             Route::RoomMessage(_)
             | Route::UserMessage(..)
             | Route::DirectMessage(..)
-            | Route::Erasure(_) => false,
+            | Route::Erasure(_)
+            | Route::WebhooksOnly => false,
         }
     }
 

@@ -294,6 +294,10 @@ fn export(known: &mut Known) -> Value {
         .query::<Subject>("user", "Export only the data of this member name and subject.")
         .query::<bool>("progress", "Whether to add lines of type `progress`.")
         .query::<bool>("nested", "Whether to include the rooms nested under `room`.")
+        .query::<u64>(
+            "sent_since_ms",
+            "Export only the messages sent at or after this time, in Unix milliseconds.",
+        )
         .value;
     // A client generator may drop a response whose media type it does not know.
     operation["responses"]["200"] = json!({

@@ -6,7 +6,7 @@ objects! {
     /// A request to erase a user's data, or whole rooms. It needs `user`, `room` or `prefix`.
     #[non_exhaustive]
     pub struct Erase {
-        /// Erase only the data of this member name and token subject. Room state then stays.
+        /// Erase only the data of this member name and token subject. Room state then stays, except with `state`.
         pub user: Option<Subject>,
         /// Erase in this room, but in its nested rooms only with `nested`.
         pub room: Option<RoomName>,
@@ -16,6 +16,10 @@ objects! {
         pub dry_run: Option<bool>,
         /// Whether to include the rooms nested under `room`; defaults to false.
         pub nested: Option<bool>,
+        /// Whether to delete the state entries of `user` too; defaults to false. This can damage a Yjs document.
+        pub state: Option<bool>,
+        /// Erase only the messages of `user` sent at or after this time, in Unix milliseconds. Excludes `state`.
+        pub sent_since_ms: Option<u64>,
     }
 }
 

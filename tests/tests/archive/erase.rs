@@ -1,6 +1,7 @@
 //! `rollcall erase` and its route.
 
 mod chat;
+mod copies;
 mod slips;
 
 use std::{fs, path::PathBuf};
@@ -61,6 +62,9 @@ async fn gateways_erase_a_user_and_a_room() {
         if has_any { Err(first.log()) } else { Ok(()) }
     })
     .await;
+    let since = copies::set_and_delete(&first).await;
+    chat.erase(&second, &format!("--user {NAME} --state --yes")).await;
+    assert!(!copies::resumes(&first, "state", since).await);
     chat.erase(&second, "--room chat --yes").await;
     wait_until_absent(KEPT, &directories).await;
     wait_until_bucket_has_only(&bucket, &[]).await;
@@ -143,9 +147,7 @@ async fn an_erasure_stays_within_its_rooms_and_names_what_remains() {
     let change = json!({ "room": "chat", "key": "title", "set": KEPT });
     user.call("Commit", json!({ "by": NAME, "changes": [change] })).await;
     let mut terminal = Terminal::start(&["erase", "--user", NAME, "--server", &server.url()]);
-    for text in
-        ["so far", "a live session", "no token subject", "rollcall state clear chat", "Add --yes"]
-    {
+    for text in ["so far", "a live session", "no token subject", "Add --state", "Add --yes"] {
         terminal.shows(text).await;
     }
     assert!(terminal.ended().await.1.success());
@@ -199,6 +201,16 @@ async fn a_request_that_could_erase_more_than_intended_is_refused() {
         r#""user":null "user":"" "dry_run":null "dry_run":"true" "dryRun":true "prefix":"a""#;
     for field in fields.split(' ') {
         refuses("", &operator, &format!(r#"{{"room":"chat",{field}}}"#), 400).await;
+    }
+    for rest in [
+        r#""state":true"#,
+        r#""state":false"#,
+        r#""sent_since_ms":1798707600000"#,
+        r#""user":"server","sent_since_ms":1798707600"#,
+        r#""user":"server","sent_since_ms":null"#,
+        r#""user":"server","sent_since_ms":1798707600000,"state":true"#,
+    ] {
+        refuses("", &operator, &format!(r#"{{"room":"chat",{rest}}}"#), 400).await;
     }
     let room = r#"{"room":"chat"}"#;
     for query in ["?dry_run=true", "?user=ann", "?user=", "?before=5"] {

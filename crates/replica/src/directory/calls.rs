@@ -196,6 +196,7 @@ impl Directory {
             Call::EraseMessages(messages) => self.erase_messages(messages, effects),
             Call::EraseRoom { room, began } => self.erase_room(room, began, effects),
             Call::EraseState(erased) => self.erase_state(*erased, effects),
+            Call::AnnounceErasure(erasure) => self.begin_erasure(erasure, effects),
             Call::ForgetSessions(forgotten) => self.forget(forgotten),
             Call::Import(batch) => self.import(*batch, at_ms, effects),
         }

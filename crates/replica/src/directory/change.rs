@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::messages::{StoredMessage, room_of, subject_key};
 use super::{Registration, StateEvent};
 use crate::archive::RoomKey;
-use crate::command::Principal;
+use crate::command::{AnnouncedErasure, Principal};
 pub use kind::{ChangeKind, ChangeKinds};
 
 /// One change to the replicated state, with its own revision.
@@ -54,6 +54,8 @@ pub enum Route<'a> {
     DirectDeletion(&'a DirectDeletion),
     /// The subscribers to any messages or state of this room. They get a new snapshot.
     Erasure(&'a RoomKey),
+    /// No subscriber.
+    WebhooksOnly,
 }
 
 /// Whether a join or leave took the user online or offline, and made the room occupied or empty.
@@ -96,6 +98,8 @@ pub enum Event {
     DirectDeleted(Arc<DirectDeletion>),
     /// An operator erased a room, or some messages of a room without a name. The change's username is in that room.
     Erased(RoomKey),
+    /// An operator began an erasure. The change's username has no meaning.
+    Erasing(Arc<AnnouncedErasure>),
 }
 
 /// The deletion of a direct message.
@@ -143,6 +147,7 @@ impl Change {
             Event::Deleted(_) => Route::Kind(ChangeKind::Deletion),
             Event::DirectDeleted(deletion) => Route::DirectDeletion(deletion),
             Event::Erased(room) => Route::Erasure(room),
+            Event::Erasing(_) => Route::WebhooksOnly,
             Event::Edited(_) => Route::Kind(ChangeKind::Edit),
             Event::Reacted(_) => Route::Kind(ChangeKind::Reaction),
             Event::State(_) | Event::Discarded(_) => Route::Kind(ChangeKind::State),
@@ -162,18 +167,22 @@ impl Change {
             | Event::DirectDeleted(_)
             | Event::Edited(_)
             | Event::Reacted(_)
+            | Event::Erasing(_)
             | Event::State(_) => false,
         }
     }
 
-    /// The change's kind, or `None` if the replicated state retains it instead of the in-memory history.
+    /// The change's kind, or `None` if the in-memory history does not retain it.
     #[must_use]
     pub fn kind(&self) -> Option<ChangeKind> {
         match self.route() {
             Route::Kind(kind) => Some(kind),
             Route::UserDeletion(_) | Route::DirectDeletion(_) => Some(ChangeKind::Deletion),
             Route::Erasure(_) => Some(ChangeKind::State),
-            Route::RoomMessage(_) | Route::UserMessage(..) | Route::DirectMessage(..) => None,
+            Route::RoomMessage(_)
+            | Route::UserMessage(..)
+            | Route::DirectMessage(..)
+            | Route::WebhooksOnly => None,
         }
     }
 
@@ -192,7 +201,8 @@ impl Change {
             Route::Kind(_)
             | Route::RoomMessage(_)
             | Route::UserMessage(..)
-            | Route::DirectMessage(..) => room_of(self.username.as_str()).into(),
+            | Route::DirectMessage(..)
+            | Route::WebhooksOnly => room_of(self.username.as_str()).into(),
         }
     }
 
@@ -203,7 +213,7 @@ impl Change {
             Event::Connected(registration) | Event::Updated(registration) => {
                 registration.presence.meta.as_ref().map_or(0, |meta| meta.as_str().len())
             }
-            Event::Disconnected { .. } => 0,
+            Event::Disconnected { .. } | Event::Erasing(_) => 0,
             Event::Discarded(room) => room.as_str().len(),
             Event::Erased(room) => room.as_str().len(),
             Event::DirectDeleted(it) => {

@@ -1,6 +1,8 @@
 //! Applies an operator's erasure of messages, state, rooms and ended sessions. [`crate::erasure`] then removes them
 //! from disk.
 
+use std::sync::Arc;
+
 use rollcall_shared::id::{Device, Revision, RoomName, Subject, Username};
 use rollcall_shared::wire::Target;
 
@@ -11,8 +13,8 @@ use super::timeline::Timeline::{Direct, Public};
 use super::{Change, Database, Directory, Edges, Effect, Event};
 use crate::Format;
 use crate::command::{
-    Applied, Call, Called, EndedSession, ErasedEntries, ErasedMessages, ErasedState, Forgotten,
-    Principal, batches,
+    AnnouncedErasure, Applied, Call, Called, EndedSession, ErasedEntries, ErasedMessages,
+    ErasedState, Forgotten, Principal, batches,
 };
 
 /// The first log format with erasure, and with deletions of direct messages.
@@ -165,13 +167,24 @@ impl Directory {
             return if is_empty { Called::NotFound } else { Called::Done };
         }
         self.database.imports.forget_room(&room);
-        if is_empty {
+        // The history may still have what an empty room once held, and an abandoned erasure must find a mark.
+        if is_empty && self.format() < FULL_ERASURE {
             return Called::NotFound;
         }
         let revision = self.revision().next();
         self.database.erase_room(&room, revision);
         self.announce_erasure(room, effects);
         Called::Deleted { revision }
+    }
+
+    /// Applies [`Call::AnnounceErasure`].
+    pub(super) fn begin_erasure(
+        &mut self,
+        erasure: Arc<AnnouncedErasure>,
+        effects: &mut Vec<Effect>,
+    ) -> Called {
+        self.emit_for(&RoomKey::new(""), Event::Erasing(erasure), effects);
+        Called::Done
     }
 
     /// Applies [`Call::EraseState`].

@@ -180,6 +180,7 @@ impl Call {
             Self::EraseMessages(_)
             | Self::EraseRoom { .. }
             | Self::ForgetSessions(_)
+            | Self::AnnounceErasure(_)
             | Self::EraseState(_) => Operation::Erase,
         }
     }

@@ -101,6 +101,18 @@ impl Database {
         rooms.filter(move |room| self.sources(room).next().is_some()).map(Place::of)
     }
 
+    /// The selected rooms that have messages or state, or have had any since their last erasure.
+    pub fn erasable_rooms<'a>(
+        &'a self,
+        filter: &Filter,
+    ) -> impl Iterator<Item = RoomKey> + use<'a> {
+        let rooms = self.selected_rooms(&filter.rooms).filter(|room| !is_subject_key(&room.key));
+        let used = rooms.filter(move |room| {
+            room.has_changed_since_erasure() || self.sources(room).next().is_some()
+        });
+        used.map(|room| RoomKey::new(&room.key))
+    }
+
     /// The number of items that a scan examines. This reads no object.
     #[must_use]
     pub fn scan_size(&self, filter: &Filter) -> usize {
@@ -194,11 +206,7 @@ struct Keys {
 
 impl Keys {
     fn of(rooms: &Rooms) -> Self {
-        match rooms {
-            Rooms::All => Self { start: String::new(), is_prefix: true },
-            Rooms::One(room) => Self { start: room.prefix().to_string(), is_prefix: false },
-            Rooms::Prefix(prefix) => Self { start: prefix.to_string(), is_prefix: true },
-        }
+        Self { start: rooms.first_key(), is_prefix: !matches!(rooms, Rooms::One(_)) }
     }
 
     fn contains(&self, key: &str) -> bool {
@@ -263,11 +271,11 @@ impl Selection<'_> {
 
     fn add_message(&mut self, stored: &Arc<StoredMessage>) {
         let message = &stored.message;
-        if self.filter.has_message(message) {
+        if self.filter.has_message(stored) {
             return self.items.push(Item::Message(Arc::clone(stored)));
         }
         self.compare(filter::names_in(message));
-        if stored.reactions.is_none() {
+        if stored.reactions.is_none() || self.filter.sent_since_ms.is_some() {
             return;
         }
         for (key, names) in stored.with_reactions().reactions.unwrap_or_default().0 {

@@ -124,6 +124,9 @@ pub struct StateEvent {
     pub more: bool,
     /// Whether the state entry was deleted because its lifetime ended, and not by a client's write.
     pub is_expiry: bool,
+    /// The subject that made the change, by which an erasure finds it in the history. It is neither stored nor sent.
+    #[serde(skip)]
+    pub subject: Option<Subject>,
 }
 
 impl RoomStates {

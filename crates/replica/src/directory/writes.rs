@@ -161,6 +161,7 @@ impl Directory {
             | Event::Deleted(_)
             | Event::DirectDeleted(_)
             | Event::Erased(_)
+            | Event::Erasing(_)
             | Event::Edited(_)
             | Event::Reacted(_) => false,
         };

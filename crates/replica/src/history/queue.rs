@@ -8,7 +8,7 @@ use rollcall_shared::id::Revision;
 use smol_str::SmolStr;
 
 use super::HistoryItem;
-use crate::directory::{ChangeKind, Database, Scope, count_visit};
+use crate::directory::{Change, ChangeKind, Database, Scope, count_visit};
 use crate::fault::{Fault, planted};
 use crate::ranking::Ranking;
 use crate::series::Series;
@@ -72,6 +72,15 @@ impl<C: HistoryItem> Queue<C> {
             && let Some(victim) = self.victim()
         {
             evicted(&self.evict(victim));
+        }
+    }
+
+    /// Keeps replays from passing the selected changes. This visits every retained change.
+    pub(super) fn mark_gaps(&mut self, selects: impl Fn(&Change) -> bool) {
+        let changes = self.all.after(Revision(0)).map(|(_, item)| item.change());
+        for change in changes.filter(|change| selects(change)) {
+            let last = self.discards.entry(SmolStr::new(change.history_key())).or_default();
+            *last = change.revision.max(*last);
         }
     }
 

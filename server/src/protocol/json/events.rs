@@ -41,7 +41,7 @@ pub(crate) fn encode(event: &Announcement) -> (&'static str, &str) {
         Event::Deleted(_) | Event::DirectDeleted(_) => tag::MESSAGE_DELETED,
         Event::Edited(_) => tag::MESSAGE_EDITED,
         Event::Reacted(_) => tag::MESSAGE_REACTED,
-        Event::Discarded(_) | Event::Erased(_) => unreachable!("{NEVER_SENT}"),
+        Event::Discarded(_) | Event::Erased(_) | Event::Erasing(_) => unreachable!("{NEVER_SENT}"),
     };
     (tag, event.encoded(body))
 }
@@ -81,7 +81,7 @@ fn body(change: &Change) -> Box<str> {
         Event::DirectDeleted(it) => json::text(&it.deletion),
         Event::Edited(edit) => json::text(&**edit),
         Event::Reacted(reaction) => json::text(&**reaction),
-        Event::Discarded(_) | Event::Erased(_) => unreachable!("{NEVER_SENT}"),
+        Event::Discarded(_) | Event::Erased(_) | Event::Erasing(_) => unreachable!("{NEVER_SENT}"),
     };
     text[1..].into()
 }

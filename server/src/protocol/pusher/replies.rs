@@ -165,6 +165,7 @@ pub(super) fn event(change: &Change) -> Option<String> {
         | Event::Deleted(_)
         | Event::DirectDeleted(_)
         | Event::Erased(_)
+        | Event::Erasing(_)
         | Event::Edited(_)
         | Event::Reacted(_)
         | Event::State(_)

@@ -235,6 +235,7 @@ impl Sink for Socket {
             | Event::Deleted(_)
             | Event::DirectDeleted(_)
             | Event::Erased(_)
+            | Event::Erasing(_)
             | Event::Edited(_)
             | Event::Reacted(_)
             | Event::State(_)

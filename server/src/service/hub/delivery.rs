@@ -396,6 +396,7 @@ impl Hub {
                         | Event::Deleted(_)
                         | Event::DirectDeleted(_)
                         | Event::Erased(_)
+                        | Event::Erasing(_)
                         | Event::State(_)
                         | Event::Discarded(_) => Some(Announcement::clone(change)),
                     }
@@ -454,6 +455,7 @@ impl Hub {
             | Event::Deleted(_)
             | Event::DirectDeleted(_)
             | Event::Erased(_)
+            | Event::Erasing(_)
             | Event::Edited(_)
             | Event::Reacted(_)
             | Event::State(_)

@@ -111,7 +111,7 @@ impl LiveSubscriptions {
                 }
             }
             // No subscription receives it as an event; see `readers_of`.
-            Route::Erasure(_) => {}
+            Route::Erasure(_) | Route::WebhooksOnly => {}
         }
     }
 

@@ -269,7 +269,8 @@ impl Changed {
             }
             Event::Discarded(room) => _ = self.discarded.insert(room.clone()),
             Event::Erased(room) => self.discarded.extend(room.name()),
-            Event::Message(_) | Event::Deleted(_) | Event::DirectDeleted(_) => {}
+            Event::Message(_) | Event::Deleted(_) | Event::DirectDeleted(_) | Event::Erasing(_) => {
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 //! An erasure succeeds only once the log has confirmed the absence of every item that matched at its start. It stores
 //! no progress, because a repeated scan finds only what remains.
 
+mod entries;
 mod leftovers;
 mod matches;
 mod pace;
@@ -16,10 +17,14 @@ mod user;
 use std::sync::Arc;
 
 use rollcall_replica::Database;
-use rollcall_replica::directory::ERASURE;
+use rollcall_replica::command::{AnnouncedErasure, Call};
+use rollcall_replica::directory::{ERASURE, FULL_ERASURE};
 use rollcall_replica::scan::{Filter, Rooms};
 use rollcall_shared::wire::{Error, ErrorCode};
+use tokio::runtime::Handle;
 
+pub(crate) use self::entries::Entries;
+use self::entries::EntryEraser;
 pub(crate) use self::tally::{Mode, Tally};
 use crate::service::Service;
 use crate::service::scan::Scan;
@@ -28,11 +33,13 @@ use crate::service::scan::Scan;
 pub(crate) struct Erasure {
     service: Arc<Service>,
     filter: Filter,
+    entries: Entries,
     mode: Mode,
     /// The state at which the erasure began.
     start: Database,
     /// The search for a user's data. Whole rooms are erased without reading them.
     scan: Option<Scan>,
+    runtime: Handle,
 }
 
 impl Erasure {
@@ -40,22 +47,44 @@ impl Erasure {
     pub(crate) async fn begin(
         service: &Arc<Service>,
         filter: Filter,
+        entries: Entries,
         mode: Mode,
     ) -> Result<Self, Error> {
         if filter.is_empty() {
             return Err(Error::in_field("body", "the filter is empty; set user, room or prefix"));
+        }
+        if filter.sent_since_ms.is_some() && filter.user.is_none() {
+            return Err(Error::in_field(
+                "sent_since_ms",
+                "sent_since_ms needs a user; rooms are only erased whole",
+            ));
         }
         let start = service.backend.state().database.clone();
         if start.format() < ERASURE {
             let message = "not all servers can erase data; complete the upgrade";
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
+        if start.format() < FULL_ERASURE && filter.user.is_some() && entries == Entries::Erase {
+            return Err(Error::in_field(
+                "state",
+                "not all servers can erase a user's state; complete the upgrade",
+            ));
+        }
         let unavailable = |cause| Error::new(ErrorCode::Overloaded, cause);
         let scan = match filter.user {
             Some(_) => Some(Scan::begin(service, filter.clone()).await.map_err(unavailable)?),
             None => None,
         };
-        Ok(Self { service: Arc::clone(service), filter, mode, start, scan })
+        let start = scan.as_ref().map_or(start, |scan| scan.database().clone());
+        Ok(Self {
+            service: Arc::clone(service),
+            filter,
+            entries,
+            mode,
+            start,
+            scan,
+            runtime: Handle::current(),
+        })
     }
 
     pub(crate) const fn filter(&self) -> &Filter {
@@ -69,7 +98,8 @@ impl Erasure {
 
     /// Decodes objects, and so must not run on a shard's thread. It may be cancelled at any point.
     pub(crate) async fn run(self, tally: &Tally) -> Result<(), String> {
-        let Self { service, filter, start, scan, .. } = self;
+        self.announce(tally).await?;
+        let Self { service, filter, entries, start, scan, runtime, .. } = self;
         if filter.user.as_ref().is_some_and(|user| user.as_str().contains('/')) {
             tally.warn("a member name has no slash; for general/ann, erase the user ann");
         }
@@ -82,14 +112,35 @@ impl Erasure {
             ));
         }
         let matches = match scan {
-            Some(scan) => user::erase(&service, scan, tally).await?,
+            Some(scan) => {
+                let state = EntryEraser::new(&service, &scan, entries, runtime, tally);
+                user::erase(&service, scan, state, tally).await?
+            }
             None => rooms::erase(&service, &start, &filter, tally).await?,
         };
-        if let (Some(user), Rooms::All) = (&filter.user, &filter.rooms) {
+        if let Filter { user: Some(user), rooms: Rooms::All, sent_since_ms: None } = &filter {
             sessions::erase(&service, user, &filter, tally).await?;
         }
         matches.report(&start, &filter, tally).await;
         leftovers::report(&service, start.revision(), tally).await;
+        Ok(())
+    }
+
+    /// Precedes the deletions, so that a lost object cannot keep the erasure from the other copies.
+    async fn announce(&self, tally: &Tally) -> Result<(), String> {
+        if self.start.format() < FULL_ERASURE {
+            tally.warn(
+                "until the upgrade is complete, webhooks get no `erasure` event, and a resuming client can \
+                 receive state that was deleted earlier; erase again afterwards",
+            );
+        } else if !tally.is_dry_run() {
+            let erasure = AnnouncedErasure {
+                filter: self.filter.clone(),
+                has_state: self.entries == Entries::Erase,
+                began: self.start.revision(),
+            };
+            retry::apply(&self.service, Call::AnnounceErasure(Arc::new(erasure))).await?;
+        }
         Ok(())
     }
 }

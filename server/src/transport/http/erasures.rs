@@ -19,7 +19,7 @@ use super::{body, operators};
 use crate::logs::AUDIT;
 use crate::net::reply::Reply;
 use crate::protocol::json::bodies;
-use crate::service::ops::erase::{Erasure, Mode, Tally};
+use crate::service::ops::erase::{Entries, Erasure, Mode, Tally};
 
 pub(super) async fn create(
     Operator(operator): Operator,
@@ -34,8 +34,10 @@ pub(super) async fn create(
     let mode = if request.dry_run == Some(true) { Mode::DryRun } else { Mode::Delete };
     let filter = Filter::new(request.room, request.prefix, request.user)?;
     let filter = filter.with_nested(request.nested == Some(true))?;
+    let filter = filter.with_time(request.sent_since_ms)?;
+    let entries = Entries::requested(&filter, request.state)?;
     SendWrapper::new(exchange.host.shard.current_database()).await?;
-    let erasure = Erasure::begin(service, filter, mode).await?;
+    let erasure = Erasure::begin(service, filter, entries, mode).await?;
     Ok(download::start("application/x-ndjson", move |parts| stream(erasure, operator, parts)))
 }
 

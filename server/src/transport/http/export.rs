@@ -29,10 +29,11 @@ pub(super) async fn serve(
 ) -> Result<Reply, ApiError> {
     let query = Query(&uri);
     // An ignored `user=` would give one user everyone's data.
-    query.allow_only(&["room", "nested", "prefix", "user", "progress"])?;
+    query.allow_only(&["room", "nested", "prefix", "user", "sent_since_ms", "progress"])?;
     refuse_final_slash(query.name::<String>("room")?.as_deref())?;
     let filter = Filter::new(query.name("room")?, query.name("prefix")?, query.name("user")?)?;
     let filter = filter.with_nested(query.value("nested")? == Some(true))?;
+    let filter = filter.with_time(query.value("sent_since_ms")?)?;
     let heartbeat = match query.value("progress")? {
         Some(true) => Heartbeat::Progress,
         _ => Heartbeat::Space,
@@ -122,7 +123,7 @@ async fn write(
             },
         }
     }
-    send(parts, encoder.flush_with(&Line::End(encoder.totals()))).await?;
+    send(parts, encoder.finish()).await?;
     Ok(encoder.totals())
 }
 

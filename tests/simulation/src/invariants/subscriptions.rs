@@ -92,6 +92,7 @@ impl View {
             | directory::Event::Discarded(_)
             | directory::Event::DirectDeleted(_)
             | directory::Event::Erased(_)
+            | directory::Event::Erasing(_)
             | directory::Event::Deleted(_) => {}
         }
         self.compare(truth)

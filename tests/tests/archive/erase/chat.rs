@@ -147,4 +147,4 @@ pub(super) async fn displace(server: &Server) {
 }
 
 const RULE: &str = "[[rooms]]\nprefix = 'chat/'\narchive_bytes = 1073741824\nmembers_react = ['+']\n\
-    members_write = 'all'\nmessage_bytes = 32768\nroom_message_bytes = 262144\n";
+    members_write = 'all'\nstate_bytes = 32768\nroom_state_bytes = 8192\nmessage_bytes = 32768\nroom_message_bytes = 262144\n";

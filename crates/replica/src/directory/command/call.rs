@@ -8,8 +8,8 @@ use rollcall_shared::id::{ClientId, Prefix, Revision, RoomName, Subject, Usernam
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Commit, Edit, ErasedMessages, ErasedState, Forgotten, Generation, Import, Publication,
-    Reaction, ReactionLimit, Uncommitted,
+    AnnouncedErasure, Commit, Edit, ErasedMessages, ErasedState, Forgotten, Generation, Import,
+    Publication, Reaction, ReactionLimit, Uncommitted,
 };
 use crate::archive::{Blocked, RoomKey, Step};
 use crate::consensus::ids::Index;
@@ -110,7 +110,7 @@ pub enum Call {
     /// is [`Called::Conflict`] if one has moved to another segment since it was read.
     EraseMessages(#[serde(with = "OnlySince::<8>")] ErasedMessages),
     /// Deletes all messages and state of a room at one revision. The result is [`Called::Deleted`], or
-    /// [`Called::NotFound`] if the room has neither, or [`Called::Done`] if it keeps newer data.
+    /// [`Called::Done`] if it keeps newer data, or [`Called::NotFound`] if it skips an empty room.
     EraseRoom {
         /// The room, without its nested rooms.
         #[serde(with = "OnlySince::<8>")]
@@ -127,6 +127,8 @@ pub enum Call {
     /// Deletes state entries, and leaves a gap in the room's state. The result is [`Called::Erased`], or
     /// [`Called::Done`] if it keeps newer data.
     EraseState(#[serde(with = "OnlySince::<9>")] Box<ErasedState>),
+    /// Reports an erasure to webhooks, and stops replays of what it covers. It deletes nothing.
+    AnnounceErasure(#[serde(with = "OnlySince::<9>")] Arc<AnnouncedErasure>),
 }
 
 /// A client's idempotency key and the request that it covers.
@@ -253,10 +255,10 @@ impl Call {
 
     /// The oldest log format that can encode this call.
     pub(crate) fn min_format(&self) -> Format {
-        if let Self::EraseRoom { began: Some(_), .. } = self {
-            return FULL_ERASURE;
-        }
-        if let Self::EraseState(_) = self {
+        if matches!(self, Self::EraseRoom { began: Some(_), .. })
+            || matches!(self, Self::EraseState(_))
+            || matches!(self, Self::AnnounceErasure(_))
+        {
             return FULL_ERASURE;
         }
         self.operation().min_format().max(Self::SINCE)
@@ -285,6 +287,7 @@ impl Call {
             | Self::SkipWebhook { .. }
             | Self::Archive(_)
             | Self::EraseRoom { .. }
+            | Self::AnnounceErasure(_)
             | Self::React(_) => encoded_bytes(self),
         }
     }

@@ -12,7 +12,8 @@ use crate::archive::{ObjectId, RoomKey};
 use crate::directory::FULL_ERASURE;
 use crate::directory::timeline::Timeline;
 use crate::format::encoded_bytes;
-use crate::{Format, StoredMessage};
+use crate::scan::Filter;
+use crate::{Change, Event, Format, StoredMessage};
 
 /// Messages of one room or token subject that [`Call::EraseMessages`] deletes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -56,6 +57,17 @@ pub enum ErasedEntries {
     Listed(Vec<StateKey>),
 }
 
+/// The start of an erasure, for the copies that a scan cannot find: webhook receivers and each server's history.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AnnouncedErasure {
+    /// The selected data.
+    pub filter: Filter,
+    /// Whether the selected state entries are erased too.
+    pub has_state: bool,
+    /// The revision at which the erasure began.
+    pub began: Revision,
+}
+
 /// The records of a user that [`Call::ForgetSessions`] drops.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Forgotten {
@@ -92,6 +104,32 @@ impl Call {
             })
         });
         calls.collect()
+    }
+}
+
+impl AnnouncedErasure {
+    /// Whether a change may carry erased content. Its entry or message may be long gone, so only the change decides.
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub(crate) fn covers(&self, change: &Change) -> bool {
+        let filter = &self.filter;
+        let has_name = |name: &Username| filter.user.is_none() || filter.is_user(name.as_str());
+        let is_selected = match &change.event {
+            Event::State(event) => {
+                self.has_state && filter.has_entry(&event.id.key, event.subject.as_ref())
+            }
+            Event::Edited(_) => has_name(&change.username),
+            Event::Reacted(reaction) => filter.sent_since_ms.is_none() && has_name(&reaction.by),
+            Event::Connected(_)
+            | Event::Updated(_)
+            | Event::Disconnected { .. }
+            | Event::Message(_)
+            | Event::Deleted(_)
+            | Event::DirectDeleted(_)
+            | Event::Discarded(_)
+            | Event::Erased(_)
+            | Event::Erasing(_) => false,
+        };
+        is_selected && change.revision <= self.began && filter.has_room(&change.history_key())
     }
 }
 

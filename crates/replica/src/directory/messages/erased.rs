@@ -4,12 +4,20 @@
 use rollcall_shared::id::{Revision, Subject};
 
 use super::{Messages, Room, StoredMessage, subject_key};
+use crate::directory::ChangeKind;
 use crate::directory::timeline::{MessageId, Timeline};
 
 impl Room {
     /// The revision of the room's last erasure, or 0. Older messages are hidden.
     pub(super) fn erased(&self) -> Revision {
         self.marks.rare().erased
+    }
+
+    /// Whether the room's state has changed, or it has lost a message, since its last erasure.
+    pub(in crate::directory) fn has_changed_since_erasure(&self) -> bool {
+        let changed =
+            self.last_change(ChangeKind::State).max(self.last_change(ChangeKind::Deletion));
+        changed.max(self.evicted).max(self.marks.rare().direct_evicted) > self.erased()
     }
 
     /// The revisions of a timeline's messages in memory that are not hidden, oldest first.

@@ -1,25 +1,31 @@
-//! Selects the data of an export or an erasure.
+//! Selects the data of an export or an erasure. The order of fields and variants is part of the stored format.
 
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::Range;
 
 use rollcall_shared::id::{Prefix, RoomName, StateKey, Subject};
 use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::wire::{Error, Message};
+use serde::{Deserialize, Serialize};
 
 use super::Place;
+use crate::StoredMessage;
+use crate::command::Principal;
 
 /// The data of some rooms, of one user, or of one user in some rooms. The default selects everything.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Filter {
     /// The selected rooms.
     pub rooms: Rooms,
-    /// The last part of the selected usernames, and the subject of the selected notifications.
+    /// The last part of the selected usernames, and the subject of the selected notifications and direct messages.
     pub user: Option<Subject>,
+    /// Selects only the messages sent at or after this time, in Unix milliseconds, and no reactions or state.
+    pub sent_since_ms: Option<u64>,
 }
 
 /// The rooms of a [`Filter`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Rooms {
     /// Every room, and the notifications, which belong to none.
     #[default]
@@ -30,7 +36,21 @@ pub enum Rooms {
     Prefix(Prefix),
 }
 
+impl Rooms {
+    /// The start that the history keys of all these rooms share.
+    pub(crate) fn first_key(&self) -> String {
+        match self {
+            Self::All => String::new(),
+            Self::One(room) => room.prefix().to_string(),
+            Self::Prefix(prefix) => prefix.to_string(),
+        }
+    }
+}
+
 impl Filter {
+    /// The years 1973 to 5138.
+    const TIMES_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
+
     /// Combines the parameters of a request.
     ///
     /// # Errors
@@ -48,7 +68,7 @@ impl Filter {
                 return Err(Error::in_field("prefix", "specify only one of room and prefix"));
             }
         };
-        let filter = Self { rooms, user };
+        let filter = Self { rooms, user, sent_since_ms: None };
         // Otherwise an account with this name could export or erase everyone's notifications.
         if filter.rooms == Rooms::All && filter.is_user("server") {
             let message = "user \"server\" is the sender of all messages published without `from`; add a room or prefix";
@@ -71,6 +91,18 @@ impl Filter {
         }
     }
 
+    /// Applies the parameter `sent_since_ms`.
+    ///
+    /// # Errors
+    /// The time is in another unit. Seconds would select every message, and microseconds none.
+    pub fn with_time(self, sent_since_ms: Option<u64>) -> Result<Self, Error> {
+        if let Some(time) = sent_since_ms.filter(|time| !Self::TIMES_MS.contains(time)) {
+            let message = format!("sent_since_ms must be a time in Unix milliseconds, got {time}");
+            return Err(Error::in_field("sent_since_ms", message));
+        }
+        Ok(Self { sent_since_ms, ..self })
+    }
+
     /// Whether the filter has no condition, and so selects everything.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -87,29 +119,50 @@ impl Filter {
     /// Whether a room or subject is selected. A scan uses a range of keys instead, so each checks the other.
     #[must_use]
     pub fn has_place(&self, place: &Place) -> bool {
-        match (&self.rooms, place) {
-            (Rooms::All, _) => true,
-            (Rooms::One(name), Place::Room(room)) => room.as_str() == name.as_str(),
-            (Rooms::Prefix(prefix), Place::Room(room)) => {
-                room.history().starts_with(prefix.as_str())
-            }
-            (_, Place::User(_)) => false,
+        match place {
+            Place::Room(room) => self.has_room(room.history()),
+            Place::User(_) => self.rooms == Rooms::All,
+        }
+    }
+
+    /// Whether the room with this history key is selected.
+    pub(crate) fn has_room(&self, key: &str) -> bool {
+        match &self.rooms {
+            Rooms::All => true,
+            Rooms::One(name) => key.strip_suffix('/') == Some(name.as_str()),
+            Rooms::Prefix(prefix) => key.starts_with(prefix.as_str()),
         }
     }
 
     /// Whether a message of a selected room or subject is selected.
     #[must_use]
-    pub fn has_message(&self, message: &Message) -> bool {
+    pub fn has_message(&self, stored: &StoredMessage) -> bool {
+        self.sent_since_ms.is_none_or(|time| stored.message.sent_at_ms >= time)
+            && (self.has_name_in(&stored.message) || self.is_recipient_of(stored))
+    }
+
+    /// Whether the filter has a user, and a direct message went to that name or subject.
+    #[must_use]
+    pub fn is_recipient_of(&self, stored: &StoredMessage) -> bool {
+        let is_subject = |recipient: &Principal| matches!(recipient, Principal::Subject(subject) if self.user.as_ref() == Some(subject));
+        stored.message.to.as_ref().is_some_and(|to| {
+            self.is_user(to.as_str()) || stored.recipients().iter().any(is_subject)
+        })
+    }
+
+    fn has_name_in(&self, message: &Message) -> bool {
         let Some(user) = &self.user else { return true };
         self.is_user(message.username.as_str())
-            || message.to.as_ref().is_some_and(|to| self.is_user(to.as_str()))
             || message.user.as_ref() == Some(user)
             || self.rooms == Rooms::All
                 && pusher_inbox(message.username.as_str()).is_some_and(|id| id == user.as_str())
     }
 
     /// Whether a state entry of a selected room is selected. `subject` is the one whose share includes it.
-    pub(super) fn has_entry(&self, key: &StateKey, subject: Option<&Subject>) -> bool {
+    pub(crate) fn has_entry(&self, key: &StateKey, subject: Option<&Subject>) -> bool {
+        if self.sent_since_ms.is_some() {
+            return false;
+        }
         let Some(user) = &self.user else { return true };
         subject == Some(user)
             || key.as_str().split_once('/').is_some_and(|(owner, _)| owner == user.as_str())
@@ -118,6 +171,9 @@ impl Filter {
 
 impl fmt::Display for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(time) = self.sent_since_ms {
+            write!(f, "the messages since {time} ms of ")?;
+        }
         if let Some(user) = &self.user {
             write!(f, "user {user:?} in ")?;
         }
@@ -182,7 +238,7 @@ mod tests {
         let has = |username: &str| {
             let sender = username.parse().unwrap();
             let data = Data::trusted("1");
-            filter.has_message(&Message::new(sender, Device::default(), data, Revision(1), 0))
+            filter.has_name_in(&Message::new(sender, Device::default(), data, Revision(1), 0))
         };
         for own in [
             "id|7",

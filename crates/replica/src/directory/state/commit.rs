@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_shared::id::{ClientId, Device, Revision, Username};
+use rollcall_shared::id::{ClientId, Device, Revision};
 use rollcall_shared::limits;
 use rollcall_shared::meta::Data;
 
@@ -73,7 +73,7 @@ impl Directory {
         for (id, planned) in plan {
             state.put(id, planned.after, at_ms, rules);
         }
-        self.announce(&commit.changes, &values, commit.by.as_ref(), false, effects);
+        self.announce(&commit.changes, &values, Some(commit), false, effects);
         for publication in &commit.messages {
             self.publish(publication.clone(), at_ms, effects);
         }
@@ -86,7 +86,7 @@ impl Directory {
         &mut self,
         changes: &[(EntryId, Mutation)],
         values: &[i64],
-        by: Option<&Username>,
+        commit: Option<&Commit>,
         is_expiry: bool,
         effects: &mut Vec<Effect>,
     ) {
@@ -105,7 +105,14 @@ impl Directory {
                 }
                 other => other.clone(),
             };
-            let event = StateEvent { id: id.clone(), operation, by: by.cloned(), more, is_expiry };
+            let event = StateEvent {
+                id: id.clone(),
+                operation,
+                by: commit.and_then(|commit| commit.by.clone()),
+                more,
+                is_expiry,
+                subject: commit.and_then(|commit| commit.subject.clone()),
+            };
             let (device, edges, event) =
                 (Device::default(), Edges::default(), Event::State(Arc::new(event)));
             self.emit(

@@ -7,7 +7,7 @@ use rollcall_shared::id::RoomName;
 use super::commit::Failure;
 use super::{ENTRY_BYTES, Entry, RoomStates};
 use crate::command::{Import, ImportedEntry};
-use crate::directory::{Directory, Effect};
+use crate::directory::{Change, Directory, Effect, Event};
 
 impl Directory {
     /// Stores all entries of a batch, or none.
@@ -24,6 +24,13 @@ impl Directory {
         let overwrites = batch.entries.iter().any(|entry| existing.get(&entry.id).is_some());
         self.commit(&batch.commit(), None, at_ms, effects)?;
         assert!(!overwrites, "the commit's conditions refuse an import that would overwrite");
+        // The commit has no subject, but an erasure finds each event in the history by that of its entry.
+        for (effect, imported) in effects.iter_mut().rev().zip(batch.entries.iter().rev()) {
+            if let Effect::Changed(Change { event: Event::State(event), .. }) = effect {
+                assert_eq!(event.id, imported.id, "each entry has one event");
+                Arc::make_mut(event).subject.clone_from(&imported.subject);
+            }
+        }
         let (state, rules) = self.database.state_mut();
         for imported in &batch.entries {
             let mut entry = Entry::clone(&state.entries[&imported.id]);

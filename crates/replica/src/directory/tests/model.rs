@@ -325,6 +325,7 @@ fn replay(copied: &mut Copied, change: &Change) {
         | Event::Deleted(_)
         | Event::DirectDeleted(_)
         | Event::Erased(_)
+        | Event::Erasing(_)
         | Event::State(_)
         | Event::Discarded(_) => {
             if devices.is_empty() {

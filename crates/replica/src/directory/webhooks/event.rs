@@ -12,8 +12,10 @@ use rollcall_shared::wire::{
 use serde::{Deserialize, Serialize};
 
 use super::Endpoint;
-use crate::command::{Edit, StoredPresence};
+use crate::command::{AnnouncedErasure, Edit, StoredPresence};
+use crate::directory::room_of;
 use crate::format::OnlySince;
+use crate::scan::Rooms;
 use crate::{Change, Edges, Event, Since, StateEvent};
 
 /// An event type that an endpoint can select. The order of the variants is part of the stored format.
@@ -43,11 +45,13 @@ pub enum EventType {
     StateChanged,
     /// An operator erased a room's messages and state.
     RoomErased,
+    /// An operator began an erasure, whether or not it matches anything.
+    Erasure,
 }
 
 impl EventType {
     /// The event types that native (non-adapter) endpoints can select.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::UserConnected,
         Self::UserUpdated,
         Self::UserDisconnected,
@@ -59,6 +63,7 @@ impl EventType {
         Self::RoomVacated,
         Self::StateChanged,
         Self::RoomErased,
+        Self::Erasure,
     ];
 
     /// The event type's name in the configuration and in webhook requests.
@@ -77,6 +82,7 @@ impl EventType {
             Self::MessageEdited => "message.edited",
             Self::StateChanged => "state.changed",
             Self::RoomErased => "room.erased",
+            Self::Erasure => "erasure",
         }
     }
 
@@ -167,6 +173,7 @@ enum Detail {
     Erased(#[serde(with = "OnlySince::<8>")] Option<RoomName>),
     /// The erasure of all of a room's state, which is reported as a gap.
     StateErased(#[serde(with = "OnlySince::<9>")] RoomName),
+    Erasure(#[serde(with = "OnlySince::<9>")] Arc<AnnouncedErasure>),
 }
 
 impl Recorded {
@@ -201,7 +208,12 @@ impl Recorded {
                 let logged = Edit { room, revision: edited, data, is_base64, lock: None };
                 Detail::Edited(logged, edit.edited_by_author.is_some())
             }
+            // A backlog must equal its copy from a snapshot, which has no subject.
+            Event::State(event) if event.subject.is_some() => {
+                Detail::State(Arc::new(StateEvent { subject: None, ..StateEvent::clone(&event) }))
+            }
             Event::State(event) => Detail::State(event),
+            Event::Erasing(erasure) => Detail::Erasure(erasure),
             Event::Discarded(_) | Event::Reacted(_) => return None,
             Event::Deleted(it) => Detail::Deleted(it.target.room()?.clone(), it.deleted),
             Event::DirectDeleted(it) => Detail::DirectDeleted(it.to.clone(), it.deletion.deleted),
@@ -239,7 +251,16 @@ impl Recorded {
         let matches = |name: &str| {
             name.starts_with(prefix) && !is_hidden(name) && !is_hidden(self.username.as_str())
         };
-        let takes = |kind: EventType| endpoint.events.contains(kind) && matches(self.name(kind));
+        let is_in_scope = |kind: EventType| match &self.detail {
+            Detail::Erasure(erasure) => {
+                let filter = &erasure.filter;
+                filter.has_room(room_of(prefix))
+                    || matches(&filter.rooms.first_key())
+                    || matches!(&filter.rooms, Rooms::Prefix(start) if prefix.starts_with(start.as_str()))
+            }
+            _ => matches(self.name(kind)),
+        };
+        let takes = |kind: EventType| endpoint.events.contains(kind) && is_in_scope(kind);
         let types: EventTypes = self.types().filter(|kind| takes(*kind)).collect();
         let has_event = types.count() > 0;
         let is_queued = match &self.detail {
@@ -306,6 +327,10 @@ impl Recorded {
             Detail::Erased(room) => room.as_ref().map_or(0, |room| room.as_str().len()),
             Detail::Edited(edit, _) => edit.room.as_str().len() + edit.data.as_str().len(),
             Detail::State(event) => event.bytes(),
+            Detail::Erasure(erasure) => {
+                let user = erasure.filter.user.as_ref().map_or(0, |user| user.as_str().len());
+                user + erasure.filter.rooms.first_key().len()
+            }
             Detail::Disconnected { .. } => 0,
         };
         (FIXED_BYTES + self.username.as_str().len() + self.device.as_str().len() + detail) as u64
@@ -329,6 +354,7 @@ impl Recorded {
             Detail::Deleted(..) | Detail::DirectDeleted(..) => &[Type::MessageDeleted],
             Detail::Erased(Some(_)) => &[Type::RoomErased],
             Detail::Erased(None) | Detail::StateErased(_) => &[],
+            Detail::Erasure(_) => &[Type::Erasure],
             Detail::Edited(..) => &[Type::MessageEdited],
             Detail::State(_) => &[Type::StateChanged],
         };
@@ -386,6 +412,18 @@ impl Recorded {
             }
             Detail::Erased(room) => {
                 room.put(object, "room");
+                revision.put(object, "revision");
+            }
+            Detail::Erasure(erasure) => {
+                erasure.filter.user.put(object, "user");
+                match &erasure.filter.rooms {
+                    Rooms::All => {}
+                    Rooms::One(room) => room.put(object, "room"),
+                    Rooms::Prefix(prefix) => prefix.put(object, "prefix"),
+                }
+                erasure.filter.sent_since_ms.put(object, "sent_since_ms");
+                erasure.has_state.then_some(true).put(object, "state");
+                erasure.began.put(object, "through");
                 revision.put(object, "revision");
             }
             Detail::Deleted(room, deleted) => {

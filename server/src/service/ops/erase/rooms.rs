@@ -25,12 +25,12 @@ pub(super) async fn erase(
     assert!(filter.user.is_none(), "a user's erasure takes no whole room");
     assert!(!filter.is_empty(), "no erasure takes everything");
     let mut pace = Pace::new(service, tally, EVENTS);
-    let mut found = rooms(start, filter);
+    let mut found = start.erasable_rooms(filter);
     let mut pending = Vec::new();
     if let Rooms::One(room) = &filter.rooms {
         // A room without data can still have the record of an import.
         pending.push(found.next().unwrap_or_else(|| room.into()));
-        let nested = Filter { rooms: Rooms::Prefix(room.prefix()), user: None };
+        let nested = Filter { rooms: Rooms::Prefix(room.prefix()), ..Filter::default() };
         if rooms(start, &nested).any(|other| other.as_str() != room.as_str()) {
             tally.warn("nested rooms stay; the option `nested` includes them");
         }

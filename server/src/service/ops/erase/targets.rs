@@ -26,7 +26,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// `None` for a state entry, which stays.
+    /// `None` for a state entry.
     pub(super) fn new(batch: &Batch, item: &Item) -> Result<Option<Self>, String> {
         let target = |message, reaction| Self {
             place: batch.place.clone(),
@@ -55,7 +55,7 @@ impl Target {
     pub(super) fn is_selected_by(&self, filter: &Filter) -> bool {
         let is_of_user = match &self.reaction {
             Some(reaction) => filter.is_user(reaction.by.as_str()),
-            None => filter.user.is_some() && filter.has_message(&self.message.message),
+            None => filter.user.is_some() && filter.has_message(&self.message),
         };
         is_of_user && filter.has_place(&self.place)
     }

@@ -1,13 +1,14 @@
-//! Erases the messages and reactions that the scan for a user finds.
+//! Erases the messages, reactions and state entries that the scan for a user finds.
 
 use std::pin::pin;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
-use rollcall_replica::scan::{Filter, Item, Place};
+use rollcall_replica::scan::{Filter, Place};
 use rollcall_replica::webhooks::EventType;
 use tokio::task::yield_now;
 
+use super::entries::EntryEraser;
 use super::matches::Matches;
 use super::pace::{Pace, STEP_ITEMS};
 use super::retry::Backoff;
@@ -18,7 +19,12 @@ use crate::service::audit::Defect;
 use crate::service::scan::Scan;
 
 /// Erases all that can be read, and then fails if an object could not. Sweeps resume when this returns.
-pub(super) async fn erase(service: &Service, scan: Scan, tally: &Tally) -> Result<Matches, String> {
+pub(super) async fn erase(
+    service: &Service,
+    scan: Scan,
+    mut state: EntryEraser<'_>,
+    tally: &Tally,
+) -> Result<Matches, String> {
     let pace = Pace::new(service, tally, &[EventType::MessageDeleted]);
     let mut queue = Queue {
         service,
@@ -52,10 +58,8 @@ pub(super) async fn erase(service: &Service, scan: Scan, tally: &Tally) -> Resul
         matches.has_any |= !batch.items.is_empty();
         matches.user_spellings.merge(batch.spellings);
         if let Place::Room(room) = batch.place {
-            if batch.items.iter().any(|item| matches!(item, Item::Entry(_))) {
-                tally.add_room_with_state(&room);
-            }
-            if queue.targets.len() > queued && last_room.as_ref() != Some(&room) {
+            let has_erased = state.handle(&room, &batch.items).await?;
+            if (has_erased || queue.targets.len() > queued) && last_room.as_ref() != Some(&room) {
                 tally.add_room(&room);
                 if room.name().is_none() {
                     tally.warn(NO_EVENTS);
@@ -71,7 +75,7 @@ pub(super) async fn erase(service: &Service, scan: Scan, tally: &Tally) -> Resul
     }
     queue.drain().await?;
     if damaged.is_empty() {
-        return Ok(matches);
+        return state.finish().map(|()| matches);
     }
     Err(format!(
         "lost or unreadable objects of {} may hold more of the user's data; run `rollcall archive verify`",

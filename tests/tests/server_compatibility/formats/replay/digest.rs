@@ -179,6 +179,7 @@ impl Digest {
                 self.add_json(&("direct deleted", &it.deletion));
                 self.add(&(&it.to, &it.recipients));
             }
+            Event::Erasing(erasure) => self.add(&("erasing", &**erasure)),
             Event::Erased(room) => self.add(&("erased", room)),
         }
     }

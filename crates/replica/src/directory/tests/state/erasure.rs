@@ -5,9 +5,10 @@ use std::time::Duration;
 use rollcall_shared::id::Username;
 
 use super::*;
-use crate::command::Publication;
+use crate::command::{AnnouncedErasure, ErasedEntries, ErasedState, Publication};
 use crate::directory::messages::erased::ERASED_AT_ONCE;
 use crate::erasure::Deadline;
+use crate::scan::Filter;
 use crate::webhooks::{Endpoint, EventType};
 
 fn app_with(top: Rule) -> App {
@@ -81,6 +82,80 @@ fn an_abandoned_erasure_skips_a_room_that_was_erased_since_it_began() {
     assert_eq!(app.call(of_user), Called::Erased { count: 0 });
     assert_eq!([app.database().messages().len(), app.database().state().len()], [1, 1]);
     assert_eq!(app.call(later), Called::Deleted { revision: Revision(5) });
+}
+
+#[test]
+fn an_abandoned_erasure_skips_a_room_that_a_second_one_found_empty() {
+    let mut app = app_with(Rule::default());
+    app.apply(&Command::Format(Format(9)));
+    let begin = |app: &App| Call::erase_room((&room()).into(), app.directory.revision(), Format(9));
+    let nested = Filter::new(None, "a/".parse().ok(), None).unwrap();
+    app.publish(message("a/ann"));
+    let abandoned = begin(&app);
+    app.call(Call::Delete { room: room(), revision: Revision(1) });
+    assert_eq!(app.database().erasable_rooms(&nested).count(), 1);
+    assert_eq!(app.call(begin(&app)), Called::Deleted { revision: Revision(3) });
+    assert_eq!(app.database().erasable_rooms(&nested).count(), 0);
+    app.publish(message("a/ann"));
+    assert_eq!(app.call(abandoned), Called::Done);
+    assert_eq!(app.database().messages().len(), 1);
+}
+
+#[test]
+fn an_erasure_of_state_spares_newer_data_and_reaches_webhooks() {
+    let mut app = app_with(Rule::default());
+    app.apply(&Command::Format(Format(9)));
+    let erase = |entries| {
+        Call::EraseState(Box::new(ErasedState { room: room(), entries, began: Revision(3) }))
+    };
+    app.publish(message("a/ann"));
+    app.change([set("a:old", "1"), set("a/b:old", "1"), set("a:new", "1")]);
+    add_endpoints(&mut app, &["state.changed", "message.deleted room.erased"]);
+    let keys = ["old", "new", "absent"].map(|key| key.parse().unwrap());
+    assert_eq!(app.call(erase(ErasedEntries::Listed(keys.into()))), Called::Done);
+    assert_eq!(app.call(erase(ErasedEntries::All)), Called::Erased { count: 1 });
+    let events = queued(&app, "state.changed");
+    assert!(events.contains(r#""key":"old","delete":true"#), "{events}");
+    assert!(
+        events.ends_with(r#"{"type":"gap","revision":7,"from":7,"to":7,"at_ms":7}"#),
+        "{events}"
+    );
+    assert_eq!(queued(&app, "message.deleted room.erased"), "");
+    app.change([set("a:imported", "1")]);
+    assert_eq!(app.call(erase(ErasedEntries::All)), Called::Done);
+    assert_eq!([app.database().messages().len(), app.database().state().len()], [1, 2]);
+    app.check_snapshot();
+}
+
+#[test]
+fn an_erasure_is_announced_to_the_endpoints_whose_prefix_overlaps_its_rooms() {
+    let prefixes = ["te", "team/7/", "team/7/an", "team/7/a/", "team/70"];
+    for (room, prefix, expected) in [
+        ("", "", [true; 5]),
+        ("team/7", "", [true, true, true, false, false]),
+        ("", "team/7/", [true, true, true, true, false]),
+        ("", "team/7", [true; 5]),
+        ("other", "", [false; 5]),
+    ] {
+        let mut app = app_with(Rule::default());
+        app.apply(&Command::Format(Format(9)));
+        let endpoint = |prefix: &str| Endpoint {
+            name: prefix.to_owned(),
+            events: [EventType::Erasure].into_iter().collect(),
+            prefix: prefix.parse().ok(),
+            backlog_bytes: 9999,
+        };
+        app.call(Call::SetWebhooks(prefixes.map(endpoint).into()));
+        let filter =
+            Filter::new(room.parse().ok(), prefix.parse().ok(), "ann".parse().ok()).unwrap();
+        let call = Call::AnnounceErasure(
+            AnnouncedErasure { filter, has_state: false, began: Revision(0) }.into(),
+        );
+        assert_eq!(call.min_format(), Format(9));
+        app.call(call);
+        assert_eq!(prefixes.map(|name| !queued(&app, name).is_empty()), expected, "{room}{prefix}");
+        app.check_snapshot();
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::segments::chat;
 use super::*;
 use crate::StoredMessage;
 use crate::archive::Search;
+use crate::command::{ErasedEntries, ErasedState};
 use crate::directory::RoomContents;
 
 impl Rig {
@@ -188,7 +189,7 @@ fn a_room_is_erased_without_reading_its_objects() {
     let revision = rig.app.directory.revision().next();
     assert_eq!(rig.app.call(erase.clone()), Called::Deleted { revision });
     loads.into_iter().for_each(|late| _ = rig.app.call(late));
-    assert_eq!(rig.app.call(erase), Called::NotFound);
+    assert_eq!(rig.app.call(erase), Called::Deleted { revision: revision.next() });
 
     let database = rig.app.database();
     assert_eq!(database.archive_used(database.rules().of_room(&chat())), 0);
@@ -199,4 +200,23 @@ fn a_room_is_erased_without_reading_its_objects() {
     assert!(!rig.is_stored("d/a"));
     rig.say(30);
     assert_eq!(rig.history().len(), 30);
+}
+
+#[test]
+fn archived_state_is_erased_whole_without_a_load_but_not_by_key() {
+    let mut rig = Rig::with_xena(8000, 2);
+    rig.commit(changing([sized("d/a:address", 7000)]));
+    rig.run(2);
+    let loads = rig.load_calls("d/a");
+    let began = rig.app.directory.revision();
+    let erase = |entries| Call::EraseState(Box::new(ErasedState { room: chat(), entries, began }));
+    let listed = erase(ErasedEntries::Listed(vec!["address".parse().unwrap()]));
+    assert!(matches!(rig.app.call(listed), Called::Blocked(_)));
+    assert_eq!(rig.app.call(erase(ErasedEntries::All)), Called::Erased { count: 1 });
+    loads.into_iter().for_each(|late| _ = rig.app.call(late));
+    rig.run(40);
+    assert!(!rig.is_stored("address"));
+    let contents = rig.app.database().room_contents(&(&chat()).into());
+    assert_eq!(contents, RoomContents { messages: 2, ..RoomContents::default() });
+    rig.app.check_snapshot();
 }

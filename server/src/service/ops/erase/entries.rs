@@ -1,0 +1,141 @@
+//! Erases or reports the state entries that the scan for a user finds.
+
+use rollcall_replica::archive::RoomKey;
+use rollcall_replica::command::{Call, ErasedEntries, ErasedState};
+use rollcall_replica::operation::Outcome;
+use rollcall_replica::scan::{Filter, Item};
+use rollcall_replica::webhooks::EventType;
+use rollcall_shared::id::{Revision, RoomName, StateKey};
+use rollcall_shared::wire::Error;
+use tokio::runtime::Handle;
+
+use super::pace::Pace;
+use super::retry::{Backoff, Setback, attempt};
+use super::tally::Tally;
+use crate::service::Service;
+use crate::service::scan::Scan;
+
+/// What an erasure does with the state entries that its filter selects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Entries {
+    Keep,
+    Erase,
+}
+
+impl Entries {
+    /// Interprets the parameter `state`.
+    pub(crate) fn requested(filter: &Filter, state: Option<bool>) -> Result<Self, Error> {
+        let refuse = |message| Err(Error::in_field("state", message));
+        match (&filter.user, state) {
+            (None, Some(_)) => {
+                refuse("state needs a user; a room always loses both messages and state")
+            }
+            (_, Some(true)) if filter.sent_since_ms.is_some() => {
+                refuse("sent_since_ms selects only messages; omit it or state")
+            }
+            (None, None) | (_, Some(true)) => Ok(Self::Erase),
+            (Some(_), None | Some(false)) => Ok(Self::Keep),
+        }
+    }
+}
+
+pub(super) struct EntryEraser<'a> {
+    service: &'a Service,
+    tally: &'a Tally,
+    entries: Entries,
+    began: Revision,
+    /// The runtime of the request's shard.
+    runtime: Handle,
+    pace: Pace<'a>,
+    /// A room in which an entry stays, because it has changed since the scan and may now be someone else's.
+    changed_room: Option<RoomName>,
+}
+
+impl<'a> EntryEraser<'a> {
+    pub(super) fn new(
+        service: &'a Service,
+        scan: &Scan,
+        entries: Entries,
+        runtime: Handle,
+        tally: &'a Tally,
+    ) -> Self {
+        let pace = Pace::new(service, tally, &[EventType::StateChanged]);
+        Self {
+            service,
+            tally,
+            entries,
+            began: scan.database().revision(),
+            runtime,
+            pace,
+            changed_room: None,
+        }
+    }
+
+    /// Returns whether `items` had entries to erase.
+    pub(super) async fn handle(&mut self, room: &RoomKey, items: &[Item]) -> Result<bool, String> {
+        let mut keys: Vec<_> = items.iter().filter_map(key_of).collect();
+        let Some(name) = room.name().filter(|_| !keys.is_empty()) else { return Ok(false) };
+        if self.entries == Entries::Keep {
+            self.tally.add_room_with_state(room);
+            return Ok(false);
+        }
+        self.tally.warn(YJS);
+        if self.tally.is_dry_run() {
+            self.tally.totals().state_entries += keys.len() as u64;
+            return Ok(true);
+        }
+        while !keys.is_empty() {
+            let size = self.pace.next_step(&[room]).await.min(keys.len());
+            let erased = self.erase(&name, keys.drain(..size).collect()).await;
+            if erased.map_err(|cause| format!("room {name:?}: {cause}"))? == Outcome::Done {
+                self.changed_room = Some(name.clone());
+            } else {
+                self.tally.totals().state_entries += size as u64;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails unless every entry to erase is gone.
+    pub(super) fn finish(self) -> Result<(), String> {
+        let Some(room) = self.changed_room else { return Ok(()) };
+        Err(format!(
+            "entries in room {room:?} have changed since the erasure began, and stay; revoke the user's tokens"
+        ))
+    }
+
+    async fn erase(&self, room: &RoomName, keys: Vec<StateKey>) -> Result<Outcome, String> {
+        let erased = ErasedState {
+            room: room.clone(),
+            entries: ErasedEntries::Listed(keys),
+            began: self.began,
+        };
+        let backoff = Backoff::start();
+        loop {
+            match self.load_and_apply(erased.clone()).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(setback) => backoff.wait(setback).await?,
+            }
+        }
+    }
+
+    async fn load_and_apply(&self, erased: ErasedState) -> Result<Outcome, Setback> {
+        let archived = self.service.backend.state().database.archived_state(&erased.room);
+        if let Some(archived) = archived {
+            // A load must outlive the erasure's own runtime, because clients' writes may join it.
+            let load = {
+                let _entered = self.runtime.enter();
+                self.service.archive.loads.start(&None, archived, || {})
+            };
+            load.wait().await.map_err(|_| Setback::Archive)?;
+        }
+        attempt(self.service, Call::EraseState(Box::new(erased))).await
+    }
+}
+
+fn key_of(item: &Item) -> Option<StateKey> {
+    if let Item::Entry(found) = item { Some(found.entry.key.clone()) } else { None }
+}
+
+const YJS: &str = "a Yjs document that loses one author's entries can lose the text of others too, and an open editor \
+    may write it back; limit the rooms, or erase such a room whole";
