@@ -56,3 +56,4 @@ class Data(unittest.TestCase):
             for user in (None, ""):
                 self.assertRaisesRegex(RollcallError, "user has no value", call, room="a", user=user)
             self.assertRaisesRegex(RollcallError, "nested", call, room="a", nested="false")
+            self.assertRaisesRegex(RollcallError, "sent_since_ms", call, user="a", sent_since_ms=None)

@@ -151,8 +151,18 @@ export interface DataFilter {
   nested?: boolean;
   /** Instead of `room`: the rooms whose name, followed by a slash, has this prefix. */
   prefix?: string;
-  /** A member's name without the room, and the subject of notifications. */
+  /** A member's name without the room, and the subject that received notifications or direct messages. */
   user?: string | number | bigint;
+  /** Selects only the messages sent at or after this time, in Unix milliseconds. To erase, it needs `user`. */
+  sent_since_ms?: number;
+}
+
+/** A filter as the server reports it. A room with `nested` is a prefix. */
+interface AppliedFilter {
+  room?: string;
+  prefix?: string;
+  user?: string;
+  sent_since_ms?: number;
 }
 
 export interface DataTotals {
@@ -167,12 +177,13 @@ type ExportedMessage = Wire.Message & { room?: string; locked?: boolean };
 
 /** A line of an export. Bytes stay in Base64, so that `JSON.stringify` gives a line for `rollcall import`. */
 export type ExportLine =
-  | { type: "export"; version: number; revision: Wire.Revision; room?: string; prefix?: string; user?: string }
+  | ({ type: "export"; version: number; revision: Wire.Revision } & AppliedFilter)
   | ({ type: "message" } & ExportedMessage)
   | ({ type: "direct"; to: Wire.Username; recipients: string[] } & ExportedMessage)
   | ({ type: "notification"; user: string } & ExportedMessage)
   | { type: "reaction"; room: string; revision: Wire.Revision; key: string; by: string }
   | ({ type: "state"; room: string; subject?: string } & Wire.StateEntry)
+  | { type: "warning"; message: string }
   | ({ type: "end" } & DataTotals);
 
 /** What an erasure has deleted, or with `dryRun` would delete. */
@@ -242,7 +253,13 @@ export class RollcallServer {
   /** Yields the selected data, or everything, as of one revision. Throws if it is incomplete. Needs `admin`. */
   export(filter?: DataFilter): AsyncIterable<ExportLine>;
   /** Deletes the selected data for good. After a failure, it is safe to repeat. Needs `admin`. */
-  erase(options: DataFilter & { dryRun?: boolean }): Promise<Erasure>;
+  erase(
+    options: DataFilter & {
+      dryRun?: boolean;
+      /** Also deletes the state entries of `user`. This can damage a Yjs document. */
+      state?: boolean;
+    },
+  ): Promise<Erasure>;
   /** Signs a user's token with this client's `secret` or `privateKey`. */
   signToken(options: TokenOptions): Promise<string>;
 }
@@ -270,6 +287,7 @@ export type WebhookEvent<Data = AppMessage, Value = AppValue> =
   | Hook<"room.occupied", { room: Wire.RoomName }>
   | Hook<"room.vacated", { room: Wire.RoomName }>
   | Hook<"room.erased", { room: Wire.RoomName }>
+  | Hook<"erasure", AppliedFilter & { state?: boolean; through: Wire.Revision }>
   | Hook<"gap", { from: Wire.Revision; to: Wire.Revision }>;
 
 export interface WebhookBatch<Data = AppMessage, Value = AppValue> {

@@ -7,6 +7,7 @@ import sqlite3
 import time
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 from flask import Flask, abort, jsonify, render_template, request, session
 from flask.typing import ResponseReturnValue as Response
@@ -199,11 +200,32 @@ def archive_messages() -> Response:
     for event in batch["events"]:
         if event["type"] == "gap":
             app.logger.error("the archive lacks revisions %s to %s", event["from"], event["to"])
+        elif event["type"] in ("erasure", "room.erased"):
+            erase_archived(batch["cluster"], event)
         else:
             room = event.get("room") or event["username"].rpartition("/")[0]
             row = batch["cluster"], event["revision"], room, json.dumps(event)
             sql("INSERT OR IGNORE INTO archive VALUES (?, ?, ?, ?)", *row)
     return {}
+
+
+def erase_archived(cluster: str, erasure: dict[str, Any]) -> None:
+    """Deletes the selected messages with their edits, including those that Rollcall no longer has."""
+    sql(
+        """DELETE FROM archive
+        WHERE (cluster, coalesce(json_extract(message, '$.edited'), revision)) IN (
+            SELECT cluster, revision FROM archive
+            WHERE (cluster != ? OR revision <= ?)
+            AND room = coalesce(?, room) AND instr(room || '/', ?) = 1
+            AND coalesce(json_extract(message, '$.username') = room || '/' || ?, TRUE)
+            AND json_extract(message, '$.sent_at_ms') >= ?)""",
+        cluster,
+        erasure.get("through", erasure["revision"]),
+        erasure.get("room"),
+        erasure.get("prefix", ""),
+        erasure.get("user"),
+        erasure.get("sent_since_ms", 0),
+    )
 
 
 @app.errorhandler(HTTPException)

@@ -51,6 +51,14 @@ def read_flag(name: str, value: object) -> bool:
     return value
 
 
+def read_time(value: object) -> dict[str, int]:
+    if value is OMITTED:
+        return {}
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise arguments.invalid("sent_since_ms", "an integer of Unix milliseconds", value)
+    return {"sent_since_ms": value}
+
+
 def run_export(transport: Transport, call: Call) -> Generator[dict[str, Any], None, None]:
     with closing(transport.run(call)["lines"]) as lines:
         for line in map(parse, lines):

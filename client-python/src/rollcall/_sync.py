@@ -17,7 +17,7 @@ from ._arguments import Name
 from ._attempts import Call
 from ._commits import Changes, Conditions, Messages
 from ._counts import MAX_COUNT, Counts, count_requests, read_counts
-from ._data import OMITTED, Erasure, read_filter, read_flag, run_erasure, run_export
+from ._data import OMITTED, Erasure, read_filter, read_flag, read_time, run_erasure, run_export
 from ._feed import read_users, users
 from ._http import Address
 from ._scope import read_history
@@ -302,7 +302,13 @@ class SyncRollcall:
         return int(self._transport.run(Call("POST", "/v1/revocations", body, hold_s=1.0))["issued_before"])
 
     def export(
-        self, *, room: Name = OMITTED, prefix: Name = OMITTED, user: Name = OMITTED, nested: bool = False
+        self,
+        *,
+        room: Name = OMITTED,
+        prefix: Name = OMITTED,
+        user: Name = OMITTED,
+        nested: bool = False,
+        sent_since_ms: int = OMITTED,
     ) -> Generator[dict[str, Any], None, None]:
         """Yields the lines of an export of the selected data, or of everything. Raises if it is incomplete.
 
@@ -311,7 +317,7 @@ class SyncRollcall:
         query = read_filter(room=room, prefix=prefix, user=user)
         if read_flag("nested", nested):
             query["nested"] = "true"
-        path = with_query("/v1/export", **query, progress="true")
+        path = with_query("/v1/export", **query, **read_time(sent_since_ms), progress="true")
         return run_export(self._transport, Call("GET", path, feature="export", is_stream=True))
 
     def erase(
@@ -321,17 +327,23 @@ class SyncRollcall:
         prefix: Name = OMITTED,
         user: Name = OMITTED,
         nested: bool = False,
+        sent_since_ms: int = OMITTED,
+        state: bool = OMITTED,
         dry_run: bool = False,
     ) -> Erasure:
         """Deletes the selected data for good. After a failure, it is safe to repeat. It needs `admin`.
 
-        `nested` includes the rooms under `room`: `team/7/chat` for `team/7`, but not `team/70`.
+        `nested` includes the rooms under `room`: `team/7/chat` for `team/7`, but not `team/70`. With `user`,
+        `sent_since_ms` selects only the messages from that time on, and `state` adds the user's state entries.
         """
         flags = {"dry_run": read_flag("dry_run", dry_run)}
         # An older server refuses the field, even if it is false.
         if read_flag("nested", nested):
             flags["nested"] = True
-        body = self._body({**read_filter(room=room, prefix=prefix, user=user), **flags})
+        # Without a user, the server must refuse `False`, because a room cannot keep its state.
+        if state is not OMITTED and (read_flag("state", state) or user is OMITTED):
+            flags["state"] = state
+        body = self._body({**read_filter(room=room, prefix=prefix, user=user), **read_time(sent_since_ms), **flags})
         call = Call("POST", "/v1/erasures", body, feature="erase", is_read=dry_run, is_stream=True)
         return run_erasure(self._transport, call)
 

@@ -82,9 +82,29 @@ class ErasureEvent(BaseEvent, total=False):
     room: str
 
 
+class ErasureFilterEvent(BaseEvent, total=False):
+    """Delete your copy of what the filter selects, up to the revision `through`."""
+
+    type: Literal["erasure"]
+    user: str
+    room: str
+    prefix: str
+    sent_since_ms: int
+    state: bool
+    through: int
+
+
 GapEvent = TypedDict("GapEvent", {"type": Literal["gap"], "revision": int, "from": int, "to": int})
 WebhookEvent = (
-    PresenceEvent | MessageEvent | EditEvent | DeletionEvent | EntryEvent | OccupancyEvent | ErasureEvent | GapEvent
+    PresenceEvent
+    | MessageEvent
+    | EditEvent
+    | DeletionEvent
+    | EntryEvent
+    | OccupancyEvent
+    | ErasureEvent
+    | ErasureFilterEvent
+    | GapEvent
 )
 
 

@@ -237,7 +237,10 @@ export class RollcallServer {
 
   /** @param {unknown} options */
   async erase(options) {
-    const filter = readFilter("erase", options, ["dryRun"]);
+    const filter = readFilter("erase", options, ["dryRun", "state"]);
+    const state = readFlag(options, "state");
+    // Without a user, the server must refuse `false`, because a room cannot keep its state.
+    if (state || ("state" in Object(options) && !("user" in filter))) filter.state = state;
     const dryRun = readFlag(options, "dryRun");
     const body = toBody({ ...filter, dry_run: dryRun });
     const call = { method: "POST", path: "/v1/erasures", body, isRead: dryRun, isStream: true };

@@ -10,8 +10,8 @@ import { checkJson, describe, failure, invalid, readStrictOptions, toName } from
  */
 export function readFilter(method, given, others) {
   if (given === null) throw invalid("filter", "is null; pass an object such as { user }");
-  const options = readStrictOptions(method, given, [...FILTERS, "nested", ...others]);
-  /** @type {Record<string, string | boolean>} */
+  const options = readStrictOptions(method, given, [...FILTERS, "nested", "sent_since_ms", ...others]);
+  /** @type {Record<string, string | number | boolean>} */
   const filter = {};
   for (const name of FILTERS.filter((field) => field in Object(given))) {
     if ((options[name] ?? "") === "") throw invalid(name, "has no value; pass one, or omit it to select more");
@@ -19,6 +19,11 @@ export function readFilter(method, given, others) {
   }
   // An older server refuses the field, even if it is false.
   if (readFlag(given, "nested")) filter.nested = true;
+  if ("sent_since_ms" in Object(given)) {
+    const time = Object(given).sent_since_ms;
+    if (!Number.isSafeInteger(time)) throw invalid("sent_since_ms", `must be Unix milliseconds, got ${describe(time)}`);
+    filter.sent_since_ms = time;
+  }
   return filter;
 }
 

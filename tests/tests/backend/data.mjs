@@ -41,6 +41,9 @@ test("a filter without a value or with an unknown name is refused", async () => 
     { dry_run: true },
     { dryRun: "yes" },
     { nested: "false" },
+    { state: "false" },
+    { sent_since_ms: undefined },
+    { sent_since_ms: NaN },
   ]) {
     await assert.rejects(api.erase({ room: "a", ...wrong }), { code: "invalid_argument" });
     await assert.rejects(Array.fromAsync(api.export(wrong)), { code: "invalid_argument" });

@@ -66,6 +66,7 @@ async fn the_archive_has_each_message_once_after_the_leader_is_killed() {
     redeliver(ann, room, data.path(), &servers[0]).await;
     assert_eq!(ann.value(archive).await, json!(expected));
     scroll_back_after_a_reload(ann, &expected).await;
+    erase_from_the_archive(ann, room, data.path(), &servers[0]).await;
     busy_channel::check(ann, bob, data.path(), &servers[0]).await;
 
     bob.click("[name=logout]").await;
@@ -351,6 +352,36 @@ async fn connect(page: &Browser, room: &str, server: &Node) -> Client {
 /// rarely to test.
 async fn redeliver(page: &Browser, room: &str, data: &Path, server: &Node) {
     let events = call(page, "GET", &format!("/api/rooms/{room}/archive"), "undefined").await;
+    deliver(page, events, data, server).await;
+}
+
+/// The events come without deletions, as they do for messages that Rollcall no longer has.
+async fn erase_from_the_archive(page: &Browser, room: &str, data: &Path, server: &Node) {
+    let archive =
+        async || call(page, "GET", &format!("/api/rooms/{room}/archive"), "undefined").await;
+    let all = archive().await;
+    let mut others = all.clone();
+    others
+        .as_array_mut()
+        .expect("a list")
+        .retain(|message| message["username"] != format!("{room}/bob"));
+    assert_ne!(others, all);
+    for (mut event, expected) in [
+        (json!({ "user": "bob", "sent_since_ms": i64::MAX }), &all),
+        (json!({ "user": "bob", "through": 0 }), &all),
+        (json!({ "room": "other" }), &all),
+        (json!({ "prefix": "other/" }), &all),
+        (json!({ "user": "bob" }), &others),
+        (json!({ "prefix": format!("{room}/") }), &json!([])),
+    ] {
+        event["type"] = "erasure".into();
+        event["revision"] = i64::MAX.into();
+        deliver(page, json!([event]), data, server).await;
+        assert_eq!(archive().await, *expected, "{event}");
+    }
+}
+
+async fn deliver(page: &Browser, events: Value, data: &Path, server: &Node) {
     let status = http::status(server.address, "").await.expect("the server is running");
     let body = json!({ "cluster": status["cluster"], "events": events }).to_string();
     let secret = std::fs::read_to_string(data.join("webhook.secret")).expect("run.py wrote it");

@@ -299,11 +299,11 @@ async function runRecipe(heading, rights, names) {
 
 test("the recipe for mention badges counts each mention of a member once", async () => {
   const rights = { rooms: ["design", "read/ann"], watch: ["mentions/{sub}/*"] };
-  const recipe = await runRecipe("Mention badges", rights, "publishMentions, unread, markChannelRead");
+  const recipe = await runRecipe("Mention badges", rights, "publishMentions, eraseMentions, unread, markChannelRead");
   const texts = ["@ann, @ann!", "@anna and bob@ann.example", 7, "(@bob @ann @eve)"];
   for (const data of [null, ...texts.map((text) => ({ text }))]) {
     const { revision } = await api.publish({ room: "design", data });
-    const deliver = () => recipe.publishMentions("design", ["ann", "bob"], { revision, data });
+    const deliver = () => recipe.publishMentions("design", ["ann", "bob"], { revision, username: "design/zoe", data });
     await deliver();
     await deliver();
   }
@@ -314,6 +314,18 @@ test("the recipe for mention badges counts each mention of a member once", async
   await until(recipe.unread, () => badges() === "5,2");
   await recipe.markChannelRead();
   assert.equal(badges(), "0,0");
+
+  const admin = new RollcallServer({ servers: SERVER, secret: SECRET, timeout: 60_000, rights: { admin: true } });
+  await recipe.eraseMentions(undefined, ["ann"], { prefix: "mentions/bob/" });
+  for (const [erasure, expected] of [
+    [{ user: "bob", sent_since_ms: Date.now() }, "2,1,0"],
+    [{ user: "eve", room: "design" }, "2,1,0"],
+    [{ user: "bob" }, "2,0,0"],
+    [{ user: "zoe", prefix: "design/" }, "0,0,0"],
+  ]) {
+    await recipe.eraseMentions(admin, ["ann", "bob"], erasure);
+    assert.equal((await api.getCounts({ counts })).rooms.map(({ count }) => count).join(), expected);
+  }
 });
 
 test("the recipe for threads counts the replies that are not deleted", async () => {
