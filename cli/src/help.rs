@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Servers",
         &["dev", "init", "check-config", "serve", "gateway", "member", "drain", "finish-upgrade"],
     ),
-    ("Access", &["token", "revoke", "end-session"]),
+    ("Access", &["token", "revoke", "block", "unblock", "end-session"]),
     ("Diagnosis", &["status", "who", "top", "refusals", "bench"]),
     ("Data", &["export", "erase", "import", "backup", "restore"]),
     ("Recovery", &["archive", "webhook", "readmit", "rescue", "resume"]),

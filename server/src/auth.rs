@@ -67,6 +67,7 @@ pub(crate) enum Cause {
     Invalid,
     Expired,
     Revoked,
+    Blocked,
     /// The JWKS URL may have gained the token's key since the last fetch.
     UnknownKey,
     /// No fetch of the JWKS URL has succeeded, so the token may be valid.
@@ -164,9 +165,20 @@ impl Grant {
     }
 
     pub(crate) fn check_revocation(&self, database: &Database) -> Result<(), Rejection> {
-        if let (Some(subject), Proof::Signed { issued_at_s, .. }) = (&self.subject, &self.proof)
-            && database.revocations().refuses(subject, *issued_at_s, clock::unix_millis())
-        {
+        let (Some(subject), Proof::Signed { issued_at_s, .. }) = (&self.subject, &self.proof)
+        else {
+            return Ok(());
+        };
+        let now_ms = clock::unix_millis();
+        if database.revocations().refuses(subject, *issued_at_s, now_ms) {
+            if database.revocations().blocked_until_ms(subject, now_ms).is_some() {
+                let detail = format!("{subject} is blocked; `rollcall unblock` lifts the block");
+                return Err(Rejection {
+                    cause: Cause::Blocked,
+                    detail,
+                    subject: Some(subject.clone()),
+                });
+            }
             let actual = quoted(issued_at_s.map(Into::into).as_ref());
             let expected = database.revocations().issued_before(subject).unwrap_or_default();
             let detail = format!(

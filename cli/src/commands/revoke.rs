@@ -1,15 +1,16 @@
-//! `rollcall revoke`: calls `POST /v1/revocations` on the first server that can serve it.
+//! `rollcall revoke`, `block` and `unblock`: each calls the HTTP API of the first server that can serve it.
 
 use std::time::Duration;
 
 use clap::Args;
 use http_body_util::BodyExt as _;
-use hyper::StatusCode;
-use rollcall_shared::limits::REVOCATION_S;
+use hyper::{Method, StatusCode};
+use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::client::{self, OperatorError, RequestError};
+use super::status::uptime;
 use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -19,8 +20,8 @@ use crate::settings::values::{self, seconds};
 /// Revoke all signed tokens issued to a subject so far
 ///
 /// Every server closes the subject's connections and refuses its JWTs whose `iat` claim is missing or earlier than
-/// the revocation. Tokens issued afterwards are valid, so withdraw the user's access in your application first.
-/// Static tokens are not affected. Pass a token with the `revoke` or `admin` permission (--token), or run the
+/// the revocation. Tokens issued afterwards are valid, so withdraw the user's access in your application first,
+/// or use `rollcall block`. Static tokens are not affected. Pass a token with the `revoke` or `admin` permission (--token), or run the
 /// command on a server's machine as the server's user.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -35,46 +36,136 @@ pub(crate) struct Revoke {
     client: ClientArgs,
 }
 
+/// Refuse all signed tokens of a subject, including future ones
+///
+/// Every server closes the subject's connections and refuses its JWTs until the block expires or is lifted. Stolen
+/// tokens are then valid again, so run `rollcall revoke` before that. Static tokens are not affected. The command
+/// needs the same permission as `rollcall revoke`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "EXAMPLES\n  For one day:\n    rollcall block mallory --ttl-s 24h")]
+pub(crate) struct Block {
+    /// Block this token subject, which `rollcall who` shows
+    #[arg(value_name = "SUB", value_parser = values::subject)]
+    subject: String,
+    /// End the block this many seconds from now, even if an earlier one was longer [default: 30 days]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=REVOCATION_S))]
+    ttl_s: Option<u64>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// Lift the block of a subject
+///
+/// Revoked tokens stay revoked. The command needs the same permission as `rollcall revoke`.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "EXAMPLES\n  Accept only new tokens:\n    rollcall revoke mallory\n    rollcall unblock mallory"
+)]
+pub(crate) struct Unblock {
+    /// Lift the block of this token subject
+    #[arg(value_name = "SUB", value_parser = values::subject)]
+    subject: String,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
 impl Revoke {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let (mut refusal, mut cause) = (None, String::new());
-        // Repeating a revocation is harmless, so any failure moves on to the next server.
-        for server in &self.client.servers {
-            match timeout(self.client.timeout_ms.0 + SERVER_WAIT, self.request(server)).await {
-                Ok(Ok(Ok(revoked))) => return self.print(&revoked),
+        let body = Some(body(&self.subject, self.ttl_s));
+        let call = Call { path: "/v1/revocations", body, result: "issued_before", since: "0.2" };
+        let subject = Escaped::new(&self.subject);
+        call.run(&self.client, |time| {
+            format!("revoked the tokens of {subject} issued before Unix time {time}")
+        })
+        .await
+    }
+}
+
+impl Block {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let body = Some(body(&self.subject, self.ttl_s));
+        let call = Call { path: "/v1/blocks", body, result: "expires_at_ms", since: "0.7" };
+        let subject = Escaped::new(&self.subject);
+        let duration = uptime(Duration::from_secs(self.ttl_s.unwrap_or(DEFAULT_REVOCATION_S)));
+        call.run(&self.client, |_| format!("blocked {subject} for {duration}")).await
+    }
+}
+
+impl Unblock {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let encoded: String = self.subject.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let path = format!("/v1/blocks?sub={encoded}");
+        let call = Call { path: &path, body: None, result: "lifted", since: "0.7" };
+        let subject = Escaped::new(&self.subject);
+        call.run(&self.client, |lifted| match lifted.as_bool() {
+            Some(true) => format!("lifted the block of {subject}"),
+            _ => format!("{subject} has no block"),
+        })
+        .await
+    }
+}
+
+/// A `POST` with a body, or a `DELETE` without one.
+struct Call<'a> {
+    path: &'a str,
+    body: Option<String>,
+    /// The response's field that proves success.
+    result: &'static str,
+    /// The first version with the route.
+    since: &'static str,
+}
+
+impl Call<'_> {
+    async fn run(
+        &self,
+        args: &ClientArgs,
+        describe: impl Fn(&Value) -> String,
+    ) -> Result<(), Failure> {
+        let mut refusal = None;
+        let mut cause = String::new();
+        // Repeating these calls is harmless, so any failure moves on to the next server.
+        for server in &args.servers {
+            match timeout(args.timeout_ms.0 + SERVER_WAIT, self.request(args, server)).await {
+                Ok(Ok(Ok(body))) if args.json => return output::line(body),
+                Ok(Ok(Ok(body))) => return output::line(describe(&body[self.result])),
                 Ok(Ok(Err(failure)) | Err(OperatorError::Key(failure))) => refusal = Some(failure),
                 Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
                 Err(_) => "timed out".clone_into(&mut cause),
             }
         }
-        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&self.client.servers, &cause)))
+        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
     }
 
-    async fn request(&self, server: &str) -> Result<Result<Value, Failure>, OperatorError> {
-        let mut body = json!({ "sub": self.subject });
-        if let Some(ttl_s) = self.ttl_s {
-            body["ttl_s"] = ttl_s.into();
-        }
-        let roots = self.client.roots();
-        let operator = client::operator(&roots, server, self.client.token.as_deref()).await?;
-        let response = operator.post(&roots, "/v1/revocations", body.to_string()).await?;
+    async fn request(
+        &self,
+        args: &ClientArgs,
+        server: &str,
+    ) -> Result<Result<Value, Failure>, OperatorError> {
+        let roots = args.roots();
+        let operator = client::operator(&roots, server, args.token.as_deref()).await?;
+        let response = match &self.body {
+            Some(body) => operator.post(&roots, self.path, body.clone()).await?,
+            None => operator.http_request(&roots, Method::DELETE, self.path).await?,
+        };
         let status = response.status();
         let body = response.into_body().collect().await.map_err(RequestError::from)?.to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-        if status == StatusCode::OK && body["issued_before"].is_u64() {
+        if status == StatusCode::OK && !body[self.result].is_null() {
             return Ok(Ok(body));
         }
-        let cause = body["message"].as_str().unwrap_or("check that it runs version 0.2 or later");
+        let advice = format!("check that it runs version {} or later", self.since);
+        let cause =
+            body["message"].as_str().filter(|_| status != StatusCode::NOT_FOUND).unwrap_or(&advice);
         Ok(Err(Failure::Refused(format!("{server} returned {status}: {}", Escaped::new(cause)))))
     }
+}
 
-    fn print(&self, revoked: &Value) -> Result<(), Failure> {
-        if self.client.json {
-            return output::line(revoked);
-        }
-        let (subject, time) = (Escaped::new(&self.subject), &revoked["issued_before"]);
-        output::line(format_args!("revoked the tokens of {subject} issued before Unix time {time}"))
+fn body(subject: &str, ttl_s: Option<u64>) -> String {
+    let mut body = json!({ "sub": subject });
+    if let Some(ttl_s) = ttl_s {
+        body["ttl_s"] = ttl_s.into();
     }
+    body.to_string()
 }
 
 /// The longest time that a server delays a token revocation: it waits for the next whole second before it commits

@@ -191,6 +191,7 @@ impl Sink for Native {
             Notice::MembersChanged(it) => self.send(link, None, tag::MEMBERS_CHANGED, &it),
             Notice::ServerLost(lost) => self.send(link, None, tag::SERVER_LOST, &lost),
             Notice::Evicted(it) => self.send(link, None, tag::MESSAGES_EVICTED, &it),
+            Notice::Closing(error) => self.send(link, None, tag::ERROR, &error),
             Notice::Progress(it) => self.send(link, None, tag::PROGRESS, &it),
         }
     }

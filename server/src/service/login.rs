@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rollcall_replica::Database;
-use rollcall_shared::wire::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, error_reason};
 use tokio::time::{Instant, timeout};
 
 use super::{Service, error_texts};
@@ -123,7 +123,7 @@ impl Service {
     }
 }
 
-/// Returns an error if the token behind `grant` is revoked in the replicated state `database`.
+/// Returns an error if the token behind `grant` is revoked or blocked in the replicated state `database`.
 pub(crate) fn check_revocation(grant: Option<&Grant>, database: &Database) -> Result<(), Error> {
     grant.map_or(Ok(()), |grant| grant.check_revocation(database).map_err(|it| refusal(it.cause)))
 }
@@ -134,6 +134,10 @@ pub(crate) fn refusal(cause: Cause) -> Error {
     let (field, message) = match cause {
         Cause::Expired => ("exp", "token expired; send a new one"),
         Cause::Revoked => ("iat", "token revoked; send a new one with a current `iat` claim"),
+        // Released clients take it for a revocation.
+        Cause::Blocked => {
+            ("iat", "account blocked; every token is refused until the block expires or is lifted")
+        }
         Cause::Invalid | Cause::UnknownKey => (
             "token",
             "token invalid or missing; send a valid one in Hello or as `Authorization: Bearer …`. \
@@ -145,7 +149,13 @@ pub(crate) fn refusal(cause: Cause) -> Error {
             return error.retry_after_ms(1000);
         }
     };
-    Error::new(ErrorCode::Unauthenticated, message).field(field.to_owned())
+    let reason = (cause == Cause::Blocked).then(|| error_reason::BLOCKED.to_owned());
+    Error::new(ErrorCode::Unauthenticated, message).field(field.to_owned()).reason(reason)
+}
+
+/// Whether `error` is the [`refusal`] of a blocked subject.
+pub(crate) fn is_block(error: &Error) -> bool {
+    error.reason.as_deref() == Some(error_reason::BLOCKED)
 }
 
 /// Whether `error` is the [`refusal`] of an expired or revoked token.

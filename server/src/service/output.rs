@@ -1,7 +1,7 @@
 //! The typed output of the service, before a protocol encodes it.
 
 use rollcall_shared::wire::{
-    GoingAway, MembersChanged, Messages, MessagesEvicted, Progress, RoomPresence, Rooms,
+    Error, GoingAway, MembersChanged, Messages, MessagesEvicted, Progress, RoomPresence, Rooms,
     ServerLost, SessionReplaced, StatePage, Status, Subscribed, Unsubscribe, Welcome, WriteReply,
 };
 
@@ -34,4 +34,6 @@ pub(crate) enum Notice {
     ServerLost(ServerLost),
     Progress(Progress),
     Evicted(MessagesEvicted),
+    /// Why the connection is about to close.
+    Closing(Error),
 }

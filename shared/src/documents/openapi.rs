@@ -11,10 +11,10 @@ use crate::id::{Prefix, Revision, RoomName, Subject, Username};
 use crate::limits;
 use crate::schema::{Known, Schema};
 use crate::wire::{
-    Checkup, Commit, Committed, Condition, CountAfter, Deleted, Edited, Erase, ErasureReport,
-    Error, GetCounts, GetSequenceNumber, HttpError, MessagePatch, Messages, Publish, PublishBatch,
-    Published, PublishedBatch, React, Revoke, Revoked, RoomPresence, Rooms, SequenceNumber,
-    StateChange, StateCleared, StatePage, StateRooms, UserAddress,
+    Block, Blocked, Checkup, Commit, Committed, Condition, CountAfter, Deleted, Edited, Erase,
+    ErasureReport, Error, GetCounts, GetSequenceNumber, HttpError, MessagePatch, Messages, Publish,
+    PublishBatch, Published, PublishedBatch, React, Revoke, Revoked, RoomPresence, Rooms,
+    SequenceNumber, StateChange, StateCleared, StatePage, StateRooms, Unblocked, UserAddress,
 };
 
 const COMPRESSION: &str = "With `Accept-Encoding: gzip`, a read of more than 1 KiB is compressed. \
@@ -35,6 +35,7 @@ pub(super) fn document() -> Value {
         "/v1/events": { "get": events(known) },
         "/v1/sequence": { "post": sequence(known) },
         "/v1/revocations": { "post": revoke(known) },
+        "/v1/blocks": { "post": block(known), "delete": unblock(known) },
         "/v1/export": { "get": export(known) },
         "/v1/erasures": { "post": erase(known) },
         "/v1/users/{name}": { "get": user(known) },
@@ -283,6 +284,22 @@ fn revoke(known: &mut Known) -> Value {
     ttl["maximum"] = json!(limits::REVOCATION_S);
     let summary = "Revoke the signed tokens issued to a subject so far.";
     Operation::returning::<Revoked>(known, "revokeTokens", summary).body(&body, true).value
+}
+
+fn block(known: &mut Known) -> Value {
+    let body = strict::<Block>(known);
+    let ttl = &mut known.named["Block"]["properties"]["ttl_s"];
+    ttl["minimum"] = json!(1);
+    ttl["maximum"] = json!(limits::REVOCATION_S);
+    let summary = "Refuse all signed tokens of a subject, including future ones.";
+    Operation::returning::<Blocked>(known, "blockSubject", summary).body(&body, true).value
+}
+
+fn unblock(known: &mut Known) -> Value {
+    let summary = "Lift a subject's block. Revoked tokens stay revoked.";
+    Operation::returning::<Unblocked>(known, "unblockSubject", summary)
+        .required::<Subject>("query", "sub", "The token subject.")
+        .value
 }
 
 fn export(known: &mut Known) -> Value {

@@ -67,6 +67,8 @@ pub mod error_reason {
     pub const UNKNOWN_ROUTE: &str = "unknown_route";
     /// `invalid_argument`: the room, which may be the first part of a username, has an invisible character.
     pub const INVISIBLE_IN_ROOM: &str = "invisible_in_room";
+    /// `unauthenticated`: the token's subject is blocked, so a new token is refused too.
+    pub const BLOCKED: &str = "blocked";
     /// Any code: a request that takes several steps failed after some were applied.
     pub const PARTLY_APPLIED: &str = "partly_applied";
     /// `forbidden`, set by a client: it could not get a new token. A later attempt may succeed.

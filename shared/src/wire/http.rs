@@ -72,6 +72,31 @@ objects! {
         pub issued_before: u64,
     }
 
+    /// A request to refuse every JWT of one token subject (user), including future ones.
+    #[non_exhaustive]
+    pub struct Block {
+        /// The token subject (`sub` claim) to block.
+        pub sub: Subject,
+        /// How long the block lasts, in seconds; defaults to 30 days. It replaces an earlier block.
+        pub ttl_s: Option<u64>,
+    }
+
+    /// The result of blocking a subject.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Blocked {
+        /// When the block ends, in Unix milliseconds.
+        pub expires_at_ms: u64,
+    }
+
+    /// The result of lifting a block.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Unblocked {
+        /// False if the subject had no block.
+        pub lifted: bool,
+    }
+
     /// The body of an error response.
     #[non_exhaustive]
     pub struct HttpError {

@@ -170,14 +170,9 @@ impl Directory {
                 Err(_) => Called::NotFound,
             },
             Call::Revoke { subject, issued_before, until_ms } => {
-                let revoked_at = self.generation_at(self.applied);
-                let revocation = Revocation { issued_before, until_ms, revoked_at };
-                if !self.database.revocations.insert(subject.clone(), revocation) {
-                    return Called::Full;
-                }
-                effects.push(Effect::Revoked(subject));
-                Called::Done
+                self.revoke(subject, issued_before, until_ms, effects)
             }
+            Call::Block { subject, until_ms } => self.block(subject, until_ms, effects),
             Call::Restrict { client, revoked_at, usernames, is_last } => {
                 self.restrict(&client, revoked_at, &usernames, is_last, effects);
                 Called::Done
@@ -200,6 +195,34 @@ impl Directory {
             Call::ForgetSessions(forgotten) => self.forget(forgotten),
             Call::Import(batch) => self.import(*batch, at_ms, effects),
         }
+    }
+
+    fn revoke(
+        &mut self,
+        subject: Subject,
+        issued_before: u64,
+        until_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Called {
+        let revoked_at = self.generation_at(self.applied);
+        let revocation = Revocation { issued_before, until_ms, revoked_at, blocked_until_ms: 0 };
+        if !self.database.revocations.insert(subject.clone(), revocation) {
+            return Called::Full;
+        }
+        effects.push(Effect::Revoked(subject));
+        Called::Done
+    }
+
+    fn block(&mut self, subject: Subject, until_ms: u64, effects: &mut Vec<Effect>) -> Called {
+        let revocations = &mut self.database.revocations;
+        if until_ms == 0 && revocations.blocked_until_ms(&subject, 0).is_none() {
+            return Called::NotFound;
+        }
+        if !revocations.block(subject.clone(), until_ms) {
+            return Called::Full;
+        }
+        effects.extend((until_ms > 0).then_some(Effect::Revoked(subject)));
+        Called::Done
     }
 
     fn call_commit(&mut self, commit: &Commit, at_ms: u64, effects: &mut Vec<Effect>) -> Called {

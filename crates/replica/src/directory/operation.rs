@@ -55,7 +55,7 @@ pub enum Operation<'a> {
     DeleteForUser,
     /// Changes room state and publishes messages atomically.
     Commit { commit: &'a Commit, after: Option<RequestId> },
-    /// Revokes a subject's tokens.
+    /// Revokes or blocks a subject's tokens.
     Revoke,
     /// Removes the registrations that a session's new token does not permit.
     Restrict,
@@ -169,7 +169,7 @@ impl Call {
             }
             Self::DeleteForUser { .. } => Operation::DeleteForUser,
             Self::Commit { commit, .. } => Operation::Commit { commit, after: None },
-            Self::Revoke { .. } => Operation::Revoke,
+            Self::Revoke { .. } | Self::Block { .. } => Operation::Revoke,
             Self::Restrict { .. } => Operation::Restrict,
             Self::SetWebhooks(_) => Operation::SetWebhooks,
             Self::AckWebhook { .. } => Operation::AckWebhook,

@@ -1,9 +1,10 @@
-//! The subjects whose tokens are revoked. A revocation is never evicted before it expires.
+//! The subjects whose tokens are revoked or blocked. An entry is never evicted before it expires.
 
 use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::Subject;
 use serde::{Deserialize, Serialize};
 
+use crate::Since;
 use crate::command::Generation;
 
 /// All revocations. Cloning is cheap.
@@ -21,17 +22,44 @@ pub(super) struct Revocation {
     /// The log position of the token revocation. It is stored as a session generation (an id derived from the log
     /// position that opened a session), so that a comparison shows which came first.
     pub(super) revoked_at: Generation,
+    /// All tokens are refused until this time, or 0 without a block. The other fields are 0 with only a block.
+    #[serde(with = "Since::<9>")]
+    pub(super) blocked_until_ms: u64,
+}
+
+impl Revocation {
+    const NONE: Self =
+        Self { issued_before: 0, until_ms: 0, revoked_at: Generation(0), blocked_until_ms: 0 };
+
+    /// When the first of the two parts ends. Each is dropped by itself, because it refuses writes without a timestamp
+    /// for as long as it is stored.
+    fn next_expiry_ms(&self) -> u64 {
+        [self.until_ms, self.blocked_until_ms]
+            .into_iter()
+            .filter(|at_ms| *at_ms > 0)
+            .min()
+            .unwrap_or(0)
+    }
 }
 
 impl Revocations {
     /// The maximum number of token subjects with revoked tokens.
     pub const LIMIT: usize = if cfg!(test) { 100 } else { 1_000_000 };
 
-    /// Whether a token of `subject` with this `iat`, in Unix seconds, is revoked at `now_ms`.
+    /// Whether a token of `subject` with this `iat`, in Unix seconds, is revoked or blocked at `now_ms`.
     #[must_use]
     pub fn refuses(&self, subject: &Subject, issued_at: Option<u64>, now_ms: u64) -> bool {
         let revocation = self.by_subject.get(subject);
-        revocation.is_some_and(|it| now_ms < it.until_ms && issued_at < Some(it.issued_before))
+        revocation.is_some_and(|entry| {
+            now_ms < entry.blocked_until_ms
+                || now_ms < entry.until_ms && issued_at < Some(entry.issued_before)
+        })
+    }
+
+    /// When the block of `subject` ends, in Unix milliseconds, if it is in force at `now_ms`.
+    #[must_use]
+    pub fn blocked_until_ms(&self, subject: &Subject, now_ms: u64) -> Option<u64> {
+        Some(self.by_subject.get(subject)?.blocked_until_ms).filter(|until_ms| now_ms < *until_ms)
     }
 
     /// The lowest `iat` that a token of `subject` may have, if it has a revocation.
@@ -43,10 +71,10 @@ impl Revocations {
     /// When the revocation of `subject` ends, in Unix milliseconds.
     #[must_use]
     pub fn until_ms(&self, subject: &Subject) -> Option<u64> {
-        Some(self.by_subject.get(subject)?.until_ms)
+        Some(self.by_subject.get(subject)?.until_ms).filter(|until_ms| *until_ms > 0)
     }
 
-    /// Whether `subject` has a revocation.
+    /// Whether `subject` has a revocation or a block.
     #[must_use]
     pub fn contains(&self, subject: &Subject) -> bool {
         self.by_subject.contains_key(subject)
@@ -73,12 +101,29 @@ impl Revocations {
         if let Some(old) = self.by_subject.get(&subject) {
             revocation.issued_before = revocation.issued_before.max(old.issued_before);
             revocation.until_ms = revocation.until_ms.max(old.until_ms);
-            self.by_expiry.remove(&(old.until_ms, subject.clone()));
-        } else if self.len() >= Self::LIMIT {
+            revocation.blocked_until_ms = old.blocked_until_ms;
+        }
+        self.replace(subject, revocation)
+    }
+
+    /// Sets the end of a block, or lifts it with 0. Returns false at the limit.
+    pub(super) fn block(&mut self, subject: Subject, blocked_until_ms: u64) -> bool {
+        let old = self.by_subject.get(&subject).copied().unwrap_or(Revocation::NONE);
+        self.replace(subject, Revocation { blocked_until_ms, ..old })
+    }
+
+    fn replace(&mut self, subject: Subject, entry: Revocation) -> bool {
+        if let Some(old) = self.by_subject.get(&subject) {
+            self.by_expiry.remove(&(old.next_expiry_ms(), subject.clone()));
+        } else if self.len() >= Self::LIMIT && entry != Revocation::NONE {
             return false;
         }
-        self.by_expiry.insert((revocation.until_ms, subject.clone()));
-        self.by_subject.insert(subject, revocation);
+        if entry == Revocation::NONE {
+            self.by_subject.remove(&subject);
+        } else {
+            self.by_expiry.insert((entry.next_expiry_ms(), subject.clone()));
+            self.by_subject.insert(subject, entry);
+        }
         true
     }
 
@@ -86,13 +131,16 @@ impl Revocations {
         Some(self.by_expiry.get_min()?.0)
     }
 
-    /// Drops one expired revocation, and returns whether there was one.
+    /// Drops the expired revocation or block of one subject, and returns whether there was one.
     pub(super) fn expire_one(&mut self, now_ms: u64) -> bool {
-        let Some(oldest) = self.by_expiry.get_min().filter(|it| it.0 <= now_ms).cloned() else {
+        let Some((_, subject)) =
+            self.by_expiry.get_min().filter(|(at_ms, _)| *at_ms <= now_ms).cloned()
+        else {
             return false;
         };
-        self.by_expiry.remove(&oldest);
-        self.by_subject.remove(&oldest.1);
-        true
+        let blocked_until_ms = self.blocked_until_ms(&subject, now_ms).unwrap_or(0);
+        let kept = self.by_subject.get(&subject).filter(|entry| now_ms < entry.until_ms);
+        let kept = kept.copied().unwrap_or(Revocation::NONE);
+        self.replace(subject, Revocation { blocked_until_ms, ..kept })
     }
 }

@@ -13,10 +13,11 @@ use std::time::Instant;
 use rollcall_replica::command::{
     Call, Edit, Editor, Idempotency, MessageOptions, Publication, Write,
 };
-use rollcall_shared::id::RequestId;
+use rollcall_shared::id::{RequestId, Subject};
 use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
 use rollcall_shared::wire::{
-    DeleteMessage, EditMessage, EndSession, Error, Publish, Request, Revoke, SendMessage, Target,
+    Block, DeleteMessage, EditMessage, EndSession, Error, Publish, Request, Revoke, SendMessage,
+    Target,
 };
 
 use crate::auth::Grant;
@@ -38,6 +39,8 @@ pub(super) enum Input {
     Request(Request, Option<RequestId>),
     /// A token revocation, which can be requested only through the HTTP API.
     Revoke(Revoke),
+    Block(Block),
+    Unblock(Subject),
     /// A write that a protocol adapter has built for a client whose signature it has verified.
     Adapted(Write),
 }
@@ -53,7 +56,7 @@ pub(super) struct Rejected(pub(super) Option<usize>, pub(super) Error);
 
 enum Validated {
     Write(Write),
-    /// Revocations are not charged, so that an exhausted allowance cannot delay them.
+    /// Revocations and blocks are not charged, so that an exhausted allowance cannot delay them.
     Revoke(Call),
 }
 
@@ -110,7 +113,9 @@ impl Admission {
     fn authorize(&self, link: &Rc<Link>, input: &Input) -> Result<(), Error> {
         match input {
             Input::Request(request, _) => self.authorize_request(link, request),
-            Input::Revoke(revoke) => authorize::check_revoke(&self.service, link, &revoke.sub),
+            Input::Revoke(Revoke { sub, .. })
+            | Input::Block(Block { sub, .. })
+            | Input::Unblock(sub) => authorize::check_revoke(&self.service, link, sub),
             // No check is needed: a protocol adapter builds every name from the Pusher app that signed the request.
             Input::Adapted(_) => Ok(()),
         }
@@ -164,6 +169,12 @@ fn validate(service: &Service, link: &Link, input: Input) -> Result<Validated, E
             to_write(service, link, request, after).map(Validated::Write)
         }
         Input::Revoke(revoke) => to_revocation(service, revoke).map(Validated::Revoke),
+        Input::Block(block) => {
+            let until_ms =
+                refusal_end_ms(service, clock::unix_millis().div_ceil(1000), block.ttl_s)?;
+            Ok(Validated::Revoke(Call::Block { subject: block.sub, until_ms }))
+        }
+        Input::Unblock(subject) => Ok(Validated::Revoke(Call::Block { subject, until_ms: 0 })),
         Input::Adapted(write) => Ok(Validated::Write(write)),
     }
 }
@@ -236,18 +247,23 @@ fn to_write(
 }
 
 fn to_revocation(service: &Service, revoke: Revoke) -> Result<Call, Error> {
-    let ttl_s = revoke.ttl_s.unwrap_or(DEFAULT_REVOCATION_S);
+    // `iat` is in whole seconds, so a replacement token can be told from a revoked one only from the next second
+    // on.
+    let issued_before = clock::unix_millis() / 1000 + 1;
+    let until_ms = refusal_end_ms(service, issued_before, revoke.ttl_s)?;
+    Ok(Call::Revoke { subject: revoke.sub, issued_before, until_ms })
+}
+
+/// When a revocation or block that begins at the Unix second `from_s` ends.
+fn refusal_end_ms(service: &Service, from_s: u64, ttl_s: Option<u64>) -> Result<u64, Error> {
+    let ttl_s = ttl_s.unwrap_or(DEFAULT_REVOCATION_S);
     if !(1..=REVOCATION_S).contains(&ttl_s) {
         let message = format!("ttl_s must be 1 to {REVOCATION_S} seconds, got {ttl_s}");
         return Err(Error::in_field("ttl_s", message));
     }
-    // `iat` is in whole seconds, so a replacement token can be told from a revoked one only from the next second
-    // on.
-    let issued_before = clock::unix_millis() / 1000 + 1;
     // Tokens are checked by the wall clock, but the log drops the revocation by the agreed time.
-    let from_s = issued_before.max(service.context.time.date().stamp_ms / 1000);
-    let until_ms = (from_s + ttl_s) * 1000;
-    Ok(Call::Revoke { subject: revoke.sub, issued_before, until_ms })
+    let from_s = from_s.max(service.context.time.date().stamp_ms / 1000);
+    Ok((from_s + ttl_s) * 1000)
 }
 
 /// Checks a published message's time, and its sender for the invisible characters that a member's name must not have.

@@ -15,7 +15,8 @@ use rollcall_replica::operation::{Outcome, Rejection};
 use rollcall_shared::id::{Device, RequestId, Revision, Subject, Username};
 use rollcall_shared::limits::MESSAGE_BYTES;
 use rollcall_shared::wire::{
-    Commit, Committed, Error, ErrorCode, Filter, Publish, Request, RequestKind, Revoke, Revoked,
+    Block, Blocked, Commit, Committed, Error, ErrorCode, Filter, Publish, Request, RequestKind,
+    Revoke, Revoked, Unblocked,
 };
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -158,6 +159,33 @@ impl Caller {
         Ok(Revoked::new(issued_before))
     }
 
+    pub(crate) async fn block(&self, shard: &Shard, block: Block) -> Result<Blocked, Error> {
+        let call = self.admit(shard, [Input::Block(block)], None)?.into_call(None)?;
+        let Call::Block { subject, until_ms } = call.clone() else {
+            return Err(error_texts::unexpected());
+        };
+        results::done(&shard.service, self.commit(shard, call).await?)?;
+        let by = self.grant.as_ref().map(Grant::name);
+        tracing::info!(name: AUDIT, subject = subject.as_str(), until_ms, by, address = %self.address.ip(), "subject blocked");
+        Ok(Blocked::new(until_ms))
+    }
+
+    pub(crate) async fn unblock(
+        &self,
+        shard: &Shard,
+        subject: Subject,
+    ) -> Result<Unblocked, Error> {
+        let call = self.admit(shard, [Input::Unblock(subject.clone())], None)?.into_call(None)?;
+        let outcome = self.commit(shard, call).await?;
+        if matches!(outcome, Outcome::Rejected(Rejection::NotFound)) {
+            return Ok(Unblocked::new(false));
+        }
+        results::done(&shard.service, outcome)?;
+        let by = self.grant.as_ref().map(Grant::name);
+        tracing::info!(name: AUDIT, subject = subject.as_str(), by, address = %self.address.ip(), "block lifted");
+        Ok(Unblocked::new(true))
+    }
+
     /// Publishes a Pusher app's events, in several log entries if they are large. Returns a state that includes them.
     pub(crate) async fn trigger(
         &self,
@@ -225,6 +253,10 @@ impl Caller {
             let kept = backend.uses_archive().then(|| call.clone());
             let result = backend.calls().apply(call, token.clone()).await;
             let outcome = result.map_err(results::call_refused)?;
+            if matches!(outcome, Outcome::Rejected(Rejection::Revoked)) {
+                // The log has one result for a revocation and a block.
+                login::check_revocation(grant, &backend.state().database)?;
+            }
             if let Outcome::Rejected(Rejection::Blocked(blocked)) = &outcome
                 && let Some(kept) = kept
             {

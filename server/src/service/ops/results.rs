@@ -226,7 +226,7 @@ fn full(limit: Limit) -> Error {
         ),
         Limit::Revocations => Error::new(
             ErrorCode::Overloaded,
-            "too many revoked subjects; request not applied, retry when some have expired, and use \
+            "too many revoked or blocked subjects; request not applied, retry when some have expired, and use \
              a shorter ttl_s",
         ),
         // Only the server's own calls reach these limits.

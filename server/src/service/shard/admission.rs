@@ -18,7 +18,8 @@ use crate::auth::{Grant, is_costly};
 use crate::service::authorize::may_register;
 use crate::service::error_texts;
 use crate::service::link::{Closing, Link, Ticket};
-use crate::service::login::check_revocation;
+use crate::service::login::{check_revocation, is_block};
+use crate::service::output::Notice;
 use crate::service::reserved::is_reserved_in;
 use crate::telemetry::requests::{Arrival, Transport};
 
@@ -173,10 +174,10 @@ impl Shard {
             if !(is_named || is_snapshot) || state.is_logging_in && state.subscriptions.is_empty() {
                 continue;
             }
-            let is_revoked = grant.check_revocation(database).is_err();
+            let checked = check_revocation(Some(grant), database);
             drop(state);
-            if is_revoked {
-                link.close(Closing::Now(CloseCode::Unauthenticated));
+            if let Err(error) = checked {
+                self.expel(&link, error);
             } else if is_named {
                 // The client renewed its token just before the revocation committed and will send no further
                 // `Hello`, so check the token now.
@@ -184,6 +185,16 @@ impl Shard {
                 spawn_local(async move { shard.confirm(&link).await });
             }
         }
+    }
+
+    fn expel(&self, link: &Rc<Link>, error: Error) {
+        if !is_block(&error) || link.sink.is_http() {
+            return link.close(Closing::Now(CloseCode::Unauthenticated));
+        }
+        // Released clients would never reconnect after a new close code, so a message carries the reason.
+        self.hub.drop_subscriptions(link);
+        link.sink.notify(link, Notice::Closing(error));
+        link.close(Closing::AfterQueue(CloseCode::Unauthenticated));
     }
 
     /// When the Pusher name prefix becomes reserved, closes the connections whose subscriptions now need a

@@ -16,6 +16,7 @@ use super::operators::{self, Privilege};
 use crate::health;
 use crate::net::reply::{Reply, in_json, text};
 use crate::operator_key::OperatorKey;
+use crate::service::login::is_block;
 use crate::service::url_choice::UrlChoice;
 
 pub(super) async fn health(exchange: Exchange, request: Request) -> Reply {
@@ -77,6 +78,7 @@ fn denial(privilege: Privilege, is_available: bool) -> Option<&'static str> {
         }
         Privilege::Operator(_) | Privilege::Reader => return None,
         Privilege::Public(Ok(_)) => "token lacks the `admin` permission",
+        Privilege::Public(Err(error)) if is_block(&error) => "account blocked",
         Privilege::Public(Err(error)) => match (error.code, error.field.as_deref()) {
             (ErrorCode::Unauthenticated, Some("exp")) => "token expired",
             (ErrorCode::Unauthenticated, Some("iat")) => "token revoked",

@@ -1,12 +1,14 @@
 //! `POST /v1/revocations`: revokes all JWTs issued so far for one token subject (`sub`).
+//! `/v1/blocks` also refuses its future ones. It is a separate route, which an older server cannot mistake for a revocation.
 
 use axum::body::Body;
-use hyper::{HeaderMap, StatusCode};
-use rollcall_shared::wire::{Error, Revoke};
+use hyper::{HeaderMap, StatusCode, Uri};
+use rollcall_shared::wire::{Block, Error, Revoke};
 
 use super::body;
 use super::error::ApiError;
 use super::exchange::Api;
+use super::query::Query;
 use crate::net::reply::{Reply, in_json};
 use crate::protocol::json::bodies;
 
@@ -16,4 +18,17 @@ pub(super) async fn create(api: Api, headers: HeaderMap, body: Body) -> Result<R
         Revoke::from_members(&bodies::object(&body, Revoke::FIELDS)?).map_err(Error::from)?;
     let revoked = api.run(|caller, shard| caller.revoke(shard, revoke)).await?;
     Ok(in_json(StatusCode::OK, &revoked))
+}
+
+pub(super) async fn block(api: Api, headers: HeaderMap, body: Body) -> Result<Reply, ApiError> {
+    let body = body::read(&api, &headers, body).await?;
+    let block = Block::from_members(&bodies::object(&body, Block::FIELDS)?).map_err(Error::from)?;
+    let blocked = api.run(|caller, shard| caller.block(shard, block)).await?;
+    Ok(in_json(StatusCode::OK, &blocked))
+}
+
+pub(super) async fn unblock(api: Api, uri: Uri) -> Result<Reply, ApiError> {
+    let subject = Query(&uri).required("sub")?;
+    let unblocked = api.run(|caller, shard| caller.unblock(shard, subject)).await?;
+    Ok(in_json(StatusCode::OK, &unblocked))
 }

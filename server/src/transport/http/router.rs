@@ -49,6 +49,16 @@ fn routes() -> Routes {
             Kind::EndSession,
             destructive(Scope::REVOCATION, post(revocations::create)),
         )
+        .route(
+            "/v1/blocks",
+            Kind::EndSession,
+            destructive(Scope::REVOCATION, post(revocations::block)),
+        )
+        .route(
+            "/v1/blocks",
+            Kind::EndSession,
+            destructive(Scope::CONNECTIONS, delete(revocations::unblock)),
+        )
         .stream("/v1/events", get(events::open))
         .with_cors()
         .route("/v1/users/", Kind::GetUserAddress, get(users::look_up))

@@ -1,4 +1,4 @@
-//! Invariant 17: a write that follows the revocation of its token in the log changes nothing, and no other
+//! Invariant 17: a write that follows the revocation or block of its token in the log changes nothing, and no other
 //! write is refused as revoked (R47).
 
 use std::collections::BTreeMap;
@@ -15,6 +15,8 @@ pub(super) struct Revocations {
     /// The revocation in force for each token subject, as `(issued_before, until_ms)`: the cutoff for a token's
     /// issue time, and when the revocation expires.
     revoked: BTreeMap<Subject, (u64, u64)>,
+    /// When each block ends.
+    blocked: BTreeMap<Subject, u64>,
     /// The first result of each HTTP call (a write without a session). Retries of the call must return the same
     /// result.
     results: BTreeMap<CallId, Called>,
@@ -56,10 +58,14 @@ impl Invariant for Revocations {
                     let known = self.revoked.entry(subject.clone()).or_default();
                     *known = (known.0.max(*issued_before), known.1.max(*until_ms));
                 }
+                if let (Call::Block { subject, until_ms }, Called::Done) = (&attempt.call, result) {
+                    self.blocked.insert(subject.clone(), *until_ms);
+                }
                 (is_revoked, *result == Called::Revoked)
             }
             (Command::ExpireRecords(now_ms), _) => {
                 self.revoked.retain(|_, (_, until_ms)| *until_ms > *now_ms);
+                self.blocked.retain(|_, until_ms| *until_ms > *now_ms);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -81,6 +87,7 @@ impl Revocations {
         let revocation = self.revoked.get(&token.subject);
         revocation
             .is_some_and(|&(before, until_ms)| token.issued_at_s < before && now_ms < until_ms)
+            || self.blocked.get(&token.subject).is_some_and(|until_ms| now_ms < *until_ms)
     }
 }
 

@@ -30,7 +30,13 @@ impl<W: World> Sim<W> {
         let call = match self.random.below(8) {
             0 => {
                 let subject = user(self.random.below(USERS));
-                Call::Revoke { subject, issued_before: 1, until_ms: self.now / 1_000 + 1_000 }
+                let now_ms = self.now / 1_000;
+                // A block refuses every write of its subject, so it is rare and short.
+                match self.last_call % 16 {
+                    0 => Call::Block { subject, until_ms: now_ms + 100 },
+                    1 => Call::Block { subject, until_ms: 0 },
+                    _ => Call::Revoke { subject, issued_before: 1, until_ms: now_ms + 1_000 },
+                }
             }
             4 if let Some(edit) = self.edit(node) => edit,
             kind @ (1 | 5) if self.plan.has_state() => {

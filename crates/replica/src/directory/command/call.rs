@@ -129,6 +129,14 @@ pub enum Call {
     EraseState(#[serde(with = "OnlySince::<9>")] Box<ErasedState>),
     /// Reports an erasure to webhooks, and stops replays of what it covers. It deletes nothing.
     AnnounceErasure(#[serde(with = "OnlySince::<9>")] Arc<AnnouncedErasure>),
+    /// Refuses all JWTs of a subject, or lifts its block. Lifting returns [`Called::NotFound`] if there was none.
+    Block {
+        /// The token subject.
+        #[serde(with = "OnlySince::<9>")]
+        subject: Subject,
+        /// When the block ends, in Unix milliseconds. It replaces an earlier time, and 0 lifts the block.
+        until_ms: u64,
+    },
 }
 
 /// A client's idempotency key and the request that it covers.
@@ -252,6 +260,8 @@ impl Token {
 impl Call {
     /// The first log format with calls.
     const SINCE: Format = Format(4);
+    /// The first log format with blocks.
+    const BLOCK_SINCE: Format = Format(9);
 
     /// The oldest log format that can encode this call.
     pub(crate) fn min_format(&self) -> Format {
@@ -260,6 +270,9 @@ impl Call {
             || matches!(self, Self::AnnounceErasure(_))
         {
             return FULL_ERASURE;
+        }
+        if let Self::Block { .. } = self {
+            return Self::BLOCK_SINCE;
         }
         self.operation().min_format().max(Self::SINCE)
     }
@@ -278,6 +291,7 @@ impl Call {
             Self::Sequence { .. }
             | Self::Delete { .. }
             | Self::Revoke { .. }
+            | Self::Block { .. }
             | Self::Restrict { .. }
             | Self::SetWebhooks(_)
             | Self::AckWebhook { .. }

@@ -6,6 +6,7 @@ use rollcall_shared::wire::Presence;
 use super::app::{App, message};
 use crate::command::{Call, Called, Command, Idempotency, Publication, Token, Write, Written};
 use crate::directory::Outcome;
+use crate::{Format, Revocations};
 
 /// Creates a test state in which Eve has joined room `team` as `team/eve`. The room has a message at revision 2.
 fn app() -> App {
@@ -124,4 +125,68 @@ fn a_token_writes_again_when_its_revocation_has_expired() {
     assert!(!is_refused(&app.apply(&signed(&app, "eve", 49, keyed()))));
     app.wait(0);
     assert!(!is_refused(&app.write_with("eve", Write::Sequence { count: 1 }, Some(49))));
+}
+
+fn block(subject: &str, until_ms: u64) -> Call {
+    Call::Block { subject: subject.parse().unwrap(), until_ms }
+}
+
+fn app_after(calls: impl IntoIterator<Item = Call>) -> App {
+    let mut app = app();
+    app.apply(&Command::Format(Format(9)));
+    for call in calls {
+        assert_eq!(app.call(call), Called::Done);
+    }
+    app
+}
+
+/// Whether a token from before the revocation and one from after it are refused, in a write without a timestamp.
+fn refusals(app: &mut App) -> [bool; 2] {
+    app.check_snapshot();
+    [49, 50].map(|iat| is_refused(&app.write_with("eve", Write::Sequence { count: 1 }, Some(iat))))
+}
+
+#[test]
+fn a_block_refuses_every_write_of_any_jwt() {
+    let mut app = app_after([block("eve", 500)]);
+    let before = state(&app);
+    for write in writes() {
+        assert!(is_refused(&app.write_with("eve", write, Some(u64::MAX))));
+    }
+    for call in [keyed(), block("eve", 0)] {
+        assert!(is_refused(&app.apply(&signed(&app, "eve", u64::MAX, call))));
+    }
+    assert_eq!(state(&app), before);
+    assert!(!is_refused(&app.write_with("eve", Write::Sequence { count: 1 }, None)));
+}
+
+#[test]
+fn lifting_a_block_revives_no_revoked_token() {
+    for calls in [[revoke("eve"), block("eve", 500)], [block("eve", 500), revoke("eve")]] {
+        let mut app = app_after(calls);
+        assert_eq!(refusals(&mut app), [true, true]);
+        assert_eq!(app.call(block("eve", 0)), Called::Done);
+        assert_eq!(app.call(block("eve", 0)), Called::NotFound);
+        assert_eq!(refusals(&mut app), [true, false]);
+    }
+}
+
+#[test]
+fn a_block_and_a_revocation_expire_separately() {
+    let mut app = app_after([revoke("eve"), block("eve", 5000), block("eve", 500)]);
+    app.wait(500);
+    assert_eq!(refusals(&mut app), [true, false]);
+    app.call(block("eve", 5000));
+    app.wait(400);
+    assert_eq!(refusals(&mut app), [true, true]);
+    app.call(block("eve", 0));
+    assert_eq!(*app.database().revocations(), Revocations::default());
+}
+
+#[test]
+fn blocks_need_format_9_and_share_the_limit_of_revocations() {
+    assert_eq!(block("eve", 0).min_format(), Format(9));
+    let mut app = app_after((0..Revocations::LIMIT).map(|number| revoke(&number.to_string())));
+    assert_eq!(app.call(block("eve", 500)), Called::Full);
+    assert_eq!(app.call(block("0", 500)), Called::Done);
 }

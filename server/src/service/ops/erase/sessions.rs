@@ -22,7 +22,7 @@ pub(super) async fn erase(
     let is_live = |directory: &Directory| directory.live_sessions_naming(names, Some(user)) > 0;
     let mut directory = current(service).await?;
     if directory.database().revocations().contains(user) {
-        tally.warn("the revocation of the user's tokens keeps the name until its ttl_s has passed");
+        tally.warn("the block or revocation of the user's tokens keeps the name until its ttl_s has passed");
         // An application revokes and erases at once, while the user's sessions are still in their grace period.
         let grace = Duration::from_millis(service.backend.cluster().session_grace_ms);
         let deadline = Instant::now() + (grace + EXPIRY_MARGIN).min(MAX_WAIT);
