@@ -20,7 +20,7 @@ use crate::runtime::agreed_time::AgreedTime;
 use crate::runtime::clock;
 use crate::runtime::drain::Drain;
 use crate::telemetry::activity::{Activity, SWEEP_INTERVAL};
-use crate::telemetry::disconnects::Disconnects;
+use crate::telemetry::disconnects::{Disconnects, Takeovers};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::requests::RefusedRequests;
 use crate::telemetry::throttled_log::ThrottledLog;
@@ -50,6 +50,7 @@ pub(crate) struct Context {
     pub(crate) pusher_activity: Activity,
     pub(crate) refusals: RefusedRequests,
     pub(crate) disconnects: Disconnects,
+    pub(crate) takeovers: Takeovers,
     pub(crate) top: Top,
     /// The connections of this server's polling clients.
     pub(crate) pipes: Pipes,
@@ -90,6 +91,7 @@ impl Context {
             pusher_activity: Activity::default(),
             refusals: RefusedRequests::default(),
             disconnects: Disconnects::default(),
+            takeovers: Takeovers::default(),
             top: Top::default(),
             pipes: Pipes::default(),
             peer_pool: PeerPool::default(),

@@ -4,6 +4,7 @@ pub(crate) mod activity;
 pub(crate) mod disconnects;
 pub(crate) mod latency;
 pub(crate) mod metrics;
+mod per_user;
 mod recent;
 pub(crate) mod refusals;
 pub(crate) mod requests;

@@ -288,8 +288,11 @@ impl Shard {
                 });
             }
             ClientOutput::Replaced { link, username, device } => {
-                let notice = Notice::Replaced(SessionReplaced::new(username, device));
-                links.with(link, |link| link.sink.notify(link, notice));
+                let lost = SessionReplaced::new(username, device);
+                links.with(link, |link| {
+                    service.record_takeover(link, &lost);
+                    link.sink.notify(link, Notice::Replaced(lost));
+                });
             }
             ClientOutput::SessionEnded { link } => {
                 links.with(link, |link| link.close(Closing::AfterQueue(CloseCode::SessionEnded)));

@@ -117,6 +117,7 @@ impl Service {
     fn forget_locally(&self, name: &str) {
         self.context.refusals.forget(name);
         self.context.disconnects.forget(name);
+        self.context.takeovers.forget(name);
         self.context.top.forget(name);
         self.context.pusher_activity.forget(name);
     }

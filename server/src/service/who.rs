@@ -49,6 +49,7 @@ pub(crate) struct UserReport {
     pub(crate) connected: BTreeSet<ClientId>,
     pub(crate) refusals: Vec<Value>,
     pub(crate) disconnects: Vec<Value>,
+    pub(crate) takeovers: Vec<Value>,
     pub(crate) is_truncated: bool,
 }
 
@@ -60,6 +61,7 @@ impl Service {
         UserReport {
             refusals: self.context.refusals.read_where(|user| identity.includes(user)),
             disconnects: self.context.disconnects.read_where(|user| identity.includes(user)),
+            takeovers: self.context.takeovers.read_where(|user| identity.includes(user)),
             ..connections::combine(found)
         }
     }
@@ -68,7 +70,7 @@ impl Service {
 impl UserReport {
     pub(crate) fn subjects(&self) -> impl Iterator<Item = Subject> {
         let records = self.connections.iter().chain(&self.refusals).chain(&self.disconnects);
-        records.filter_map(|it| it["subject"].as_str()?.parse().ok())
+        records.chain(&self.takeovers).filter_map(|it| it["subject"].as_str()?.parse().ok())
     }
 }
 

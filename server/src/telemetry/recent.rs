@@ -71,19 +71,9 @@ impl<T> Recent<T> {
         self.len = self.sources.values().map(VecDeque::len).sum();
     }
 
-    /// The entries as a JSON array, oldest first. Adds `seq` and `at_ms` to each object that `describe` returns.
-    pub(super) fn read(&self, describe: impl Fn(&T) -> Value) -> Value {
-        self.read_where(|_| true, describe).into()
-    }
-
-    /// Like [`Self::read`], for the selected entries.
-    pub(super) fn read_where(
-        &self,
-        selects: impl Fn(&T) -> bool,
-        describe: impl Fn(&T) -> Value,
-    ) -> Vec<Value> {
-        let entries = self.sources.values().flatten();
-        let mut entries: Vec<_> = entries.filter(|entry| selects(&entry.item)).collect();
+    /// The entries, oldest first. Adds `seq` and `at_ms` to each object that `describe` returns.
+    pub(super) fn read(&self, describe: impl Fn(&T) -> Value) -> Vec<Value> {
+        let mut entries: Vec<_> = self.sources.values().flatten().collect();
         entries.sort_unstable_by_key(|entry| entry.seq);
         let read = |entry: &Entry<T>| {
             let mut fields = describe(&entry.item);
@@ -142,7 +132,7 @@ mod tests {
         (1..=300).for_each(|seq| recent.push(Source::at(address(seq).parse().unwrap()), ()));
         assert!(recent.sources.len() <= ENTRIES);
         let entries = recent.read(|()| json!({}));
-        entries.as_array().unwrap().iter().map(|it| it["seq"].as_u64().unwrap()).collect()
+        entries.iter().map(|it| it["seq"].as_u64().unwrap()).collect()
     }
 
     #[test]

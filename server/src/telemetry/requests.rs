@@ -10,11 +10,16 @@ use rollcall_shared::id::{RoomName, Subject};
 use rollcall_shared::wire::{Error, ErrorCode};
 use serde_json::{Value, json};
 
+use super::per_user::{PerUser, Record};
 use super::recent::{Recent, Source, shortened};
 use super::user::User;
 
 #[derive(Default)]
-pub(crate) struct RefusedRequests(Mutex<Recent<Refusal>>);
+pub(crate) struct RefusedRequests {
+    recent: Mutex<Recent<Refusal>>,
+    /// Keeps a user's refusals after those of others have displaced them from `recent`.
+    per_user: PerUser<Refusal>,
+}
 
 /// Where a request came from.
 #[derive(Clone, Copy)]
@@ -33,6 +38,7 @@ pub(crate) enum Transport {
 }
 
 /// The request or login that was refused.
+#[derive(Clone)]
 pub(crate) struct Attempt {
     pub(crate) arrival: Arrival,
     pub(crate) action: &'static str,
@@ -40,6 +46,7 @@ pub(crate) struct Attempt {
     pub(crate) room: Option<RoomName>,
 }
 
+#[derive(Clone)]
 struct Refusal {
     attempt: Attempt,
     code: ErrorCode,
@@ -68,13 +75,12 @@ impl RefusedRequests {
         }
         let message = safe_message(error);
         let source = attempt.source();
+        let refusal = Refusal { attempt, code, message: message.to_owned(), count: 1 };
+        self.per_user.record(refusal.clone());
         let mut recent = self.recent();
-        if let Some(earlier) = recent.renew(&source, |it| it.is_like(&attempt, code, message)) {
-            earlier.count += 1;
-            earlier.attempt = attempt;
-            message.clone_into(&mut earlier.message);
-        } else {
-            recent.push(source, Refusal { attempt, code, message: message.to_owned(), count: 1 });
+        match recent.renew(&source, |earlier| earlier.is_like(&refusal.attempt, code, message)) {
+            Some(earlier) => *earlier = Refusal { count: earlier.count + 1, ..refusal },
+            None => recent.push(source, refusal),
         }
     }
 
@@ -86,27 +92,29 @@ impl RefusedRequests {
             it.count -= u64::from(*source == own && it.is_like(attempt, error.code, message));
             it.count > 0
         });
+        self.per_user.remove_first(&attempt.user, |refusal| {
+            refusal.count -= u64::from(refusal.is_like(attempt, error.code, message));
+            refusal.count == 0
+        });
     }
 
     /// Deletes the refusals of a subject or member name, and those of other users that mention it.
     pub(crate) fn forget(&self, name: &str) {
-        self.recent().retain(|_, it| {
-            let room = it.attempt.room.as_ref().map_or("", RoomName::as_str);
-            !it.attempt.user.has_name(name) && !mentions(&it.message, name) && !mentions(room, name)
-        });
+        self.recent().retain(|_, refusal| !refusal.names(name));
+        self.per_user.forget(name);
     }
 
-    /// All refusals, oldest first.
+    /// The latest refusals of all clients, oldest first.
     pub(crate) fn read(&self) -> Vec<Value> {
-        self.read_where(|_| true)
+        self.recent().read(Refusal::describe)
     }
 
     pub(crate) fn read_where(&self, selects: impl Fn(&User) -> bool) -> Vec<Value> {
-        self.recent().read_where(|it| selects(&it.attempt.user), Refusal::describe)
+        self.per_user.read_where(selects)
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent<Refusal>> {
-        self.0.lock().expect("no holder of the lock panics")
+        self.recent.lock().expect("no holder of the lock panics")
     }
 }
 
@@ -128,6 +136,29 @@ impl Refusal {
             && self.attempt.user.key() == attempt.user.key()
             && (self.message == message
                 || has_time && without_digits(&self.message).eq(without_digits(message)))
+    }
+}
+
+impl Record for Refusal {
+    fn user(&self) -> &User {
+        &self.attempt.user
+    }
+
+    fn shares_cause(&self, other: &Self) -> bool {
+        self.code == other.code && self.attempt.action == other.attempt.action
+    }
+
+    fn absorb(&mut self, earlier: &Self) -> bool {
+        let repeats = earlier.is_like(&self.attempt, self.code, &self.message);
+        if repeats {
+            self.count += earlier.count;
+        }
+        repeats
+    }
+
+    fn names(&self, name: &str) -> bool {
+        let room = self.attempt.room.as_ref().map_or("", RoomName::as_str);
+        self.attempt.user.has_name(name) || mentions(&self.message, name) || mentions(room, name)
     }
 
     fn describe(&self) -> Value {
@@ -219,6 +250,26 @@ mod tests {
         list.record_attempt(attempt, &Error::new(ErrorCode::RateLimited, "wait"));
         list.forget("ann");
         assert_eq!(list.read().iter().map(|it| &it["subject"]).collect::<Vec<_>>(), ["anna"]);
+        assert_eq!(list.read_where(|_| true).len(), 1);
+    }
+
+    #[test]
+    fn a_users_refusal_outlasts_those_of_others_until_it_is_withdrawn() {
+        let list = RefusedRequests::default();
+        let arrival = Transport::Http.at([192, 0, 2, 1].into());
+        let attempt = |subject: &str| {
+            let user = User { subject: subject.parse().ok(), member: None };
+            Attempt { arrival, action: CONNECTION, user, room: None }
+        };
+        let error = Error::new(ErrorCode::Forbidden, "no");
+        (0..2).for_each(|_| list.record_attempt(attempt("ann"), &error));
+        (0..1000).for_each(|user| list.record_attempt(attempt(&user.to_string()), &error));
+        for count in [2, 1] {
+            assert_eq!(list.read_where(|user| user.has_name("ann"))[0]["count"], count);
+            list.withdraw(&attempt("ann"), &error);
+        }
+        assert!(list.read_where(|user| user.has_name("ann")).is_empty());
+        assert_eq!(list.read().len(), 100);
     }
 
     #[test]

@@ -70,6 +70,7 @@ async fn restore_starts_a_new_cluster_with_the_backed_up_state() {
     let mut ann = Client::new(&server).await;
     let registered = ann.register("ann", 4711).await;
     assert_eq!(ann.call("GetSequenceNumber", json!({ "count": 7 })).await["first"], 1);
+    run_ok(folder.path(), &["block", "eve", "--server", &server.url()]).await;
     let taken = back_up(&server, folder.path(), "state.backup").await;
     assert_eq!((&taken["users"], &taken["next_number"]), (&json!(1), &json!(8)), "{taken}");
     // These sequence numbers are issued after the backup and must not be issued again.
@@ -91,6 +92,10 @@ async fn restore_starts_a_new_cluster_with_the_backed_up_state() {
         let since = json!({ "all": true, "since": registered });
         let subscribed = client.call("Subscribe", since).await;
         assert_eq!(subscribed["recovered"], false, "{subscribed}");
+        let status = client.call("GetStatus", json!({})).await;
+        let url = status["members"][0]["url"].as_str().expect("a URL");
+        let report = run_ok(folder.path(), &["who", "eve", "--server", url]).await;
+        assert!(report.contains("BLOCKED"), "{report}");
         server.interrupt();
         assert_eq!(server.finished().await.code, Some(0));
     }

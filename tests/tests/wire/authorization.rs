@@ -2,6 +2,7 @@
 
 mod advice;
 mod authors;
+mod blocks;
 mod destructive;
 mod export;
 mod matrix;

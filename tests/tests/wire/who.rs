@@ -272,3 +272,28 @@ async fn the_command_passes_a_frozen_server_and_advises_on_a_refused_token() {
     let refused = run(&["who", "ann", "--server", &server.url(), "--token=wrong"]).await;
     assert!(refused.stderr.contains("set ROLLCALL_TOKEN"), "{}", refused.stderr);
 }
+
+#[tokio::test]
+async fn takeovers_of_a_device_are_counted_once_each() {
+    let issuer = Issuer::new("k1");
+    let server = Server::with_auth(AUTH, &[("keys.json", &keys(&[&issuer]))], LONG_TIMEOUT_FLAGS);
+    let token = xena(&issuer, now() + 3600);
+    let mut tabs = [log_in(&server, &token).await, log_in(&server, &token).await];
+    let mut spare = Client::with_id(&server, tabs[0].id()).await;
+    spare.call("Hello", json!({ "token": token })).await;
+    tabs[0].register("a/xena", 1).await;
+    for _ in 0..3 {
+        tabs[1].register("a/xena", 1).await;
+        tabs[0].expect_push("SessionReplaced").await;
+        tabs.reverse();
+    }
+    spare.expect_push("SessionReplaced").await;
+    let report = who(&server, "xena").await;
+    assert_eq!(
+        rows(&report["takeovers"], "subject username device count"),
+        ["u7 a/xena default 3"]
+    );
+    assert!(run(&["who", "u7", "--server", &server.url()]).await.stdout.contains("TAKEN OVER"));
+    erase(&server, "u7").await;
+    assert_eq!(who(&server, "u7").await["takeovers"], json!([]));
+}

@@ -20,6 +20,10 @@ pub(super) struct Report {
     rooms: Vec<Room>,
     connections: Vec<Connection>,
     revocations: Vec<Revocation>,
+    #[serde(default)]
+    blocks: Vec<Block>,
+    #[serde(default)]
+    takeovers: Vec<Takeover>,
     refusals: Vec<Refusal>,
     disconnects: Vec<Disconnect>,
 }
@@ -64,6 +68,22 @@ struct Revocation {
 }
 
 #[derive(Deserialize)]
+struct Block {
+    subject: String,
+    expires_at_ms: u64,
+}
+
+#[derive(Deserialize)]
+struct Takeover {
+    node: u32,
+    at_ms: u64,
+    address: String,
+    username: String,
+    device: String,
+    count: u64,
+}
+
+#[derive(Deserialize)]
 struct Disconnect {
     node: u32,
     at_ms: u64,
@@ -86,11 +106,13 @@ impl Report {
         );
         let sections = [
             vec![summary],
+            blocks(self.blocks, self.now_ms),
             rooms(self.rooms),
             connections(&self.connections, self.now_ms),
             subscriptions(self.connections),
             revocations(self.revocations, self.now_ms),
             refusals::table(self.refusals, self.now_ms),
+            takeovers(self.takeovers, self.now_ms),
             disconnects(self.disconnects, self.now_ms),
         ];
         let filled = sections.iter().filter(|lines| !lines.is_empty());
@@ -158,6 +180,28 @@ fn revocations(revocations: Vec<Revocation>, now_ms: u64) -> Vec<String> {
         [relative_time(it.before_ms, now_ms), it.subject, relative_time(it.expires_at_ms, now_ms)]
     };
     table(["TOKENS REVOKED", "SUBJECT", "REVOCATION ENDS"], revocations.into_iter().map(row))
+}
+
+fn blocks(blocks: Vec<Block>, now_ms: u64) -> Vec<String> {
+    let row = |block: Block| [block.subject, relative_time(block.expires_at_ms, now_ms)];
+    table(["BLOCKED", "BLOCK ENDS"], blocks.into_iter().map(row))
+}
+
+fn takeovers(takeovers: Vec<Takeover>, now_ms: u64) -> Vec<String> {
+    let row = |Takeover { node, at_ms, address, username, device, count }| {
+        [
+            relative_time(at_ms, now_ms),
+            node.to_string(),
+            username,
+            device,
+            address,
+            count.to_string(),
+        ]
+    };
+    table(
+        ["TAKEN OVER", "SERVER", "MEMBER", "DEVICE", "LOST BY", "COUNT"],
+        takeovers.into_iter().map(row),
+    )
 }
 
 fn disconnects(disconnects: Vec<Disconnect>, now_ms: u64) -> Vec<String> {

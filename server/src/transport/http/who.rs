@@ -45,6 +45,7 @@ pub(super) async fn describe(exchange: Exchange, uri: Uri) -> Result<Reply, ApiE
     subjects.extend(survey.reports.iter().flat_map(|it| it.body.subjects()));
     let connections = survey.merge(|it| &mut it.connections);
     let refusals = survey.merge(|it| &mut it.refusals);
+    let takeovers = survey.merge(|report| &mut report.takeovers);
     let disconnects = survey.merge(|it| &mut it.disconnects);
     subjects.extend(name.parse::<Subject>().ok().filter(|it| revoked.contains(it)));
     let rooms: Vec<_> = memberships.iter().map(|it| room(it, &survey)).collect();
@@ -58,6 +59,8 @@ pub(super) async fn describe(exchange: Exchange, uri: Uri) -> Result<Reply, ApiE
         "rooms": rooms,
         "connections": connections,
         "revocations": revocations(&subjects, &revoked),
+        "blocks": blocks(&subjects, &revoked),
+        "takeovers": takeovers,
         "refusals": refusals,
         "disconnects": disconnects,
         "truncated": is_truncated || survey.reports.iter().any(|it| it.body.is_truncated),
@@ -84,6 +87,14 @@ fn revocations(subjects: &BTreeSet<Subject>, revoked: &Revocations) -> Vec<Value
             "before_ms": revoked.issued_before(subject)? * 1000,
             "expires_at_ms": revoked.until_ms(subject)?,
         }))
+    };
+    subjects.iter().filter_map(describe).collect()
+}
+
+fn blocks(subjects: &BTreeSet<Subject>, revoked: &Revocations) -> Vec<Value> {
+    let describe = |subject| {
+        let expires_at_ms = revoked.blocked_until_ms(subject, clock::unix_millis())?;
+        Some(json!({ "subject": subject, "expires_at_ms": expires_at_ms }))
     };
     subjects.iter().filter_map(describe).collect()
 }

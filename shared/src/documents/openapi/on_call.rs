@@ -9,13 +9,15 @@ pub(super) fn who(known: &mut Known) -> Value {
     let fields = json!({
         "name": of("string", "The requested name."),
         "now_ms": of("integer", "The responding server's time, in Unix milliseconds."),
-        "revision": of("integer", "The revision of `rooms` and `revocations`."),
+        "revision": of("integer", "The revision of `rooms`, `revocations` and `blocks`."),
         "is_current": of("boolean", "False if the server has no quorum, so that `revision` may be old."),
         "servers": servers(known),
         "subjects": list(&of("string", "A token subject that uses the name.")),
         "rooms": list(&room(known)),
         "connections": list(&connection(known)),
         "revocations": list(&revocation(known)),
+        "blocks": list(&block(known)),
+        "takeovers": list(&takeover(known)),
         "refusals": list(&refusal(known)),
         "disconnects": list(&disconnect(known)),
         "truncated": of("boolean", "Whether rooms, connections or subscriptions were left out."),
@@ -101,6 +103,25 @@ fn revocation(known: &mut Known) -> Value {
         "expires_at_ms": of("integer", "When the revocation ends."),
     });
     object(known, "UserRevocation", &fields)
+}
+
+fn block(known: &mut Known) -> Value {
+    let fields = json!({
+        "subject": of("string", "The token subject."),
+        "expires_at_ms": of("integer", "When the block ends."),
+    });
+    object(known, "UserBlock", &fields)
+}
+
+fn takeover(known: &mut Known) -> Value {
+    let fields = with_origin(json!({
+        "seq": of("integer", "The position in its server's list."),
+        "at_ms": of("integer", "The time of the latest repeat."),
+        "count": of("integer", "How often a connection from this address lost the device to another session."),
+        "username": of("string", "The room and member name."),
+        "device": of("string", "The registered device."),
+    }));
+    object(known, "UserTakeover", &fields)
 }
 
 fn refusal(known: &mut Known) -> Value {

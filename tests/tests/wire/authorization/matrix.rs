@@ -123,6 +123,8 @@ const REQUESTS: &[(&str, &str)] = &[
     ("P", "DELETE /v1/state?room=team&prefix=k"),
     ("n", "POST /v1/sequence {}"),
     ("VA", r#"POST /v1/revocations {"sub": "mallory"}"#),
+    ("VA", r#"POST /v1/blocks {"sub": "mallory"}"#),
+    ("VA", "DELETE /v1/blocks?sub=mallory"),
 ];
 
 #[test]

@@ -21,7 +21,7 @@ use super::{
     SECRET, STRICT, backend, bearer, http, log_in, member, revoke, send, sign, strict_server, token,
 };
 
-async fn cluster() -> (Cluster, TempDir) {
+pub(super) async fn cluster() -> (Cluster, TempDir) {
     let directory = new_directory();
     let [secret, auth] = ["secret", "auth.toml"].map(|name| directory.path().join(name));
     std::fs::write(&secret, SECRET).unwrap();
