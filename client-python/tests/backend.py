@@ -205,6 +205,16 @@ class Backend(unittest.TestCase):
             renewing.publish(2, room="revoked")
         self.assertEqual(self.stored("revoked"), [2])
 
+    def test_a_block_refuses_new_tokens_until_it_is_lifted(self):
+        self.assertAlmostEqual(self.client.block("é&1", ttl_s=3600) / 1000, time.time() + 3600, delta=60)
+        tokens = [sign("é&1")]
+        with SyncRollcall(SERVERS, get_token=tokens.pop, timeout=30) as blocked:
+            with self.assertRaises(RollcallError) as raised:
+                blocked.get_rooms()
+            self.assertEqual(raised.exception.reason, "blocked")
+            self.assertEqual([self.client.unblock("é&1") for _ in range(2)], [True, False])
+            blocked.get_rooms()
+
     def test_gunicorn_workers_deliver_every_publish_or_name_the_fork(self):
         listener, port = self.listen()
         options = f"--preload --workers 3 --threads 2 --bind fd://{listener.fileno()} --no-control-socket"

@@ -80,3 +80,14 @@ class ApplicationApi(unittest.TestCase):
         play.refuse(first, "ConnectUser", "unauthenticated", False)
         self.assertEqual(len(play.asked(play.welcome(2), "ConnectUser")), 1)
         self.assertNotIn(call, play.done)
+
+    def test_a_blocked_client_waits_5_to_30_seconds_for_its_next_token(self):
+        play = Play(renews_token=True)
+        play.welcome(1)
+        session, link = play.session, play.links["ws://2"]
+        session.tokens.fetched("new")
+        session.greet(play.now, link, "new")
+        play.settle()
+        play.answer(link, "Hello", "Error", {"code": "unauthenticated", "message": "", "reason": "blocked"})
+        self.assertEqual(play.events[-1].error.reason, "blocked")
+        self.assertTrue(5 <= session.tokens.retry_at - play.now <= 30)

@@ -250,6 +250,13 @@ export class RollcallServer {
     subject: string | number | bigint,
     options?: { ttl_s?: number | undefined },
   ): Promise<{ issued_before: number }>;
+  /** Refuses every JWT of the subject, including future ones, for `ttl_s`: by default 30 days. Needs `revoke`. */
+  block(
+    subject: string | number | bigint,
+    options?: { ttl_s?: number | undefined },
+  ): Promise<{ expires_at_ms: number }>;
+  /** Lifts a block. `lifted` is false if there was none, as for a retry after a lost response. */
+  unblock(subject: string | number | bigint): Promise<{ lifted: boolean }>;
   /** Yields the selected data, or everything, as of one revision. Throws if it is incomplete. Needs `admin`. */
   export(filter?: DataFilter): AsyncIterable<ExportLine>;
   /** Deletes the selected data for good. After a failure, it is safe to repeat. Needs `admin`. */

@@ -467,6 +467,9 @@ impl Driver {
         let ended = self.session.closed_because().cloned();
         let refusal = self.session.refusal().cloned().or_else(|| self.session.pending_token());
         self.info.send_modify(|info| {
+            if let Some(error) = &ended {
+                info.reasons.record(error);
+            }
             info.state = state;
             info.welcome = welcome;
             info.ended = ended.map(Into::into);

@@ -212,7 +212,10 @@ class Connections(Recovery, ABC):
     def _take_refused_token(self, link: Link, error: RollcallError) -> None:
         is_news = self.tokens.refused(self._now, link.sent_token)
         is_anonymous = link.sent_token is None
-        if not self.outlasts_refusals and (is_anonymous or self.tokens.refusals > 1):
+        is_blocked = error.reason == "blocked"
+        if is_blocked and is_news:
+            self.tokens.blocked(self._now)
+        if not self.outlasts_refusals and (is_anonymous or is_blocked or self.tokens.refusals > 1):
             return self._end(error)
         self._drop(link)
         if not (is_anonymous and self.needs_token):

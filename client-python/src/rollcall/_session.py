@@ -391,6 +391,8 @@ class Session(Subscriptions):
                     self._move(feed, None)
         elif kind == "MessagesEvicted":
             self.outputs.append(Recount([payload["room"]], payload["through"]))
+        elif kind == "Error" and payload.get("reason") == "blocked" and not self.renews_token:
+            self._end(read_error(payload))  # With a token callback, the next `Hello` finds the block instead.
         elif kind == "Receiving":
             link.path.upload.progress_at = self._now
         elif kind == "ServerLost":

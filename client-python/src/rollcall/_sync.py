@@ -301,6 +301,16 @@ class SyncRollcall:
         # The server waits for the next whole second. A repeated revocation only moves that second.
         return int(self._transport.run(Call("POST", "/v1/revocations", body, hold_s=1.0))["issued_before"])
 
+    def block(self, subject: Name, *, ttl_s: int | None = None) -> int:
+        """Refuses every JWT of the subject for `ttl_s`, by default 30 days. Returns the end in Unix milliseconds."""
+        body = self._body(without_none({"sub": arguments.name("subject", subject), "ttl_s": ttl_s}))
+        return int(self._transport.run(Call("POST", "/v1/blocks", body))["expires_at_ms"])
+
+    def unblock(self, subject: Name) -> bool:
+        """Lifts a block. Returns false if there was none, as for a retry after a lost response."""
+        path = with_query("/v1/blocks", sub=arguments.name("subject", subject))
+        return bool(self._transport.run(Call("DELETE", path))["lifted"])
+
     def export(
         self,
         *,

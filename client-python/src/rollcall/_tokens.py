@@ -12,6 +12,9 @@ from typing import Any
 from ._links import RENEW_AGAIN_S, delay_s
 from ._types import RollcallError
 
+MIN_BLOCKED_DELAY_S = 5.0
+MAX_BLOCKED_DELAY_S = 30.0
+
 
 @dataclass
 class Token:
@@ -84,6 +87,11 @@ class Tokens:
             if self._accepted is not None and self._accepted.due_at <= now:
                 self._accepted.due_at = now + RENEW_AGAIN_S
         return is_current
+
+    def blocked(self, now: float) -> None:
+        """The user is blocked. No token helps, so the next call only finds out whether the block has ended."""
+        longest_s = min(MIN_BLOCKED_DELAY_S * max(self.refusals, 2), MAX_BLOCKED_DELAY_S)
+        self.retry_at = now + self._random.uniform(MIN_BLOCKED_DELAY_S, longest_s)
 
     def forget_previous_user(self) -> None:
         if self._accepted is not self._newest:

@@ -80,9 +80,10 @@ class Transport:
             try:
                 payload = self._attempt(process.pools[attempts.server], call, token, attempts)
             except RollcallError as error:
-                if error.code == "unauthenticated" and self._tokens.refused(time.monotonic(), token):
+                needs_token = error.code == "unauthenticated" and error.reason != "blocked"
+                if needs_token and self._tokens.refused(time.monotonic(), token):
                     self._token_failure = error
-                if error.code != "unauthenticated" or not may_renew:
+                if not needs_token or not may_renew:
                     raise attempts.final_error(error) from None
                 may_renew = False
                 continue

@@ -228,6 +228,21 @@ export class RollcallServer {
     return this.#transport.run({ method: "POST", path: "/v1/revocations", body, holdMs: 1000 });
   }
 
+  /**
+   * @param {unknown} subject
+   * @param {unknown} [options]
+   */
+  async block(subject, options) {
+    const body = toBody({ sub: toName("subject", subject), ...readPayload("block", options, ["ttl_s"]) });
+    return this.#transport.run({ method: "POST", path: "/v1/blocks", body });
+  }
+
+  /** @param {unknown} subject */
+  async unblock(subject) {
+    const path = withQuery("/v1/blocks", { sub: toName("subject", subject) });
+    return this.#transport.run({ method: "DELETE", path });
+  }
+
   /** @param {unknown} [filter] */
   async *export(filter) {
     const path = withQuery("/v1/export", { ...readFilter("export", filter, []), progress: true });

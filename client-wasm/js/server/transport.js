@@ -61,6 +61,7 @@ export class Transport {
       } catch (thrown) {
         if (isFrameworkSignal(thrown)) throw thrown;
         const error = /** @type {Failure} */ (thrown);
+        if (error.reason === "blocked") throw attempts.finalError(error);
         const canRenew = error.code === "unauthenticated" && token !== undefined && this.#credentials.discard(token);
         if (!canRenew || !mayRenew) throw attempts.finalError(error);
         mayRenew = false;

@@ -61,6 +61,7 @@ export interface RollcallError extends Error {
   /**
    * Tells apart a server's errors with the same code, such as "storage_full". Treat an unknown value like "other".
    * `forbidden` has "token_unavailable" or "token_too_large" if the client could not get a new token.
+   * `unauthenticated` has "blocked" if every token of the user is refused.
    */
   reason?: string;
 }

@@ -8,7 +8,7 @@ use super::event::{ChangeKind, Code, Error, Event, LinkId, WatchId};
 use super::in_flight::{Owner, Pending};
 use super::link::{Link, Renewal};
 use super::path::Concern;
-use super::tokens::UNAUTHENTICATED;
+use super::tokens::{UNAUTHENTICATED, is_block};
 use super::watch_event::WatchEvent;
 use super::watches::{Response, Subscribed, SubscriptionKey};
 use crate::envelope::Incoming;
@@ -74,6 +74,13 @@ impl Session {
                 let until = self.now + Duration::from_millis(away.unwrap_or_default());
                 self.servers.defer_reconnect(link, until);
                 self.drop_link(link, "going away");
+            }
+            // A session with a token callback learns of a block from its next `Hello` instead.
+            tag::ERROR => {
+                let (error, _) = refusal(message);
+                if is_block(&error) && !self.retries_tokens() {
+                    self.end(error);
+                }
             }
             tag::RECEIVING => {
                 let now = self.now;

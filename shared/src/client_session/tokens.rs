@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::backoff::Backoff;
 use super::{Code, Error, Lifecycle, LinkId, Output, Session, Token};
 use crate::limits::TOKEN_BYTES;
 use crate::time::Instant;
@@ -26,7 +27,7 @@ pub(super) struct Tokens {
     retry_at: Instant,
     /// The number of token callback failures and refused tokens since a server last accepted a token.
     failures: u32,
-    /// Why the last call of the token callback failed.
+    /// Why the last call of the token callback failed, or the block that makes its token useless.
     failure: Option<Error>,
 }
 
@@ -276,8 +277,19 @@ impl Session {
         if let Some(error) = error {
             self.fail_renewal(error.clone());
         }
-        self.retries_tokens() || !is_final
+        let block = error.filter(|error| is_block(error));
+        if block.is_some() && self.lacks_token() {
+            // No token helps, so the next call only finds out whether the block has ended.
+            let backoff = Backoff::new(MIN_BLOCKED_DELAY, MAX_BLOCKED_DELAY);
+            self.tokens.retry_at = self.now + backoff.delay(self.tokens.failures, &mut self.random);
+            self.tokens.failure = block.cloned();
+        }
+        self.retries_tokens() || !is_final && block.is_none()
     }
+}
+
+pub(super) fn is_block(error: &Error) -> bool {
+    error.reason.as_deref() == Some(error_reason::BLOCKED)
 }
 
 pub(super) fn callback_error(cause: &str) -> Error {
@@ -297,6 +309,8 @@ pub(super) const TIMED_OUT: &str = "timed out";
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before retrying a failed token renewal while the current token is still valid.
 pub(super) const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MIN_BLOCKED_DELAY: Duration = Duration::from_secs(5);
+const MAX_BLOCKED_DELAY: Duration = Duration::from_secs(30);
 const MAX_RENEWAL_LEAD: Duration = Duration::from_secs(60);
 /// Paces the calls of a callback that keeps returning a token that is about to expire.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(250);

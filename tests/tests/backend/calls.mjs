@@ -325,6 +325,17 @@ test("a React hook and its calls name the revocation of a fixed token", async ()
   await assert.rejects(feed.send(2), { code: "not_owner", message: /revoked/ });
 });
 
+test("a block refuses new tokens until it is lifted, and costs no further token", async (t) => {
+  const getToken = t.mock.fn(() => api.signToken({ subject: "é&1", rights: { rooms: ["a"] } }));
+  const client = connect({ getToken });
+  const blocked = await api.block("é&1", { ttl_s: 3600 });
+  assert.ok(Math.abs(blocked.expires_at_ms - Date.now() - 3_600_000) < 60_000);
+  await assert.rejects(client.getState({ room: "a" }), { code: "unauthenticated", reason: "blocked" });
+  assert.deepEqual(await api.unblock("é&1"), { lifted: true });
+  await client.getState({ room: "a" });
+  assert.equal(getToken.mock.callCount(), 1);
+});
+
 test("a token is shared, and is renewed once when it is refused or nearly expired", async (t) => {
   const refreshes = [];
   const getToken = ({ refresh }) => (

@@ -28,6 +28,8 @@ export const agree: true[] = [] as unknown as [
   Same<Result<"clearState">, Api.StateCleared>,
   Same<Result<"getRooms">, Api.Rooms>,
   Same<Result<"revoke">, Api.Revoked>,
+  Same<Result<"block">, Api.Blocked>,
+  Same<Result<"unblock">, Api.Unblocked>,
   Same<keyof Result<"erase"> | "done" | "error", keyof Api.ErasureReport>,
   Same<Keys<Argument<"export">> | "progress", Keys<Api.ExportDataData["query"]>>,
   Same<keyof Result<"getState">, keyof Api.StatePage>,

@@ -47,9 +47,14 @@ impl App {
     }
 
     pub(crate) async fn revoke(&self) {
+        self.command("revoke").await;
+    }
+
+    /// Runs a command on the subject `ann`.
+    pub(crate) async fn command(&self, name: &str) {
         let (url, token) = (self.cluster.url(1), self.backend_token());
-        let revoked = run(&["revoke", "ann", "--server", &url, "--token", &token]).await;
-        assert_eq!(revoked.code, Some(0), "{}", revoked.stderr);
+        let done = run(&[name, "ann", "--server", &url, "--token", &token]).await;
+        assert_eq!(done.code, Some(0), "{}", done.stderr);
     }
 
     fn backend_token(&self) -> String {

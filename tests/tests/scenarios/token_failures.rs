@@ -1,4 +1,4 @@
-//! Tests of new rooms whose token is too large or unavailable, and of reads that need a new token.
+//! Tests of new rooms whose token is too large or unavailable, of reads that need a new token, and of blocks.
 
 use std::fs;
 
@@ -14,6 +14,7 @@ scenarios!(
     a_forbidden_read_asks_for_a_token_with_its_room,
     a_token_that_is_too_large_fails_only_the_new_rooms,
     a_failed_callback_is_named_and_spares_public_rooms,
+    a_blocked_client_reports_the_reason_and_resumes_afterwards,
 );
 
 async fn a_forbidden_read_asks_for_a_token_with_its_room(language: Language) {
@@ -69,6 +70,25 @@ async fn a_failed_callback_is_named_and_spares_public_rooms(language: Language) 
         last_rooms(&mut client).await,
         json!({ "refused": [], "open": ["hall", "scores/1"] })
     );
+}
+
+async fn a_blocked_client_reports_the_reason_and_resumes_afterwards(language: Language) {
+    let app = App::start(1).await;
+    let mut client = open_feed(&app, language).await;
+    let token = app.token("ann", &json!({ "rooms": ["hall"] }));
+    let options = json!({ "servers": [app.cluster.url(1)], "token": token });
+    let mut fixed = Driver::connect_with(language, options).await;
+    fixed.join("room", json!({})).await;
+
+    app.command("block").await;
+    while client.client_event("error").await["reason"] != "blocked" {}
+    fixed.expect("room", json!({ "type": "end", "code": "unauthenticated" })).await;
+    app.backend().await.call("Publish", json!({ "room": "hall", "data": "meanwhile" })).await;
+    app.command("unblock").await;
+    client.expect("feed", json!({ "data": "meanwhile" })).await;
+    let code = if matches!(language, Language::Rust) { "unauthenticated" } else { "not_owner" };
+    let error = fixed.fails("send", json!({ "handle": "room", "data": 1 }), code).await;
+    assert!(error["message"].to_string().contains("account blocked"), "{error}");
 }
 
 /// Opens a partial feed of `hall`, with a token callback that reads its rooms.

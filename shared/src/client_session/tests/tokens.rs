@@ -141,3 +141,24 @@ fn a_first_token_that_is_refused_again_without_the_cache_closes_the_client() {
     }
     assert!(rig.session.is_closed());
 }
+
+#[test]
+fn a_blocked_client_reports_the_reason_and_retries_every_5_to_30_seconds() {
+    let refusal = r#"{"code":"unauthenticated","message":"m","retry":false,"reason":"blocked"}"#;
+    let mut rig = Rig::signed_in(HOUR);
+    rig.lose(1, 4100);
+    for _ in 0..6 {
+        rig.supply(Ok(Some("new")));
+        rig.advance(100);
+        let link = rig.open_newest();
+        rig.drain();
+        rig.reply_to(link, rig.hellos.last().unwrap().1, "Error", refusal);
+        assert_eq!(rig.session.poll_error().unwrap().reason.unwrap(), "blocked");
+        rig.advance(4999);
+        assert_eq!(count(&mut rig, ["token ", "open"]), [0, 0]);
+        assert!((0..26).any(|_| {
+            rig.advance(1000);
+            count(&mut rig, ["token "]) == [1]
+        }));
+    }
+}

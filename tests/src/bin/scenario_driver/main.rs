@@ -261,7 +261,17 @@ impl Driver {
             };
         }
         let client = builder.lazy(command["lazy"] == true).connect().await?;
-        forward(json!("client"), client.errors(), |_, error| error_json(&error), |_| None);
+        let reasons = client.clone();
+        forward(
+            json!("client"),
+            client.errors(),
+            move |_, error| {
+                let mut fields = error_json(&error);
+                fields["reason"] = json!(reasons.reason_of(&error));
+                fields
+            },
+            |_| None,
+        );
         forward(json!("client"), client.events(), |_, event| event_json(&event), |_| None);
         self.client.set(client).expect("`connect` is called only once");
         Ok(())
@@ -498,7 +508,7 @@ fn revision(value: &Value) -> Option<Revision> {
 fn forward<S>(
     from: Value,
     mut stream: S,
-    describe: fn(&S, S::Item) -> Value,
+    describe: impl Fn(&S, S::Item) -> Value + Send + 'static,
     ended: fn(&S) -> Option<Error>,
 ) where
     S: Stream + Unpin + Send + 'static,
