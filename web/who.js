@@ -1,5 +1,6 @@
 // The Who view: one user's rooms, connections, subscriptions, revocations, refusals and disconnects on all servers.
 
+import { drawBlocks } from "./blocks.js";
 import { count, el, revisionText, setText, userText } from "./dom.js";
 import { field, logRow, part, phrases, setRows, size, timeOf, transportName } from "./format.js";
 import { roomLink } from "./links.js";
@@ -7,6 +8,7 @@ import { refusalRow } from "./refusals.js";
 import { Survey } from "./survey.js";
 import { duration, exact } from "./time.js";
 
+/** @import { Access } from "./blocks.js" */
 /** @import { Operator } from "./operator.js" */
 /** @import { Refusal } from "./refusals.js" */
 /** @import { Route } from "./route.js" */
@@ -19,10 +21,12 @@ import { duration, exact } from "./time.js";
 /** @typedef {{ node: number, subject: string | null, address: string, transport: string, age_ms: number }} Endpoint */
 /** @typedef {Endpoint & { standby: boolean, token_expires_at_ms: number | null, queued_bytes: number, subscriptions: Subscription[] }} Connection */
 /** @typedef {Endpoint & { at_ms: number, code: number | null, cause: string }} Disconnect */
+/** @typedef {{ node: number, at_ms: number, address: string, username: string, device: string, count: number }} Takeover */
 /** @typedef {{ subject: string, before_ms: number, expires_at_ms: number | null }} Revocation */
 /**
  * @typedef {{ servers: ServerOutcome[], now_ms: number, is_current: boolean, truncated: boolean, rooms: Membership[],
- *   connections: Connection[], revocations: Revocation[], refusals: Refusal[], disconnects: Disconnect[] }} Report
+ *   connections: Connection[], revocations: Revocation[], refusals: Refusal[], disconnects: Disconnect[],
+ *   takeovers?: Takeover[] } & Access} Report
  */
 
 export class Who {
@@ -37,7 +41,7 @@ export class Who {
     this.survey = new Survey(route, operator, {
       view: "who",
       path: () => route.user && `./who?${new URLSearchParams({ name: route.user })}`,
-      draw: () => draw(this.survey.report),
+      draw: () => { draw(this.survey.report); drawBlocks(operator, this.survey.report); },
     });
     const name = field("#who-form input");
     part("who-form").addEventListener("submit", (event) => {
@@ -54,15 +58,15 @@ export class Who {
 
 /** @param {Report | null} report */
 function draw(report) {
-  const { connections = [], rooms = [], refusals = [], disconnects = [], now_ms: now = 0 } = report ?? {};
-  const incidents = [...refusals, ...disconnects].sort((a, b) => a.at_ms - b.at_ms).reverse();
+  const { connections = [], rooms = [], refusals = [], disconnects = [], takeovers = [], now_ms: now = 0 } = report ?? {};
+  const incidents = [...refusals, ...disconnects, ...takeovers].sort((a, b) => a.at_ms - b.at_ms).reverse();
   setRows(
     part("who-warnings"),
     (report ? warnings(report) : []).map((text) => el("li", {}, text)),
   );
   drawPanel("who-connections", connections, (it) => [connectionRow(it, now), ...it.subscriptions.map(subscriptionRow)]);
   drawPanel("who-rooms", rooms, membershipRow);
-  drawPanel("who-incidents", incidents, (it) => ("cause" in it ? disconnectRow(it) : refusalRow(it)));
+  drawPanel("who-incidents", incidents, incidentRow);
 }
 
 /**
@@ -126,6 +130,22 @@ function membershipRow({ room, name, device, subject, connected }) {
     title: room === null ? "No room" : roomLink(room),
     aside: connected ? "" : "no connection found",
     note: phrases(`as ${name}`, `device ${device}`, subject && subject !== name && `subject ${subject}`),
+  });
+}
+
+/** @param {Disconnect | Takeover | Refusal} incident */
+function incidentRow(incident) {
+  if ("cause" in incident) return disconnectRow(incident);
+  return "device" in incident ? takeoverRow(incident) : refusalRow(incident);
+}
+
+/** @param {Takeover} takeover */
+function takeoverRow({ node, at_ms: at, address, username, device, count: times }) {
+  return logRow({
+    kind: "takeover",
+    title: `another session took ${username}`,
+    aside: timeOf(at),
+    note: phrases(`device ${device}`, `lost by ${address}`, `server ${node}`, times > 1 && `${count(times)} times`),
   });
 }
 

@@ -79,6 +79,7 @@ async fn behind_a_load_balancer_the_views_cover_all_servers() {
 
     page.click("#refused-list a").await;
     page.wait_equal("the user's rooms", &texts("#who-rooms a"), "general").await;
+    check_block(page, cluster.server(2), &token(XENA, json!({ "rooms": ["general"] }))).await;
     page.click("#operator").await;
     page.wait_equal("no report after signing out", &texts("#who li"), "").await;
 }
@@ -99,6 +100,21 @@ async fn check_who(page: &Browser, xena: &mut Client) {
     page.wait_equal("the rooms", &texts("#who-rooms :is(a, p)"), membership).await;
     wait_for_match(page, "#who-incidents li", "^forbidden.*room <i>news.*server 2[^|]*$").await;
     assert_accessible(page, "with a user's report").await;
+}
+
+/// Takes over the open user's device, and then blocks the user and lifts the block.
+async fn check_block(page: &Browser, server: &Server, token: &str) {
+    let mut other = log_in(server, token).await;
+    other.register(&format!("general/{XENA}"), 1).await;
+    wait_for_match(page, "#who-incidents li", "takeover.*xena.*device default").await;
+    for state in ["xena is blocked until", "xena is not blocked"] {
+        page.click("#who-blocks button").await;
+        page.click("#dialog [type=submit]").await;
+        wait_for_match(page, "#who-blocks li", state).await;
+        page.wait_true("the closed dialog", "return !dialog.open").await;
+    }
+    other.expect_close(4100).await;
+    log_in(server, token).await;
 }
 
 async fn check_top(page: &Browser, writer: &mut Client, reader: &mut Client) {

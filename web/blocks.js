@@ -1,0 +1,81 @@
+// The Who view's rows that show, set and lift the block of each token subject.
+
+import { ask } from "./call.js";
+import { el, userText } from "./dom.js";
+import { part, setRows } from "./format.js";
+import { exact } from "./time.js";
+
+/** @import { Operator } from "./operator.js" */
+/** @typedef {{ name: string, subjects: string[], blocks?: { subject: string, expires_at_ms: number }[] }} Access */
+
+const DURATIONS_S = { "30 days": 30 * 86_400, "1 day": 86_400, "1 hour": 3600 };
+const TIMEOUT_MS = 15_000;
+
+/**
+ * @param {Operator} operator
+ * @param {Access | null} report An older server's has no `blocks`.
+ */
+export function drawBlocks(operator, report) {
+  if (!report?.blocks) return setRows(part("who-blocks"), []);
+  const { name, subjects, blocks } = report;
+  // A user without records can still be blocked by subject.
+  const rows = (subjects.length > 0 ? subjects : [name]).map((subject) => {
+    const block = blocks.find((candidate) => candidate.subject === subject);
+    const state = block ? ` is blocked until ${exact(block.expires_at_ms)}.` : " is not blocked.";
+    const onclick = () => (block ? askToLift : askToBlock)(operator, subject);
+    return el(
+      "li",
+      { class: block && "blocked" },
+      el("span", {}, "The subject ", el("b", {}, userText(subject)), state),
+      el("button", { class: "button", type: "button", onclick }, block ? "Lift block…" : "Block…"),
+    );
+  });
+  setRows(part("who-blocks"), rows);
+}
+
+/**
+ * @param {Operator} operator
+ * @param {string} subject
+ */
+function askToBlock(operator, subject) {
+  const options = Object.entries(DURATIONS_S).map(([label, value]) => el("option", { value }, label));
+  const duration = el("select", { class: "button" }, ...options);
+  const effect = " is refused, including future ones, and its connections close. Static tokens are not affected.";
+  const parts = [
+    el("p", {}, "Every JWT with the subject ", el("b", {}, userText(subject)), effect),
+    el("label", {}, "Duration ", duration),
+  ];
+  ask({ title: "Block this user?", parts, verb: "Block", tone: "danger" }, () =>
+    request(operator, "./v1/blocks", {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ sub: subject, ttl_s: Number(duration.value) }),
+    }),
+  );
+}
+
+/**
+ * @param {Operator} operator
+ * @param {string} subject
+ */
+function askToLift(operator, subject) {
+  const parts = [
+    el("p", {}, "The tokens of ", el("b", {}, userText(subject)), " are accepted again, unless they are revoked."),
+    el("p", { class: "hint" }, "If any were stolen, first run ", el("code", {}, "rollcall revoke"), "."),
+  ];
+  ask({ title: "Lift this block?", parts, verb: "Lift block" }, () =>
+    request(operator, `./v1/blocks?${new URLSearchParams({ sub: subject })}`, { method: "DELETE" }),
+  );
+}
+
+/**
+ * @param {Operator} operator
+ * @param {string} path
+ * @param {RequestInit} options
+ */
+async function request(operator, path, options) {
+  const response = await operator.page(path, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (response.ok) return;
+  const body = await response.json().catch(() => null);
+  throw new Error(body?.message ?? `HTTP status ${response.status}`);
+}
