@@ -170,4 +170,4 @@ export function fullness(state) {
 }
 
 /** @param {Usage} usage */
-export const ruleOf = ({ rule }) => (rule === undefined ? "default" : JSON.stringify(rule));
+export const ruleOf = ({ rule }) => (rule === undefined ? "default" : rule === "" ? "all rooms" : JSON.stringify(rule));

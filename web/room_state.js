@@ -91,7 +91,7 @@ export class StateEntries {
     if (state?.size) part("room").toggleAttribute("data-entries", true);
     part("entries-tools").hidden = !state;
     part("entries-clear").hidden = keys.length === 0;
-    setText(part("entries-clear"), filter ? "Clear these keys…" : "Clear room…");
+    setText(part("entries-clear"), filter ? "Clear these keys…" : "Clear state…");
     const unlisted = rows.reduce(
       (left, { branch }) => left - (!branch ? 1 : branch.isOpen ? 0 : branch.size),
       keys.length,

@@ -1,10 +1,10 @@
-// Owns the drawer "Try it": join as someone, look up, take a number, each through the public client, and what this page
-// holds as a result. The trace of messages in it is trace.js.
+// Owns the drawer "Try it": join a room, send, register, look up, take a number, each through the public client, and what
+// this page holds as a result. The trace of messages in it is trace.js.
 
 import { run, say, submits } from "./call.js";
 import { byId, count, el, plural, revisionText, userText } from "./dom.js";
 import { Drawer } from "./drawer.js";
-import { address } from "./store.js";
+import { address, roomOf } from "./store.js";
 import { Trace } from "./trace.js";
 
 /** Names of one lookup (the contract's limit). */
@@ -16,14 +16,20 @@ const NUMBERS_SHOWN = 6;
 
 export class TryIt {
   #held;
+  #route;
+  /** The username of the latest join. */
+  #entered = null;
   #drawer = new Drawer("tryit");
   #trace = new Trace();
   #numbers = [];
 
-  constructor(held) {
+  constructor(held, route) {
+    this.#route = route;
     this.#held = held;
     this.#drawer.onToggle = () => this.connected();
-    held.onLost = ({ username }, what) => say(byId("join-result"), "bad", [userText(username), ` ${what}`]);
+    held.onLost = ({ username }, what) => say(byId("enter-result"), "bad", [userText(username), ` ${what}`]);
+    submits(byId("enter-form"), byId("enter-result"), () => this.#enter(byId("enter-form").elements));
+    submits(byId("send-form"), byId("send-result"), () => this.#send(byId("send-form").elements.text));
     const { elements } = byId("join-form");
     submits(byId("join-form"), byId("join-result"), () => this.#join(elements));
     submits(byId("lookup-form"), byId("lookup-result"), () => this.#lookUp(byId("lookup-form").elements.usernames.value));
@@ -37,6 +43,26 @@ export class TryIt {
   /** The trace is of the present connection, while somebody looks. */
   connected() {
     this.#trace.listenTo(this.#drawer.isOpen ? this.#held.rollcall : null);
+  }
+
+  /** Joins a room and opens it, so that the member and its messages appear beside the drawer. */
+  async #enter(fields) {
+    const name = fields.username.value.trim();
+    const { username } = await this.#held.join(`${fields.room.value.trim()}/${name}`, { device: "default" });
+    this.#entered = username;
+    this.#route.go("rooms", roomOf(username));
+    say(byId("send-result"), "ok");
+    byId("send-form").elements.text.focus();
+    return [userText(name), " joined ", userText(roomOf(username))];
+  }
+
+  async #send(text) {
+    const members = this.#held.values().filter(({ username }) => roomOf(username));
+    const sender = members.find(({ username }) => username === this.#entered) ?? members.at(-1);
+    if (!sender) throw new Error("Join a room first.");
+    const { revision } = await this.#held.client.sendMessage(sender.username, { text: text.value }, { device: sender.device });
+    text.value = "";
+    return ["Sent to ", userText(roomOf(sender.username)), ", revision ", revisionText(revision)];
   }
 
   async #join(fields) {
@@ -75,7 +101,7 @@ export class TryIt {
         return [userText(held.username), " left"];
       };
       const button = el("button", { class: "quiet", type: "button", "aria-label": `Leave as ${held.username}` }, "Leave");
-      button.addEventListener("click", () => run(button, byId("join-result"), leave));
+      button.addEventListener("click", () => run(button, byId("enter-result"), leave));
       return el("li", {}, el("i", { class: "dot", "aria-hidden": "true" }), el("b", {}, userText(held.username)), el("small", {}, userText(held.device)), button);
     }));
   }

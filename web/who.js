@@ -1,7 +1,7 @@
 // The Who view: one user's rooms, connections, subscriptions, revocations, refusals and disconnects on all servers.
 
 import { drawBlocks } from "./blocks.js";
-import { count, el, revisionText, setText, userText } from "./dom.js";
+import { count, el, plural, revisionText, setText, userText } from "./dom.js";
 import { field, logRow, part, phrases, setRows, size, timeOf, transportName } from "./format.js";
 import { roomLink } from "./links.js";
 import { refusalRow } from "./refusals.js";
@@ -41,7 +41,10 @@ export class Who {
     this.survey = new Survey(route, operator, {
       view: "who",
       path: () => route.user && `./who?${new URLSearchParams({ name: route.user })}`,
-      draw: () => { draw(this.survey.report); drawBlocks(operator, this.survey.report); },
+      draw: () => {
+        draw(this.survey.report);
+        drawBlocks(operator, this.survey.report);
+      },
     });
     const name = field("#who-form input");
     part("who-form").addEventListener("submit", (event) => {
@@ -58,13 +61,28 @@ export class Who {
 
 /** @param {Report | null} report */
 function draw(report) {
-  const { connections = [], rooms = [], refusals = [], disconnects = [], takeovers = [], now_ms: now = 0 } = report ?? {};
+  const {
+    connections = [],
+    rooms = [],
+    refusals = [],
+    disconnects = [],
+    takeovers = [],
+    now_ms: now = 0,
+  } = report ?? {};
   const incidents = [...refusals, ...disconnects, ...takeovers].sort((a, b) => a.at_ms - b.at_ms).reverse();
   setRows(
     part("who-warnings"),
     (report ? warnings(report) : []).map((text) => el("li", {}, text)),
   );
-  drawPanel("who-connections", connections, (it) => [connectionRow(it, now), ...it.subscriptions.map(subscriptionRow)]);
+  const standbys = connections.filter(({ standby, subscriptions }) => standby && subscriptions.length === 0);
+  const active = connections.filter((connection) => !standbys.includes(connection));
+  setRows(
+    part("who-standby"),
+    standbys.map((connection) => connectionRow(connection, now)),
+  );
+  setText(part("who-standby-count"), plural(standbys.length, "standby connection"));
+  part("who-standby-fold").hidden = standbys.length === 0;
+  drawPanel("who-connections", active, (it) => [connectionRow(it, now), ...it.subscriptions.map(subscriptionRow)]);
   drawPanel("who-rooms", rooms, membershipRow);
   drawPanel("who-incidents", incidents, incidentRow);
 }

@@ -111,10 +111,11 @@ impl Console {
         self.page.assert_equal(&format!("\"{words}\" in {lines}"), has_words, false).await;
     }
 
-    /// Opens the console's "Try it" drawer.
+    /// Opens the console's "Try it" drawer with all its forms.
     pub(crate) async fn try_it(&self) {
         self.page.click("#tryit-toggle").await;
         self.page.wait_true("the drawer", "return !document.getElementById('tryit').hidden").await;
+        self.page.value("document.getElementById('tryit-more').open = true").await;
     }
 
     /// Registers a user through the form in the console's "Try it" drawer.
@@ -130,7 +131,7 @@ impl Console {
     /// Unregisters a user that this page registered.
     pub(crate) async fn leave(&self, username: &str) {
         self.page.click(&format!("#held-list [aria-label='Leave as {username}']")).await;
-        self.wait_for_success("join-result", &format!("{username} left")).await;
+        self.wait_for_success("enter-result", &format!("{username} left")).await;
     }
 
     /// Looks up usernames in the console's "Try it" drawer. Returns the found names, the unknown names and the

@@ -177,9 +177,34 @@ async fn an_operator_finds_an_active_room_among_many_and_reads_it() {
     page.click("#room-members a").await;
     page.wait_equal("the member's rooms", &texts("#who-rooms a"), "zoo").await;
     page.wait_equal("the key stays", "return location.hash", format!("{fragment}&who=ann")).await;
-    let table = "Server|Disk|Store|Archive|1|1.2 ms|–|140 ms|2|–|800 µs|–";
+    let table = "Server|Disk|Store|Archive|1|120 ms high|–|140 ms|2|–|800 µs|–";
     page.assert_equal("the latencies", page.value(LATENCY_TABLE).await, json!(table)).await;
     page.assert_no_console_errors().await;
+}
+
+#[tokio::test]
+async fn a_newcomer_joins_and_sends_first_and_standby_connections_are_folded() {
+    let directory = new_directory();
+    let rules = directory.path().join("rooms.toml");
+    std::fs::write(&rules, "[[rooms]]\nprefix = ''\nmessage_age_s = 600").unwrap();
+    let cluster = Cluster::with(3, &["--rooms", rules.to_str().unwrap()]).await;
+    let fragment = format!("#key={}", operator_key(cluster.server(1)).await.trim());
+    let page = &Console::open_at("first-steps", cluster.server(1), &fragment).await.page;
+    page.click("#tryit-toggle").await;
+    wait_for_match(page, "#tryit h3", r"^Join a room\|Send a message").await;
+    page.fill("#send-form input", "early\u{e007}").await;
+    page.wait_equal("the advice", &texts("#send-result"), "Join a room first.").await;
+    page.fill("#enter-form [name=username]", "ann\u{e007}").await;
+    page.wait_equal("the member", &texts("#room-members a"), "ann").await;
+    page.fill("#send-form input", "hello\u{e007}").await;
+    wait_for_match(page, "#said li", "^ann.*hello").await;
+    wait_for_match(page, "#room-facts", "rule all rooms$").await;
+    page.wait_equal("the repair", &texts("#entries-clear"), "Clear state…").await;
+
+    page.click("#tryit-close").await;
+    page.click("#said a").await;
+    wait_for_match(page, "#who-standby-fold:not([hidden], [open]) summary", r"^\d standby").await;
+    wait_for_match(page, "#who-connections", "^(?!.*standby)WebSocket").await;
 }
 
 /// Waits until the texts of the elements, joined by `|`, match a regular expression.
@@ -200,6 +225,7 @@ const WIDER_PANEL: &str = "const ratio = said.offsetWidth / entries.offsetWidth;
 
 /// A script that renders the latencies that servers in memory lack, one per response as gateways report them.
 const LATENCY_TABLE: &str = "const { showLatency } = await import('/latency.js'); \
-    showLatency([{ node: 1, latency: { sync_us: 1200, archive_us: 140000 } }]); \
+    showLatency([{ node: 1, latency: { sync_us: 120000, archive_us: 140000 } }]); \
     showLatency([{ node: 1 }, { node: 2, latency: { store_us: 800 } }, { node: 3 }]); \
-    return [...document.querySelectorAll('.latency :is(th, td)')].map(it => it.textContent).join('|')";
+    return [...document.querySelectorAll('.latency :is(th, td)')] \
+        .map(cell => cell.textContent + (cell.querySelector('.high') ? ' high' : '')).join('|')";
