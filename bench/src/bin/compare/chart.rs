@@ -7,18 +7,13 @@ use crate::{
     table::{Measured, format_value},
 };
 
-/// Draws the chart, with one block of bars per benchmark, stacked vertically. `label` returns a suffix for a
-/// block's heading.
-pub(crate) fn draw(
-    title: &str,
-    rows: &[(&Row, Measured)],
-    label: impl Fn(&Measured) -> String,
-) -> String {
+/// Draws the chart, with one block of bars per benchmark, stacked vertically.
+pub(crate) fn draw(title: &str, rows: &[(&Row, Measured)]) -> String {
     let (mut body, mut y) = (String::new(), 0);
     for (row, measured) in rows {
         y += HEADING_HEIGHT;
         let better = if row.metric().higher_is_better() { "higher" } else { "lower" };
-        let (heading, unit) = (escaped(row.description) + &label(measured), row.metric().label());
+        let (heading, unit) = (escaped(row.description), row.metric().label());
         line(
             &mut body,
             &format!(r#"<text y="{y}" class="what">{heading}: {unit} ({better} is better)</text>"#),

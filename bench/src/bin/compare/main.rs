@@ -73,8 +73,8 @@ struct Options {
     /// Keep this many messages in flight per room in the `chat-max` rows [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=64))]
     in_flight: Option<u16>,
-    /// Update the measured rows in docs/benchmarks.md, and keep the others with the date and version of their own run
-    #[arg(long, conflicts_with_all = ["only", "users", "in_flight"])]
+    /// Replace the comparison in docs/benchmarks.md with the results of this full run
+    #[arg(long, conflicts_with_all = ["names", "baseline", "only", "users", "in_flight"])]
     write: bool,
     /// Store the servers' data in this directory, which needs 2 GB of space [default: the build directory]
     #[arg(long)]
@@ -132,10 +132,6 @@ fn run(options: &Options) -> Result {
     if options.list {
         return list(options);
     }
-    let mut page = options.write.then(page::Page::open).transpose()?;
-    if let Some(page) = page.as_mut().filter(|_| options.names.is_empty()) {
-        page.forget_optional_rows();
-    }
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     setrlimit(Resource::Nofile, limit)?;
@@ -150,12 +146,12 @@ fn run(options: &Options) -> Result {
     for group in rows.chunk_by(|a, b| a.runs_with(b)) {
         let lock = options.lock.as_ref().map(File::create).transpose()?;
         lock.as_ref().map(File::lock).transpose()?;
-        for (&row, measured) in group.iter().zip(measure(group, &about, options, &mut schedule)) {
+        for (&row, measured) in group.iter().zip(measure(group, options, &mut schedule)) {
             writeln!(stdout(), "\n{}: {}\n\n{}", row.name, row.title(), measured.text(row))?;
-            if let Some(page) = &mut page {
-                page.update(row, &measured)?;
-            }
             results.push((row, measured));
+        }
+        if options.write {
+            page::write(&about, &results)?;
         }
     }
     write!(stdout(), "{}", table::aims(&results))?;
@@ -181,12 +177,7 @@ fn list(options: &Options) -> Result {
 }
 
 /// Measures one row, or several that run concurrently. A contestant's failure is recorded in its cell.
-fn measure(
-    rows: &[&Row],
-    about: &str,
-    options: &Options,
-    schedule: &mut Schedule,
-) -> Vec<Measured> {
+fn measure(rows: &[&Row], options: &Options, schedule: &mut Schedule) -> Vec<Measured> {
     let cells = |row: &&Row| options.systems(row).into_iter().map(Cell::new).collect();
     let mut tables: Vec<Vec<Cell>> = rows.iter().map(cells).collect();
     let mut contestants = Vec::new();
@@ -206,7 +197,7 @@ fn measure(
         start.elapsed(),
         others * 100.0
     );
-    tables.into_iter().map(|cells| Measured { about: about.to_owned(), cells, others }).collect()
+    tables.into_iter().map(|cells| Measured { cells, others }).collect()
 }
 
 impl Options {
@@ -229,6 +220,9 @@ impl Options {
     }
 
     fn baseline(&self) -> Result<Option<PathBuf>> {
+        if self.write {
+            return Ok(None);
+        }
         let (None, Ok(path)) = (&self.baseline, std::env::var(BASELINE)) else {
             return Ok(self.baseline.clone());
         };
@@ -320,6 +314,14 @@ mod tests {
         assert_eq!(selected("pusher").len(), 2);
         assert_eq!(selected("join-3"), [("join-3", vec![System::Rollcall, System::SocketIo])]);
         assert_eq!(selected("join-3 --only jetstream"), [("join-3", vec![System::Jetstream])]);
+    }
+
+    #[test]
+    fn only_a_full_run_writes_the_page() {
+        assert!(Options::try_parse_from(["bench", "--write"]).is_ok());
+        for part in ["chat", "--only=nats", "--users=20", "--baseline=Cargo.toml"] {
+            assert!(Options::try_parse_from(["bench", "--write", part]).is_err(), "{part}");
+        }
     }
 
     #[test]

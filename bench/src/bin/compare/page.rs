@@ -1,76 +1,36 @@
-//! Updates the generated section of `docs/benchmarks.md`. `docs/performance.json` holds each row's latest samples.
+//! Writes the generated section of `docs/benchmarks.md`. It keeps no earlier results, so it cannot mix runs.
 
-use std::{collections::BTreeMap, fs};
+use std::fs;
 
 use crate::{
     chart,
     plan::{Result, System},
-    rows::{ROWS, Row},
+    rows::Row,
     table::{self, Measured},
 };
 
-pub(crate) struct Page(BTreeMap<String, Measured>);
-
-impl Page {
-    pub(crate) fn open() -> Result<Self> {
-        let samples = fs::read(SAMPLES).map_err(|error| {
-            format!("cannot read {SAMPLES}: {error}; run from the repository root")
-        })?;
-        Ok(Self(serde_json::from_slice(&samples).map_err(|error| format!("{SAMPLES}: {error}"))?))
-    }
-
-    /// Forgets the rows that only run on request, so that a full run leaves no results of an earlier one.
-    pub(crate) fn forget_optional_rows(&mut self) {
-        self.0.retain(|name, _| ROWS.iter().any(|row| row.name == name && !row.is_optional));
-    }
-
-    pub(crate) fn update(&mut self, row: &Row, measured: &Measured) -> Result {
-        self.0.insert(row.name.to_owned(), measured.clone());
-        let rows: Vec<_> =
-            ROWS.iter().filter_map(|row| Some((row, self.0.get(row.name)?.clone()))).collect();
-        let lines: Vec<_> = rows
-            .iter()
-            .map(|(row, it)| format!("{:?}:{}", row.name, serde_json::json!(it)))
-            .collect();
-        fs::write(SAMPLES, format!("{{\n{}\n}}\n", lines.join(",\n")))?;
-
-        let (text, chart) = render(rows);
-        let page = replaced(&fs::read_to_string(PAGE)?, &text);
-        fs::write(PAGE, page.ok_or_else(|| format!("{PAGE} must contain {BEGIN} and {END}"))?)?;
-        Ok(fs::write(format!("docs/{CHART}"), chart)?)
-    }
+/// Replaces the section and its chart. `about` has the run's command line, date, hardware and versions.
+pub(crate) fn write(about: &str, rows: &[(&Row, Measured)]) -> Result {
+    let page = fs::read_to_string(PAGE)
+        .map_err(|error| format!("cannot read {PAGE}: {error}; run from the repository root"))?;
+    let page = replaced(&page, &render(about, rows));
+    fs::write(PAGE, page.ok_or_else(|| format!("{PAGE} must contain {BEGIN} and {END}"))?)?;
+    let mut charted = rows.to_vec();
+    charted.retain(|(row, _)| row.servers > 1 && row.systems.contains(&System::SocketIo));
+    Ok(fs::write(format!("docs/{CHART}"), chart::draw(CHART_TITLE, &charted))?)
 }
 
-/// Returns the generated section of the benchmarks page and its chart. If the results come from several runs, each
-/// table and chart block names its run, so that a partial update cannot pass off old results as new.
-fn render(mut rows: Vec<(&Row, Measured)>) -> (String, String) {
-    let mut runs = Vec::new();
-    for (_, measured) in &rows {
-        if !runs.contains(&measured.about) {
-            runs.push(measured.about.clone());
-        }
-    }
-    let label = |about: &str| match runs.iter().position(|run| run == about) {
-        Some(index) if runs.len() > 1 => format!(" (run {})", index + 1),
-        _ => String::new(),
-    };
-    let mut text = String::new();
-    for run in &runs {
-        text += &format!("*Measured{} with {run}*\n\n", label(run));
-    }
-    text += LEGEND;
+fn render(about: &str, rows: &[(&Row, Measured)]) -> String {
+    let mut text = format!("*Measured with {about}*\n\n{LEGEND}");
     text += &format!("![{CHART_TITLE}: chart of the tables below]({CHART})\n");
-    for group in rows.chunk_by(|a, b| a.0.description == b.0.description && a.1.about == b.1.about)
-    {
-        let (row, measured) = &group[0];
-        let (label, table) = (label(&measured.about), table::published(group));
-        text += &format!("\n### {}{label}\n\n{table}", row.description);
+    for group in rows.chunk_by(|a, b| a.0.description == b.0.description) {
+        let (row, _) = group[0];
+        text += &format!("\n### {}\n\n{}", row.description, table::published(group));
         if row.systems.contains(&System::RollcallEarlyJoin) {
             text += EARLY_JOIN_NOTE;
         }
     }
-    rows.retain(|(row, _)| row.servers > 1 && row.systems.contains(&System::SocketIo));
-    (text, chart::draw(CHART_TITLE, &rows, |measured| label(&measured.about)))
+    text
 }
 
 fn replaced(page: &str, text: &str) -> Option<String> {
@@ -80,7 +40,6 @@ fn replaced(page: &str, text: &str) -> Option<String> {
 }
 
 const PAGE: &str = "docs/benchmarks.md";
-const SAMPLES: &str = "docs/performance.json";
 const CHART: &str = "images/performance.svg";
 const CHART_TITLE: &str = "Results on three servers";
 const LEGEND: &str = "Values are medians over alternating turns, with their range; error counts are those of the worst turn.
@@ -95,51 +54,14 @@ const END: &str = "<!-- End of generated section. -->";
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn render_runs(abouts: [&str; 3]) -> (String, String) {
-        let measured =
-            abouts.map(|it| Measured { about: it.to_owned(), cells: vec![], others: 0.0 });
-        render(ROWS[1..].iter().zip(measured).collect())
-    }
+    use crate::rows::ROWS;
 
     #[test]
-    fn results_of_an_earlier_run_keep_their_label() {
-        let (text, chart) = render_runs(["new", "old", "old"]);
-        assert!(
-            text.starts_with("*Measured (run 1) with new*\n\n*Measured (run 2) with old*"),
-            "{text}"
-        );
-        let headings = text.lines().filter_map(|line| line.strip_prefix("### "));
-        let expected = [(0, 1), (1, 2), (2, 2)]
-            .map(|(row, run)| format!("{} (run {run})", ROWS[row + 1].description));
-        assert_eq!(headings.collect::<Vec<_>>(), expected);
-        assert!(chart.contains(&expected[0]) && chart.contains(&expected[2]), "{chart}");
-    }
-
-    #[test]
-    fn rows_of_one_run_share_a_table_and_need_no_label() {
-        let (text, chart) = render_runs(["new"; 3]);
+    fn rows_that_differ_only_in_their_servers_share_a_table() {
+        let measured = |row| (row, Measured { cells: vec![], others: 0.0 });
+        let text = render("this run", &ROWS[1..4].iter().map(measured).collect::<Vec<_>>());
+        assert!(text.starts_with("*Measured with this run*"), "{text}");
         assert_eq!(text.matches("### ").count(), 2, "{text}");
-        assert!(!text.contains("(run") && !chart.contains("(run"));
-    }
-
-    #[test]
-    fn a_full_run_forgets_the_optional_rows_of_the_stored_samples() {
-        let stored = include_str!("../../../../docs/performance.json");
-        let mut page = Page(serde_json::from_str(stored).expect("the stored samples are readable"));
-        page.0.insert("pusher-chat".to_owned(), page.0["chat-max-3"].clone());
-        page.forget_optional_rows();
-        assert!(page.0.contains_key("chat-max-3") && !page.0.contains_key("pusher-chat"));
-    }
-
-    #[test]
-    fn page_load_samples_without_a_column_are_still_rendered() {
-        let cell = serde_json::json!({ "system": "Rollcall", "samples": [{ "FirstVisit": 1990 }] });
-        let cells = vec![serde_json::from_value(cell).expect("a cell")];
-        let measured = Measured { about: String::new(), cells, others: 0.0 };
-        let (text, _) = render(vec![(&ROWS[0], measured)]);
-        assert!(text.replace(' ', "").contains("|Rollcall|1|–|–|1,990|"), "{text}");
-        assert!(text.ends_with(EARLY_JOIN_NOTE), "{text}");
     }
 
     #[test]

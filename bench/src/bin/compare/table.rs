@@ -2,25 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     plan::{Metric, Sample, System},
     rows::{Aim, Row},
 };
 
 /// The results of one benchmark, for all compared systems.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone)]
 pub(crate) struct Measured {
-    /// The benchmark run's command line, date, hardware and software versions.
-    pub(crate) about: String,
     pub(crate) cells: Vec<Cell>,
     /// The mean share of the CPUs that other processes used during the turns.
     pub(crate) others: f64,
 }
 
 /// The results of one system in one benchmark.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone)]
 pub(crate) struct Cell {
     pub(crate) system: System,
     /// One sample per round.
@@ -293,7 +289,7 @@ mod tests {
             cells[1].add(Ok(Sample::from([(row.metric(), theirs), (Metric::Lost, 0.0)])));
         }
         cells[2].add(Err("timed out".to_owned()));
-        (row, Measured { about: String::new(), cells: cells.into(), others: 0.0 })
+        (row, Measured { cells: cells.into(), others: 0.0 })
     }
 
     fn assert_contains(table: &str, expected: &str) {
