@@ -4,7 +4,7 @@ import { directory, freePorts, run, sleep, startApps, startRedis, untilSucceeds 
 
 /** @param {string} name A package that is installed only for benchmarks, so the type checker must not resolve it. */
 const load = (name) => import(name);
-const [{ once }, { writeFileSync }, { env }, { Worker }] = await Promise.all(
+const [{ once }, { mkdtempSync, writeFileSync }, { env }, { Worker }] = await Promise.all(
   ["events", "fs", "process", "worker_threads"].map((name) => load(`node:${name}`)),
 );
 globalThis.WebSocket = (await load("ws")).WebSocket;
@@ -49,9 +49,9 @@ export async function startRollcall(clients) {
   await once(proxies, "message");
   const urls = SERVERS.map((at) => `ws://127.0.0.1:${clients === "direct" ? ports[at] : proxy(CLIENTS, at)}/ws`);
   const servers = SERVERS.map((at) => {
-    const own = `serve --in-memory --id ${at + 1} --listen 127.0.0.1:${ports[at]} --advertise ${urls[at]}`;
+    const own = `serve --id ${at + 1} --listen 127.0.0.1:${ports[at]} --advertise ${urls[at]}`;
     const peers = others(at).map((to) => `--member=${to + 1}=ws://127.0.0.1:${proxy(at, to)}/peer`);
-    return run(env.ROLLCALL_BIN, [...own.split(" "), ...peers]);
+    return run(env.ROLLCALL_BIN, [...own.split(" "), ...peers, "--data-dir", mkdtempSync(`${directory}/data-`)]);
   });
   for (const url of urls) await untilSucceeds(env.ROLLCALL_BIN, ["status", "--server", url]);
   const { leader } = await (await fetch(`http://127.0.0.1:${ports[0]}/v1/status`)).json();

@@ -162,13 +162,13 @@ pub(crate) enum System {
 impl System {
     pub(crate) const fn label(self, servers: usize) -> &'static str {
         match self {
-            Self::Rollcall => "Rollcall",
+            Self::Rollcall => "Rollcall in memory",
             Self::RollcallDisk => "Rollcall on disk",
             Self::RollcallUnordered => "Rollcall, unordered",
             Self::RollcallPusher => "Rollcall, Pusher protocol",
             Self::RollcallManyThreads => "Rollcall, 32 threads",
             Self::RollcallTwoThreads => "Rollcall, 2 threads",
-            Self::RollcallEarlyJoin => "Rollcall, early join",
+            Self::RollcallEarlyJoin => "Rollcall on disk, early join",
             Self::Baseline => "Baseline Rollcall",
             Self::SocketIo if servers == 1 => "Socket.IO",
             Self::SocketIo => "Socket.IO with Redis",

@@ -76,7 +76,7 @@ const CHAT: Row = Row {
     servers: 3,
     users: 5000,
     seconds: 1.0,
-    systems: &[Rollcall, RollcallDisk, Baseline, SocketIo, Nats, Jetstream],
+    systems: &[RollcallDisk, Rollcall, Baseline, SocketIo, Nats, Jetstream],
     optional_systems: &[],
     metrics: &[Metric::Deliveries, DeliveryCpu, P99, Memory],
     aims: &[
@@ -88,7 +88,7 @@ const CHAT: Row = Row {
 const CHAT_ON_ONE: Row = Row {
     name: "chat-max-1",
     servers: 1,
-    systems: &[Rollcall, Baseline, SocketIo],
+    systems: &[RollcallDisk, Rollcall, Baseline, SocketIo],
     optional_systems: &[Nats, Jetstream],
     aims: &[
         Aim(Rollcall, Metric::Deliveries, 0.95, Some(Baseline)),
@@ -175,7 +175,7 @@ const WRITES: Row = Row {
     description: "Presence writes, 64 connections × 16 in flight",
     workload: Workload::Requests { operation: Operation::Write, in_flight: 16 },
     users: 64,
-    systems: &[Rollcall, RollcallDisk, Redis],
+    systems: &[RollcallDisk, Rollcall, Redis],
     metrics: &[Metric::Operations, Metric::OperationCpu],
     aims: &[],
     ..CHAT
@@ -219,7 +219,7 @@ pub(crate) const ROWS: &[Row] = &[
         workload: Workload::PageLoad,
         servers: 1,
         users: 1,
-        systems: &[Rollcall, RollcallEarlyJoin, SocketIo],
+        systems: &[RollcallDisk, RollcallEarlyJoin, SocketIo],
         metrics: &[
             Metric::FirstMessages,
             Metric::FirstVisit,
@@ -229,8 +229,8 @@ pub(crate) const ROWS: &[Row] = &[
         aims: &[
             Aim(RollcallEarlyJoin, Metric::FirstMessages, 0.85, Some(SocketIo)),
             Aim(RollcallEarlyJoin, Metric::FirstVisit, 1.2, Some(SocketIo)),
-            Aim(Rollcall, Metric::FirstVisit, 1.35, Some(SocketIo)),
-            Aim(Rollcall, Metric::NextVisit, 1.2, Some(SocketIo)),
+            Aim(RollcallDisk, Metric::FirstVisit, 1.35, Some(SocketIo)),
+            Aim(RollcallDisk, Metric::NextVisit, 1.2, Some(SocketIo)),
         ],
         ..CHAT
     },
@@ -324,8 +324,8 @@ pub(crate) const ROWS: &[Row] = &[
         users: 1500,
         // A Socket.IO client reconnects within 1.5 s.
         seconds: 2.0,
-        systems: &[Rollcall, SocketIo, Nats],
-        optional_systems: &[Jetstream],
+        systems: &[RollcallDisk, SocketIo, Nats],
+        optional_systems: &[Rollcall, Jetstream],
         metrics: &[Metric::PauseMax, Metric::PauseMedian, Metric::Lost],
         aims: &[],
         ..CHAT

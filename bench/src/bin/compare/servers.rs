@@ -102,7 +102,9 @@ impl Servers {
             let arguments =
                 format!("serve --config rollcall.toml --id {id} --listen 127.0.0.1:{port}");
             let mut command = command(&plan.program, &arguments);
-            command.args((plan.system != System::RollcallDisk).then_some("--in-memory"));
+            let is_on_disk =
+                matches!(plan.system, System::RollcallDisk | System::RollcallEarlyJoin);
+            command.args((!is_on_disk).then_some("--in-memory"));
             command.args(
                 (plan.system == System::RollcallUnordered).then_some("--unordered-transient"),
             );

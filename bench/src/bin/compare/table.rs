@@ -99,8 +99,8 @@ impl Measured {
             for (column, metric) in metrics.iter().enumerate() {
                 line.push(cell.text(*metric, column < MAIN_METRICS));
                 if column < MAIN_METRICS {
-                    let ratio = self.compare(row.systems[0], *metric, Some(cell.system));
-                    let ratio = ratio.filter(|_| cell.system != row.systems[0]);
+                    let ratio = self.compare(self.cells[0].system, *metric, Some(cell.system));
+                    let ratio = ratio.filter(|_| cell.system != self.cells[0].system);
                     line.push(ratio.map(|it| it.text(with_ratio_range)));
                 }
             }
@@ -303,7 +303,7 @@ mod tests {
     fn a_table_shows_paired_ratios_failures_and_the_worst_loss() {
         let (row, measured) = measured("chat-max-3");
         let table = measured.text(row);
-        assert_contains(&table, "| Rollcall | 300 (100–400) | – | – | – | – | – | 7 |");
+        assert_contains(&table, "| Rollcall in memory | 300 (100–400) | – | – | – | – | – | 7 |");
         assert_contains(&table, "| Socket.IO with Redis | 400 (200–600) | 0.50 (0.25–2.00) |");
         assert_contains(&table, "Core NATS failed: timed out.");
     }
@@ -316,7 +316,10 @@ mod tests {
             "| System | Servers | Deliveries/s | Ratio | CPU per delivery, µs |",
         );
         assert_contains(&table, "| Memory, MiB | Lost deliveries | |---");
-        assert_contains(&table, "| Rollcall | 3 | 300 (100–400) | – | – | – | – | – | 7 |");
+        assert_contains(
+            &table,
+            "| Rollcall in memory | 3 | 300 (100–400) | – | – | – | – | – | 7 |",
+        );
         assert_contains(&table, "| Socket.IO | 1 | 400 (200–600) | 0.50 | – | – | – | – | 0 |");
         assert_contains(&table, "`chat-max-1`: Core NATS failed: timed out.");
     }
