@@ -335,8 +335,8 @@ pub(crate) const ROWS: &[Row] = &[
         description: "2,000 users reconnect at once with TLS",
         workload: Workload::Storm,
         users: 2000,
-        // After a slow reconnect, standby connections open within 30 s.
-        seconds: 30.0,
+        // The time after the last standby connection opens, which includes its initial pings.
+        seconds: 5.0,
         systems: &[Rollcall, Baseline, Nats],
         metrics: &[Metric::ReturnCpu, Metric::SettledCpu, Metric::JoinTime],
         aims: &[Aim(Rollcall, Metric::ReturnCpu, 1.1, Some(Nats))],

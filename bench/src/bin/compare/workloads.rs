@@ -201,9 +201,10 @@ impl<'a> Run<'a> {
         (0..users).try_for_each(|user| self.load.cut(user))?;
         self.finish("resumes", |load| users.saturating_sub(load.joined))?;
         let (time, resumed) = (self.load.now() - start, cpu.micros());
+        let missing = |load: &Generator| sockets.saturating_sub(load.sockets().count());
+        self.wait(STANDBY_DELAY, missing)?;
+        self.finish("standby connections", missing)?;
         self.load.run_for(self.plan.duration)?;
-        self.finish("standby connections", |load| sockets.saturating_sub(load.sockets().count()))?;
-        self.load.run_for(SETTLE)?;
         Ok(Sample::from([
             (Metric::ReturnCpu, resumed / users as f64),
             (Metric::SettledCpu, cpu.micros() / users as f64),
@@ -443,6 +444,8 @@ const fn sender(plan: &Plan, turn: usize) -> usize {
 const CONCURRENT_USERS: usize = 100;
 /// Rollcall and NATS exchange extra pings for this long after a connection opens.
 const INITIAL_PINGS: Duration = Duration::from_secs(5);
+/// The longest that a client delays its standby connections after a slow reconnect.
+const STANDBY_DELAY: Duration = Duration::from_secs(30);
 const WARM_UP: Duration = Duration::from_millis(1500);
 /// The unmeasured start of a turn, in which the load reaches its steady state and refills the CPU caches.
 const LEAD_IN: Duration = Duration::from_millis(200);
