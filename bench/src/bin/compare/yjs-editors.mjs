@@ -1,4 +1,4 @@
-// Yjs editors on one system's own provider: `node yjs-editors.mjs PROVIDER URL WORKLOAD EDITORS`.
+// Yjs editors on one system's own provider: `node yjs-editors.mjs PROVIDER URL WORKLOAD EDITORS DOCS_DIRECTORY`.
 // It prints a line when it is ready. For each line of input, a number of milliseconds, it prints the result of one
 // turn.
 
@@ -9,10 +9,10 @@ import * as Y from "yjs";
 
 /** @param {string} name A package that is installed only for benchmarks, so the type checker must not resolve it. */
 const load = (name) => import(name);
-const [{ WebSocket }, { createInterface }, { argv, stdin, exit }] = await Promise.all(
-  ["ws", "node:readline", "node:process"].map(load),
+const [{ WebSocket }, { readdirSync, readFileSync }, { createInterface }, { argv, stdin, exit }] = await Promise.all(
+  ["ws", "node:fs", "node:readline", "node:process"].map(load),
 );
-const [provider, url, workload, editors] = argv.slice(2);
+const [provider, url, workload, editors, docs] = argv.slice(2);
 
 /** The TCP sockets of the editor that is being opened. @type {Editor["sockets"]} */
 let opening = [];
@@ -137,17 +137,32 @@ async function typing(pause) {
   };
 }
 
+/** The paragraphs of Rollcall's documentation, without code, tables or markup. Repeated text would favour compression. */
+function readProse() {
+  /** @type {string[]} */
+  const files = readdirSync(docs, { recursive: true });
+  const pages = files.filter((file) => file.endsWith(".md")).sort();
+  return pages
+    .map((page) => readFileSync(`${docs}/${page}`, "utf8"))
+    .join("\n")
+    .replace(/```[^]*?```|^[|#<].*|\]\(.*?\)|[[`*]/gm, "")
+    .replace(/\s+/g, " ");
+}
+
 /**
  * Sets up a document that stays open in one editor. A turn measures the time from connecting to having its content.
  * @returns {Promise<(ms: number) => Promise<Result>>}
  */
 async function reopening() {
   const { doc, text } = await open("large");
+  const prose = readProse();
   // Words at scattered positions, with a few deletions, give the many small items of a document that people wrote.
   for (let edit = 0, size = 0; size < DOCUMENT_BYTES; size = Y.encodeStateAsUpdate(doc).length) {
     doc.transact(() => {
       for (const end = edit + 200; edit < end; edit++) {
-        text.insert((edit * 7919) % (text.length + 1), "the quick brown fox jumps over it ");
+        const words = prose.slice(edit * EDIT_LENGTH, (edit + 1) * EDIT_LENGTH);
+        if (!words) throw new Error(`${docs} has too little prose; run from the repository root`);
+        text.insert((edit * 7919) % (text.length + 1), words);
         if (edit % 5 === 0) text.delete((edit * 104_729) % (text.length - 3), 3);
       }
     });
@@ -169,6 +184,7 @@ async function reopening() {
 }
 
 const WARM_UP_MS = 10_000;
+const EDIT_LENGTH = 34;
 const DOCUMENT_BYTES = 300_000;
 /** @type {Record<string, () => Promise<(ms: number) => Promise<Result>>>} */
 const WORKLOADS = {

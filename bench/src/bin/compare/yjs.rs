@@ -57,6 +57,7 @@ impl Editors {
         let arguments =
             format!("--no-warnings yjs-editors.mjs {provider} {url} {editing:?} {}", plan.users);
         let mut node = command(&programs::node()?, &arguments);
+        node.arg(std::path::absolute("docs")?);
         let mut child =
             node.current_dir(directory).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
