@@ -20,7 +20,7 @@ pub(crate) fn publish(plan: &Plan, servers: &Servers) -> Result<Sample> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_nodelay(true)?;
     let body = format!(r#"{{"room":"room0","data":{}}}"#, payload::encode(0, plan.payload_bytes()));
-    let request = publish_request(port, &body);
+    let request = publish_request(port, "", &body);
     let (mut stream, mut times) = (BufReader::new(stream), Vec::new());
     let (cpu, start) = (CpuMeter::start(&servers.pids()), Instant::now());
     while times.is_empty() || start.elapsed() < plan.duration.min(CONNECTION_AGE) {
@@ -41,10 +41,10 @@ pub(crate) fn publish(plan: &Plan, servers: &Servers) -> Result<Sample> {
     ]))
 }
 
-pub(crate) fn publish_request(port: u16, body: &str) -> String {
+pub(crate) fn publish_request(port: u16, headers: &str, body: &str) -> String {
     format!(
         "POST /v1/messages HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
+         {headers}Content-Length: {}\r\n\r\n{body}",
         body.len()
     )
 }

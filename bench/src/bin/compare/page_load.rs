@@ -2,21 +2,33 @@
 //! a slow link.
 //!
 //! The page comes from an application's own origin, and its client library and WebSocket from the server under test.
-//! Both origins are behind the link. Chromium needs no driver: the page reports its result by navigating to a control
-//! page, which is not behind the link, and which starts the next visit.
+//! Both origins use TLS and are behind the link, and the page contains the user's token.
+//!
+//! Chromium needs no driver: the page reports its result by navigating to a control page, which is not behind the
+//! link, and which starts the next visit.
 
 use std::{
+    fs,
     io::{self, BufReader, Write as _},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Stdio},
-    sync::mpsc::{self, Receiver, SyncSender},
+    sync::{
+        Arc,
+        mpsc::{self, Receiver, SyncSender},
+    },
     thread,
     time::Duration,
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use ring::digest::{SHA256, digest};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use tokio_rustls::rustls::{
+    ClientConnection, ServerConfig, ServerConnection, StreamOwned,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+};
 
 use crate::{
     http::{publish_request, read_head},
@@ -40,20 +52,27 @@ pub(crate) struct PageLoad {
 
 impl PageLoad {
     pub(crate) fn start(plan: &Plan, servers: Servers, directory: &Path) -> Result<Self> {
+        let issuer = servers.issuer.as_ref().expect("the workload has tokens");
         if plan.system != System::SocketIo {
-            publish_history(servers.ports[0])?;
+            publish_history(&servers, &issuer.sign_with("app", &json!({ "publish": ["*"] })))?;
         }
         let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let (site, to_site, to_server) = (listen()?, listen()?, listen()?);
         let (site_address, server) = (site.local_addr()?, to_server.local_addr()?);
         // `localhost` is a different site than 127.0.0.1, so the control page shares no renderer with the visits.
-        let control_url = format!("http://localhost:{}/control", site_address.port());
-        let pages = [page(plan.system, server, &control_url), control_page(to_site.local_addr()?)];
+        let control_url = format!("https://localhost:{}/control", site_address.port());
+        let page = page(plan.system, server, &issuer.sign(USER), &control_url);
+        let pages = [page, control_page(to_site.local_addr()?)];
+        let tls = site_tls(directory)?;
         let (sender, reports) = mpsc::sync_channel(4);
         thread::spawn(move || {
             for stream in site.incoming().flatten() {
                 let (pages, sender) = (pages.clone(), sender.clone());
-                thread::spawn(move || respond(stream, &pages, &sender));
+                let connection =
+                    ServerConnection::new(Arc::clone(&tls)).expect("the settings are valid");
+                thread::spawn(move || {
+                    respond(StreamOwned::new(connection, stream), &pages, &sender)
+                });
             }
         });
         let entrances =
@@ -93,6 +112,7 @@ impl Contestant for PageLoad {
         let profile = tempfile::tempdir_in(&self.directory)?;
         let mut chromium = command(&programs::chromium()?, FLAGS);
         chromium.arg(format!("--user-data-dir={}", profile.path().display()));
+        chromium.arg(trust_flag(&self.directory)?);
         chromium.args([LOOPBACK_ONLY, &format!("{}?start", self.control_url)]);
         chromium.env("HOME", profile.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let _browser = Browser(chromium.spawn()?);
@@ -124,10 +144,28 @@ impl Drop for Browser {
     }
 }
 
-fn publish_history(port: u16) -> Result {
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+/// The application's origin uses the certificate of the server under test.
+fn site_tls(directory: &Path) -> Result<Arc<ServerConfig>> {
+    let chain = vec![CertificateDer::from_pem_file(directory.join("cert.pem"))?];
+    let key = PrivateKeyDer::from_pem_file(directory.join("key.pem"))?;
+    Ok(Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?))
+}
+
+/// Makes Chromium trust that certificate's key. If it only ignored certificate errors, it would cache no response.
+fn trust_flag(directory: &Path) -> Result<String> {
+    let key = rcgen::KeyPair::from_pem(&fs::read_to_string(directory.join("key.pem"))?)?;
+    let hash = STANDARD.encode(digest(&SHA256, &key.public_key_der()));
+    Ok(format!("--ignore-certificate-errors-spki-list={hash}"))
+}
+
+fn publish_history(servers: &Servers, token: &str) -> Result {
+    let port = servers.ports[0];
+    let tls = servers.tls.clone().expect("the workload has TLS");
+    let connection = ClientConnection::new(tls, Ipv4Addr::LOCALHOST.into())?;
+    let mut stream = StreamOwned::new(connection, TcpStream::connect((Ipv4Addr::LOCALHOST, port))?);
+    let authorization = format!("Authorization: Bearer {token}\r\n");
     let body = json!({ "messages": history() }).to_string();
-    stream.write_all(publish_request(port, &body).as_bytes())?;
+    stream.write_all(publish_request(port, &authorization, &body).as_bytes())?;
     let head = read_head(&mut BufReader::new(stream))?;
     if !head.starts_with("HTTP/1.1 200") {
         return Err(format!("publishing the history failed: {head:?}").into());
@@ -139,26 +177,26 @@ fn publish_history(port: u16) -> Result {
 fn early_join(server: SocketAddr) -> String {
     let script = include_str!("../../../../docs/guides/early-join-script.txt");
     let options = format!(
-        r#"{{ server: "ws://{server}/ws", room: "general", as: name, history: {HISTORY} }}"#
+        r#"{{ server: "wss://{server}/ws", token, room: "general", as: name, history: {HISTORY} }}"#
     );
     script.replace("OPTIONS", &options)
         + "<script>rollcallEarly.messages.then((messages) => messages && show(messages));</script>"
 }
 
 /// A page that joins a room as the product's documentation shows, and reports the time since its navigation began.
-fn page(system: System, server: SocketAddr, control_url: &str) -> String {
+fn page(system: System, server: SocketAddr, token: &str, control_url: &str) -> String {
     let early =
         if system == System::RollcallEarlyJoin { early_join(server) } else { String::new() };
     let join = if system == System::SocketIo {
         format!(
-            r#"import {{ io }} from "http://{server}/socket.io.esm.min.js";
-            const socket = io("http://{server}", {{ transports: ["websocket"] }});
+            r#"import {{ io }} from "https://{server}/socket.io.esm.min.js";
+            const socket = io("https://{server}", {{ auth: {{ token }} }});
             const {{ messages }} = await socket.emitWithAck("join", "general", name, true);"#
         )
     } else {
         format!(
-            r#"import {{ Rollcall }} from "http://{server}/client/rollcall.js";
-            const rollcall = await Rollcall.connect({{ servers: ["ws://{server}/ws"] }});
+            r#"import {{ Rollcall }} from "https://{server}/client/rollcall.js";
+            const rollcall = await Rollcall.connect({{ servers: ["wss://{server}/ws"], token }});
             const room = await rollcall.join("general", {{ as: name, history: {HISTORY} }});
             const messages = [];
             while (messages.length < {HISTORY}) messages.push((await room.next()).value);"#
@@ -167,7 +205,8 @@ fn page(system: System, server: SocketAddr, control_url: &str) -> String {
     format!(
         r#"<!doctype html><link rel="icon" href="data:,">
         <script>
-        const name = "user" + Date.now();
+        const name = "{USER}";
+        const token = "{token}";
         const report = (query) => location.replace("{control_url}?" + query);
         addEventListener("error", (event) => report(event.message ?? "a script did not load"), true);
         const now = () => Math.round(performance.now());
@@ -185,17 +224,18 @@ fn page(system: System, server: SocketAddr, control_url: &str) -> String {
 fn control_page(site: SocketAddr) -> String {
     format!(
         r#"<!doctype html><link rel="icon" href="data:,">
-        <script>setTimeout(() => location.replace("http://{site}/"), {PAUSE_MS});</script>"#
+        <script>setTimeout(() => location.replace("https://{site}/"), {PAUSE_MS});</script>"#
     )
 }
 
 /// Responds to one request, with the control page or else with the application's page.
 fn respond(
-    mut stream: TcpStream,
+    mut stream: StreamOwned<ServerConnection, TcpStream>,
     [page, control]: &[String; 2],
     reports: &SyncSender<String>,
 ) -> io::Result<()> {
-    let head = read_head(&mut BufReader::new(&stream))?;
+    stream.sock.set_nodelay(true)?;
+    let head = read_head(&mut BufReader::new(&mut stream))?;
     let target = head.split(' ').nth(1).unwrap_or_default();
     let query = after(target.as_bytes(), "/control?");
     let body = query.map_or(page, |query| {
@@ -205,9 +245,11 @@ fn respond(
     let headers = "Content-Type: text/html\r\nCache-Control: no-store\r\nConnection: close";
     let response =
         format!("HTTP/1.1 200 OK\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(response.as_bytes())
+    stream.write_all(response.as_bytes())?;
+    stream.flush()
 }
 
+const USER: &str = "ann";
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const BYTES_PER_S: u32 = 1_600_000 / 8;
 const PAUSE_MS: u32 = 600;

@@ -50,7 +50,11 @@ impl Plan {
     }
 
     pub(crate) fn uses_tls(&self) -> bool {
-        matches!(self.workload, Workload::Idle { tls: true } | Workload::Storm)
+        matches!(self.workload, Workload::Idle { tls: true }) || self.uses_tokens()
+    }
+
+    pub(crate) const fn uses_tokens(&self) -> bool {
+        matches!(self.workload, Workload::Storm | Workload::PageLoad)
     }
 
     /// Whether the workload requires every user to learn who else is in its room.

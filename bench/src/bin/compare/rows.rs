@@ -215,7 +215,7 @@ const OPENING: Row = Row {
 pub(crate) const ROWS: &[Row] = &[
     Row {
         name: "page-load",
-        description: "Navigation to a joined room, at 150 ms round trip and 1.6 Mbit/s",
+        description: "Navigation to a joined room with TLS and a token, at 150 ms round trip and 1.6 Mbit/s",
         workload: Workload::PageLoad,
         servers: 1,
         users: 1,

@@ -27,7 +27,7 @@ pub(crate) struct Servers {
     /// The ports that clients connect to.
     pub(crate) ports: Vec<u16>,
     pub(crate) tls: Option<Arc<ClientConfig>>,
-    /// Set if users need tokens.
+    /// Set if the workload has tokens.
     pub(crate) issuer: Option<Issuer>,
     /// The server that leads the JetStream stream.
     pub(crate) stream_leader: Option<usize>,
@@ -43,6 +43,9 @@ impl Servers {
         servers.directory = directory.to_owned();
         servers.ports = servers.free_ports(plan.servers)?;
         servers.tls = plan.uses_tls().then(|| create_certificate(directory)).transpose()?;
+        if plan.uses_tokens() {
+            servers.issuer = Some(Issuer::new(&directory.join("issuer.pem"))?);
+        }
         match plan.system {
             System::Rollcall
             | System::RollcallDisk
@@ -88,9 +91,8 @@ impl Servers {
         if plan.uses_tls() {
             config += "tls_cert = 'cert.pem'\ntls_key = 'key.pem'\n";
         }
-        if plan.workload == Workload::Storm {
-            self.issuer = Some(Issuer::new(&self.directory.join("issuer.pem"))?);
-            config += "[auth]\nkeys = 'issuer.pem'\n";
+        if plan.uses_tokens() {
+            config += "allow_origins = ['https://127.0.0.1:*']\n[auth]\nkeys = 'issuer.pem'\n";
         }
         if plan.system == System::RollcallPusher {
             config += &format!(
@@ -149,7 +151,7 @@ impl Servers {
                 .envs(redis.iter().map(|port| ("REDIS_URL", format!("redis://127.0.0.1:{port}"))));
             command.envs(slow_heartbeat(plan, "PING_INTERVAL_MS"));
             if plan.workload == Workload::PageLoad {
-                command.env("SERVE_CLIENT", "1");
+                command.env("SERVE_CLIENT", "1").env("TOKEN_KEY", "issuer.pem");
                 command.env("HISTORY", crate::payload::history().to_string());
             }
             if plan.uses_tls() {

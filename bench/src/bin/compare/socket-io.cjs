@@ -1,7 +1,9 @@
 // A Socket.IO chat server: `node socket-io.cjs PORT`. REDIS_URL enables the Redis adapter; TLS_CERT and TLS_KEY enable TLS.
-// PING_INTERVAL_MS replaces the default heartbeat interval, and SERVE_CLIENT serves the browser client.
+// PING_INTERVAL_MS replaces the default heartbeat interval. SERVE_CLIENT serves the browser client, with the default
+// transports. TOKEN_KEY names the public key of the ES256 tokens that clients then need.
 // HISTORY is a JSON array of messages, which a join then returns with the members.
 
+const { createPublicKey, verify } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const { createAdapter } = require("@socket.io/redis-adapter");
 const { createClient } = require("redis");
@@ -21,13 +23,30 @@ function serveClient(http) {
   });
 }
 
+/**
+ * @param {Server} io
+ * @param {import("node:crypto").KeyObject} key
+ */
+function requireTokens(io, key) {
+  io.use((socket, next) => {
+    const [header, claims, signature = ""] = String(socket.handshake.auth.token).split(".");
+    const signed = Buffer.from(`${header}.${claims}`);
+    const isValid =
+      verify("sha256", signed, { key, dsaEncoding: "ieee-p1363" }, Buffer.from(signature, "base64url")) &&
+      JSON.parse(Buffer.from(claims, "base64url").toString()).exp > Date.now() / 1000;
+    next(isValid ? undefined : new Error("invalid token"));
+  });
+}
+
 async function main() {
-  const { REDIS_URL, TLS_CERT, TLS_KEY, PING_INTERVAL_MS = 25000, SERVE_CLIENT } = process.env;
+  const { REDIS_URL, TLS_CERT, TLS_KEY, PING_INTERVAL_MS = 25000, SERVE_CLIENT, TOKEN_KEY } = process.env;
   const http = TLS_CERT
     ? require("node:https").createServer({ cert: readFileSync(TLS_CERT), key: readFileSync(TLS_KEY) })
     : require("node:http").createServer();
   if (SERVE_CLIENT) serveClient(http);
-  const io = new Server(http, { transports: ["websocket"], serveClient: false, pingInterval: Number(PING_INTERVAL_MS) });
+  const access = SERVE_CLIENT ? { cors: { origin: "*" } } : { transports: ["websocket"] };
+  const io = new Server(http, { ...access, serveClient: false, pingInterval: Number(PING_INTERVAL_MS) });
+  if (TOKEN_KEY) requireTokens(io, createPublicKey(readFileSync(TOKEN_KEY)));
   const redis = REDIS_URL && (await createClient({ url: REDIS_URL }).connect());
   if (redis) io.adapter(createAdapter(redis, await redis.duplicate().connect()));
   const rooms = new Map();

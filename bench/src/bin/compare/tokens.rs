@@ -7,6 +7,7 @@ use ring::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair},
 };
+use serde_json::{Value, json};
 
 use crate::plan::Result;
 
@@ -23,11 +24,13 @@ impl Issuer {
     }
 
     pub(crate) fn sign(&self, subject: &str) -> String {
+        self.sign_with(subject, &json!({ "register": ["*/{sub}"], "watch": ["*"] }))
+    }
+
+    pub(crate) fn sign_with(&self, subject: &str, permissions: &Value) -> String {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let claims = serde_json::json!({
-            "sub": subject, "iat": now, "exp": now + 3600,
-            "rollcall": { "register": ["*/{sub}"], "watch": ["*"] },
-        });
+        let claims =
+            json!({ "sub": subject, "iat": now, "exp": now + 3600, "rollcall": permissions });
         let parts =
             [r#"{"alg":"ES256"}"#, &claims.to_string()].map(|it| URL_SAFE_NO_PAD.encode(it));
         let message = parts.join(".");
