@@ -6,12 +6,12 @@ pub(crate) mod long_room;
 pub(crate) mod ownership;
 pub(crate) mod traffic;
 
-use std::{fs, ops::Range, time::Instant};
+use std::{fs, ops::Range, path::Path, time::Instant};
 
 use futures::FutureExt as _;
 use rollcall_tests::{
     http::{Metrics, get_as_operator},
-    server::{Server, StorageMode, new_directory},
+    server::{Server, StorageMode, binary, new_directory},
     wire::eventually,
 };
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ use tempfile::TempDir;
 
 use crate::{
     figure::{Figure, row},
+    history::baseline,
     link::Link,
     turns::{bytes_per_write, compare, data, environment, scaled, take_turns},
     usage::memory_kib,
@@ -33,17 +34,20 @@ pub(crate) const MEMORY: Figure = Figure {
         row("with an archive", "MiB"),
         row("without, filled once", "MiB"),
         row("without, after as many writes", "MiB"),
-        row("with, less 700 B per room / filled once", ""),
-        row("with, less 700 B per room / after as many writes", "").at_most(1.25),
+        row("with, less 732 B per room / filled once", ""),
+        row("with, less 732 B per room / after as many writes", "").at_most(1.25),
     ],
     measure: |_| memory().boxed_local(),
 };
 
 pub(crate) const ROOM_MEMORY: Figure = Figure {
     name: "archive-room-memory",
-    description: "An in-memory server archives 200,000 rooms with one entry each. The growth of its resident memory is \
-           compared with that of a server on which the same writes overwrite one entry.",
-    rows: &[row("memory per archived room", "B").at_most(ROOM_BYTES)],
+    description: "An in-memory server archives 200,000 rooms with one entry each. The result is the slope of its \
+           resident memory. ROLLCALL_BASELINE_BIN is measured in the same way; release 0.6.0 has no filter of names.",
+    rows: &[
+        row("memory per archived room", "B").at_most(ROOM_BYTES),
+        row("more than the baseline", "B").at_most(FILTER_BYTES),
+    ],
     measure: |_| room_memory().boxed_local(),
 };
 
@@ -87,7 +91,12 @@ struct Archiving {
 impl Archiving {
     /// `budgets` has the keys of the rule for `docs/`. Without `has_directory`, an in-memory server keeps its objects in
     /// memory.
-    async fn start(storage: StorageMode, budgets: &str, has_directory: bool) -> Self {
+    async fn start(
+        binary: &Path,
+        storage: StorageMode,
+        budgets: &str,
+        has_directory: bool,
+    ) -> Self {
         let directory = new_directory();
         let [rules, archive] = ["rules.toml", "archive"].map(|it| directory.path().join(it));
         let rule =
@@ -98,6 +107,7 @@ impl Archiving {
         if has_directory {
             server.add_flags(&[&format!("--archive={}", archive.display())]);
         }
+        server.set_binary(binary);
         server.wrap(environment(&[]));
         server.restart();
         eventually("the rule applies", async || {
@@ -112,8 +122,7 @@ impl Archiving {
     }
 
     async fn with_state_bytes(storage: StorageMode, bytes: u64) -> Self {
-        Self::start(storage, &format!("state_bytes = {bytes}\nroom_state_bytes = 65536"), true)
-            .await
+        Self::start(&binary(), storage, &state_budgets(bytes), true).await
     }
 
     async fn wait_until_archived(&self, room: &str) {
@@ -151,16 +160,25 @@ async fn memory() -> Vec<f64> {
 
 async fn room_memory() -> Vec<f64> {
     let budget = scaled(4 << 20).max(128 << 10);
-    let start = async || Archiving::with_state_bytes(StorageMode::Memory, budget).await;
-    let (both, data) = ([start().await, start().await], data());
-    let (_, bytes) = bytes_per_write(both.each_ref().map(|it| &it.server), |at, link, numbers| {
-        let commit = |number: u64| {
-            let room = room("docs", if at == 0 { number } else { 0 });
-            format!(r#"{{"changes":[{{"room":"{room}","key":"k","set":{data}}}]}}"#)
-        };
-        link.call_with_retries("Commit", numbers.map(commit), "Committed", SMALL_BATCH);
-    });
-    vec![bytes]
+    let data = data();
+    let commit = |number| {
+        let room = room("docs", number);
+        format!(r#"{{"changes":[{{"room":"{room}","key":"k","set":{data}}}]}}"#)
+    };
+    let measure = async |binary: &Path| {
+        let archiving =
+            Archiving::start(binary, StorageMode::Memory, &state_budgets(budget), true).await;
+        bytes_per_write(&archiving.server, scaled(200_000), |link, numbers| {
+            link.call_with_retries("Commit", numbers.map(commit), "Committed", SMALL_BATCH);
+        })
+    };
+    let new = measure(&binary()).await;
+    let Some(baseline) = baseline() else { return vec![new, f64::NAN] };
+    vec![new, new - measure(&baseline).await]
+}
+
+fn state_budgets(bytes: u64) -> String {
+    format!("state_bytes = {bytes}\nroom_state_bytes = 65536")
 }
 
 async fn opening() -> Vec<f64> {
@@ -198,7 +216,7 @@ async fn million() -> Vec<f64> {
     let (mut contestants, data) = (Vec::new(), data());
     for rooms in [1_000, scaled(1_000_000).max(1_000)] {
         let budgets = format!("message_bytes = {}\nroom_message_bytes = 8192", 16 * rooms);
-        let archiving = Archiving::start(StorageMode::Memory, &budgets, false).await;
+        let archiving = Archiving::start(&binary(), StorageMode::Memory, &budgets, false).await;
         let mut link = Link::open(&archiving.server);
         let message = |number| format!(r#"{{"room":"{}","data":{data}}}"#, room("docs", number));
         link.call_with_retries("Publish", (0..rooms).map(message), "Published", SMALL_BATCH);
@@ -263,5 +281,7 @@ const DOCUMENT_BYTES: usize = 50_000;
 /// What a document counts in a budget.
 const COUNTED_BYTES: u64 = 51_292;
 /// The most memory that an archived room may take.
-const ROOM_BYTES: f64 = 700.0;
+const ROOM_BYTES: f64 = 700.0 + FILTER_BYTES;
+/// The most memory that the filter of an object's names may take.
+const FILTER_BYTES: f64 = 32.0;
 const SMALL_BATCH: usize = 50;

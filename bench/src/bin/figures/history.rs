@@ -31,8 +31,8 @@ pub(crate) const EVICTION: Figure = Figure {
 
 pub(crate) const MEMORY: Figure = Figure {
     name: "rooms-message-memory",
-    description: "An in-memory server retains 200,000 messages in 1,000 rooms. Its resident memory is compared with \
-           that of a server that evicts the same messages. ROLLCALL_BASELINE_BIN is measured in the same way.",
+    description: "An in-memory server retains a million messages in 1,000 rooms. The result is the slope of its \
+           resident memory. ROLLCALL_BASELINE_BIN is measured in the same way.",
     rows: &[
         row("memory per message, beyond its data", "B"),
         row("memory / bytes counted in the budget", ""),
@@ -74,12 +74,12 @@ async fn eviction() -> Vec<f64> {
 
 async fn memory() -> Vec<f64> {
     let measure = async |binary: &Path| {
-        let servers =
-            ["MESSAGE_BYTES=1073741824", "MESSAGE_BYTES=1024"].map(|it| start(binary, &[it]));
-        let (messages, bytes) = bytes_per_write(servers.each_ref(), |_, link, numbers| {
+        let server = start(binary, &["MESSAGE_BYTES=1073741824"]);
+        let messages = scaled(1_000_000);
+        let bytes = bytes_per_write(&server, messages, |link, numbers| {
             publish(link, numbers, scaled(1_000))
         });
-        let counted = metric(&servers[0], "rollcall_messages_bytes").await / messages;
+        let counted = metric(&server, "rollcall_messages_bytes").await / messages as f64;
         (bytes - DATA_BYTES as f64, bytes / counted)
     };
     let (new, share) = measure(&binary()).await;

@@ -43,8 +43,8 @@ pub(crate) const COST: Figure = Figure {
 
 pub(crate) const MEMORY: Figure = Figure {
     name: "rooms-state-memory",
-    description: "An in-memory server has 200,000 entries in 1,000 rooms. Its resident memory is compared with that of \
-           a server on which the same writes overwrite one key.",
+    description: "An in-memory server stores a million entries in 1,000 rooms. The result is the slope of its \
+           resident memory.",
     rows: &[
         row("memory per entry, beyond its key and value", "B"),
         row("memory / bytes counted in the budget", ""),
@@ -156,12 +156,12 @@ fn answers(link: &mut Link) -> f64 {
 }
 
 async fn memory() -> Vec<f64> {
-    let servers = [(); 2].map(|()| start(&binary(), &[]));
-    let (entries, bytes) = bytes_per_write(servers.each_ref(), |at, link, numbers| match at {
-        0 => set(link, "room", numbers, scaled(1_000)),
-        _ => set(link, "room", numbers.map(|_| 0), 1),
+    let server = start(&binary(), &["STATE_BYTES=1073741824"]);
+    let entries = scaled(1_000_000);
+    let bytes = bytes_per_write(&server, entries, |link, numbers| {
+        set(link, "room", numbers, scaled(1_000))
     });
-    let counted = metric(&servers[0], "rollcall_state_bytes").await / entries;
+    let counted = metric(&server, "rollcall_state_bytes").await / entries as f64;
     vec![bytes - (KEY_BYTES + DATA_BYTES) as f64, bytes / counted]
 }
 

@@ -1,5 +1,4 @@
-//! Servers without rate limits, and comparisons of their CPU time and memory, for the benchmarks whose names start with
-//! `rooms-` or `archive-`.
+//! Servers without rate limits, and comparisons of their CPU time and memory, which most figures share.
 
 use std::{ops::Range, path::Path};
 
@@ -75,27 +74,32 @@ pub(crate) fn data() -> String {
     format!(r#""{}""#, "x".repeat(DATA_BYTES - 2))
 }
 
-/// Applies the same numbered writes to a server that retains their data (index 0) and to one that does not (index 1).
-/// Returns the number of writes, and by how many bytes per write the first server's resident memory grows faster.
+/// Applies `count` numbered writes, and returns by how many bytes per write the server's resident memory grows.
 ///
-/// The replicated log and the history of changes share the data of recent writes, so a warm-up fills them first.
+/// The replicated log and the allocator's free pages vary by tens of megabytes, so this is a slope over many readings.
+/// It omits the first third, in which the log and the history of changes fill.
 pub(crate) fn bytes_per_write(
-    servers: [&Server; 2],
-    write: impl Fn(usize, &mut Link, Range<u64>),
-) -> (f64, f64) {
-    let (mut links, step) = (servers.map(Link::open), scaled(1_000));
-    let mut difference_after = |steps: Range<u64>| {
-        for first in steps.map(|it| it * step) {
-            links
-                .iter_mut()
-                .enumerate()
-                .for_each(|(at, link)| write(at, link, first..first + step));
-        }
-        let [full, empty] = servers.map(|it| memory_kib(&[it.pid()]).expect("the servers run"));
-        (full - empty) * 1024.0
-    };
-    let (before, after) = (difference_after(0..70), difference_after(70..200));
-    ((200 * step) as f64, (after - before) / (130 * step) as f64)
+    server: &Server,
+    count: u64,
+    write: impl Fn(&mut Link, Range<u64>),
+) -> f64 {
+    let mut link = Link::open(server);
+    let step = count / READINGS;
+    let mut readings = Vec::new();
+    for number in 0..READINGS {
+        write(&mut link, number * step..(number + 1) * step);
+        readings.push(memory_kib(&[server.pid()]).expect("the server runs") * 1024.0);
+    }
+    slope(&readings[readings.len() / 3..]) / step as f64
+}
+
+/// The median of the slopes between all pairs of evenly spaced values, which ignores outliers.
+pub(crate) fn slope(values: &[f64]) -> f64 {
+    let pairs = (0..values.len()).flat_map(|to| (0..to).map(move |from| (from, to)));
+    let mut slopes: Vec<_> =
+        pairs.map(|(from, to)| (values[to] - values[from]) / (to - from) as f64).collect();
+    slopes.sort_by(f64::total_cmp);
+    median(&slopes)
 }
 
 /// The value of the first sample of a metric.
@@ -109,6 +113,7 @@ pub(crate) async fn metric(server: &Server, name: &str) -> f64 {
 pub(crate) const DATA_BYTES: usize = 200;
 /// The number of measured runs of each benchmark variant in a comparison.
 const TURNS: usize = 10;
+const READINGS: u64 = 200;
 const UNLIMITED: [&str; 7] = [
     "HEARTBEAT_MS=600000",
     "LINK_REQUESTS_S=1000000",

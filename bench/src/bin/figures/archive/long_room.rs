@@ -20,8 +20,7 @@ use crate::{
     figure::{Figure, row},
     history::baseline,
     link::Link,
-    report::median,
-    turns::{compare, data, metric, scaled, take_turns},
+    turns::{compare, data, metric, scaled, slope, take_turns},
     usage::memory_kib,
 };
 
@@ -135,15 +134,6 @@ async fn ten_million() -> Vec<f64> {
     let later = compare(take_turns(|at| seconds(at, 20) * 1e6));
     let growth = slope(&memory[STEPS as usize / 10 - 1..]) * STEPS as f64;
     [&[segments, growth], &first[..], &later].concat()
-}
-
-/// The median of the slopes between all pairs of evenly spaced values, which ignores outliers.
-fn slope(values: &[f64]) -> f64 {
-    let pairs = (0..values.len()).flat_map(|to| (0..to).map(move |from| (from, to)));
-    let mut slopes: Vec<_> =
-        pairs.map(|(from, to)| (values[to] - values[from]) / (to - from) as f64).collect();
-    slopes.sort_by(f64::total_cmp);
-    median(&slopes)
 }
 
 /// Publishes short messages, 100 in a commit.
