@@ -7,9 +7,9 @@ use futures::FutureExt as _;
 use rustix::process::Signal;
 
 use crate::{
-    archive, attacks, burst, capacity, disk,
+    archive, attacks, audience, burst, capacity, disk,
     figure::{Figure, Row, row},
-    heavy_reader, herd, history, messages, node,
+    heavy_reader, herd, history, messages, monitoring, node,
     outage::{self, Outage, Role},
     reactions, revocations, scale, sessions, slow_store, state, store, webhooks,
 };
@@ -71,6 +71,8 @@ pub(crate) const FIGURES: &[Figure] = &[
         },
     },
     herd::FIGURE,
+    audience::FIGURE,
+    monitoring::FIGURE,
     burst::FIGURE,
     heavy_reader::FIGURE,
     webhooks::HEALTHY,
@@ -145,6 +147,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     archive::long_room::TEN_MILLION,
     archive::long_room::FLOOD,
     archive::ownership::FIGURE,
+    archive::ownership::SMALL_ROOMS,
     Figure {
         name: "scale-users",
         description: "Users register on an on-disk server, with 16 requests in flight per connection. At each size, 64 \

@@ -5,6 +5,7 @@
 
 mod archive;
 mod attacks;
+mod audience;
 mod bench;
 mod burst;
 mod capacity;
@@ -16,7 +17,9 @@ mod heavy_reader;
 mod herd;
 mod history;
 mod link;
+mod live_room;
 mod messages;
+mod monitoring;
 mod node;
 mod outage;
 mod probe;

@@ -1,20 +1,21 @@
 //! What the archive costs chat: while other rooms are archived and opened, and on a server that does not use it.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Instant};
 
 use futures::FutureExt as _;
-use rollcall_tests::server::{StorageMode, binary};
+use rollcall_tests::{
+    crowd::waits::{millis, percentile},
+    server::{StorageMode, binary},
+};
 
 use super::{Archiving, COUNTED_BYTES, open, room, store};
 use crate::{
     figure::{Figure, row},
     history::baseline,
     link::Link,
+    live_room::{LiveRoom, wait},
     rounds::Rounds,
-    turns::{compare, data, metric, scaled, start, take_turns},
+    turns::{compare, metric, scaled, start, take_turns},
 };
 
 pub(crate) const BESIDE: Figure = Figure {
@@ -52,8 +53,8 @@ pub(crate) const UNUSED: Figure = Figure {
 async fn beside() -> Vec<f64> {
     let archiving =
         Archiving::with_state_bytes(StorageMode::OnDisk, KEPT / 2 * COUNTED_BYTES).await;
-    let [mut sender, mut listener, mut editor] = [(); 3].map(|()| Link::open(&archiving.server));
-    listener.call("Subscribe", r#"{"room":"live","messages":0,"presence":false}"#, "Subscribed");
+    let mut live = LiveRoom::open(&archiving.server, MESSAGES_PER_S);
+    let mut editor = Link::open(&archiving.server);
     store(&mut editor, "hot", 0..KEPT);
     store(&mut editor, "docs", 0..KEPT);
     archiving.wait_until_archived(&room("docs", KEPT / 2)).await;
@@ -65,7 +66,7 @@ async fn beside() -> Vec<f64> {
         values.extend(compare(take_turns(|at| {
             let began = Instant::now();
             let p99 = thread::scope(|scope| {
-                let chat = scope.spawn(|| p99_ms(&mut sender, &mut listener));
+                let chat = scope.spawn(|| millis(percentile(&live.delivery_times(), 99)));
                 let Some(prefix) = [control, Some("docs")][at] else { return chat.join() };
                 for tick in 0..each {
                     wait(began, tick, DOCUMENTS_PER_S);
@@ -86,41 +87,6 @@ async fn beside() -> Vec<f64> {
         (metric(&archiving.server, "rollcall_archive_objects").await - objects) / archiving_s,
     );
     values
-}
-
-fn p99_ms(sender: &mut Link, listener: &mut Link) -> f64 {
-    let mut times = delivery_times(sender, listener);
-    times.sort();
-    times[times.len() * 99 / 100].as_secs_f64() * 1e3
-}
-
-/// Publishes for a second at a fixed rate, without waiting for responses.
-pub(super) fn delivery_times(sender: &mut Link, listener: &mut Link) -> Vec<Duration> {
-    let (count, began) = (scaled(MESSAGES_PER_S), Instant::now());
-    let message = format!(r#"{{"room":"live","data":{}}}"#, data());
-    let times = thread::scope(|scope| {
-        let receive = |_| {
-            listener.expect("Message");
-            Instant::now()
-        };
-        let received = scope.spawn(move || (0..count).map(receive).collect::<Vec<_>>());
-        let send = |tick| {
-            wait(began, tick, MESSAGES_PER_S);
-            let now = Instant::now();
-            sender.send("Publish", [&message]);
-            now
-        };
-        let sent: Vec<_> = (0..count).map(send).collect();
-        let received = received.join().expect("every message is delivered");
-        received.into_iter().zip(sent).map(|(received, sent)| received - sent).collect()
-    });
-    (0..count).for_each(|_| sender.expect("Published"));
-    times
-}
-
-pub(super) fn wait(began: Instant, tick: u64, per_second: u64) {
-    let due = began + Duration::from_secs_f64(tick as f64 / per_second as f64);
-    thread::sleep(due.saturating_duration_since(Instant::now()));
 }
 
 fn unused() -> Vec<f64> {

@@ -13,13 +13,13 @@ use serde_json::json;
 
 use super::{
     bucket::{Bucket, cluster, counted_bytes, wait_for_rule},
-    chat::wait,
     join,
 };
 use crate::{
     figure::{Figure, row},
     history::baseline,
     link::Link,
+    live_room::wait,
     turns::{compare, data, metric, scaled, slope, take_turns},
     usage::memory_kib,
 };

@@ -1,4 +1,4 @@
-//! Exporting and erasing a long history: time, memory, storage traffic, and the latency of another room.
+//! Exporting and erasing archived history: time, memory, storage traffic, and the latency of another room.
 
 use std::{
     fs::{self, File},
@@ -10,7 +10,6 @@ use std::{
 
 use futures::FutureExt as _;
 use rollcall_tests::{
-    crowd::waits::{millis, percentile},
     http::get_as_operator,
     server::{Server, bare_command, new_directory},
 };
@@ -18,12 +17,13 @@ use tokio::time::sleep;
 
 use super::{
     bucket::{Bucket, cluster, wait_for_rule},
-    chat::delivery_times,
+    room,
 };
 use crate::{
     figure::{Figure, row},
     link::Link,
-    turns::data,
+    live_room::LiveRoom,
+    turns::{data, metric, scaled},
     usage::memory_kib,
 };
 
@@ -55,11 +55,18 @@ pub(crate) const FIGURE: Figure = Figure {
     measure: |_| measure().boxed_local(),
 };
 
-/// The other room's clients.
-struct Chat {
-    sender: Link,
-    listener: Link,
-}
+pub(crate) const SMALL_ROOMS: Figure = Figure {
+    name: "erase-small-rooms",
+    description: "An in-memory server archives 10,000 rooms, each with ten messages from three users, in a bucket that is \
+           30 ms away. The command erases a user who has one further message in ten of them.",
+    rows: &[
+        row("objects", ""),
+        row("erasing the user", "s"),
+        row("GET requests", ""),
+        row("GET requests / objects", "").at_most(0.05),
+    ],
+    measure: |_| small_rooms().boxed_local(),
+};
 
 /// The server that the commands use.
 struct Target {
@@ -91,7 +98,7 @@ async fn measure() -> Vec<f64> {
     bucket.move_away();
 
     let target = Target { url: server.url(), pid: server.pid() };
-    let mut chat = Chat::open(server);
+    let mut chat = LiveRoom::open(server, 1000);
     // The first turn fills the room's history.
     let [_, usual] =
         [3, 10].map(|s| chat.p99_ms_during(|| thread::sleep(Duration::from_secs(s))).1);
@@ -102,9 +109,9 @@ async fn measure() -> Vec<f64> {
     bucket.take_traffic();
     let (user, user_p99) = chat.p99_ms_during(|| target.run("erase --user xena --yes"));
     let traffic = traffic_until_folded(&bucket).await;
-    assert_eq!(remaining(server).await, messages - messages / 100);
+    assert_eq!(remaining(server, "long").await, messages - messages / 100);
     let (room, room_p99) = chat.p99_ms_during(|| target.run("erase --room long --yes"));
-    assert_eq!(remaining(server).await, 0);
+    assert_eq!(remaining(server, "long").await, 0);
     vec![
         archive / MIB,
         backup.seconds,
@@ -123,6 +130,31 @@ async fn measure() -> Vec<f64> {
     ]
 }
 
+async fn small_rooms() -> Vec<f64> {
+    let rooms = scaled(10_000);
+    let bucket = Bucket::start("message_bytes = 262144\nroom_message_bytes = 1048576").await;
+    let server = &bucket.serve(1).await[0];
+    let visited: Vec<_> = (0..10).map(|tenth| room("chat", tenth * rooms / 10)).collect();
+    let commit = |number| {
+        let room = room("chat", number);
+        let members = (0..10).map(|turn| format!("user{}", 3 * number + turn % 3));
+        let senders = members.chain(visited.contains(&room).then(|| "xena".to_owned()));
+        let message = |from| format!(r#"{{"room":"{room}","from":"{from}","data":{}}}"#, data());
+        format!(r#"{{"messages":[{}]}}"#, senders.map(message).collect::<Vec<_>>().join(","))
+    };
+    Link::open(server).call_with_retries("Commit", (0..rooms).map(commit), "Committed", 16);
+    bucket.settle().await;
+    bucket.move_away();
+
+    let objects = metric(server, "rollcall_archive_objects").await;
+    let usage = Target { url: server.url(), pid: server.pid() }.run("erase --user xena --yes");
+    let gets = bucket.take_traffic().gets;
+    for room in &visited {
+        assert_eq!(remaining(server, room).await, 10, "{room}");
+    }
+    vec![objects, usage.seconds, gets, gets / objects]
+}
+
 fn fill(server: &Server, messages: u64) {
     let message = |from| format!(r#"{{"room":"long","from":"{from}","data":{}}}"#, data());
     let others = vec![message("ann"); 99].join(",");
@@ -133,8 +165,9 @@ fn fill(server: &Server, messages: u64) {
     Link::open(server).call_with_retries("Commit", commits, "Committed", in_flight);
 }
 
-async fn remaining(server: &Server) -> u64 {
-    let listing = get_as_operator(server, "/v1/rooms?usage=true&prefix=long/").await.expect(200);
+async fn remaining(server: &Server, room: &str) -> u64 {
+    let path = format!("/v1/rooms?usage=true&prefix={room}/");
+    let listing = get_as_operator(server, &path).await.expect(200);
     listing["rooms"][0]["usage"]["messages"].as_u64().unwrap_or(0)
 }
 
@@ -172,30 +205,6 @@ impl Target {
         let status = child.wait().expect("the command has exited");
         assert!(status.success(), "{line}: {}", fs::read_to_string(errors).unwrap_or_default());
         Usage { seconds: began.elapsed().as_secs_f64(), ..usage }
-    }
-}
-
-impl Chat {
-    fn open(server: &Server) -> Self {
-        let mut listener = Link::open(server);
-        listener.call(
-            "Subscribe",
-            r#"{"room":"live","messages":0,"presence":false}"#,
-            "Subscribed",
-        );
-        Self { sender: Link::open(server), listener }
-    }
-
-    /// Chats for whole seconds until `work` is done.
-    fn p99_ms_during<T: Send>(&mut self, work: impl FnOnce() -> T + Send) -> (T, f64) {
-        thread::scope(|scope| {
-            let work = scope.spawn(work);
-            let mut times = Vec::new();
-            while times.is_empty() || !work.is_finished() {
-                times.extend(delivery_times(&mut self.sender, &mut self.listener));
-            }
-            (work.join().expect("the work succeeds"), millis(percentile(&times, 99)))
-        })
     }
 }
 
