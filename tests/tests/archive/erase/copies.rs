@@ -29,10 +29,12 @@ async fn a_users_state_is_erased_from_memory_the_archive_and_replays() {
     let mut user = join(&server, NAME).await;
     let change = json!({ "room": "chat", "key": "title", "set": SECRET });
     user.call("Commit", json!({ "by": NAME, "changes": [change] })).await;
+    // The archiver prefers rooms without members.
+    user.unregister(&format!("chat/{NAME}")).await;
     let mut fillers = 0..;
     settles("the state is archived", async || {
         let room = format!("chat/{}", fillers.next().unwrap());
-        commit(&server, json!({ "room": room, "key": "k", "set": "x".repeat(1000) })).await;
+        commit(&server, json!({ "room": room, "key": "k", "set": "x".repeat(4000) })).await;
         let files = rollcall_tests::disk::files_with(&chat.site.path("archive"), SECRET);
         if files.is_empty() { Err(room) } else { Ok(()) }
     })
@@ -72,8 +74,8 @@ async fn state_that_was_deleted_before_its_erasure_is_not_replayed() {
     // Only its subject links this key to the user.
     let mut user = join(&server, NAME).await;
     let change = json!({ "room": "chat", "key": "title", "set": SECRET });
-    let since =
-        revision(&user.call("Commit", json!({ "by": NAME, "changes": [change] })).await) - 1;
+    let since = commit(&server, json!({ "room": "chat", "key": "title", "set": KEPT })).await;
+    user.call("Commit", json!({ "by": NAME, "changes": [change] })).await;
     commit(&server, json!({ "room": "chat", "key": "title", "set": KEPT })).await;
     chat.erase(&server, &format!("--user {NAME} --state --yes")).await;
     assert!(!resumes(&server, "state", since).await);
@@ -197,16 +199,20 @@ pub(super) async fn set_and_delete(server: &Server) -> u64 {
 pub(super) async fn resumes(server: &Server, kind: &str, since: u64) -> bool {
     let subscribe = json!({ "room": "chat", kind: true, "presence": false, "since": since });
     let subscribed = log_in(server, "bob").await.call("Subscribe", subscribe).await;
-    let query = format!("room=chat&{kind}=true&presence=false&since={since}");
-    let mut stream = Events::open(server, &query, "Authorization: Bearer bob\r\n").await;
+    // An event stream always follows messages too, so their eviction alone gives it a gap.
+    if kind == "edits" {
+        return subscribed["recovered"] == true;
+    }
+    let query = format!("room=chat&{kind}=true&presence=false");
+    let headers = format!("Authorization: Bearer bob\r\nLast-Event-ID: {since}\r\n");
+    let mut stream = Events::open(server, &query, &headers).await;
     assert_eq!(stream.expect("Subscribed").await.data["recovered"], subscribed["recovered"]);
     subscribed["recovered"] == true
 }
 
 async fn commit(server: &Server, change: Value) -> u64 {
-    revision(
-        &operate(server, "POST /v1/commits", &json!({ "changes": [change] })).await.expect(200),
-    )
+    let response = operate(server, "POST /v1/commits", &json!({ "changes": [change] })).await;
+    response.expect(200)["revisions"][0].as_u64().unwrap()
 }
 
 const TIME_MS: usize = 1_700_000_000_000;
