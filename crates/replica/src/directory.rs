@@ -33,6 +33,7 @@ pub mod import;
 mod import_progress;
 mod keys;
 mod messages;
+mod names;
 pub mod operation;
 mod pages;
 mod reserved;

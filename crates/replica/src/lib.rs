@@ -22,6 +22,7 @@ mod format;
 pub mod gateway;
 pub mod handshake;
 pub mod history;
+mod name_filter;
 mod ranking;
 mod replica;
 mod requests;

@@ -20,13 +20,13 @@ use rollcall_shared::id::Revision;
 use rollcall_shared::meta::Data;
 
 #[test]
-fn an_archived_room_takes_at_most_700_bytes() {
+fn an_archived_room_takes_at_most_724_bytes() {
     // A name of up to 22 bytes needs no allocation. The longer ones here have the length of a UUID.
     let document = bytes_per_room(true, false, 36);
     let chat = bytes_per_room(false, true, 36);
     let both = bytes_per_room(true, true, 17);
     println!("document {document}, chat {chat}, both {both}");
-    assert!(document.max(chat).max(both) <= 700);
+    assert!(document.max(chat).max(both) <= 724);
 }
 
 #[test]

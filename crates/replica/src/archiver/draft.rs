@@ -11,7 +11,7 @@ use crate::archive::{
 };
 use crate::command::Call;
 use crate::directory::timeline::{PerTimeline, Ranges, RevisionRange, Timeline};
-use crate::{Rule, StoredMessage};
+use crate::{Format, Rule, StoredMessage};
 use rollcall_shared::id::Revision;
 
 /// A replacement that still lacks its new objects.
@@ -27,7 +27,7 @@ pub(super) struct Draft {
     excess: PerTimeline<Option<Excess>>,
     layout: Layout,
     closing_bytes: usize,
-    has_segments: bool,
+    format: Format,
 }
 
 #[derive(Debug)]
@@ -132,7 +132,7 @@ impl Draft {
             }),
             layout,
             closing_bytes: closing_bytes(rule),
-            has_segments: view.format() >= Segments::SINCE,
+            format: view.format(),
         }
     }
 
@@ -178,15 +178,16 @@ impl Draft {
         let mut objects = Vec::new();
         for piece in self.pieces(&messages, removed) {
             let timelines = by_timeline(piece);
-            let Encoded { bytes, stub } = encode_messages(next_id(), &self.step.room, &timelines);
+            let Encoded { bytes, stub } =
+                encode_messages(next_id(), &self.step.room, &timelines, self.format);
             objects.push(NewObject { id: stub.id, bytes });
             self.step.new.push(stub);
         }
         debug_assert!(Segments::are_in_order(&self.step.new), "out of order: {:?}", self.step.new);
         debug_assert!(self.keeps_all_but(removed), "a message is neither stored nor evicted");
-        debug_assert!(objects.len() <= if self.has_segments { PIECES } else { 1 });
+        debug_assert!(objects.len() <= if self.has_segments() { PIECES } else { 1 });
         let stays_open = match self.layout {
-            Layout::Flush => self.has_segments,
+            Layout::Flush => self.has_segments(),
             Layout::Fold => self.step.old[0].is_open && self.step.new.len() == 1,
             Layout::Drop | Layout::Cut(_) => false,
         };
@@ -194,8 +195,12 @@ impl Draft {
             last.is_open = stays_open && last.bytes() < self.closing_bytes;
         }
         let op =
-            if self.has_segments { Op::Segments(self.step.into()) } else { format6(self.step) };
+            if self.has_segments() { Op::Segments(self.step.into()) } else { format6(self.step) };
         Upload { objects, call: op.into() }
+    }
+
+    fn has_segments(&self) -> bool {
+        self.format >= Segments::SINCE
     }
 
     /// Whether the new segments and the `removed` bytes add up to the messages that were read and copied.
@@ -213,7 +218,7 @@ impl Draft {
         // A huge object of format 6 is split in several steps.
         let size = self.closing_bytes.max(total / (PIECES / 2));
         match self.layout {
-            _ if !self.has_segments => split(messages, repeat(total), 1),
+            _ if !self.has_segments() => split(messages, repeat(total), 1),
             Layout::Fold if !is_oversized(total, self.closing_bytes) => {
                 split(messages, repeat(total), 1)
             }

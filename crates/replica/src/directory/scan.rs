@@ -16,7 +16,9 @@ use rollcall_shared::wire::StateEntry;
 
 use super::archive::{Archived, Corrupt, Kind, RoomKey};
 use super::messages::{Room, is_subject_key};
+use super::names::names_in;
 use super::{Database, KeyPrefixes, StateVersion, StoredMessage};
+use crate::name_filter::NameHash;
 pub use filter::{Filter, Rooms};
 pub use spellings::Spellings;
 
@@ -89,10 +91,30 @@ impl Database {
     /// The parts that may have selected items. Those of a room are adjacent: its state, and then its messages, oldest
     /// first in each timeline.
     pub fn scan<'a>(&'a self, filter: &Filter) -> impl Iterator<Item = Part> + use<'a> {
-        self.selected_rooms(&filter.rooms).flat_map(move |room| {
+        let parts = self.selected_rooms(&filter.rooms).flat_map(move |room| {
             let place = Place::of(room);
             self.sources(room).map(move |source| Part { place: place.clone(), source })
+        });
+        let user = filter.user.as_ref().map(|user| NameHash::new(user.as_str()));
+        let mut skipped = 0_usize;
+        parts.filter_map(move |part| {
+            if part.object().zip(user).is_none_or(|(object, user)| self.may_hold(object, user)) {
+                return Some(part);
+            }
+            // An occasional empty part bounds the time in which the caller can neither send a heartbeat nor stop.
+            skipped += 1;
+            skipped
+                .is_multiple_of(PART_ITEMS)
+                .then(|| Part { source: Source::Messages(Vec::new()), ..part })
         })
+    }
+
+    /// A stub's filter lacks the reactions in patches, and whatever a recovery puts in the place of a lost object.
+    fn may_hold(&self, object: &Archived, user: NameHash) -> bool {
+        let Archived { room, kind, stub, .. } = object;
+        stub.names.may_contain(user, stub.checksum)
+            || stub.is_lost
+            || *kind == Kind::Messages && self.messages().is_patched(room.history(), stub)
     }
 
     /// The rooms and subjects that a scan visits, which are those with messages or state.
@@ -119,7 +141,7 @@ impl Database {
         self.scan(filter).map(|part| part.source.items()).sum()
     }
 
-    /// Whether a scan needs any object. This visits at most one room.
+    /// Whether a scan may need an object. This visits at most one room.
     #[must_use]
     pub fn scans_objects(&self, filter: &Filter) -> bool {
         let keys = Keys::of(&filter.rooms);
@@ -274,7 +296,7 @@ impl Selection<'_> {
         if self.filter.has_message(stored) {
             return self.items.push(Item::Message(Arc::clone(stored)));
         }
-        self.compare(filter::names_in(message));
+        self.compare(names_in(message));
         if stored.reactions.is_none() || self.filter.sent_since_ms.is_some() {
             return;
         }

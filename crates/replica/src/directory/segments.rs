@@ -237,6 +237,7 @@ const RECOUNTED_SEGMENTS: usize = 32;
 mod tests {
     use super::*;
     use crate::directory::stubs::Folder;
+    use crate::name_filter::NameFilter;
 
     fn stub(timeline: Timeline, first: u64, last: u64) -> Stub {
         Stub {
@@ -252,6 +253,7 @@ mod tests {
             is_lost: false,
             is_open: false,
             is_unreadable: false,
+            names: NameFilter::ANY,
         }
     }
 

@@ -443,6 +443,10 @@ impl StoredEntry {
         self.expires_at_ms
     }
 
+    pub(super) const fn subject(&self) -> Option<&Subject> {
+        self.subject.as_ref()
+    }
+
     /// This entry, counted toward no member's share.
     pub(super) fn without_subject(self) -> Self {
         Self { subject: None, ..self }

@@ -15,6 +15,7 @@ use smol_str::SmolStr;
 use super::timeline::Timeline::{Direct, Public};
 use super::timeline::{PerTimeline, Ranges, RevisionRange};
 use crate::format::Since;
+use crate::name_filter::NameFilter;
 
 /// The randomly named folder to which one cluster incarnation writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -80,7 +81,13 @@ pub(crate) struct Stub {
     /// Whether reads of the object keep failing on storage that otherwise works. Never set together with `is_lost`.
     #[serde(with = "Since::<8>")]
     pub(crate) is_unreadable: bool,
+    /// The users with data in the object, without its patches. The salt is `checksum`, which a copy keeps.
+    #[serde(with = "Since::<9>")]
+    pub(crate) names: NameFilter,
 }
+
+// With the two counters of its `Arc`, a stub fits the allocator's 160-byte size class. The next has 192 bytes.
+const _: () = assert!(size_of::<Stub>() + 2 * size_of::<usize>() <= 160);
 
 /// The result of an object's last reads on current storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,9 +11,11 @@ use super::{
 };
 use crate::Format;
 use crate::command::EntryId;
+use crate::directory::names::{entry_hashes, message_hashes};
 use crate::directory::timeline::Timeline::{Direct, Public};
 use crate::directory::{MessageItem, StateVersion, StoredEntry, StoredMessage};
 use crate::format::encoded_bytes;
+use crate::name_filter::NameFilter;
 
 /// A fetched and decoded object.
 #[derive(Debug, PartialEq, Eq)]
@@ -173,10 +175,30 @@ impl Items {
             Self::Messages(messages) => messages.len(),
         }
     }
+
+    fn names(&self, salt: u32) -> NameFilter {
+        match self {
+            Self::State(entries) => {
+                let names =
+                    entries.iter().flat_map(|(key, entry)| entry_hashes(key, entry.subject()));
+                NameFilter::new(names, salt)
+            }
+            Self::Messages(items) => {
+                let names =
+                    items.iter().flat_map(|item| message_hashes(&item.clone().into_stored()));
+                NameFilter::new(names, salt)
+            }
+        }
+    }
 }
 
 /// Encodes a room's messages.
-pub(crate) fn encode_messages(id: ObjectId, room: &RoomKey, timelines: &Timelines) -> Encoded {
+pub(crate) fn encode_messages(
+    id: ObjectId,
+    room: &RoomKey,
+    timelines: &Timelines,
+    log_format: Format,
+) -> Encoded {
     let items = Items::Messages(newest_first(timelines).map(|it| MessageItem::new(it)).collect());
     let spans = timelines.map(|timeline| Span {
         items: timeline.len(),
@@ -187,20 +209,21 @@ pub(crate) fn encode_messages(id: ObjectId, room: &RoomKey, timelines: &Timeline
     let earliest_ms = times().min().unwrap_or(0);
     let latest_ms = times().max().unwrap_or(0);
     let first = timelines[Public].first().map_or(Revision(0), |it| it.message.revision);
-    let Encoded { bytes, stub } = encode(id, room, &items);
+    let Encoded { bytes, stub } = encode(id, room, &items, log_format);
     Encoded { bytes, stub: Stub { spans, first, earliest_ms, latest_ms, ..stub } }
 }
 
 /// Encodes an object. The caller adds the totals and times to the stub.
-pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> Encoded {
+pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items, log_format: Format) -> Encoded {
     let write = |format: Format| {
         format.write(&(room, items), Format::FIRST.write(&format, MAGIC.to_vec())?)
     };
     // Servers of format 6 read the objects until the log has switched, and only then can a message have a newer field.
     let bytes = write(SINCE).or_else(|_| write(Format(7))).expect("format 7 encodes every object");
+    let checksum = crc32fast::hash(&bytes);
     let stub = Stub {
         id,
-        checksum: crc32fast::hash(&bytes),
+        checksum,
         size: bytes.len() as u64,
         spans: Default::default(),
         first: Revision(0),
@@ -211,6 +234,11 @@ pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> Encoded {
         is_lost: false,
         is_open: false,
         is_unreadable: false,
+        names: if log_format >= NameFilter::SINCE {
+            items.names(checksum)
+        } else {
+            NameFilter::ANY
+        },
     };
     Encoded { bytes, stub }
 }

@@ -80,6 +80,7 @@ pub struct Source {
 #[derive(Debug)]
 pub struct Recovery {
     lost: Archived,
+    format: Format,
     /// The revision of the cluster. It has yet to issue the later ones, for other changes.
     ceiling: Revision,
     /// The last direct message of the room's earlier segments.
@@ -123,7 +124,7 @@ pub(crate) struct Adoption {
     gaps: Ranges,
     /// The revision at which the patches were read.
     as_of: Revision,
-    new: Stub,
+    pub(super) new: Stub,
 }
 
 impl Search {
@@ -239,6 +240,7 @@ impl Recovery {
             evicted_direct.filter(|it| *it < lost.stub.spans[Direct].last).unwrap_or_default();
         Self {
             lost,
+            format: database.format(),
             ceiling,
             earlier_direct,
             evicted_direct,
@@ -308,7 +310,7 @@ impl Recovery {
         } else {
             gaps = Ranges::from_fn(|timeline| self.gap(timeline));
             let timelines = Timelines::from_fn(|timeline| self.messages(timeline));
-            encode_messages(id, &self.lost.room, &timelines)
+            encode_messages(id, &self.lost.room, &timelines, self.format)
         };
         let items = new.items();
         let key = self.lost.key();
@@ -388,7 +390,8 @@ impl Recovery {
         }
         let expiries = entries.iter().filter_map(|(_, entry)| entry.expires_at_ms());
         let earliest_ms = expiries.min().unwrap_or(u64::MAX);
-        let Encoded { bytes, stub } = object::encode(id, &self.lost.room, &Items::State(entries));
+        let Encoded { bytes, stub } =
+            object::encode(id, &self.lost.room, &Items::State(entries), self.format);
         // The object does not say when its state last changed, and `state_age_s` must not end early.
         let latest_ms = old.latest_ms.max(modified_ms);
         let spans = PerTimeline::only(Public, span);

@@ -22,6 +22,7 @@ use crate::directory::timeline::Timeline;
 use crate::directory::{Change, Database, Directory, ERASURE, Edges, Effect, Event, MessageItem};
 use crate::fault::{Fault, planted};
 use crate::format::OnlySince;
+use crate::name_filter::NameFilter;
 
 /// A change to the archive, as [`Call::Archive`] carries it. Its result is [`Called::Done`], [`Called::Conflict`] if it
 /// is outdated, or [`Called::Blocked`] if it should be repeated later.
@@ -119,7 +120,13 @@ impl From<Op> for Call {
 #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 impl Step {
     pub(crate) fn min_format(&self) -> Format {
+        let has_filter = |stub: &Stub| stub.names != NameFilter::ANY;
         match *self.0 {
+            Op::State(_, ref stub) if has_filter(stub) => NameFilter::SINCE,
+            Op::Adopt(ref adoption) if has_filter(&adoption.new) => NameFilter::SINCE,
+            Op::Segments(ref step) if step.old.iter().chain(&step.new).any(has_filter) => {
+                NameFilter::SINCE
+            }
             Op::Hold(..) => Holds::SINCE,
             Op::EndDelay(_) => super::Fall::SINCE,
             Op::Adopt(_) => super::Search::SINCE,

@@ -170,7 +170,7 @@ impl<'a> View<'a> {
     pub(crate) fn encode_state(self, id: ObjectId, name: &RoomName, room: &Movable) -> Encoded {
         let key = RoomKey::from(name);
         let items = Items::State(self.0.state().stored_room(name));
-        let Encoded { bytes, stub } = object::encode(id, &key, &items);
+        let Encoded { bytes, stub } = object::encode(id, &key, &items, self.format());
         let last = self.0.messages().last_state_change(key.history());
         let stub = Stub {
             spans: PerTimeline::only(Public, Span { items: room.entries, bytes: room.bytes, last }),

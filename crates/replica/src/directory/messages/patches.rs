@@ -146,6 +146,10 @@ impl Messages {
         self.patches_in(key, Public, segment).chain(self.patches_in(key, Direct, segment))
     }
 
+    pub(in crate::directory) fn is_patched(&self, key: &str, segment: &Stub) -> bool {
+        self.patches_of(key, Some(segment)).next().is_some()
+    }
+
     /// What a reader of this segment must use in place of the object's messages.
     pub(in crate::directory) fn overlay(&self, key: &str, segment: &Stub) -> Overlay {
         Overlay::from_fn(|timeline| {

@@ -1,17 +1,16 @@
 //! Selects the data of an export or an erasure. The order of fields and variants is part of the stored format.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 
 use rollcall_shared::id::{Prefix, RoomName, StateKey, Subject};
-use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::wire::{Error, Message};
 use serde::{Deserialize, Serialize};
 
 use super::Place;
 use crate::StoredMessage;
 use crate::command::Principal;
+use crate::directory::names::{member_name, pusher_inbox};
 
 /// The data of some rooms, of one user, or of one user in some rooms. The default selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -183,39 +182,6 @@ impl fmt::Display for Filter {
             Rooms::Prefix(prefix) => write!(f, "the rooms with prefix {prefix:?}"),
         }
     }
-}
-
-/// The names by which a filter could select a message.
-pub(super) fn names_in(message: &Message) -> impl Iterator<Item = Cow<'_, str>> {
-    let usernames = message.to.iter().chain([&message.username]);
-    let members = usernames.filter_map(|username| member_name(username.as_str()));
-    let subject = message.user.as_ref().map(|subject| subject.as_str().into());
-    members.chain(subject).chain(pusher_inbox(message.username.as_str()))
-}
-
-fn member_name(username: &str) -> Option<Cow<'_, str>> {
-    let name = username.rsplit_once('/').map_or(username, |(_, name)| name);
-    if username.starts_with(RESERVED_PREFIX) { pusher_id(name) } else { Some(name.into()) }
-}
-
-/// The Pusher adapter keeps a user's notifications in a channel that is named after the user.
-fn pusher_inbox(username: &str) -> Option<Cow<'_, str>> {
-    let channel = username.strip_prefix(RESERVED_PREFIX)?.split('/').nth(1)?;
-    pusher_id(channel.strip_prefix("#server-to-user-")?)
-}
-
-/// The Pusher adapter percent-encodes user ids.
-fn pusher_id(encoded: &str) -> Option<Cow<'_, str>> {
-    let mut rest = encoded.as_bytes();
-    let decoded = std::iter::from_fn(|| {
-        let digits =
-            rest.strip_prefix(b"%").and_then(|escape| str::from_utf8(escape.get(..2)?).ok());
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        let byte = escaped.or_else(|| rest.first().copied())?;
-        rest = &rest[if escaped.is_some() { 3 } else { 1 }..];
-        Some(byte)
-    });
-    String::from_utf8(decoded.collect()).ok().map(Cow::Owned)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod erasure;
 mod fairness;
 mod faults;
 mod misdated;
+mod names;
 mod recovery;
 mod rules;
 mod safeguards;

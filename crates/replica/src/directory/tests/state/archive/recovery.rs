@@ -57,6 +57,7 @@ impl Rig {
             assert_eq!(self.app.call(call.clone()), Called::Done);
             assert_eq!(self.app.call(call), Called::Conflict);
         }
+        self.check_scan("ann");
         discarded
     }
 
