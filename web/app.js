@@ -106,7 +106,9 @@ async function readAsOperator(path, standings = ["live"]) {
   // Behind a load balancer, any server responds at this page's URL.
   const isThere = standings.includes(standing) && node !== null && (isSame || up.some(isOwn));
   const answer = isThere && (await operator.page(path).catch(() => null));
-  return answer?.ok ? { text: await answer.text(), whose: isSame ? `server ${node}` : "the responding server" } : {};
+  if (!answer?.ok) return {};
+  const asOf = Date.now() - 1000 * Number(answer.headers.get("age"));
+  return { text: await answer.text(), asOf, whose: isSame ? `server ${node}` : "the responding server" };
 }
 
 function notAllowed(code) {

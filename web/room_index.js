@@ -14,15 +14,16 @@ import { roomOf } from "./store.js";
  * @property {boolean} more Whether rooms after the last one in `usage` were left out.
  * @property {string} note Why `usage` is null.
  */
+/** @typedef {{ text?: string, asOf?: number }} Answer `asOf` is when the server computed it, by this page's clock. */
 /**
- * @typedef {{ held: Held, operator: Operator, readAsOperator: (path: string) => Promise<{ text?: string }> }} Sources
+ * @typedef {{ held: Held, operator: Operator, readAsOperator: (path: string) => Promise<Answer> }} Sources
  */
 
 /** The most rooms that one request returns. */
 export const PAGE = 1000;
 /** A room counts as full from this share of its limit, because writes are refused before the limit is reached. */
 const FULL_PERCENT = 90;
-/** A ranking is reused for this long, because the server visits every room for it. */
+/** The time between requests for a ranking. A server with many rooms refreshes it less often. */
 const RANKING_MS = 5000;
 const NO_USAGE = "This server does not report the usage of rooms.";
 
@@ -31,11 +32,13 @@ export class RoomIndex {
   members = new Map();
   /** @type {StateSize[] | null} The rooms with the most state, largest first. Null except for operators. */
   largest = null;
+  /** When the server computed `largest`. */
+  largestAsOf = 0;
 
   #sources;
   /** Whether the console's own connection may not read usage. */
   #isForbidden = false;
-  /** @type {{ path: string, at: number, usage: Map<string, Usage> } | null} */
+  /** @type {{ path: string, at: number, asOf: number, usage: Map<string, Usage> } | null} */
   #ranking = null;
 
   /**
@@ -100,19 +103,24 @@ export class RoomIndex {
    * @param {number} limit
    */
   async rank(prefix, by, limit) {
-    const path = `./top/rooms?${new URLSearchParams({ by, prefix, limit: String(limit) })}`;
+    const path = `./top/rooms?${new URLSearchParams({ by, prefix, limit: String(limit), shared: "true" })}`;
     if (this.#ranking?.path !== path || performance.now() - this.#ranking.at >= RANKING_MS) {
-      const { text } = await this.#sources.readAsOperator(path).catch(() => ({ text: undefined }));
-      this.#ranking = text ? { path, at: performance.now(), usage: usageByRoom(JSON.parse(text).rooms) } : null;
+      const ranked = await this.#readRanking(path);
+      this.#ranking = ranked && { path, at: performance.now(), asOf: ranked.asOf, usage: usageByRoom(ranked.rooms) };
     }
-    return this.#ranking?.usage ?? null;
+    return this.#ranking;
   }
 
   async readLargest() {
-    const { text } = await this.#sources
-      .readAsOperator(`./v1/state/rooms?limit=${PAGE}`)
-      .catch(() => ({ text: undefined }));
-    this.largest = text ? JSON.parse(text).rooms : null;
+    const ranked = await this.#readRanking(`./v1/state/rooms?limit=${PAGE}&shared=true`);
+    this.largest = ranked?.rooms ?? null;
+    this.largestAsOf = ranked?.asOf ?? 0;
+  }
+
+  /** @param {string} path */
+  async #readRanking(path) {
+    const answer = await this.#sources.readAsOperator(path).catch(() => null);
+    return answer?.text ? { rooms: JSON.parse(answer.text).rooms, asOf: answer.asOf ?? Date.now() } : null;
   }
 
   /**

@@ -3,7 +3,7 @@
 import { copiesOnClick, count, el, plural, setAttribute, setText, userText } from "./dom.js";
 import { field, holdOrder, part, setRows, size } from "./format.js";
 import { fullness, PAGE, ruleOf } from "./room_index.js";
-import { ago, everySecond } from "./time.js";
+import { ago, duration, everySecond } from "./time.js";
 
 /** @import { RoomUsage as Usage } from "rollcall-client" */
 /** @import { Live } from "./live.js" */
@@ -15,6 +15,8 @@ import { ago, everySecond } from "./time.js";
 const LIMIT = 200;
 /** Rooms in the panel of the largest ones. */
 const LARGEST = 5;
+/** That panel shows its age from this age on. */
+const STALE_MS = 3000;
 
 /** @type {Record<string, (row: Row) => number | undefined>} The figure that each column sorts by, largest first. */
 const FIGURES = {
@@ -33,7 +35,7 @@ export class Rooms {
   #live;
   #filter = field("#room-form input");
   #list = part("room-list");
-  /** @type {Listing & { prefix: string, isRanked?: boolean } | null} */
+  /** @type {Listing & { prefix: string, rankedAt?: number } | null} */
   #listing = null;
   /** @type {Map<string, HTMLElement>} */
   #lines = new Map();
@@ -110,7 +112,9 @@ export class Rooms {
     const listing = await this.#index.list(prefix);
     if (!listing.usage || !listing.more || sort === "room") return listing;
     const ranked = await this.#index.rank(prefix, sort, LIMIT);
-    return ranked ? { ...listing, usage: new Map([...ranked, ...listing.usage]), isRanked: true } : listing;
+    return ranked
+      ? { ...listing, usage: new Map([...ranked.usage, ...listing.usage]), rankedAt: ranked.asOf }
+      : listing;
   }
 
   /** @returns {Row[]} */
@@ -121,7 +125,7 @@ export class Rooms {
     const prefix = this.#prefix;
     const figure = FIGURES[this.#sort];
     // The server's ranking breaks ties by recent activity. Another order would show rooms whose usage is unknown.
-    const isRanked = this.#listing?.isRanked && this.#sort !== "room";
+    const isRanked = this.#listing?.rankedAt && this.#sort !== "room";
     const activity = (/** @type {Row} */ row) => (isRanked && row.usage?.last_revision) || 0;
     return [...new Set([...members.keys(), ...(usage?.keys() ?? []), ...states.keys()])]
       .filter((room) => `${room}/`.startsWith(prefix))
@@ -165,9 +169,10 @@ export class Rooms {
               "No listed room has this prefix. Press Enter to open it anyway.",
             rows.length === 0 && this.#prefix === "" && !listing.usage && "No room has members.",
             rows.length > LIMIT && `Showing ${LIMIT} rooms. Type a prefix to find others.`,
-            listing.isRanked && "The order covers all rooms, and ties go to the most recently active.",
+            listing.rankedAt &&
+              `All rooms were ranked ${duration(Date.now() - listing.rankedAt)} ago, and ties go to the most recently active.`,
             listing.more &&
-              !listing.isRanked &&
+              !listing.rankedAt &&
               this.#sort !== "room" &&
               `Usage covers the first ${count(PAGE)} rooms by name. Operators can sort all rooms.`,
             listing.note,
@@ -211,6 +216,9 @@ export class Rooms {
   #drawLargest() {
     const largest = this.#index.largest?.slice(0, LARGEST) ?? [];
     part("largest-zone").hidden = largest.length === 0;
+    const age = Date.now() - this.#index.largestAsOf;
+    part("largest-age").hidden = age < STALE_MS;
+    setText(part("largest-age"), `Ranked ${duration(age)} ago.`);
     setRows(
       part("largest"),
       largest.map((state) => {

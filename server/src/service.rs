@@ -22,6 +22,7 @@ pub(crate) mod metrics;
 pub(crate) mod ops;
 mod outbox;
 pub(crate) mod output;
+pub(crate) mod rankings;
 mod reaction_view;
 pub(crate) mod reads;
 mod recent;
@@ -58,6 +59,7 @@ use crate::limits::quotas::Quotas;
 use crate::operator_key::OperatorKey;
 use link::{Link, Ticket};
 use output::Response;
+use rankings::Rankings;
 use shard_jobs::ShardJobs;
 
 /// The service state shared by all shards.
@@ -70,6 +72,10 @@ pub(crate) struct Service {
     pub(crate) archive: Archive,
     /// Allows one rendering of the metrics at a time.
     pub(crate) scrapes: Arc<Semaphore>,
+    /// The scans of `/top/rooms`.
+    pub(crate) usage_rankings: Rankings,
+    /// The scans of `/v1/state/rooms`.
+    pub(crate) state_rankings: Rankings,
     /// The key that authenticates the user who runs this server.
     pub(crate) operator_key: OperatorKey,
     pub(crate) shards: ShardJobs,
@@ -83,7 +89,18 @@ impl Service {
         let scrapes = Arc::new(Semaphore::new(1));
         let archive = Archive::new(&context, &backend, &quotas);
         let shards = ShardJobs::default();
-        Arc::new(Self { context, backend, links, quotas, archive, scrapes, operator_key, shards })
+        Arc::new(Self {
+            context,
+            backend,
+            links,
+            quotas,
+            archive,
+            scrapes,
+            usage_rankings: Rankings::default(),
+            state_rankings: Rankings::default(),
+            operator_key,
+            shards,
+        })
     }
 
     /// Completes a request: counts its outcome and passes it to the connection's protocol.

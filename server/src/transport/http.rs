@@ -34,6 +34,7 @@ mod pusher;
 mod pusher_console;
 mod pusher_socket;
 mod query;
+mod ranking;
 mod refusals;
 mod revocations;
 mod rooms;
@@ -375,6 +376,43 @@ mod tests {
         let mut responses = String::new();
         client.read_to_string(&mut responses).unwrap();
         (responses, started.elapsed().as_secs())
+    }
+
+    #[tokio::test]
+    async fn monitoring_responds_while_rankings_run() {
+        use futures::FutureExt as _;
+        let context = Arc::new(Context::new(Config::default(), Vec::new()).unwrap());
+        let service = Service::new(context, InMemory::new(true));
+        let mut running = Vec::new();
+        let mut endless = || {
+            let (end, ended) = std::sync::mpsc::channel::<String>();
+            running.push(end);
+            move || ended.recv().unwrap_or_default()
+        };
+        assert!(service.usage_rankings.fresh(endless()).now_or_never().is_none());
+        for rankings in [&service.usage_rankings, &service.state_rankings] {
+            assert!(rankings.shared(String::new(), endless()).now_or_never().is_none());
+        }
+        let shard = Shard::new(Arc::clone(&service), 0, ChangeInterest::default());
+        let host = Rc::new(Host { shard, first: None, peers: InMemory::new(true) });
+        let check = async |path: &str| {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            write!(client, "GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").unwrap();
+            let (stream, peer) = listener.accept().unwrap();
+            stream.set_nonblocking(true).unwrap();
+            let slot = ConnectionSlots::new(1).acquire().await;
+            let reader = tokio::task::spawn_blocking(|| std::io::read_to_string(client));
+            let served =
+                serve(Connection { stream, peer, is_inside: true, slot }, Rc::clone(&host));
+            let tasks = tokio::task::LocalSet::new();
+            timeout(Duration::from_secs(60), tasks.run_until(served)).await.expect(path);
+            let response = reader.await.unwrap().unwrap();
+            assert!(response.contains("200 OK"), "{path}: {response}");
+        };
+        check("/v1/state/rooms").await;
+        assert!(service.state_rankings.fresh(endless()).now_or_never().is_none());
+        check("/metrics").await;
     }
 
     #[tokio::test]

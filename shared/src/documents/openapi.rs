@@ -185,6 +185,7 @@ fn state_rooms(known: &mut Known) -> Value {
     let mut operation = Operation::returning::<StateRooms>(known, "getStateRooms", summary)
         .query::<Subject>("subject", "List the rooms in which this subject holds the most.")
         .limit()
+        .query::<bool>("shared", top::SHARED)
         .value;
     operation["responses"]["401"] = json!({ "description": "Operator credentials are missing." });
     operation

@@ -89,6 +89,29 @@ async fn room_list_shows_activity_bytes_rules_and_the_largest_state() {
 }
 
 #[tokio::test]
+async fn room_list_shows_the_age_of_shared_rankings() {
+    let server = Server::with_long_timeouts();
+    let mut client = Client::new(&server).await;
+    for batch in 0..11 {
+        let set = |number| json!({ "room": format!("r{batch}-{number}"), "key": "k", "set": 1 });
+        client.call("Commit", json!({ "changes": (0..100).map(set).collect::<Vec<_>>() })).await;
+    }
+    let fragment = format!("#key={}", operator_key(&server).await.trim());
+    let page = &Console::open_at("room-age", &server, &fragment).await.page;
+    let age_responses = "const real = fetch; window.fetch = async (...request) => { \
+          const response = await real(...request); \
+          return response.headers.has('age') ? new Response(response.body, { headers: { age: 120 } }) : response; \
+        }; return true";
+    page.wait_true("older rankings", age_responses).await;
+    page.wait_equal("the panel's age", &texts("#largest-age"), "Ranked 2 min ago.").await;
+    page.click("[data-by=message_bytes]").await;
+    let note =
+        "return document.getElementById('rooms-note').innerText.includes('ranked 2 min ago')";
+    page.wait_true("the list's age", note).await;
+    page.assert_no_console_errors().await;
+}
+
+#[tokio::test]
 async fn room_list_marks_a_full_room_and_aligns_values_with_headings() {
     let rules = "[[rooms]]\nprefix = 'boards/'\nroom_state_bytes = 32768\n";
     let server = Server::with_auth(rules, &[], LONG_TIMEOUT_FLAGS);

@@ -9,7 +9,7 @@ use rollcall_tests::{
     server::{LONG_TIMEOUT_FLAGS, Server},
     terminal::Terminal,
     tokens::sha256,
-    wire::{Client, eventually, log_in},
+    wire::{Client, eventually, log_in, settles},
 };
 use serde_json::{Value, json};
 
@@ -157,5 +157,28 @@ async fn active_rooms_are_found_beyond_the_first_page_of_names() {
         let rooms = page["rooms"].as_array().unwrap();
         assert_eq!(rooms.iter().map(|it| it["room"].clone()).collect::<Value>(), expected);
         assert_eq!(page["more"], more, "{query}");
+        let shared = get_as_operator(&server, &format!("/top/rooms?{query}&shared=true")).await;
+        assert_eq!(shared.expect(200), page);
+    }
+}
+
+#[tokio::test]
+async fn a_shared_ranking_has_an_age_and_other_callers_get_a_fresh_one() {
+    let server = Server::with_long_timeouts();
+    let mut client = Client::new(&server).await;
+    for (room, path) in [("a", "/top/rooms?limit=1"), ("bb", "/v1/state/rooms?limit=1")] {
+        let shared = async || get_as_operator(&server, &format!("{path}&shared=true")).await;
+        assert!(shared().await.header("age").unwrap().parse::<u64>().is_ok());
+        client
+            .call("Commit", json!({ "changes": [{ "room": room, "key": "k", "set": room }] }))
+            .await;
+        let fresh = get_as_operator(&server, path).await;
+        assert_eq!(fresh.header("age"), None);
+        assert_eq!(fresh.expect(200)["rooms"][0]["room"], room);
+        settles("the shared ranking is refreshed", async || {
+            let page = shared().await.expect(200);
+            if page["rooms"][0]["room"] == room { Ok(()) } else { Err(page.to_string()) }
+        })
+        .await;
     }
 }

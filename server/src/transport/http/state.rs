@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use hyper::{HeaderMap, StatusCode, Uri};
+use rollcall_replica::Database;
+use rollcall_shared::id::Subject;
 use rollcall_shared::wire::{GetState, Request, page_size};
-use tokio::task::spawn_blocking;
 
 use super::body;
 use super::error::ApiError;
 use super::exchange::{Api, Exchange, ok};
 use super::messages::{idempotency, idempotency_key, key_reused};
 use super::query::Query;
+use super::ranking;
 use crate::net::reply::{Reply, in_json};
 use crate::protocol::json::bodies;
 use crate::service::request_rooms::RequestRooms;
@@ -50,15 +52,13 @@ pub(super) async fn clear(api: Api, uri: Uri) -> Result<Reply, ApiError> {
 
 /// Lists the rooms and subjects with the most state in this server's copy, for operators.
 pub(super) async fn largest_rooms(exchange: Exchange, uri: Uri) -> Result<Reply, ApiError> {
-    let limit = page_size(Query(&uri).value("limit")?)?;
-    let subject = Query(&uri).name("subject")?;
+    let query = Query(&uri);
+    let limit = page_size(query.value("limit")?)?;
+    let subject: Option<Subject> = query.name("subject")?;
     let service = Arc::clone(exchange.service());
-    // Building the list visits every room. So, like a metrics scrape, it runs on a helper thread and only one at a
-    // time.
-    let _permit = service.scrapes.acquire().await;
-    let database = service.backend.state().database.clone();
-    let rooms =
-        spawn_blocking(move || database.state().largest(limit, subject.as_ref(), database.rules()))
-            .await;
-    Ok(in_json(StatusCode::OK, &rooms.expect("a panic ends the process")))
+    let key = format!("{subject:?} {limit}");
+    let rank = move |database: &Database| {
+        database.state().largest(limit, subject.as_ref(), database.rules())
+    };
+    ranking::respond(&service, &service.state_rankings, &query, key, rank).await
 }

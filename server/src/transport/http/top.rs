@@ -7,12 +7,12 @@ use rollcall_replica::Database;
 use rollcall_shared::id::Prefix;
 use rollcall_shared::wire::{Error, Room, RoomUsage, page_size};
 use serde_json::json;
-use tokio::task::spawn_blocking;
 
 use super::error::ApiError;
 use super::exchange::Exchange;
 use super::query::Query;
-use crate::net::reply::{Reply, in_json, json_text};
+use super::ranking;
+use crate::net::reply::{Reply, json_text};
 use crate::service::survey;
 use crate::telemetry::top::{Ranking, WINDOW_MS};
 
@@ -36,17 +36,16 @@ pub(super) async fn rooms(exchange: Exchange, uri: Uri) -> Result<Reply, ApiErro
     let query = Query(&uri);
     let limit = page_size(query.value("limit")?)?;
     let prefix: Option<Prefix> = query.name("prefix")?;
-    let field = field(query.text("by")?.as_deref())?;
+    let by = query.text("by")?;
+    let field = field(by.as_deref())?;
     let service = Arc::clone(exchange.service());
-    // The ranking visits every room, so it runs on a helper thread, and only one at a time.
-    let _permit = service.scrapes.acquire().await;
-    let database = service.backend.state().database.clone();
-    let rank = move || {
+    let key = format!("{by:?} {prefix:?} {limit}");
+    let rank = move |database: &Database| {
         database.usage_ranking(prefix.as_ref().map_or("", Prefix::as_str), limit, |room| {
-            room.usage.as_ref().map(|usage| (field(&database, room, usage), usage.last_revision))
+            room.usage.as_ref().map(|usage| (field(database, room, usage), usage.last_revision))
         })
     };
-    Ok(in_json(StatusCode::OK, &spawn_blocking(rank).await.expect("a panic ends the process")))
+    ranking::respond(&service, &service.usage_rankings, &query, key, rank).await
 }
 
 type Field = fn(&Database, &Room, &RoomUsage) -> u64;

@@ -8,6 +8,9 @@ use crate::id::Prefix;
 use crate::schema::Known;
 use crate::wire::Rooms;
 
+pub(super) const SHARED: &str =
+    "Accept an earlier result. The `Age` header gives its age in seconds.";
+
 pub(super) fn load(known: &mut Known) -> Value {
     let rows = list(&row(known));
     let fields = json!({
@@ -39,7 +42,8 @@ pub(super) fn rooms(known: &mut Known) -> Value {
     let operation = Operation::returning::<Rooms>(known, "getTopRooms", summary)
         .parameter("query", "by", "The value to sort by, largest first.", &by)
         .query::<Prefix>("prefix", "Rank only rooms whose name, with a slash, has this prefix.")
-        .limit();
+        .limit()
+        .query::<bool>("shared", SHARED);
     for_operators(operation)
 }
 
