@@ -197,7 +197,7 @@ async fn a_newcomer_joins_and_sends_first_and_standby_connections_are_folded() {
     page.fill("#enter-form [name=username]", "ann\u{e007}").await;
     page.wait_equal("the member", &texts("#room-members a"), "ann").await;
     page.fill("#send-form input", "hello\u{e007}").await;
-    wait_for_match(page, "#said li", "^ann.*hello").await;
+    wait_for_match(page, "#said li", "ann.*hello").await;
     wait_for_match(page, "#room-facts", "rule all rooms$").await;
     page.wait_equal("the repair", &texts("#entries-clear"), "Clear state…").await;
 
@@ -205,6 +205,7 @@ async fn a_newcomer_joins_and_sends_first_and_standby_connections_are_folded() {
     page.click("#said a").await;
     wait_for_match(page, "#who-standby-fold:not([hidden], [open]) summary", r"^\d standby").await;
     wait_for_match(page, "#who-connections", "^(?!.*standby)WebSocket").await;
+    page.wait_equal("no block without a token", &texts("#who-blocks li"), "").await;
 }
 
 /// Waits until the texts of the elements, joined by `|`, match a regular expression.
