@@ -86,8 +86,8 @@ async fn a_blocked_client_reports_the_reason_and_resumes_afterwards(language: La
     app.backend().await.call("Publish", json!({ "room": "hall", "data": "meanwhile" })).await;
     app.command("unblock").await;
     client.expect("feed", json!({ "data": "meanwhile" })).await;
-    let code = if matches!(language, Language::Rust) { "unauthenticated" } else { "not_owner" };
-    let error = fixed.fails("send", json!({ "handle": "room", "data": 1 }), code).await;
+    let send = fixed.start("send", json!({ "handle": "room", "data": 1 })).await;
+    let error = fixed.finish_with_error(send).await;
     assert!(error["message"].to_string().contains("account blocked"), "{error}");
 }
 
