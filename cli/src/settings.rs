@@ -273,7 +273,12 @@ impl Setting {
             // These select a view, and are not worth a variable each.
             ("top", "by" | "limit") => return None,
             // A forgotten variable must not turn off a safeguard.
-            ("import", "append" | "send-webhooks") => return None,
+            (
+                "import",
+                "append" | "send-webhooks" | "skip-state" | "replace-state" | "room" | "all-rooms"
+                | "yes",
+            )
+            | ("export", "output") => return None,
             ("gateway" | "resume", "log-level") => (String::new(), "log", "log"),
             _ => (table(command, id), id, long),
         };

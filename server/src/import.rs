@@ -2,16 +2,21 @@
 //!
 //! The command reads the input and keeps no state between runs. The log stores the progress of each room.
 
+mod existing;
 mod item;
 mod message;
 mod plan;
+mod warnings;
 
+pub use existing::Existing;
 pub use item::Skip;
 pub(crate) use item::{Parsed, convert};
-pub use message::{Batch, Check, Part, Stored};
-pub use plan::{Plan, Positions, Step};
+pub use message::{Batch, Check, Destination, Part, Stored, Verdict};
+pub use plan::{Plan, Positions, Selection, Step};
+pub use rollcall_replica::archive::RoomKey;
 pub use rollcall_replica::command::{ImportOptions, ImportSource};
 pub use rollcall_replica::directory::import::{Demand, Totals};
+pub use warnings::Warnings;
 
 /// The most records in a batch, and the most rooms in any request.
 pub const BATCH_ITEMS: usize = 500;

@@ -9,6 +9,7 @@ mod access;
 mod archive;
 pub mod auth;
 mod backend;
+mod checks;
 mod compat;
 pub mod config;
 mod context;

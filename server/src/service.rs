@@ -40,7 +40,6 @@ pub(crate) mod survey;
 mod top;
 mod topic;
 pub(crate) mod url_choice;
-mod visible;
 pub(crate) mod who;
 mod write_faults;
 

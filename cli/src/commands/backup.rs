@@ -264,6 +264,8 @@ fn summary(file: &Path, taken: &data::Taken, objects: usize) -> String {
 
 /// The number of downloaded parts that wait for standard output.
 const QUEUED_PARTS: usize = 8;
+/// The first bytes of a backup file.
+pub(super) const BACKUP_MAGIC: &[u8] = b"rollcall";
 /// The HTTP path that serves backups.
 const PATH: &str = "/backup";
 

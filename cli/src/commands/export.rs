@@ -1,4 +1,6 @@
-//! `rollcall export`: writes the messages and state of a cluster or a backup to standard output.
+//! `rollcall export`: writes the messages and state of a cluster or a backup to standard output or a file.
+
+mod file;
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
@@ -37,19 +39,24 @@ pub(crate) struct Export {
     /// Read this backup file instead of a server, or standard input if it is -
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
+    /// Write to this file, which is replaced only by a complete export
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 impl Export {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let mut sink = Sink::new(io::stdout(), Some(Progress::new()));
+        let mut target = file::Target::open(self.output.as_deref())?;
+        let mut sink = Sink::new(target.writer(), Some(Progress::new()));
         sink.show("exporting");
         match &self.backup {
             Some(file) => self.read_backup(file, &mut sink)?,
             None => self.download(self.request().await?, &mut sink).await.map_err(incomplete)?,
         }
         let (revision, totals) = sink.finish().map_err(incomplete)?;
+        target.finish()?;
         output::stderr_line(format_args!("exported {totals} at revision {revision}"));
         if totals == Totals::default() && !self.filter.is_empty() {
             output::stderr_line(NO_MATCH);
@@ -146,7 +153,7 @@ impl<W: Write> Sink<W> {
         }
         // Unlike for other commands, a closed pipe is a failure: its reader has only a part of the data.
         let written = self.output.write_all(kept.as_bytes()).and_then(|()| self.output.flush());
-        written.map_err(|error| format!("standard output: {error}"))
+        written.map_err(|error| format!("cannot write the output: {error}"))
     }
 
     /// Returns whether the line belongs in the output.
@@ -197,10 +204,10 @@ const NO_MATCH: &str =
 const EXAMPLES: &str = "\
 EXAMPLES
   Export everything, on a server's machine:
-    rollcall export > all.jsonl
+    rollcall export --output all.jsonl
 
   Export one user's data:
-    rollcall export --user ann > ann.jsonl
+    rollcall export --user ann --output ann.jsonl
 
   Bring one room back from a backup:
     rollcall export --backup yesterday.backup --room chat/general | rollcall import -";

@@ -1,6 +1,7 @@
 //! `rollcall import`: checks an export, and then stores it in a running cluster in resumable batches.
 
 mod remote;
+mod replacement;
 mod source;
 
 use std::collections::BTreeMap;
@@ -8,14 +9,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use rollcall_server::import::{
-    BATCH_BYTES, BATCH_ITEMS, Batch, Check, ImportOptions, Part, Plan, Positions, Skip, Stored,
-    Totals,
+    BATCH_BYTES, BATCH_ITEMS, Batch, Check, Destination, Existing, ImportOptions, Part, Plan,
+    Positions, Selection, Skip, Step, Stored, Totals, Verdict,
 };
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use self::remote::Remote;
+use self::replacement::Replacement;
 use self::source::Source;
+use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
 use crate::output::progress::Progress;
 use crate::output::{self, counted};
@@ -35,9 +38,14 @@ pub(crate) struct Import {
     /// Read this export, or standard input for `-`
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Add messages after those that a room already has. State is never added to existing state.
+    /// Add the messages that a room lacks after its own, comparing author, time and content
     #[arg(long)]
     append: bool,
+    /// Import only messages, and keep the rooms' current state
+    #[arg(long)]
+    skip_state: bool,
+    #[command(flatten)]
+    replacement: Replacement,
     /// Send webhook events for the imported messages and state
     #[arg(long)]
     send_webhooks: bool,
@@ -50,6 +58,7 @@ struct Checked {
     source: Source,
     plan: Plan,
     imported: Positions,
+    destinations: Vec<Destination>,
 }
 
 /// The records of the next request.
@@ -65,9 +74,12 @@ impl Import {
         let mut remote = Remote::new(&self.client);
         let checked = self.check(&mut remote).await;
         let checked = checked.map_err(|failure| with_note(failure, "Nothing was changed."))?;
-        let expired = self.write(&mut remote, &checked).await.map_err(|failure| {
-            with_note(failure, "The import is incomplete. Repeat the command to resume it.")
-        })?;
+        if self.replacement.is_dry_run() {
+            return self.report(checked, 0);
+        }
+        let note = if self.replacement.replace_state { PARTLY_REPLACED } else { INCOMPLETE };
+        let written = self.write(&mut remote, &checked).await;
+        let expired = written.map_err(|failure| with_note(failure, note))?;
         self.report(checked, expired)
     }
 
@@ -75,29 +87,65 @@ impl Import {
         ImportOptions { append: self.append, webhooks: self.send_webhooks }
     }
 
+    fn selection(&self) -> Result<Selection, Failure> {
+        if self.replacement.replace_state {
+            let selection = Selection::replacement(self.replacement.room.clone());
+            return selection.map_err(|cause| Failure::Refused(cause.to_owned()));
+        }
+        Ok(if self.skip_state { Selection::Messages } else { Selection::All })
+    }
+
     async fn check(&self, remote: &mut Remote<'_>) -> Result<Checked, Failure> {
-        let source = Source::open(&self.file)?;
+        let source = Source::open(&self.file, self.selection()?)?;
         let mut imported = Positions::new();
-        let mut plan = source.plan(&imported)?;
+        let mut plan = source.plan(&imported, Existing::default())?;
+        if self.replacement.replace_state {
+            self.replacement.check(&plan)?;
+        }
         for sources in pages(plan.demands().map(|demand| demand.source)) {
             let positions: Vec<u64> = remote.post("/import/positions", &sources).await?;
             let rooms = sources.into_iter().map(|source| source.room);
             imported.extend(rooms.zip(positions).filter(|(_, position)| *position > 0));
         }
-        if !imported.is_empty() {
-            plan = source.plan(&imported)?;
+        if self.append || !imported.is_empty() {
+            // A resumed room is accepted without --append, although its first run may have had it.
+            let rooms = plan.unfinished_histories(&imported);
+            let mut existing = Existing::default();
+            for rooms in pages(rooms.filter(|room| self.append || imported.contains_key(room))) {
+                existing.merge(remote.existing(&rooms).await?);
+            }
+            plan = source.plan(&imported, existing)?;
         }
+        let destinations = self.check_rooms(remote, &plan).await?;
+        for destination in &destinations {
+            plan.check_rule(destination);
+        }
+        for warning in std::mem::take(&mut plan.warnings).into_lines() {
+            output::stderr_line(format_args!("warning: {}", Escaped::new(&warning)));
+        }
+        Ok(Checked { source, plan, imported, destinations })
+    }
+
+    async fn check_rooms(
+        &self,
+        remote: &mut Remote<'_>,
+        plan: &Plan,
+    ) -> Result<Vec<Destination>, Failure> {
         let mut totals = Totals::default();
+        let mut destinations = Vec::new();
         for rooms in pages(plan.demands()) {
-            let check = Check::new(self.options(), rooms, totals);
-            totals = remote.post("/import/check", &check).await?;
+            let mut check = Check::new(self.options(), rooms, totals);
+            check.replaces = self.replacement.replace_state;
+            let verdict: Verdict = remote.post("/import/check", &check).await?;
+            totals = verdict.totals;
+            destinations.extend(verdict.destinations);
         }
-        Ok(Checked { source, plan, imported })
+        Ok(destinations)
     }
 
     /// Returns the number of entries that had expired.
     async fn write(&self, remote: &mut Remote<'_>, checked: &Checked) -> Result<u64, Failure> {
-        let Checked { source, plan, imported } = checked;
+        let Checked { source, plan, imported, .. } = checked;
         let changed = || Failure::Refused("the file has changed since it was checked".to_owned());
         let mut progress = Progress::new();
         let mut sent = 0;
@@ -105,19 +153,21 @@ impl Import {
         let mut send = async |Pending { parts, records, .. }: Pending| {
             progress
                 .show(format_args!("imported {sent} of {} records", plan.messages + plan.entries));
-            let batch = Batch::new(self.options(), parts);
+            let present: usize = parts.iter().map(|part| part.present.len()).sum();
+            let mut batch = Batch::new(self.options(), parts);
+            batch.replaces = self.replacement.replace_state;
             let stored: Stored = remote.post("/import/batch", &batch).await?;
-            sent += records;
+            sent += records - present;
             expired += stored.expired;
             Ok::<_, Failure>(())
         };
         let mut pending = Pending::default();
-        let mut pass = source.pass(imported)?;
+        let mut pass = source.pass(imported, Existing::default())?;
         while let Some(step) = pass.next_step()? {
             if !pending.has_space_for(&step.line) {
                 send(std::mem::take(&mut pending)).await?;
             }
-            pending.push(plan.hash_for(&step).ok_or_else(changed)?, step.position, step.line);
+            pending.push(plan.hash_for(&step).ok_or_else(changed)?, step, plan);
         }
         if !pass.finish()?.matches(plan) {
             return Err(changed());
@@ -128,11 +178,13 @@ impl Import {
 
     fn report(
         &self,
-        Checked { mut plan, imported, .. }: Checked,
+        Checked { mut plan, imported, destinations, .. }: Checked,
         expired: u64,
     ) -> Result<(), Failure> {
-        plan.skipped.extend((expired > 0).then_some((Skip::Expired, expired)));
-        for (skip, count) in &plan.skipped {
+        if expired > 0 {
+            *plan.skipped.entry(Skip::Expired).or_default() += expired;
+        }
+        for (skip, count) in plan.skipped.iter().filter(|(skip, _)| **skip != Skip::Present) {
             output::stderr_line(format_args!(
                 "warning: skipped {}: {skip}",
                 counted(*count, "record")
@@ -149,16 +201,27 @@ impl Import {
         if self.client.json {
             let skipped: BTreeMap<_, _> =
                 plan.skipped.iter().map(|(reason, count)| (reason.name(), count)).collect();
-            return output::line(json!({
+            let mut report = json!({
                 "messages": plan.messages,
                 "state_entries": entries,
                 "imported_earlier": earlier,
                 "skipped": skipped,
-            }));
+            });
+            if self.replacement.replace_state {
+                self.replacement.extend_json(&mut report, &plan, &destinations);
+            }
+            return output::line(report);
+        }
+        if self.replacement.replace_state {
+            return self.replacement.print(&plan, &destinations);
         }
         let noun = if entries == 1 { "entry" } else { "entries" };
         let messages = counted(plan.messages, "message");
         output::line(format_args!("imported {messages} and {entries} state {noun}"))?;
+        if let Some(present) = plan.skipped.get(&Skip::Present) {
+            let present = counted(*present, "message");
+            output::line(format_args!("skipped {present} that the rooms already had"))?;
+        }
         if earlier > 0 {
             output::line(format_args!("an earlier run imported {}", counted(earlier, "record")))?;
             output::line(NOT_REPEATED)?;
@@ -173,14 +236,20 @@ impl Pending {
     }
 
     /// The hash covers the room's name, so it also identifies the room.
-    fn push(&mut self, hash: [u8; 16], position: u64, line: String) {
+    fn push(&mut self, hash: [u8; 16], step: Step, plan: &Plan) {
+        let is_present = plan.is_present(&step);
+        let Step { position, line, .. } = step;
         self.records += 1;
         self.bytes += line.len();
         let record = RawValue::from_string(line).expect("a record is written as JSON");
-        match self.parts.iter_mut().rfind(|part| part.hash == hash) {
+        let found = self.parts.iter().rposition(|part| part.hash == hash);
+        let index = found.unwrap_or(self.parts.len());
+        match self.parts.get_mut(index) {
             Some(part) => part.records.push(record),
             None => self.parts.push(Part::new(hash, position, record)),
         }
+        let part = &mut self.parts[index];
+        part.present.extend(is_present.then_some(part.records.len() - 1));
     }
 }
 
@@ -200,6 +269,9 @@ fn with_note(failure: Failure, note: &str) -> Failure {
     }
 }
 
+const INCOMPLETE: &str = "The import is incomplete. Repeat the command to resume it.";
+const PARTLY_REPLACED: &str =
+    "A room's state may be empty or incomplete. Repeat the command to replace it again.";
 const NOT_REPEATED: &str = "Those were skipped, even if they have been deleted since. To import them again, \
                             erase their room first.";
 const NEW_REVISIONS: &str = "The messages have new revisions, so read markers and links to them no longer match. \
@@ -208,4 +280,10 @@ const NEW_REVISIONS: &str = "The messages have new revisions, so read markers an
 const EXAMPLES: &str = "\
 EXAMPLES
   Bring one room back from a backup:
-    rollcall export --backup yesterday.backup --room chat/general | rollcall import -";
+    rollcall export --backup yesterday.backup --room chat/general | rollcall import -
+
+  Add the messages that a room has lost:
+    rollcall import general.jsonl --append --skip-state
+
+  Restore a room's state, and keep its messages:
+    rollcall import general.jsonl --replace-state --yes";

@@ -11,7 +11,8 @@ use super::record::{
     Header, Line, MessageLine, Progress, ReactionLine, StateLine, Totals, VERSION, room_of,
 };
 
-/// Produces an export in chunks of whole lines.
+/// Produces an export in chunks of whole lines. The default has no header.
+#[derive(Default)]
 pub(crate) struct Encoder {
     pending: String,
     totals: Totals,

@@ -29,6 +29,7 @@ pub enum Skip {
     Reaction,
     Pusher,
     Unknown,
+    Present,
 }
 
 impl Skip {
@@ -41,6 +42,7 @@ impl Skip {
             Self::Reaction => "reaction",
             Self::Pusher => "pusher",
             Self::Unknown => "unknown",
+            Self::Present => "already_present",
         }
     }
 }
@@ -53,6 +55,7 @@ impl fmt::Display for Skip {
             Self::Reaction => "reactions cannot be imported without their message",
             Self::Pusher => "Pusher channels cannot be imported",
             Self::Unknown => "this release does not know the record type",
+            Self::Present => "the room already has the message",
         })
     }
 }

@@ -44,14 +44,6 @@ pub(crate) fn registration_limit() -> Error {
     because(ErrorCode::Overloaded, error_reason::REGISTRATION_LIMIT, message)
 }
 
-/// The error for a name with an invisible character. Clients before 0.5.0 search the message for its escape.
-pub(crate) fn invisible_character(field: &str, character: char, is_in_room: bool) -> Error {
-    let code = character.escape_unicode();
-    let place = if is_in_room { " from the room's name" } else { "" };
-    Error::in_field(field, format!("contains the invisible character {code}; remove it{place}"))
-        .reason(is_in_room.then(|| error_reason::INVISIBLE_IN_ROOM.to_owned()))
-}
-
 /// The error for a request over the rate limit that `setting` configures.
 pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
     let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);

@@ -52,9 +52,17 @@ impl Scan {
     /// The batches in the order of [`Database::scan`], also after an error. Objects are decoded on the polling thread,
     /// which must not serve clients.
     pub(crate) fn batches(&self) -> impl Stream<Item = Result<Batch, ScanError>> {
+        self.batches_of(self.database.scan(&self.filter))
+    }
+
+    /// Like [`Scan::batches`], for some parts of this scan's state.
+    pub(crate) fn batches_of(
+        &self,
+        parts: impl Iterator<Item = Part>,
+    ) -> impl Stream<Item = Result<Batch, ScanError>> {
         let space = Arc::new(Semaphore::new(SCAN_BYTES as usize));
         // Space is reserved in order. Otherwise later objects could take it all, and wait for an earlier one forever.
-        let reserved = stream::iter(self.database.scan(&self.filter)).then(move |part| {
+        let reserved = stream::iter(parts).then(move |part| {
             let size = part.object().map_or(0, Archived::size).min(SCAN_BYTES);
             let permit = Arc::clone(&space).acquire_many_owned(size as u32);
             async move { (part, permit.await) }

@@ -25,10 +25,17 @@ async fn a_room_larger_than_its_memory_comes_back_from_a_backup() {
     Metrics::wait_for(&server, "rollcall_archive_objects", |it| it >= 10.0).await;
 
     // Archived messages count toward the room's limit, and archived state is state.
-    let error = import(&server, export_of(&records[1..1100]), &["--append"], 1).await.stderr;
+    let newer: Vec<_> = (2000..3100).map(|number| message("chat", number)).collect();
+    let error = import(&server, export_of(&newer), &["--append"], 1).await.stderr;
     assert!(error.contains("room chat does not fit: room_message_bytes"), "{error}");
     let input = export_of(&[entry(&document(0), "new", "")]);
     assert!(import(&server, input, &["--append"], 1).await.stderr.contains("already has state"));
+
+    // The room has no space for second copies of these.
+    let printed = import(&server, export_of(&records[1..1601]), &["--append"], 0).await.stdout;
+    assert!(printed.contains("skipped 1600 messages"), "{printed}");
+    records.retain(|record| record["key"] != "3");
+    import(&server, export_of(&records), &["--replace-state", "--all-rooms", "--yes"], 0).await;
 
     site.ask(&server, "backup yesterday.backup", 0).await;
     site.ask(&server, "erase --room chat --yes", 0).await;

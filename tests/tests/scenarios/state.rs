@@ -1,6 +1,7 @@
 //! Room state: following it, conditional writes, appends, bytes and ephemeral keys.
 
 use rollcall_tests::{
+    import::{entry, export_of, import},
     server::{Server, send_signal},
     wire::Client,
 };
@@ -23,7 +24,7 @@ scenarios!(with hermes:
     a_large_state_is_complete_and_sorted_after_the_join,
     a_commit_is_shown_whole_with_one_event_per_key,
 );
-scenarios!(an_ephemeral_key_ends_when_its_member_leaves);
+scenarios!(an_ephemeral_key_ends_when_its_member_leaves, an_open_room_shows_imported_state);
 
 async fn a_member_reads_follows_and_writes(language: Language) {
     let server = Server::with_long_timeouts();
@@ -177,6 +178,18 @@ async fn a_commit_is_shown_whole_with_one_event_per_key(language: Language) {
             assert_eq!(event["entries"], json!([["x", "12"], ["z", 2]]));
         }
     }
+}
+
+async fn an_open_room_shows_imported_state(language: Language) {
+    let server = Server::with_long_timeouts();
+    import(&server, export_of(&[entry("hall", "a", "bug"), entry("hall", "b", "bug")]), &[], 0)
+        .await;
+    let mut client = join(language, &server).await;
+    let saved = export_of(&[entry("hall", "a", "milk"), entry("hall", "c", "tea")]);
+    import(&server, saved, &["--replace-state", "--yes"], 0).await;
+    // A write returns once the handle shows it, and with it every earlier change.
+    client.call("state_set", json!({ "handle": "room", "key": "d", "value": 1 })).await;
+    assert_eq!(client.entries("room").await, json!([["a", "milk"], ["c", "tea"], ["d", 1]]));
 }
 
 async fn join(language: Language, server: &Server) -> Driver {

@@ -4,71 +4,78 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
 use std::path::Path;
 
-use rollcall_server::import::{Plan, Positions, Step};
+use rollcall_server::import::{Existing, Plan, Positions, Selection, Step};
 
+use crate::commands::backup::BACKUP_MAGIC;
 use crate::commands::input::text::Lines;
 use crate::output::failure::Failure;
 use crate::output::progress::Progress;
 
-pub(super) struct Source(File);
+pub(super) struct Source {
+    file: File,
+    selection: Selection,
+}
 
 /// One reading of the input.
 pub(super) struct Pass<'a> {
     lines: Lines<BufReader<&'a File>>,
-    number: u64,
     imported: &'a Positions,
     plan: Plan,
 }
 
 impl Source {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, selection: Selection) -> Result<Self, Failure> {
         if path == Path::new("-") {
-            return Self::copy(io::stdin().lock());
+            return Self::copy(io::stdin().lock(), selection);
         }
         let failed = |error| Failure::Refused(format!("cannot read {}: {error}", path.display()));
         let file = File::open(path).map_err(failed)?;
+        // A file that changed after the check would leave a room erased.
+        let needs_copy = matches!(selection, Selection::Replacement { .. });
         match file.metadata().map_err(failed)? {
             metadata if metadata.is_dir() => Err(failed(io::ErrorKind::IsADirectory.into())),
-            metadata if metadata.is_file() => Ok(Self(file)),
-            _ => Self::copy(file),
+            metadata if metadata.is_file() && !needs_copy => Ok(Self { file, selection }),
+            _ => Self::copy(file, selection),
         }
     }
 
     /// The copy has no name, so no other user can open it, and it disappears even after a kill.
-    fn copy(mut pipe: impl Read) -> Result<Self, Failure> {
+    fn copy(mut pipe: impl Read, selection: Selection) -> Result<Self, Failure> {
         let failed = |error| {
             Failure::Refused(format!(
-                "cannot copy the input to a temporary file in {}: {error}; set TMPDIR, or pass a file",
+                "cannot copy the input to a temporary file in {}: {error}; set TMPDIR",
                 std::env::temp_dir().display()
             ))
         };
         let mut file = tempfile::tempfile().map_err(failed)?;
         io::copy(&mut pipe, &mut file).map_err(failed)?;
-        Ok(Self(file))
+        Ok(Self { file, selection })
     }
 
     /// Checks and measures the whole input.
-    pub(super) fn plan(&self, imported: &Positions) -> Result<Plan, Failure> {
+    pub(super) fn plan(&self, imported: &Positions, existing: Existing) -> Result<Plan, Failure> {
         let mut progress = Progress::new();
-        let mut pass = self.pass(imported)?;
+        let mut pass = self.pass(imported, existing)?;
         while pass.next_step()?.is_some() {
-            progress.show(format_args!("checked {} lines", pass.number));
+            progress.show(format_args!("checked {} lines", pass.plan.lines));
         }
         pass.finish()
     }
 
-    pub(super) fn pass<'a>(&'a self, imported: &'a Positions) -> Result<Pass<'a>, Failure> {
-        let mut file = &self.0;
+    pub(super) fn pass<'a>(
+        &'a self,
+        imported: &'a Positions,
+        existing: Existing,
+    ) -> Result<Pass<'a>, Failure> {
+        let mut file = &self.file;
         let failed = |error| Failure::Refused(format!("cannot read the input: {error}"));
         file.rewind().map_err(failed)?;
         let mut reader = BufReader::new(file);
-        if reader.fill_buf().map_err(failed)?.starts_with(BACKUP_MAGIC) {
-            return Err(Failure::Refused(
-                "the input is a backup; convert it with `rollcall export --backup FILE`".to_owned(),
-            ));
+        if let Some(format) = other_format(reader.fill_buf().map_err(failed)?) {
+            return Err(Failure::Refused(format!("the input is {format}")));
         }
         let lines = Lines::new(reader).unicode_only();
-        Ok(Pass { lines, number: 0, imported, plan: Plan::default() })
+        Ok(Pass { lines, imported, plan: Plan::new(self.selection.clone(), existing) })
     }
 }
 
@@ -76,13 +83,9 @@ impl Pass<'_> {
     /// The next record that remains to be imported.
     pub(super) fn next_step(&mut self) -> Result<Option<Step>, Failure> {
         for line in &mut self.lines {
-            self.number += 1;
-            let line = line?;
-            if line.trim().is_empty() {
-                continue;
-            }
-            let invalid = |cause| Failure::Refused(format!("line {}: {cause}", self.number));
-            if let Some(step) = self.plan.read(line.trim(), self.imported).map_err(invalid)? {
+            let step = self.plan.read(line?.trim(), self.imported);
+            let invalid = |cause| Failure::Refused(format!("line {}: {cause}", self.plan.lines));
+            if let Some(step) = step.map_err(invalid)? {
                 return Ok(Some(step));
             }
         }
@@ -94,4 +97,20 @@ impl Pass<'_> {
     }
 }
 
-const BACKUP_MAGIC: &[u8] = b"rollcall";
+/// Recognizes a file that needs converting by its first bytes, and names the fix.
+fn other_format(start: &[u8]) -> Option<&'static str> {
+    Some(match start {
+        [0x1F, 0x8B, ..] => "compressed with gzip; use `gzip -dc FILE | rollcall import -`",
+        // `pzstd` starts with a skippable frame.
+        [0x28, 0xB5, 0x2F, 0xFD, ..] | [0x50..=0x5F, 0x2A, 0x4D, 0x18, ..] => {
+            "compressed with zstd; use `zstd -dc FILE | rollcall import -`"
+        }
+        _ if start.starts_with(b"\xFD7zXZ") => "compressed with xz; decompress it first",
+        _ if start.starts_with(b"BZh") => "compressed with bzip2; decompress it first",
+        _ if start.starts_with(b"PK\x03\x04") => "a ZIP archive; extract the export first",
+        _ if start.starts_with(BACKUP_MAGIC) => {
+            "a backup; convert it with `rollcall export --backup FILE`"
+        }
+        _ => return None,
+    })
+}

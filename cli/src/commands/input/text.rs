@@ -76,7 +76,7 @@ impl<R: BufRead> Lines<R> {
             return read_utf16(&mut input, unit);
         }
         let mut bytes = Vec::new();
-        input.read_until(b'\n', &mut bytes)?;
+        read_bounded(&mut input, &mut bytes)?;
         String::from_utf8(bytes).or_else(|error| {
             if self.fallback == Fallback::Refuse {
                 return Err(io::Error::other(format!("it is not UTF-8; if it is text, {CONVERT}")));
@@ -94,7 +94,7 @@ impl<R: BufRead> Lines<R> {
 
     /// Detects the encoding from the first line only, because the next one may take long to arrive.
     fn detect(&mut self) -> io::Result<Encoding> {
-        self.input.read_until(b'\n', self.start.get_mut())?;
+        read_bounded(&mut self.input, self.start.get_mut())?;
         let start = self.start.get_ref();
         // Without a byte order mark, UTF-16 shows in the zero bytes of its ASCII characters.
         let has_zero_at = |parity| start.iter().skip(parity).step_by(2).any(|byte| *byte == 0);
@@ -112,6 +112,18 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
+fn read_bounded(input: impl BufRead, line: &mut Vec<u8>) -> io::Result<()> {
+    check_length(input.take(LINE_BYTES as u64 + 1).read_until(b'\n', line)?)
+}
+
+fn check_length(bytes: usize) -> io::Result<()> {
+    if bytes <= LINE_BYTES {
+        return Ok(());
+    }
+    let limit = LINE_BYTES >> 20;
+    Err(io::Error::other(format!("it is longer than {limit} MiB; put each item on its own line")))
+}
+
 fn read_utf16(input: &mut impl BufRead, unit: fn([u8; 2]) -> u16) -> io::Result<String> {
     let mut units = Vec::new();
     while units.last() != Some(&u16::from(b'\n')) && !input.fill_buf()?.is_empty() {
@@ -121,6 +133,7 @@ fn read_utf16(input: &mut impl BufRead, unit: fn([u8; 2]) -> u16) -> io::Result<
             _ => error,
         })?;
         units.push(unit(pair));
+        check_length(2 * units.len())?;
     }
     // Zero characters mean UTF-32 or binary data.
     String::from_utf16(&units).ok().filter(|line| !line.contains('\0')).ok_or_else(unknown_encoding)
@@ -152,6 +165,8 @@ fn unknown_encoding() -> io::Error {
     io::Error::other(format!("it is not UTF-8, UTF-16 or Windows-1252; {CONVERT}"))
 }
 
+/// Enough for the longest record of an import, with every character escaped and in UTF-16.
+const LINE_BYTES: usize = 8 << 20;
 const CONVERT: &str = "convert the input with `iconv -f ENCODING -t UTF-8`";
 const MAX_LETTERS_IN_A_ROW: usize = 4;
 /// The characters of the bytes 0x80 to 0x9F, with zero for unassigned ones. Higher bytes equal their code points.
@@ -180,6 +195,15 @@ mod tests {
             }
         }
         assert!(read(b"\xFF\xFE").is_empty());
+    }
+
+    #[test]
+    fn an_endless_line_is_refused() {
+        for start in [&b""[..], b"a\n", b"\xFF\xFEa\0\n\0"] {
+            let mut lines = Lines::new(io::BufReader::new(start.chain(io::repeat(b'x'))));
+            let error = lines.find_map(Result::err).unwrap().to_string();
+            assert!(error.contains("longer than 8 MiB"), "{error}");
+        }
     }
 
     #[test]

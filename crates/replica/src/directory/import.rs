@@ -1,4 +1,5 @@
-//! Applies the batches of an import. A batch never evicts or overwrites anything; `fit` decides whether it may apply.
+//! Applies the batches of an import. A batch never evicts anything, and only a replacement overwrites state; `fit`
+//! decides whether it may apply.
 
 mod fit;
 
@@ -6,9 +7,11 @@ use std::sync::Arc;
 
 use super::admission::Fill;
 use super::import_progress::{ImportProgress, Imports};
-use super::{Database, Directory, Effect, Failure, MessageItem, StoredMessage};
+use super::{Database, Directory, Effect, Failure, MessageItem, Rule, StoredMessage};
 use crate::archive::{Blocked, Obstacle, RoomKey};
-use crate::command::{Called, Import, ImportSource, MessageOptions, Publication};
+use crate::command::{
+    Called, ErasedEntries, ErasedState, Import, ImportSource, MessageOptions, Publication,
+};
 pub use fit::{Demand, Size, Totals, Unfit};
 
 impl Database {
@@ -28,6 +31,18 @@ impl Database {
     #[must_use]
     pub fn import_start(&self, source: &ImportSource) -> u64 {
         if self.has_lasting_data(&source.room) { self.imported(source) } else { 0 }
+    }
+
+    /// Whether the source has applied a batch since its room was last erased.
+    #[must_use]
+    pub fn has_import(&self, source: &ImportSource) -> bool {
+        self.imports.get(source).is_some()
+    }
+
+    /// The rule under which a source's records are stored.
+    #[must_use]
+    pub fn import_rule(&self, source: &ImportSource) -> &Rule {
+        self.rules().of_history(source.room.history())
     }
 
     fn has_lasting_data(&self, room: &RoomKey) -> bool {
@@ -69,19 +84,27 @@ impl Directory {
         at_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Called {
+        if batch.replaces && batch.records == 0 {
+            return self.open_replacement(&batch.source, at_ms, effects);
+        }
         let messages: Vec<_> = batch.messages.drain(..).map(MessageItem::into_stored).collect();
         let mut size = Size::default();
         messages.iter().for_each(|stored| size.add_message(stored));
         batch.entries.iter().for_each(|entry| size.add_entry(entry));
         let database = &self.database;
         let expected = match batch.position {
-            0 => database.import_start(&batch.source),
+            0 if !batch.replaces => database.import_start(&batch.source),
             _ => database.imported(&batch.source),
         };
         let demand = Demand { source: batch.source.clone(), position: batch.position, size };
-        if batch.position != expected
-            || database.check_import(&demand, batch.options, &mut Totals::default()).is_err()
-        {
+        let totals = &mut Totals::default();
+        let fits = if batch.replaces {
+            database.has_import(&batch.source)
+                && database.check_replacement(&demand, totals).is_ok()
+        } else {
+            database.check_import(&demand, batch.options, totals).is_ok()
+        };
+        if batch.position != expected || !fits {
             return Called::Conflict;
         }
         let footprint: Vec<_> = messages.iter().map(as_publication).collect();
@@ -100,6 +123,26 @@ impl Directory {
             Err(Failure::Refused(why)) => Called::Uncommitted(why),
             Err(Failure::Blocked(blocked)) => Called::Blocked(blocked),
         }
+    }
+
+    /// Erases the state and records the source in one step, so that a late retry cannot erase the new state.
+    fn open_replacement(
+        &mut self,
+        source: &ImportSource,
+        at_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Called {
+        let Some(room) = source.room.name().filter(|_| self.database.has_rules()) else {
+            return Called::Conflict;
+        };
+        if !self.database.has_import(source) {
+            let all = ErasedState { room, entries: ErasedEntries::All, began: self.revision() };
+            self.erase_state(all, effects);
+            let expires_at_ms = at_ms.saturating_add(Imports::LIFETIME_MS);
+            let progress = ImportProgress { position: 0, has_state: true, expires_at_ms };
+            self.database.imports.insert(source.into(), progress);
+        }
+        Called::Done
     }
 
     /// The entries come first, because only they can still be refused.

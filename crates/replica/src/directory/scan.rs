@@ -117,6 +117,19 @@ impl Database {
             || *kind == Kind::Messages && self.messages().is_patched(room.history(), stub)
     }
 
+    /// The parts with the messages of one room, or with one subject's notifications.
+    pub fn scan_messages<'a>(&'a self, key: &'a RoomKey) -> impl Iterator<Item = Part> + use<'a> {
+        let next = self.messages().rooms_from(Included(key.history())).next();
+        next.filter(|room| *room.key == *key.history()).into_iter().flat_map(move |room| {
+            let sources = self.sources(room).filter(|source| match source {
+                Source::Object(stub) => stub.kind == Kind::Messages,
+                Source::Entries(_) => false,
+                Source::Messages(_) => true,
+            });
+            sources.map(move |source| Part { place: Place::of(room), source })
+        })
+    }
+
     /// The rooms and subjects that a scan visits, which are those with messages or state.
     pub fn places<'a>(&'a self, filter: &Filter) -> impl Iterator<Item = Place> + use<'a> {
         let rooms = self.selected_rooms(&filter.rooms);

@@ -13,7 +13,7 @@ use std::time::Instant;
 use rollcall_replica::command::{
     Call, Edit, Editor, Idempotency, MessageOptions, Publication, Write,
 };
-use rollcall_shared::id::{RequestId, Subject};
+use rollcall_shared::id::{RequestId, RoomName, Subject, Username};
 use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
 use rollcall_shared::wire::{
     Block, DeleteMessage, EditMessage, EndSession, Error, Publish, Request, Revoke, SendMessage,
@@ -21,10 +21,11 @@ use rollcall_shared::wire::{
 };
 
 use crate::auth::Grant;
+use crate::checks::{Origin, check_visible};
 use crate::runtime::clock;
 use crate::service::authorize::{authors, reactions};
 use crate::service::link::Link;
-use crate::service::{Service, authorize, error_texts, limits, visible};
+use crate::service::{Service, authorize, error_texts, limits};
 
 /// The admission checks of one shard: authorization, validation and limits.
 pub(in crate::service) struct Admission {
@@ -266,37 +267,13 @@ fn refusal_end_ms(service: &Service, from_s: u64, ttl_s: Option<u64>) -> Result<
     Ok((from_s + ttl_s) * 1000)
 }
 
-/// Checks a published message's time, and its sender for the invisible characters that a member's name must not have.
 fn check_publish(publish: &Publish) -> Result<(), Error> {
-    publish.original_sent_at_ms.into_iter().try_for_each(check_original_time)?;
-    publish.room.iter().try_for_each(|room| check_visible("room", room.as_str()))?;
-    publish.from.iter().try_for_each(|from| check_visible("from", from.as_str()))
-}
-
-fn check_original_time(time_ms: u64) -> Result<(), Error> {
-    let now_ms = clock::unix_millis();
-    let problem = if time_ms > now_ms + CLOCK_SKEW_MS {
-        format!("is after the server's time, {now_ms}; give a past time in Unix milliseconds")
-    } else if PLAUSIBLE_SECONDS.contains(&time_ms) {
-        "looks like seconds; multiply it by 1000".to_owned()
-    } else {
-        return Ok(());
+    let origin = Origin {
+        time_field: "original_sent_at_ms",
+        time_ms: publish.original_sent_at_ms,
+        room: publish.room.as_ref().map(RoomName::as_str),
+        sender_field: "from",
+        sender: publish.from.as_ref().map(Username::as_str),
     };
-    Err(Error::in_field("original_sent_at_ms", format!("original_sent_at_ms {time_ms} {problem}")))
+    origin.problems().next().map_or(Ok(()), Err)
 }
-
-fn check_visible(field: &str, name: &str) -> Result<(), Error> {
-    let Some(character) = visible::first_invisible(name) else { return Ok(()) };
-    let room = match field {
-        "room" => name,
-        "username" => name.rsplit_once('/').map_or("", |(room, _)| room),
-        _ => "",
-    };
-    let is_in_room = visible::first_invisible(room).is_some();
-    Err(error_texts::invisible_character(field, character, is_in_room))
-}
-
-/// How far the clock of a back end that imports a message may be ahead.
-const CLOCK_SKEW_MS: u64 = 30_000;
-/// As seconds, these times are from 2001 to 2286. As milliseconds, they are early in 1970.
-const PLAUSIBLE_SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;

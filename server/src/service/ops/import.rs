@@ -16,8 +16,8 @@ use super::results;
 use crate::archive::Party;
 use crate::export::Line;
 use crate::import::{
-    BATCH_ITEMS, Batch, Check, Demand, ImportOptions, ImportSource, Parsed, Part, Stored, Totals,
-    convert,
+    BATCH_ITEMS, Batch, Check, Demand, Destination, ImportSource, Parsed, Part, Stored, Totals,
+    Verdict, convert,
 };
 use crate::logs::AUDIT;
 use crate::service::{Service, error_texts};
@@ -48,19 +48,41 @@ impl<'a> Importer<'a> {
         sources.iter().map(|source| self.database.import_start(source)).collect()
     }
 
-    pub(crate) fn check(
-        &self,
-        Check { options, rooms, mut totals }: Check,
-    ) -> Result<Totals, Error> {
+    pub(crate) fn check(&self, check: Check) -> Result<Verdict, Error> {
+        let Check { options, rooms, mut totals, replaces } = check;
         for demand in &rooms {
-            self.database.check_import(demand, options, &mut totals).map_err(refusal)?;
+            if replaces {
+                self.check_replacement(demand, &mut totals)?;
+            } else {
+                self.database.check_import(demand, options, &mut totals).map_err(refusal)?;
+            }
         }
-        Ok(totals)
+        let destinations = rooms.into_iter().map(|demand| self.describe(demand.source)).collect();
+        Ok(Verdict { totals, destinations })
+    }
+
+    fn check_replacement(&self, demand: &Demand, totals: &mut Totals) -> Result<(), Error> {
+        if self.database.format() < Import::REPLACES_SINCE {
+            let message = "not all servers can replace state; complete the upgrade";
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+        self.database.check_replacement(demand, totals).map_err(refusal)
+    }
+
+    fn describe(&self, source: ImportSource) -> Destination {
+        let rule = self.database.import_rule(&source);
+        Destination {
+            state_entries: self.database.room_contents(&source.room).state_entries as u64,
+            rule_prefix: rule.prefix.clone(),
+            message_age_ms: rule.message_age_ms,
+            data_bytes: rule.data_bytes,
+            room: source.room,
+        }
     }
 
     /// Stores the records that are not stored yet. Each room's part is one log entry.
     pub(crate) async fn store(&self, batch: Batch, operator: &str) -> Result<Stored, Error> {
-        let Batch { options, parts } = batch;
+        let Batch { options, parts, replaces } = &batch;
         let records: usize = parts.iter().map(|part| part.records.len()).sum();
         if records > BATCH_ITEMS {
             let message = format!("the batch has {records} records; send at most {BATCH_ITEMS}");
@@ -68,8 +90,8 @@ impl<'a> Importer<'a> {
         }
         let mut stored = Stored { expired: 0 };
         let mut imports = Vec::new();
-        for part in &parts {
-            imports.extend(self.prepare(part, options, &mut stored)?);
+        for part in parts {
+            imports.extend(self.prepare(part, &batch, &mut stored)?);
         }
         let Some(first) = imports.first() else { return Ok(stored) };
         // This precedes the writes, because the request may be cancelled after any of them.
@@ -81,11 +103,12 @@ impl<'a> Importer<'a> {
             records,
             append = options.append,
             webhooks = options.webhooks,
+            replaces,
             by = operator,
             "importing records"
         );
         let mut results =
-            stream::iter(imports).map(|import| self.apply(import)).buffer_unordered(IN_FLIGHT);
+            stream::iter(imports).map(|import| self.store_part(import)).buffer_unordered(IN_FLIGHT);
         while let Some(result) = results.next().await {
             result?;
         }
@@ -96,14 +119,14 @@ impl<'a> Importer<'a> {
     fn prepare(
         &self,
         part: &Part,
-        options: ImportOptions,
+        &Batch { options, replaces, .. }: &Batch,
         stored: &mut Stored,
     ) -> Result<Option<Import>, Error> {
         let items = items(part).map_err(|cause| Error::in_field("records", cause))?;
         let Some(room) = items.first().map(ImportItem::room) else { return Ok(None) };
         let source = ImportSource { room, hash: part.hash };
         let position = match part.position {
-            0 => self.database.import_start(&source),
+            0 if !replaces => self.database.import_start(&source),
             _ => self.database.imported(&source),
         };
         let Some(repeated) = position.checked_sub(part.position) else {
@@ -111,18 +134,15 @@ impl<'a> Importer<'a> {
             return Err(Error::new(ErrorCode::Conflict, message));
         };
         let now_ms = self.service.context.time.earliest_ms();
-        let has_expired = |item: &ImportItem| match item {
-            ImportItem::Entry(entry) => entry.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms),
-            ImportItem::Message(_) => false,
-        };
-        stored.expired += items.iter().filter(|item| has_expired(item)).count() as u64;
+        stored.expired += items.iter().filter(|item| item.has_expired(now_ms)).count() as u64;
         if repeated >= items.len() as u64 {
             return Ok(None);
         }
         let mut import = Import::new(source.clone(), position, options);
+        import.replaces = replaces;
         let mut size = Size::default();
-        for item in items.into_iter().skip(repeated as usize) {
-            if has_expired(&item) {
+        for (index, item) in items.into_iter().enumerate().skip(repeated as usize) {
+            if item.has_expired(now_ms) || part.present.contains(&index) {
                 import.skip();
             } else {
                 size.add(&item);
@@ -132,8 +152,8 @@ impl<'a> Importer<'a> {
         if options.webhooks {
             self.check_backlogs(&source.room)?;
         }
-        let demand = Demand { source, position, size };
-        self.database.check_import(&demand, options, &mut Totals::default()).map_err(refusal)?;
+        let rooms = vec![Demand { source, position, size }];
+        self.check(Check { options, rooms, totals: Totals::default(), replaces })?;
         Ok(Some(import))
     }
 
@@ -154,6 +174,14 @@ impl<'a> Importer<'a> {
             }
         }
         Ok(())
+    }
+
+    /// A room loses its old state only once its first part has passed the checks.
+    async fn store_part(&self, import: Import) -> Result<(), Error> {
+        if import.replaces && import.position == 0 {
+            self.apply(Import::opening(import.source.clone())).await?;
+        }
+        self.apply(import).await
     }
 
     async fn apply(&self, import: Import) -> Result<(), Error> {

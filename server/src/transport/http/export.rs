@@ -71,7 +71,7 @@ pub(super) fn refuse_final_slash(room: Option<&str>) -> Result<(), Error> {
 
 /// What keeps the connection open, and reveals a closed one, while the scan finds nothing.
 #[derive(Clone, Copy)]
-enum Heartbeat {
+pub(super) enum Heartbeat {
     Progress,
     /// A space before the next line. Unlike a blank line, every JSON Lines parser accepts it.
     Space,
@@ -93,7 +93,7 @@ impl Heartbeat {
     }
 }
 
-async fn write(
+pub(super) async fn write(
     mut encoder: Encoder,
     batches: impl Stream<Item = Result<Batch, ScanError>>,
     heartbeat: Heartbeat,

@@ -1,23 +1,50 @@
-//! The routes of `rollcall import`: where each room resumes, whether the rest fits, and the batches.
+//! The routes of `rollcall import`: where each room resumes, what it has, whether the rest fits, and the batches.
 
 use axum::extract::Request;
 use hyper::StatusCode;
-use rollcall_shared::wire::Error;
+use rollcall_replica::archive::RoomKey;
+use rollcall_replica::scan::Filter;
+use rollcall_shared::wire::{Error, ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
-use super::{body, operators};
+use super::export::{self, Heartbeat};
+use super::{body, download, operators};
+use crate::export::Encoder;
 use crate::import::BODY_BYTES;
 use crate::limits::writes::Group;
+use crate::logs::AUDIT;
 use crate::net::reply::{Reply, json_text};
 use crate::service::error_texts;
 use crate::service::ops::import::Importer;
+use crate::service::scan::Scan;
 
 pub(super) async fn positions(exchange: Exchange, request: Request) -> Result<Reply, ApiError> {
     let (importer, sources) = begin::<Vec<_>>(&exchange, request).await?;
     Ok(reply(&importer.positions(&sources)))
+}
+
+/// Streams the messages of the listed rooms, as an export without its header.
+pub(super) async fn existing(
+    Operator(operator): Operator,
+    exchange: Exchange,
+    request: Request,
+) -> Result<Reply, ApiError> {
+    let (_, rooms) = begin::<Vec<RoomKey>>(&exchange, request).await?;
+    let first = rooms.first().map(RoomKey::describe);
+    tracing::info!(name: AUDIT, first, rooms = rooms.len(), by = operator, "reading messages for an import");
+    let scan = Scan::begin(exchange.service(), Filter::default()).await;
+    let scan = scan.map_err(|cause| Error::new(ErrorCode::Overloaded, cause))?;
+    Ok(download::start("application/x-ndjson", move |output| async move {
+        let parts = rooms.iter().flat_map(|room| scan.database().scan_messages(room));
+        let batches = scan.batches_of(parts);
+        // The command tells a failure by the last line.
+        let _ = export::write(Encoder::default(), batches, Heartbeat::Progress, &output).await;
+        drop(scan);
+        output.finish().await
+    }))
 }
 
 pub(super) async fn check(exchange: Exchange, request: Request) -> Result<Reply, ApiError> {

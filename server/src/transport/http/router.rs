@@ -75,6 +75,7 @@ fn routes() -> Routes {
         .operator("/backup", get(backup::serve))
         .operator("/drain", destructive(Scope::SINGLE, post(drain::begin)))
         .operator("/import/positions", post(super::import::positions))
+        .operator("/import/existing", post(super::import::existing))
         .operator("/import/check", post(super::import::check))
         .operator("/import/batch", destructive(Scope::WRITE, post(super::import::batch)))
         .operator(members::PATH, destructive(Scope::SINGLE, post(members::change)))

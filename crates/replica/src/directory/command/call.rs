@@ -274,6 +274,9 @@ impl Call {
         if let Self::Block { .. } = self {
             return Self::BLOCK_SINCE;
         }
+        if matches!(self, Self::Import(batch) if batch.replaces) {
+            return Import::REPLACES_SINCE;
+        }
         self.operation().min_format().max(Self::SINCE)
     }
 

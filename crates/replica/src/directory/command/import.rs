@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Commit, EntryId, Mutation};
 use crate::archive::RoomKey;
 use crate::directory::snapshot::MessageItem;
-use crate::{Format, StoredMessage};
+use crate::{Format, Since, StoredMessage};
 
 /// Consecutive records of one source. They are stored together with the import's progress, or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -23,6 +23,9 @@ pub struct Import {
     pub(in crate::directory) entries: Vec<ImportedEntry>,
     /// Their revisions are replaced when the batch is applied.
     pub(in crate::directory) messages: Vec<MessageItem>,
+    /// Whether the source replaces the room's state. Its [`Import::opening`] comes first.
+    #[serde(with = "Since::<9>")]
+    pub replaces: bool,
 }
 
 /// The records that an input has for one room, or for one subject's notifications.
@@ -70,11 +73,27 @@ pub enum ImportItem {
 impl Import {
     /// The first log format with imports.
     pub const SINCE: Format = Format(8);
+    /// The first log format in which an import can replace state.
+    pub const REPLACES_SINCE: Format = Format(9);
 
     /// An empty batch.
     #[must_use]
     pub const fn new(source: ImportSource, position: u64, options: ImportOptions) -> Self {
-        Self { source, position, options, records: 0, entries: Vec::new(), messages: Vec::new() }
+        Self {
+            source,
+            position,
+            options,
+            records: 0,
+            entries: Vec::new(),
+            messages: Vec::new(),
+            replaces: false,
+        }
+    }
+
+    /// The empty batch that erases the room's state for a replacement. It takes effect once for each source.
+    #[must_use]
+    pub fn opening(source: ImportSource) -> Self {
+        Self { replaces: true, ..Self::new(source, 0, ImportOptions::default()) }
     }
 
     /// Adds the next record, which must belong to the source's room.
@@ -92,15 +111,16 @@ impl Import {
         self.records += 1;
     }
 
-    /// The commit that sets the batch's entries if none of them exists, without their lifetimes and subjects.
+    /// The commit that sets the batch's entries, without their lifetimes and subjects. Only a replacement overwrites.
     #[must_use]
     pub fn commit(&self) -> Commit {
         let set = |entry: &ImportedEntry| {
             let ImportedEntry { id, value, is_bytes, .. } = entry.clone();
             (id, Mutation::Set { value, is_bytes, ttl_s: None, is_ephemeral: false })
         };
+        let absent = self.entries.iter().filter(|_| !self.replaces);
         Commit {
-            conditions: self.entries.iter().map(|entry| (entry.id.clone(), Revision(0))).collect(),
+            conditions: absent.map(|entry| (entry.id.clone(), Revision(0))).collect(),
             changes: self.entries.iter().map(set).collect(),
             ..Commit::default()
         }
@@ -113,6 +133,15 @@ impl Import {
 }
 
 impl ImportItem {
+    /// Whether this is an entry whose lifetime has ended.
+    #[must_use]
+    pub fn has_expired(&self, now_ms: u64) -> bool {
+        match self {
+            Self::Entry(entry) => entry.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms),
+            Self::Message(_) => false,
+        }
+    }
+
     /// The key of the room or subject that stores the record.
     #[must_use]
     pub fn room(&self) -> RoomKey {

@@ -99,8 +99,23 @@ impl Database {
     ) -> Result<(), Unfit> {
         let room = &demand.source.room;
         self.check_existing(demand, options, totals)
-            .and_then(|()| self.check_room_limits(room, demand.size))
-            .and_then(|()| self.check_shared_limits(room, demand.size, totals))
+            .and_then(|()| self.check_room_limits(room, demand.size, 0))
+            .and_then(|()| self.check_shared_limits(room, demand.size, 0, totals))
+            .map_err(|cause| Unfit { room: room.clone(), cause })
+    }
+
+    /// Checks one room whose state is replaced, and adds it to `totals`. Until the old state has been erased, its space
+    /// counts as free for this room, but not for others, which may be replaced earlier.
+    ///
+    /// # Errors
+    /// A limit would refuse something.
+    pub fn check_replacement(&self, demand: &Demand, totals: &mut Totals) -> Result<(), Unfit> {
+        let room = &demand.source.room;
+        let to_erase = room.name().filter(|_| !self.has_import(&demand.source));
+        let freed = to_erase.map_or(0, |room| self.state().room_bytes(&room));
+        self.check_room_count(&demand.source, totals)
+            .and_then(|()| self.check_room_limits(room, demand.size, freed))
+            .and_then(|()| self.check_shared_limits(room, demand.size, freed, totals))
             .map_err(|cause| Unfit { room: room.clone(), cause })
     }
 
@@ -112,19 +127,25 @@ impl Database {
     ) -> Result<(), Cause> {
         let progress = self.imports.get(source);
         let owns_state = *position > 0 && progress.is_some_and(|progress| progress.has_state);
-        totals.rooms = totals.rooms.saturating_add(usize::from(progress.is_none()));
         if size.state > 0 && !owns_state && self.has_lasting_state(&source.room) {
             Err(Cause::HasState)
         } else if *position == 0 && !options.append && self.has_lasting_data(&source.room) {
             Err(Cause::HasData)
-        } else if totals.rooms.saturating_add(self.imports.by_id.len()) > Imports::MAX {
+        } else {
+            self.check_room_count(source, totals)
+        }
+    }
+
+    fn check_room_count(&self, source: &ImportSource, totals: &mut Totals) -> Result<(), Cause> {
+        totals.rooms = totals.rooms.saturating_add(usize::from(!self.has_import(source)));
+        if totals.rooms.saturating_add(self.imports.by_id.len()) > Imports::MAX {
             Err(Cause::TooManyRooms)
         } else {
             Ok(())
         }
     }
 
-    fn check_room_limits(&self, room: &RoomKey, size: Size) -> Result<(), Cause> {
+    fn check_room_limits(&self, room: &RoomKey, size: Size, freed: usize) -> Result<(), Cause> {
         let rule = self.rules().of_history(room.history());
         let retained = self.messages().retained_bytes(room.history());
         for (timeline, added) in [(Public, size.public), (Direct, size.direct)] {
@@ -133,7 +154,7 @@ impl Database {
         }
         let (limit, owner, key) = self.rules().largest_retained(rule);
         check(Fill { used: 0, limit }, size.largest_message, owner, key)?;
-        let used = room.name().map_or(0, |room| self.state().room_bytes(&room));
+        let used = room.name().map_or(0, |room| self.state().room_bytes(&room)) - freed;
         check(Fill { used, limit: rule.room_state_bytes }, size.state, rule, "room_state_bytes")?;
         // Even with an archive, a room's whole state must be in memory for a write.
         let (owner, limit) = self.rules().state_budget(rule);
@@ -144,6 +165,7 @@ impl Database {
         &self,
         room: &RoomKey,
         size: Size,
+        freed: usize,
         totals: &mut Totals,
     ) -> Result<(), Cause> {
         let rules = self.rules();
@@ -152,16 +174,23 @@ impl Database {
         let (state_owner, _) = rules.state_budget(rule);
         let messages =
             totals.add(self.messages().fill(rule), size.messages(), message_owner, "message_bytes");
-        let state =
-            totals.add(self.state().fill(rule, rules), size.state, state_owner, "state_bytes");
+        // Erasing archived state frees no memory.
+        let released = if self.state().stub(room.as_str()).is_some() { 0 } else { freed };
+        let growth = size.state.saturating_sub(released);
+        let mut state =
+            totals.add(self.state().fill(rule, rules), growth, state_owner, "state_bytes");
+        state.used = state.used.saturating_sub(released);
         let Some(archive) = self.archive_fill(rule) else {
             check(messages, size.messages(), message_owner, "message_bytes")?;
             return check(state, size.state, state_owner, "state_bytes");
         };
         let bytes = size.messages().saturating_add(size.state);
         // The minimum weight is counted once, not for each batch.
-        let weight =
-            if self.has_lasting_data(room) { bytes } else { bytes.max(Rule::ARCHIVED_ROOM_BYTES) };
+        let weight = if self.has_lasting_data(room) && freed == 0 {
+            bytes
+        } else {
+            bytes.max(Rule::ARCHIVED_ROOM_BYTES)
+        };
         let before = totals.add(archive, weight, rule, "archive_bytes");
         let spills = |fill: Fill, added| grown(fill, added).excess() > 0;
         if spills(messages, size.messages())
@@ -193,8 +222,8 @@ impl fmt::Display for Unfit {
             }
             Cause::HasState => write!(
                 f,
-                "{place} already has state, and state is never appended to state; erase the room or clear its \
-                 state first"
+                "{place} already has state, and state is never appended to state; pass --skip-state to keep it, \
+                 or --replace-state to replace it"
             ),
             Cause::Exceeds { setting, needed, limit } => write!(
                 f,

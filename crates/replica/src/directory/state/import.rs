@@ -23,7 +23,7 @@ impl Directory {
         let existing = &self.database.state().entries;
         let overwrites = batch.entries.iter().any(|entry| existing.get(&entry.id).is_some());
         self.commit(&batch.commit(), None, at_ms, effects)?;
-        assert!(!overwrites, "the commit's conditions refuse an import that would overwrite");
+        assert!(batch.replaces || !overwrites, "only a replacement overwrites");
         // The commit has no subject, but an erasure finds each event in the history by that of its entry.
         for (effect, imported) in effects.iter_mut().rev().zip(batch.entries.iter().rev()) {
             if let Effect::Changed(Change { event: Event::State(event), .. }) = effect {

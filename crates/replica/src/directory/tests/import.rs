@@ -170,3 +170,46 @@ fn the_check_adds_up_the_rooms_and_names_the_limit() {
         assert!(text.starts_with(&format!("room {fitting} does not fit: {key} ")), "{text}");
     }
 }
+
+fn replacing(input: u8, position: u64, items: &[ImportItem]) -> Import {
+    Import { replaces: true, ..batch(input, position, NEW, items) }
+}
+
+#[test]
+fn a_replacement_erases_once_and_no_client_can_stop_it_midway() {
+    let app = &mut app(Rule::default(), Vec::new());
+    app.apply(&Command::Format(Format(9)));
+    assert!(applies(app, &batch(1, 0, NEW, &[entry("old"), old("r/ann")])));
+    let first = replacing(2, 0, &[entry("a"), entry("b")]);
+    let opening = Import::opening(first.source.clone());
+    assert_eq!(Call::Import(Box::new(opening.clone())).min_format(), Format(9));
+    assert!(!applies(app, &first));
+    assert!(applies(app, &opening) && app.database().state().is_empty());
+    let commit = batch(0, 0, NEW, &[entry("a"), entry("new")]).commit();
+    app.write("bob", Write::Commit { commit: commit.into(), at_ms: 7, after: None });
+    app.restore();
+    assert_eq!([&first, &opening, &first].map(|batch| applies(app, batch)), [true, true, false]);
+    assert_eq!([app.database().state().len(), app.database().messages().len()], [3, 1]);
+
+    // Another run takes the room over.
+    assert!(applies(app, &Import::opening(replacing(3, 0, &[entry("a")]).source)));
+    assert!(!applies(app, &replacing(2, 2, &[entry("c")])));
+}
+
+#[test]
+fn a_replacement_may_use_the_space_of_the_old_state_and_no_more() {
+    for rule in [
+        Rule { room_state_bytes: 700, ..Rule::default() },
+        Rule { state_bytes: Some(700), ..Rule::default() },
+    ] {
+        let app = &mut app(rule, Vec::new());
+        assert!(applies(app, &batch(1, 0, NEW, &[entry("a"), entry("b")])));
+        let source = replacing(2, 0, &[entry("a")]).source;
+        let mut demand = Demand { source, position: 0, size: Size::default() };
+        for fits in [true, true, false] {
+            demand.size.add(&entry("k"));
+            let verdict = app.database().check_replacement(&demand, &mut Totals::default());
+            assert_eq!(verdict.is_ok(), fits);
+        }
+    }
+}

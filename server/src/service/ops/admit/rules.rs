@@ -10,6 +10,7 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{Error, ErrorCode};
 
 use crate::auth::Grant;
+use crate::checks::check_size;
 use crate::service::Service;
 
 impl Service {
@@ -145,14 +146,7 @@ fn check_retainable(rules: &Rules, rule: &Rule, bytes: usize) -> Result<(), Erro
 
 /// Checks the size of a message or state value against `data_bytes`.
 fn check_data(rule: &Rule, field: &'static str, data: &Data) -> Result<(), Error> {
-    let (bytes, max) = (data.as_str().len(), rule.data_bytes);
-    if bytes <= max {
-        return Ok(());
-    }
-    let setting = rule.setting("data_bytes");
-    let message =
-        format!("{field} has {bytes} bytes as JSON; send at most {max} bytes ({setting})");
-    Err(Error::in_field(field, message).code(ErrorCode::TooLarge))
+    check_size(rule, field, data.as_str().len())
 }
 
 /// Makes an event of a Pusher cache channel replace the earlier ones, if the log's format can store that.
