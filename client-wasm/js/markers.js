@@ -114,10 +114,15 @@ export class Markers {
     if (flushes && isLost) throw cause ?? failure("timeout", "the read markers could not be stored");
   }
 
-  /** @param {string} room */
+  /**
+   * A marker above the revision at which it was stored comes from another cluster, and counts as absent. Unlike the
+   * client's newest revision, that bound cannot lag, and the cluster never catches up with it.
+   * @param {string} room
+   */
   #stored(room) {
     const value = this.#state.get(room);
-    return typeof value === "number" && Number.isSafeInteger(value) && value > 0 ? value : 0;
+    const isRevision = typeof value === "number" && Number.isSafeInteger(value) && value > 0;
+    return isRevision && value <= this.#state.revision(room) ? value : 0;
   }
 
   async #schedule() {

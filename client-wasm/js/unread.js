@@ -169,7 +169,7 @@ class Unread {
     const { counted, seen = 0, live } = this.#tallyOf(name);
     const newest = Math.max(counted?.last ?? 0, seen, ...live);
     if (given !== undefined && given > Math.max(newest, counted?.at ?? 0)) {
-      // A marker never moves back, so one in the future would hide the room's messages on all devices.
+      // A marker in the future counts as absent, so it could never be stored.
       const { revision: current } = await this.#client.sendRequest("GetRooms", { counts: [{ room: name }], max: 1 });
       if (given > current) {
         throw invalid("revision", `must be that of a message, at most the current ${current}, got ${given}`);

@@ -363,7 +363,7 @@ impl Counter {
         result
     }
 
-    /// A marker never moves back, so one in the future would hide the room's messages on all devices.
+    /// A marker in the future counts as absent, so it could never be stored.
     async fn check_reached(&self, room: &str, revision: Revision) -> Result<(), Error> {
         let counts = self.client.counts([(room.to_owned(), Revision(0))]).max(1).await?;
         let (given, current) = (revision.0, counts.first().map_or(0, |it| it.revision.0));

@@ -63,7 +63,9 @@ def notify(rollcall: SyncRollcall, push_url: str, member: sqlite3.Row) -> tuple[
     """Sends one notification if the member needs it. Returns the outcome and, if it is final, the new `handled`."""
     room, user, latest = member["room"], member["user"], member["latest"]
     entries = rollcall.get_state(f"read/{user}", prefix=room, limit=1).entries
-    marker = next((it.value for it in entries if it.key == room and type(it.value) is int and it.value > 0), 0)
+    stored = (entry for entry in entries if entry.key == room and type(entry.value) is int)
+    # A marker above the revision at which it was stored was imported from another cluster, and counts as absent.
+    marker = next((entry.value for entry in stored if 0 < entry.value <= entry.revision), 0)
     # With `by`, a count starts after the user's own last message, so the sender is not notified.
     if not rollcall.get_counts({room: max(marker, member["handled"])}, by=user).rooms[0].count:
         return "nothing new", latest

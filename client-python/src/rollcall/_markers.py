@@ -82,8 +82,9 @@ class Markers:
             await asyncio.wait_for(self.flush(), CLOSE_TIMEOUT_S)
 
     def _stored(self, room: str) -> int:
+        """A marker above the revision at which it was stored comes from another cluster, and counts as absent."""
         value = self._state.get(room)
-        return value if type(value) is int and 0 < value < 2**53 else 0
+        return value if type(value) is int and 0 < value <= self._state.revision(room) else 0
 
     async def _write(self) -> RollcallError | None:
         async with self._writing:

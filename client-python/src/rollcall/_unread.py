@@ -120,7 +120,7 @@ class Unread:
         tally = self._tally_of(room)
         newest = max(tally.last, tally.seen, *tally.live)
         if revision is not None and revision > max(newest, tally.counted.revision if tally.counted else 0):
-            # A marker never moves back, so one in the future would hide the room's messages on all devices.
+            # A marker in the future counts as absent, so it could never be stored.
             current = (await self._client._count(count_requests({room: None}, 1, None))).revision
             if revision > current:
                 raise arguments.invalid("revision", f"that of a message, at most the current {current}", revision)

@@ -25,8 +25,15 @@ pub(super) struct Book {
 }
 
 impl Book {
+    /// A marker above the revision at which it was stored comes from another cluster, and counts as absent.
     pub(super) fn stored(&self, room: &str) -> Revision {
-        Revision(self.stored.get(room).and_then(|it| it.value.as_u64()).unwrap_or(0))
+        let Some(entry) = self.stored.get(room) else { return Revision(0) };
+        entry
+            .value
+            .as_u64()
+            .map(Revision)
+            .filter(|marker| *marker <= entry.revision)
+            .unwrap_or_default()
     }
 
     fn marker(&self, room: &str) -> Revision {

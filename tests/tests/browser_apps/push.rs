@@ -20,7 +20,11 @@ async fn only_offline_users_with_unread_messages_are_notified() {
     let mut notifier = app.notifier().await;
     let mut client = Client::new(&app.server).await;
     client.register("online/bob", 1).await;
+    // An imported marker lies in the future, and stays absent when a message reaches its revision.
+    let imported = app.publish("other").await + 2;
+    app.mark_read("cat", imported).await;
     let first = app.publish("general").await;
+    assert_eq!(first, imported);
     prints(
         &mut notifier,
         &["general/ann: nothing new", "general/bob: online", "general/cat: sent"],

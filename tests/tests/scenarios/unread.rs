@@ -32,6 +32,7 @@ scenarios!(with hermes:
 );
 scenarios!(
     counts_cover_more_rooms_than_one_request,
+    a_marker_from_the_future_is_absent_until_it_is_replaced,
     a_gap_costs_at_most_twice_a_fresh_count,
     an_import_does_not_clear_a_count_and_an_eviction_lowers_it,
     a_marker_subtracts_the_received_messages_without_a_server,
@@ -102,6 +103,33 @@ async fn unread_counts_follow_the_markers_of_all_devices(language: Language) {
     let state = app.call("GetState", json!({ "room": "read/ann" })).await;
     let markers: Vec<_> = (0..3).map(|at| state["entries"][at]["value"].clone()).collect();
     assert_eq!(markers, [last, own, reply]);
+}
+
+async fn a_marker_from_the_future_is_absent_until_it_is_replaced(language: Language) {
+    let server = Server::with_long_timeouts();
+    let mut app = Client::new(&server).await;
+    let first = publish(&mut app, "a", "bob").await;
+    set(&mut app, "read/ann", "a", first + 1_000_000).await;
+    // The cluster reaches this marker with the next message, which is still unread.
+    set(&mut app, "read/ann", "b", first + 3).await;
+    assert_eq!(publish(&mut app, "b", "bob").await, first + 3);
+    let mut client = unread(language, &server.url()).await;
+    let second = publish(&mut app, "a", "bob").await;
+    shows(&mut client, "a", json!({ "count": 2, "marker": 0 })).await;
+    shows(&mut client, "b", json!({ "count": 1, "marker": 0 })).await;
+    for (room, marker) in [("a", second), ("b", first + 3)] {
+        client.call("mark_read", json!({ "handle": "unread", "room": room })).await;
+        shows(&mut client, room, json!({ "count": 0, "marker": marker })).await;
+        let state = app.call("GetState", json!({ "room": "read/ann", "prefix": room })).await;
+        assert_eq!(state["entries"][0]["value"], marker);
+    }
+
+    // An import reaches the open handle. A true marker that is newer than all of its messages still applies.
+    set(&mut app, "read/ann", "a", first + 1_000_000).await;
+    shows(&mut client, "a", json!({ "count": 2, "marker": 0 })).await;
+    let unseen = publish(&mut app, "other", "bob").await;
+    set(&mut app, "read/ann", "a", unseen).await;
+    shows(&mut client, "a", json!({ "count": 0, "marker": unseen })).await;
 }
 
 async fn a_gap_leaves_counts_and_reactions_right(language: Language) {

@@ -42,6 +42,13 @@ async fn counts_leave_out_what_a_reader_has_no_need_to_read() {
     ] });
     assert_eq!(client.call("GetRooms", request.clone()).await, expected);
     assert_eq!(post(&server, "/v1/counts", &request, 200).await, expected);
+
+    // A marker above the cluster's revision counts as absent.
+    for (after, count) in [(own + 4, 0), (own + 5, 3)] {
+        let request = json!({ "counts": [{ "room": "c", "after": after }] });
+        assert_eq!(post(&server, "/v1/counts", &request, 200).await["rooms"][0]["count"], count);
+        assert_eq!(client.call("GetRooms", request).await["rooms"][0]["count"], count);
+    }
 }
 
 #[tokio::test]

@@ -50,7 +50,8 @@ impl Count {
             .is_none_or(|it| may_read_room(&hub.service, it, room, true).is_ok())
             && hub.service.isolation(grant).read_room(room, true).is_ok();
         let members = if shows_members { database.room_size(room) } else { 0 };
-        let after = next.after.unwrap_or_default();
+        // The read is linearizable, so a marker in its future comes from another cluster.
+        let after = next.after.filter(|marker| *marker <= database.revision()).unwrap_or_default();
         let max = self.page.max.unwrap_or(DEFAULT_MAX_COUNT);
         let count = database.messages().count(room, after, max, self.page.by.as_ref());
         Some(count.members(members as u64))
