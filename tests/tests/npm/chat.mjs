@@ -329,12 +329,19 @@ test("the recipe for mention badges counts each mention of a member once", async
 });
 
 test("the recipe for threads counts the replies that are not deleted", async () => {
-  const { countReplies } = await runRecipe("Thread reply", { rooms: [], watch: ["threads/help/*"] }, "countReplies");
-  const [, short, long] = await fill("help", 0, 3);
+  const rights = { rooms: ["help"], watch: ["threads/help/*"] };
+  const { rollcall, post, countReplies } = await runRecipe("Thread reply", rights, "rollcall, post, countReplies");
+  const room = await rollcall.join("help");
+  for (const text of ["none", "short", "long"]) await post(room, text);
+  const originals = (await api.getMessages({ room: "help" })).messages.map(({ data }) => data);
+  const [, short, long] = originals.map(({ id }) => id);
   const [revision] = await fill(`threads/help/${short}`, 0, 3);
   await api.deleteMessage({ room: `threads/help/${short}`, revision });
   await fill(`threads/help/${long}`, 0, 100);
+  // As in an import, the copies get new revisions. Senders choose the ids, so a bad one must not fail the page.
+  const copies = [...originals, null, { id: "a b" }, { id: { toString: 1 } }];
+  await publishAll(copies.map((data) => ({ room: "help", data })));
   const { messages } = await api.getMessages({ room: "help" });
-  assert.deepEqual(await countReplies("help", messages), ["0", "2", "99+"]);
+  assert.deepEqual(await countReplies("help", messages), ["0", "2", "99+", "0", "2", "99+", "0", "0", "0"]);
   assert.deepEqual(await countReplies("help", []), []);
 });
