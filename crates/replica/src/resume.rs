@@ -15,7 +15,10 @@ use crate::history::{History, HistoryItem};
 /// The rooms that a subscription reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Interest<'a> {
-    /// The rooms whose presence events, edits, deletions and reactions the subscription receives, if it receives any.
+    /// The rooms whose presence events the subscription receives, if it receives any. They are separate, so that a
+    /// member without a roster does not examine every join of its room.
+    pub presence: Option<Scope<'a>>,
+    /// The rooms whose edits, deletions and reactions the subscription receives, if it receives any.
     pub changes: Option<Scope<'a>>,
     /// The rooms whose messages the subscription receives.
     pub messages: Scope<'a>,
@@ -29,10 +32,8 @@ impl<'a> Interest<'a> {
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     const fn scope(self, kind: ChangeKind) -> Option<Scope<'a>> {
         match kind {
-            ChangeKind::Presence
-            | ChangeKind::Deletion
-            | ChangeKind::Edit
-            | ChangeKind::Reaction => self.changes,
+            ChangeKind::Presence => self.presence,
+            ChangeKind::Deletion | ChangeKind::Edit | ChangeKind::Reaction => self.changes,
             ChangeKind::State => self.state,
         }
     }
@@ -86,7 +87,7 @@ impl<C: HistoryItem> History<C> {
         // Return about one revision per room visited, so that the amortized search cost per event stays constant. A
         // subscription to several rooms gets as many revisions as separate subscriptions would, so that it needs no
         // more searches than they do.
-        let rooms = match interest.changes.unwrap_or(interest.messages) {
+        let rooms = match interest.presence.or(interest.changes).unwrap_or(interest.messages) {
             Scope::Rooms(set) => set.rooms.len(),
             _ => 1,
         };

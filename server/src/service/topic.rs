@@ -201,9 +201,17 @@ impl Topic {
 
     pub(crate) fn interest(&self) -> Interest<'_> {
         let scope = Scope::from(&self.filter);
-        let changes = self.kinds.iter().any(|kind| kind != ChangeKind::State).then_some(scope);
+        let presence = self.wants_presence().then_some(scope);
+        let is_other = |kind| kind != ChangeKind::State && kind != ChangeKind::Presence;
+        let changes = self.kinds.iter().any(is_other).then_some(scope);
         let state = self.kinds.contains(ChangeKind::State).then_some(scope);
-        Interest { state, changes, messages: self.senders().into(), inbox: self.inbox.as_ref() }
+        Interest {
+            presence,
+            state,
+            changes,
+            messages: self.senders().into(),
+            inbox: self.inbox.as_ref(),
+        }
     }
 
     /// The filter for the senders whose messages the subscription receives. Direct messages are selected

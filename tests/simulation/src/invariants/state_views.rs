@@ -89,7 +89,13 @@ impl Entries {
         {
             return false;
         }
-        let interest = Interest { changes: None, messages: scope, inbox: None, state: Some(scope) };
+        let interest = Interest {
+            presence: None,
+            changes: None,
+            messages: scope,
+            inbox: None,
+            state: Some(scope),
+        };
         let mut after = since;
         while after < history.newest() {
             for revision in history.next_revisions(database.messages(), after, interest).0 {

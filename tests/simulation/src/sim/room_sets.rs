@@ -15,6 +15,7 @@ pub(super) fn filter(number: usize) -> Filter {
 pub(super) fn replay(history: &History, directory: &Directory, filter: &Filter) -> Vec<Change> {
     let messages = directory.database().messages();
     let interest = Interest {
+        presence: Some(filter.into()),
         changes: Some(filter.into()),
         messages: filter.into(),
         inbox: None,

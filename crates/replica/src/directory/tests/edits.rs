@@ -168,7 +168,13 @@ fn edit_in(app: &mut App, number: u64, bytes: usize) -> Revision {
 /// The revisions of the changes that a resume of `room` replays.
 fn replay(history: &History, app: &App, room: &RoomName, since: Revision) -> Vec<Revision> {
     let (scope, messages) = (Scope::Room(room), app.database().messages());
-    let interest = Interest { changes: Some(scope), messages: scope, inbox: None, state: None };
+    let interest = Interest {
+        presence: Some(scope),
+        changes: Some(scope),
+        messages: scope,
+        inbox: None,
+        state: None,
+    };
     let listed = history.next_revisions(messages, since, interest).0;
     let is_in_room = |revision: &Revision| {
         matches!(history.get(*revision, messages), Some(crate::Past::Changed(it))

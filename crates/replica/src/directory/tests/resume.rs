@@ -37,6 +37,7 @@ impl Shard {
     fn resume(&mut self, since: Revision, filter: &Filter) -> usize {
         let (history, messages) = (&self.history, self.app.database().messages());
         let interest = Interest {
+            presence: Some(filter.into()),
             changes: Some(filter.into()),
             messages: filter.into(),
             inbox: None,
@@ -84,7 +85,7 @@ fn a_resume_by_prefix_lists_the_messages_of_many_rooms_in_bounded_steps() {
     (0..6000).for_each(|room| shard.app.publish(message(&format!("own/{room}/x"))));
     shard.history.reset(shard.app.database().revision());
     let messages = Scope::Prefix("own/");
-    let interest = Interest { changes: None, messages, inbox: None, state: None };
+    let interest = Interest { presence: None, changes: None, messages, inbox: None, state: None };
     let (revisions, visited) =
         shard.history.next_revisions(shard.app.database().messages(), Revision(0), interest);
     assert!(visited < 2100, "{visited}");

@@ -370,7 +370,13 @@ fn a_page_and_a_resume_cost_the_same_with_100_and_10_000_keys() {
         assert_eq!((page.entries.len(), page.more), (10, false));
         let nobody = Filter::Usernames(Vec::new());
         let state = Some(Scope::from(&room));
-        let interest = Interest { changes: None, messages: (&nobody).into(), inbox: None, state };
+        let interest = Interest {
+            presence: None,
+            changes: None,
+            messages: (&nobody).into(),
+            inbox: None,
+            state,
+        };
         let (revisions, visited) =
             history.next_revisions(app.database().messages(), since, interest);
         assert_eq!(revisions, [since.next()]);
@@ -401,7 +407,13 @@ fn fifty_busy_rooms_lose_their_changes_before_a_quiet_one() {
     };
     assert_eq!((has_gap(&quiet), has_gap(&busy)), (false, true));
     let scope = Scope::Room(&quiet);
-    let interest = Interest { changes: None, messages: scope, inbox: None, state: Some(scope) };
+    let interest = Interest {
+        presence: None,
+        changes: None,
+        messages: scope,
+        inbox: None,
+        state: Some(scope),
+    };
     missed.push(history.newest());
     assert_eq!(history.next_revisions(app.database().messages(), Revision(0), interest).0, missed);
 }

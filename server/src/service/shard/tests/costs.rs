@@ -16,12 +16,13 @@ use rollcall_replica::command::{Call, Cost};
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{Format, Past};
 use rollcall_shared::id::Revision;
-use rollcall_shared::wire::RequestKind;
+use rollcall_shared::wire::{Filter, RequestKind, Subscribe};
 use serde_json::{Value, json};
 use tokio::time::advance;
 
 use crate::backend::Backend as _;
 use crate::config::Tuning;
+use crate::service::topic::Topic;
 use cases::{Case, Turn, cases};
 use world::{Client, World, outcome, simulate};
 
@@ -103,6 +104,27 @@ fn small_state_changes_neither_hold_up_nor_displace_the_webhooks_of_other_rooms(
             advance(ROUND_TRIP).await;
         }
         assert!(world.revision() > Revision(6000), "the member used its allowance");
+    });
+}
+
+#[test]
+fn a_member_without_a_roster_catches_up_without_examining_the_joins() {
+    simulate(async {
+        let world = World::new(Tuning::default(), u64::MAX).await;
+        let mut app = world.connect("app").await;
+        let since = world.revision();
+        for member in 0..40 {
+            app.call(RequestKind::ConnectUser, json!({ "username": format!("live/{member}") }))
+                .await;
+        }
+        let state = world.backend.state();
+        let examined = [true, false].map(|presence| {
+            let join = Subscribe::new(Filter::Room("live".parse().unwrap())).messages(0);
+            let topic = Topic::from(join.deletions(true).edits(true).presence(presence));
+            state.history.next_revisions(state.database.messages(), since, topic.interest()).0.len()
+        });
+        // The newest revision ends every list.
+        assert_eq!(examined, [40, 1]);
     });
 }
 
