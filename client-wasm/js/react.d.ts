@@ -86,6 +86,8 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   meta?: WritableMeta<Given> | undefined;
   /** Defaults to a per-tab device with a token, and to "default" without one. */
   device?: string | undefined;
+  /** With `false`, others see this member, but it receives no `members` and no presence events. */
+  presence?: boolean | undefined;
   /** Stay in the room during a page reload. */
   keepOnReload?: boolean | undefined;
   /** Load and follow the room's state. */

@@ -19,6 +19,8 @@ export interface YjsHookOptions extends Omit<YjsOptions, "awareness"> {
   as?: string | undefined;
   /** Defaults to a per-tab device with a token, and to "default" without one. */
   device?: string | undefined;
+  /** As in `useRoom`. Cursors need presence events, so pass `false` only if the page shows none. */
+  presence?: boolean | undefined;
 }
 
 export interface OfflineYjsOptions extends YjsHookOptions {

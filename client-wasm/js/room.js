@@ -1,6 +1,6 @@
 // Joining a room: a feed combined with a shared registration.
 
-import { checkHistory, invalid, readOptions, toName, usernameIn, warnOnce } from "./arguments.js";
+import { checkFlag, checkHistory, invalid, readOptions, toName, usernameIn, warnOnce } from "./arguments.js";
 import { Feed } from "./feed.js";
 import { Membership, leftError } from "./membership.js";
 import { retryForbidden, subjectOf } from "./requests.js";
@@ -31,6 +31,7 @@ export async function join(client, room, options, internal) {
     device: givenDevice,
     keepOnReload,
     reactions,
+    presence = true,
     ...registration
   } = readOptions("join", options, JOIN_OPTIONS);
   const following = readStateOptions(state, statePrefixes);
@@ -51,6 +52,7 @@ export async function join(client, room, options, internal) {
   }
   if (exact && name.endsWith("/")) throw invalid("room", "must not end with a slash");
   checkHistory(history);
+  checkFlag("presence", presence);
   const by = member.split("/").pop();
   const filter = exact ? { room: name } : { prefix: `${name}/` };
   /** @type {Failure | undefined} */
@@ -67,6 +69,8 @@ export async function join(client, room, options, internal) {
         since,
         reactions,
         by,
+        // The default is omitted, because the request must equal that of the early-join scripts that back ends copied.
+        ...(!presence && { presence }),
         ...following,
         ...internal,
       });
@@ -122,6 +126,25 @@ function blameArgument(error, room) {
   return Object.assign(error, { field, message: `${field}: ${error.message}` });
 }
 
+/**
+ * Counts the members itself, because `members` copies the list after each change.
+ * @param {Room} room
+ * @param {number} size
+ */
+function warnOfLargeRoster(room, size) {
+  const add = (/** @type {number} */ members) => {
+    size += members;
+    if (size < LARGE_ROSTER) return;
+    warnOnce(
+      "rollcall: a joined room has thousands of members, and each receives every join and leave; " +
+        "pass { presence: false } to join() or useRoom(), and poll getCounts() for their number",
+    );
+  };
+  add(0);
+  room.on("joined", () => add(1));
+  room.on("left", () => add(-1));
+}
+
 export class Room extends Feed {
   #client;
   #name;
@@ -145,6 +168,7 @@ export class Room extends Feed {
     this.on("error", (error) => {
       if ("code" in error) this.#endedBy = error;
     });
+    warnOfLargeRoster(this, subscription.snapshot.users.length);
   }
 
   get name() {
@@ -213,6 +237,7 @@ export class Room extends Feed {
   }
 }
 
+const LARGE_ROSTER = 2000;
 const REGISTRATION_OPTIONS = ["meta", "ip", "port"];
 const JOIN_OPTIONS = [
   "as",
@@ -224,6 +249,7 @@ const JOIN_OPTIONS = [
   "keepOnReload",
   "device",
   "reactions",
+  "presence",
   ...REGISTRATION_OPTIONS,
 ];
 /** The argument of `join` that each wire field comes from. */

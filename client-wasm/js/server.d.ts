@@ -335,6 +335,7 @@ export interface EarlyJoinOptions {
   reactions?: boolean | "summary" | undefined;
   /** As in `join`. Pass `true` for `useRoom`, or the history downloads twice. */
   exact?: boolean | undefined;
+  presence?: boolean | undefined;
   /** The nonce of the page's Content-Security-Policy. */
   nonce?: string | undefined;
 }

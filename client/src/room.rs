@@ -43,6 +43,7 @@ pub struct Join {
     name: Option<String>,
     history: u32,
     exact: bool,
+    presence: bool,
     since: Option<Cursor>,
     edits: bool,
     reactions: bool,
@@ -61,6 +62,7 @@ impl Join {
             name: name.map(str::to_owned),
             history: 0,
             exact: false,
+            presence: true,
             since: None,
             edits: false,
             reactions: false,
@@ -81,6 +83,13 @@ impl Join {
     /// With `true`, excludes nested rooms: a member of `docs` does not see `docs/42`.
     pub const fn exact(mut self, exact: bool) -> Self {
         self.exact = exact;
+        self
+    }
+
+    /// With `false`, others see this member, but it receives no member list and no presence events. Use it for a large
+    /// audience, whose size [`Client::counts`] returns.
+    pub const fn presence(mut self, presence: bool) -> Self {
+        self.presence = presence;
         self
     }
 
@@ -159,6 +168,7 @@ impl Join {
             .for_subscription(Subscribe::new(filter))?
             .messages(history)
             .inbox(username)
+            .presence((!self.presence).then_some(false))
             .deletions(true)
             .edits(true)
             .state(state.then_some(true))

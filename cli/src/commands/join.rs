@@ -45,6 +45,9 @@ pub(crate) struct Join {
     #[arg(long, value_name = "COUNT", default_value_t = 20,
           value_parser = whole(0..=limits::MESSAGES.into()))]
     history: u64,
+    /// Receive no member list, joins or leaves, as suits a large audience
+    #[arg(long)]
+    no_presence: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -57,7 +60,8 @@ impl Join {
             return Ok(());
         };
         let history = u32::try_from(self.history).unwrap_or_default();
-        let joining = cluster.join(&self.room, &self.name).history(history).into_future();
+        let joining = cluster.join(&self.room, &self.name).history(history);
+        let joining = joining.presence(!self.no_presence).into_future();
         let Some(mut room) = client::unless_interrupted(joining, &mut signals).await? else {
             return Ok(());
         };
@@ -182,6 +186,10 @@ impl Screen {
         }
         let names: Vec<_> =
             room.members().map(|(name, _)| Escaped::new(name).to_string()).collect();
+        // A member list always includes this client.
+        if names.is_empty() {
+            return self.line("* joined without the member list".to_owned());
+        }
         self.line(format!("* here: {}", names.join(", ")))
     }
 

@@ -369,6 +369,7 @@ class Rollcall(BaseClient):
         device: Name | None = None,
         meta: dict[str, Any] | None = None,
         reactions: ReactionForm = False,
+        presence: bool = True,
     ) -> Room:
         """Joins a room as `as_`, by default the token's subject. Its events start with the last `history` messages.
 
@@ -379,10 +380,12 @@ class Rollcall(BaseClient):
         `state_prefixes` does so for only the keys with one of these prefixes. Reading another key raises an error.
         `reactions` adds them to the messages from the history, and passes their changes to `reacted` handlers.
         With `"summary"`, messages have `reaction_summary` instead of all names.
+        With `presence=False`, others see this member, but it receives no `members` and no presence events.
         """
         room, exact = arguments.name_part("room", room), exact or state or state_prefixes is not None
         wanted = reading(history, state, state_prefixes, reactions)
         wanted.update({"room": room} if exact else {"prefix": f"{room}/"})
+        wanted["presence"] = None if arguments.flag("presence", presence) else False
         cursor = arguments.cursor(since)
         as_ = arguments.name_part("as_", await self._subject("as_") if as_ is None else as_)
         if exact and "/" in as_:

@@ -21,6 +21,7 @@ import { LostRooms, lossesOf } from "./lost_rooms.js";
  *   state?: boolean,
  *   statePrefixes?: readonly string[],
  *   reactions?: boolean | "summary",
+ *   presence?: boolean,
  *   kind?: "feed" | "unread",
  *   options?: any,
  * }} Source

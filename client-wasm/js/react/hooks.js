@@ -107,6 +107,7 @@ function readRoom(hook, room, options) {
     state = false,
     statePrefixes,
     reactions,
+    presence = true,
     onMessage,
   } = readOptions(hook, meta ? { ...options, meta: undefined } : options, ROOM_OPTIONS);
   const source =
@@ -121,6 +122,7 @@ function readRoom(hook, room, options) {
           state,
           ...(reactions && { reactions }),
           ...(statePrefixes !== undefined && { state: true, statePrefixes }),
+          ...(presence !== true && { presence }),
         };
   return { source, key: toKey(source), meta, onMessage };
 }
@@ -288,5 +290,6 @@ const ROOM_OPTIONS = [
   "state",
   "statePrefixes",
   "reactions",
+  "presence",
   "onMessage",
 ];

@@ -25,6 +25,7 @@ export function useYjs(room, options) {
   const {
     as,
     device,
+    presence = true,
     readOnly = false,
     doc,
     immediate = false,
@@ -34,11 +35,11 @@ export function useYjs(room, options) {
     throw invalid("doc", `must be a Y.Doc from the application's only copy of yjs, got ${describe(doc)}`);
   }
   if (typeof immediate !== "boolean") throw invalid("immediate", `must be true or false, got ${describe(immediate)}`);
-  // This equals the source of `useRoom(room, { as, device, state: true })`, so both hooks share a handle.
+  // This equals the source of `useRoom(room, { as, device, presence, state: true })`, so both hooks share a handle.
   const source =
     room === null || room === undefined || options?.doc === null
       ? null
-      : { room, as, history: 0, device, keepOnReload: false, state: true };
+      : { room, as, history: 0, device, keepOnReload: false, state: true, ...(presence !== true && { presence }) };
   const create = () => new DocumentStore(connection, source, { ...providerOptions, readOnly }, doc ?? immediate);
   const store = useMemo(create, [connection, doc, toKey([source, providerOptions, immediate])]);
   useEffect(() => void store.setReadOnly(readOnly), [store, readOnly]);
@@ -49,7 +50,7 @@ export function useYjs(room, options) {
   );
 }
 
-const OPTIONS = ["as", "device", "doc", "immediate", "readOnly", "connect", "keepVersions", "subdocuments"];
+const OPTIONS = ["as", "device", "presence", "doc", "immediate", "readOnly", "connect", "keepVersions", "subdocuments"];
 
 /** One hook's document. It opens with the first subscription, and closes after the last once its edits are stored. */
 class DocumentStore {
@@ -90,7 +91,7 @@ class DocumentStore {
   /**
    * @param {Connection} connection
    * @param {Source | null} source
-   * @param {Omit<YjsHookOptions, "as" | "device">} options
+   * @param {Omit<YjsHookOptions, "as" | "device" | "presence">} options
    * @param {Y.Doc | boolean} early The application's document, or whether to create one at once.
    */
   constructor(connection, source, options, early) {

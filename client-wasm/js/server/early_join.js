@@ -5,7 +5,7 @@ import { checkFlag, checkHistory, invalid, readStrictOptions, toName, usernameIn
 /** @param {unknown} given */
 export function earlyJoinScript(given) {
   const { nonce, ...options } = readStrictOptions("earlyJoinScript", given, OPTIONS);
-  const { server, token, history = 0, exact, reactions } = options;
+  const { server, token, history = 0, exact, reactions, presence } = options;
   if (typeof server !== "string" || !/^wss?:\/\//.test(server)) {
     throw invalid("server", "must be one of the page's servers, such as wss://rt.example.com/ws");
   }
@@ -17,6 +17,7 @@ export function earlyJoinScript(given) {
   usernameIn(toName("room", options.room), "as", as);
   checkHistory(history);
   if (exact !== undefined) checkFlag("exact", exact);
+  if (presence !== undefined) checkFlag("presence", presence);
   if (exact && as.includes("/")) throw invalid("as", "must not contain a slash in an exact join");
   if (reactions !== undefined && reactions !== "summary") checkFlag("reactions", reactions);
   // In ASCII, names also survive a page with another encoding.
@@ -27,11 +28,11 @@ export function earlyJoinScript(given) {
   return `<script${nonce ? ` nonce="${nonce}"` : ""}>\n(${SOURCE})(${json});\n</script>`;
 }
 
-const OPTIONS = ["server", "token", "room", "as", "history", "meta", "reactions", "exact", "nonce"];
+const OPTIONS = ["server", "token", "room", "as", "history", "meta", "reactions", "exact", "presence", "nonce"];
 
 // This is text, because bundlers rewrite functions. Back ends keep copies of it, so `rollcallEarly.v1` is a frozen
 // interface. docs/internals/decisions/0058-early-join.md explains the steps.
-const SOURCE = `({ server, token, room, as, history = 0, meta, reactions, exact }) => {
+const SOURCE = `({ server, token, room, as, history = 0, meta, reactions, exact, presence }) => {
   if (globalThis.rollcallEarly) return;
   const page = globalThis.rollcallEarly = { server };
   page.messages = new Promise((show) => {
@@ -48,6 +49,7 @@ const SOURCE = `({ server, token, room, as, history = 0, meta, reactions, exact 
       request("Subscribe", {
         ...filter, inbox: username, messages: history, deletions: true, edits: true, reactions: !!reactions,
         ...reactions === "summary" && { reaction_summary: true, by: as.split("/").pop() },
+        ...presence === false && { presence },
       }),
     ];
     const leave = request("DisconnectUser", { username, device });

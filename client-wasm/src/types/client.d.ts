@@ -272,6 +272,8 @@ export type JoinSettings<Given = PlainObject> = Whereabouts &
     state?: boolean | undefined;
     /** Exclude nested rooms: a member of "docs" does not see "docs/42". */
     exact?: boolean | undefined;
+    /** With `false`, others see this member, but it receives no `members` and no presence events. */
+    presence?: boolean | undefined;
     /** Stay in the room during a reload. The user leaves after the grace period unless the tab joins again. */
     keepOnReload?: boolean | undefined;
     meta?: WritableMeta<Given> | undefined;

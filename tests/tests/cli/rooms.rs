@@ -31,6 +31,17 @@ async fn join_does_not_print_typing_indicators() {
 }
 
 #[tokio::test]
+async fn join_without_presence_prints_only_messages() {
+    let server = Server::start();
+    let url = server.url();
+    let ann = Terminal::start(&["join", "hall", "ann", "--no-presence", "--server", &url]);
+    ann.shows("* joined without the member list").await;
+    run(&["send", "hall/bob", "hello", "--server", &url]).await;
+    ann.shows("bob: hello").await;
+    assert!(!ann.has_shown("bob joined"));
+}
+
+#[tokio::test]
 async fn interactive_join_keeps_typed_input_while_messages_arrive() {
     let server = Server::start();
     let url = server.url();

@@ -126,6 +126,7 @@ const inTab = (name, run, server) => test(name, async (context) => run(await Tab
 
 for (const [script, join = script] of [
   [{}],
+  [{ presence: false }],
   [{ exact: true }, { exact: true, keepOnReload: true, state: false }],
   [{ exact: false, reactions: true }],
   [{ exact: true, reactions: "summary", meta: { away: false } }],
@@ -159,7 +160,7 @@ function renderReleased(options) {
 for (const [server, options] of [
   [SERVER, {}],
   [SERVER, { exact: true, reactions: "summary", meta: { away: false } }],
-  [OPEN_SERVER, { reactions: true }],
+  [OPEN_SERVER, { reactions: true, presence: true }],
 ]) {
   test(`the script of 0.6.0 hands over a join with ${JSON.stringify(options)}`, async (context) => {
     const tab = await Tab.open(context, server);
@@ -169,6 +170,18 @@ for (const [server, options] of [
     tab.assertAdopted();
     assert.equal(tab.sockets.length, 1);
     assert.ok(tab.sockets[0].hasAlarms, "the script's socket can become a standby");
+  });
+}
+
+for (const [name, render, presence] of [
+  ["the script of 0.6.0 cannot decline the roster, but the join after it does", renderReleased, false],
+  ["a join gets the roster that only the script declined", earlyJoinScript, true],
+]) {
+  inTab(name, async (tab) => {
+    await tab.run({ presence: false }, render);
+    const room = await tab.join(await tab.connect(), { presence });
+    assert.equal(room.members.length, presence ? 1 : 0);
+    tab.assertAdopted(2);
   });
 }
 
@@ -442,6 +455,7 @@ test("invalid options are refused by name", () => {
     history: -1,
     nonce: '">',
     exact: 1,
+    presence: "no",
     reactions: "all",
     state: true,
   };

@@ -3,6 +3,7 @@
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
+import { readFileSync } from "node:fs";
 import process from "node:process";
 import { afterEach, test } from "node:test";
 import zlib, { deflateSync } from "node:zlib";
@@ -228,4 +229,30 @@ test("a damaged compressed message closes the connection, and the snapshot comes
   socket.dispatchEvent(new MessageEvent("message", { data: new Uint8Array([0x78, 0x9c, 0xff]).buffer }));
   await closed;
   assert.deepEqual((await joining).state.entries(), entries);
+});
+
+test("a roster of thousands names the option that declines it, once", async ({ mock }) => {
+  const warn = mock.method(console, "warn", () => {});
+  for (const half of ["a", "b"]) {
+    const crowd = await connect();
+    await Promise.all(Array.from({ length: 999 }, (_, at) => crowd.connectUser(`crowd/${half}${at}`)));
+  }
+  const client = await connect();
+  await assert.rejects(client.join("crowd", { as: "ann", presence: "no" }), { field: "presence" });
+  await (await client.join("crowd", { as: "ann" })).leave();
+  await client.join("crowd", { as: "ann", presence: false });
+  await client.join("crowd", { as: "bob", presence: false });
+  assert.equal(warn.mock.callCount(), 0);
+  for (const as of ["ann", "cat"]) {
+    await client.join("crowd", { as });
+    assert.equal(warn.mock.callCount(), 1);
+  }
+  assert.match(warn.mock.calls[0].arguments[0], /presence: false/);
+});
+
+test("the manual's large audience counts its members without a roster", async () => {
+  const page = readFileSync(new URL("../../../docs/clients/rooms.md", import.meta.url), "utf8");
+  const [, code] = /## Large audiences.*?```js\n(.*?)```/s.exec(page);
+  const run = new connect.constructor("rollcall", `${code}; return [room.members, await countViewers()];`);
+  assert.deepEqual(await run(await connect()), [[], 1]);
 });

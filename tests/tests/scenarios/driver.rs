@@ -12,7 +12,7 @@
 //! |---|---|---|
 //! | `connect` | `servers`, `timeout_ms`, `token`, `lazy`, `token_file` (read by the token callback; empty for no token) | |
 //! | `status` | | `node` |
-//! | `join` | `handle`, `room`, `as`, `exact`, `history`, `since`, `state`, `reactions`, `meta`, `read`, `then_leave` | |
+//! | `join` | `handle`, `room`, `as`, `exact`, `history`, `since`, `state`, `presence`, `reactions`, `meta`, `read`, `then_leave` | |
 //! | `send` | `handle`, `data`, `to`, `event`, `store` | the revision, or null if dropped |
 //! | `publish` | `room`, `user`, `data`, `from`, `event`, `store`, `editable`, `original_sent_at_ms` | the same |
 //! | `send_lossy` | `handle` | for each value of the language that JSON cannot carry, its error or null |

@@ -40,6 +40,7 @@ macro_rules! scenarios {
 mod alarms;
 mod app;
 mod arguments;
+mod audience;
 mod backend;
 mod chat;
 mod driver;

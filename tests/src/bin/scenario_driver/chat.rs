@@ -89,7 +89,7 @@ impl Driver {
         let request =
             command["by"].as_str().into_iter().fold(self.client().counts(rooms), GetCounts::by);
         let counts = count(&command["max"]).into_iter().fold(request, GetCounts::max).await?;
-        let describe = |it: &RoomCount| json!({ "room": it.room, "count": it.count, "at_least": it.at_least, "last": it.last });
+        let describe = |it: &RoomCount| json!({ "room": it.room, "count": it.count, "at_least": it.at_least, "members": it.members, "last": it.last });
         let rooms: Value = counts.iter().map(describe).collect();
         Ok(json!({ "rooms": rooms, "revision": counts.iter().map(|it| it.revision).min() }))
     }

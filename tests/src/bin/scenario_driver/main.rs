@@ -286,6 +286,7 @@ impl Driver {
         let room = room
             .history(count(&command["history"]).unwrap_or(0))
             .exact(command["exact"] == true)
+            .presence(command["presence"] != false)
             .since(since(command)?)
             .edits(true)
             .reactions(command["reactions"] == true)

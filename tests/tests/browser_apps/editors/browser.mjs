@@ -416,6 +416,21 @@ test("offline.tsx: a reload during an outage opens the document from IndexedDB, 
   assertNoErrors(page);
 });
 
+test("useYjs saves edits without a roster", async (t) => {
+  const ann = await open(t, "hook.tsx", "audience", "ann");
+  await ann.evaluate(() => {
+    const { send } = WebSocket.prototype;
+    WebSocket.prototype.send = function (text) {
+      globalThis.hasDeclined ||= text.includes('"presence":false');
+      send.call(this, text);
+    };
+  });
+  await ann.evaluate("show({ room: 'docs/audience', presence: false })");
+  await ann.waitForFunction("state.provider");
+  await ann.evaluate("state.doc.getText().insert(0, 'a'); state.provider.flush()");
+  assert.deepEqual([await ann.evaluate("hasDeclined"), await stored("audience")], [true, "a"]);
+});
+
 const showOwn = (id) => `show({ room: "docs/${id}", early: { doc: own } })`;
 const signIn = async (page, user, id) => page.evaluate(`login.token = "${await tokenFor(user, [`docs/${id}`])}"`);
 

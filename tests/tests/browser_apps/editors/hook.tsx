@@ -15,11 +15,12 @@ interface Props {
   room: string | null;
   farewell?: string;
   readOnly?: boolean;
+  presence?: boolean;
   early?: { doc: Y.Doc | null } | { immediate: true; keepVersions?: boolean };
 }
 
-function Document({ room, farewell, readOnly, early }: Props) {
-  const options = { as: "member", readOnly };
+function Document({ room, farewell, readOnly, presence, early }: Props) {
+  const options = { as: "member", readOnly, presence };
   const state = early ? useYjs(room, { ...options, ...early }) : useYjs(room, options);
   const { doc, status } = state;
   Object.assign(window, { state, client: useRollcall() });

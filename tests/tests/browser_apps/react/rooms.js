@@ -147,7 +147,23 @@ async function scrollingBack({ client, hooks, setRooms }) {
   await shows("a", "connected [ann] [5,6]");
 }
 
+async function withoutRoster({ hooks, setRooms }) {
+  setRooms({ a: { room: "live", presence: false }, b: { room: "live", as: "bob" } });
+  const names = () => hooks.b.members.map(({ name }) => name);
+  await until("the other member's roster", () => names().sort().join(), "ann,bob");
+  await hooks.a.send(1);
+  await shows("a", "connected [] [1]");
+}
+
 export async function run() {
-  for (const test of [severalRooms, metaOfSeveralHooks, orderOfCalls, somePrefixes, sidebar, scrollingBack])
+  for (const test of [
+    severalRooms,
+    metaOfSeveralHooks,
+    orderOfCalls,
+    somePrefixes,
+    sidebar,
+    scrollingBack,
+    withoutRoster,
+  ])
     await test(window);
 }
