@@ -203,6 +203,11 @@ async fn a_newcomer_joins_and_sends_first_and_standby_connections_are_folded() {
 
     page.click("#tryit-close").await;
     page.click("#said a").await;
+    // The page's own spare connections become standbys only while its primary responds promptly.
+    let mut spare = Client::new(cluster.server(2)).await;
+    spare.call("Hello", json!({})).await;
+    spare.register("other/ann", 1).await;
+    spare.send_text(r#"{"type":"Ping","id":1000,"standby":true}"#).await;
     wait_for_match(page, "#who-standby-fold:not([hidden], [open]) summary", r"^\d standby").await;
     wait_for_match(page, "#who-connections", "^(?!.*standby)WebSocket").await;
     page.wait_equal("no block without a token", &texts("#who-blocks li"), "").await;
