@@ -12,7 +12,7 @@ pub use existing::Existing;
 pub use item::Skip;
 pub(crate) use item::{Parsed, convert};
 pub use message::{Batch, Check, Destination, Part, Stored, Verdict};
-pub use plan::{Plan, Positions, Selection, Step};
+pub use plan::{Plan, Positions, Repeated, Selection, Step};
 pub use rollcall_replica::archive::RoomKey;
 pub use rollcall_replica::command::{ImportOptions, ImportSource};
 pub use rollcall_replica::directory::import::{Demand, Totals};

@@ -96,7 +96,7 @@ impl Import {
     }
 
     async fn check(&self, remote: &mut Remote<'_>) -> Result<Checked, Failure> {
-        let source = Source::open(&self.file, self.selection()?)?;
+        let mut source = Source::open(&self.file, self.selection()?)?;
         let mut imported = Positions::new();
         let mut plan = source.plan(&imported, Existing::default())?;
         if self.replacement.replace_state {
@@ -108,12 +108,17 @@ impl Import {
             imported.extend(rooms.zip(positions).filter(|(_, position)| *position > 0));
         }
         if self.append || !imported.is_empty() {
-            // A resumed room is accepted without --append, although its first run may have had it.
-            let rooms = plan.unfinished_histories(&imported);
-            let mut existing = Existing::default();
-            for rooms in pages(rooms.filter(|room| self.append || imported.contains_key(room))) {
-                existing.merge(remote.existing(&rooms).await?);
-            }
+            let existing = self.existing(remote, &plan, &imported).await?;
+            plan = source.plan(&imported, existing)?;
+        }
+        if self.append {
+            source.repeated =
+                plan.rooms_to_repeat().map_err(|cause| Failure::Refused(cause.to_owned()))?;
+        }
+        if !source.repeated.is_empty() {
+            imported.retain(|room, _| !source.repeated.contains_key(room));
+            // The last pass has used up the fingerprints, and a copy would double the memory.
+            let existing = self.existing(remote, &plan, &imported).await?;
             plan = source.plan(&imported, existing)?;
         }
         let destinations = self.check_rooms(remote, &plan).await?;
@@ -124,6 +129,24 @@ impl Import {
             output::stderr_line(format_args!("warning: {}", Escaped::new(&warning)));
         }
         Ok(Checked { source, plan, imported, destinations })
+    }
+
+    async fn existing(
+        &self,
+        remote: &mut Remote<'_>,
+        plan: &Plan,
+        imported: &Positions,
+    ) -> Result<Existing, Failure> {
+        // A resumed room is accepted without --append, although its first run may have had it.
+        let rooms = plan.histories().filter(|room| {
+            self.append
+                || imported.get(*room).is_some_and(|position| *position < plan.records(room))
+        });
+        let mut existing = Existing::default();
+        for rooms in pages(rooms) {
+            existing.merge(remote.existing(&rooms).await?);
+        }
+        Ok(existing)
     }
 
     async fn check_rooms(
@@ -272,8 +295,8 @@ fn with_note(failure: Failure, note: &str) -> Failure {
 const INCOMPLETE: &str = "The import is incomplete. Repeat the command to resume it.";
 const PARTLY_REPLACED: &str =
     "A room's state may be empty or incomplete. Repeat the command to replace it again.";
-const NOT_REPEATED: &str = "Those were skipped, even if they have been deleted since. To import them again, \
-                            erase their room first.";
+const NOT_REPEATED: &str = "Those were skipped, even if they have been deleted since. Another run restores \
+                            missing messages with --append, or state with --replace-state.";
 const NEW_REVISIONS: &str = "The messages have new revisions, so read markers and links to them no longer match. \
                              Retention counts from the import.";
 

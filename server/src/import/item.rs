@@ -30,6 +30,7 @@ pub enum Skip {
     Pusher,
     Unknown,
     Present,
+    EarlierState,
 }
 
 impl Skip {
@@ -43,6 +44,7 @@ impl Skip {
             Self::Pusher => "pusher",
             Self::Unknown => "unknown",
             Self::Present => "already_present",
+            Self::EarlierState => "earlier_state",
         }
     }
 }
@@ -56,6 +58,7 @@ impl fmt::Display for Skip {
             Self::Pusher => "Pusher channels cannot be imported",
             Self::Unknown => "this release does not know the record type",
             Self::Present => "the room already has the message",
+            Self::EarlierState => "an earlier run imported this state; see --replace-state",
         })
     }
 }

@@ -20,6 +20,9 @@ use crate::runtime::clock;
 /// The number of each room's records that an earlier run has imported.
 pub type Positions = BTreeMap<RoomKey, u64>;
 
+/// The rooms whose messages are imported again. Each has a random first hash, which makes it a new source.
+pub type Repeated = BTreeMap<RoomKey, [u8; 16]>;
+
 /// The records that an import takes.
 #[derive(Clone, Default)]
 #[non_exhaustive]
@@ -43,6 +46,7 @@ pub enum Selection {
 pub struct Plan {
     stage: Stage,
     selection: Selection,
+    repeated: Repeated,
     existing: Existing,
     /// The number of lines so far.
     pub lines: u64,
@@ -85,6 +89,8 @@ struct Room {
     records: u64,
     /// The number of records that an earlier run has imported.
     imported: u64,
+    /// Whether one of those is a message that matched no existing one.
+    has_lost: bool,
     /// The positions of the later messages that the room already has, in order.
     present: Vec<u64>,
     /// The size of the others.
@@ -99,9 +105,7 @@ impl Selection {
     /// # Errors
     /// The system has no random numbers.
     pub fn replacement(rooms: Vec<RoomName>) -> Result<Self, &'static str> {
-        let mut run = [0; 16];
-        getrandom::fill(&mut run).map_err(|_| "the system's random number generator failed")?;
-        Ok(Self::Replacement { rooms, run, now_ms: clock::unix_millis() })
+        Ok(Self::Replacement { rooms, run: random_hash()?, now_ms: clock::unix_millis() })
     }
 
     fn has(&self, record: &Line) -> bool {
@@ -126,8 +130,8 @@ impl Selection {
 
 impl Plan {
     #[must_use]
-    pub fn new(selection: Selection, existing: Existing) -> Self {
-        Self { selection, existing, ..Self::default() }
+    pub fn new(selection: Selection, repeated: Repeated, existing: Existing) -> Self {
+        Self { selection, repeated, existing, ..Self::default() }
     }
 
     /// Adds the next line.
@@ -193,12 +197,24 @@ impl Plan {
         )
     }
 
-    /// The rooms that have messages in the input, and records beyond `imported`.
-    pub fn unfinished_histories(&self, imported: &Positions) -> impl Iterator<Item = &RoomKey> {
-        self.rooms.iter().filter_map(|(room, planned)| {
-            let position = imported.get(room).copied().unwrap_or(0);
-            (planned.extent.is_some() && position < planned.records).then_some(room)
-        })
+    /// The rooms that have messages in the input.
+    pub fn histories(&self) -> impl Iterator<Item = &RoomKey> {
+        self.rooms.iter().filter_map(|(room, planned)| planned.extent.is_some().then_some(room))
+    }
+
+    /// The rooms that an earlier run has finished, and that have lost some of its messages since. The plan must have
+    /// been given every room's existing messages.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn rooms_to_repeat(&self) -> Result<Repeated, &'static str> {
+        let mut repeated = Repeated::new();
+        for (room, planned) in &self.rooms {
+            if planned.has_lost && planned.imported == planned.records {
+                repeated.insert(room.clone(), random_hash()?);
+            }
+        }
+        Ok(repeated)
     }
 
     /// The number of a room's selected records.
@@ -284,7 +300,12 @@ impl Plan {
             return Err(format!("key {key:?} of room {} appears twice; remove one", entry.id.room));
         }
         let key = item.room();
-        let hash = self.selection.first_hash();
+        let repeated = self.repeated.get(&key).copied();
+        if repeated.is_some() && matches!(item, ImportItem::Entry(_)) {
+            *self.skipped.entry(Skip::EarlierState).or_default() += 1;
+            return Ok(None);
+        }
+        let hash = repeated.unwrap_or_else(|| self.selection.first_hash());
         let room =
             self.rooms.entry(key.clone()).or_insert_with(|| Room { hash, ..Room::default() });
         let position = room.records;
@@ -300,6 +321,7 @@ impl Plan {
         }
         if imported.get(&key).is_some_and(|imported| position < *imported) {
             room.imported += 1;
+            room.has_lost |= !is_present && matches!(item, ImportItem::Message(_));
             return Ok(None);
         }
         if is_present {
@@ -318,6 +340,12 @@ impl Plan {
         }
         Ok(Some(Step { room: key, position, line }))
     }
+}
+
+fn random_hash() -> Result<[u8; 16], &'static str> {
+    let mut hash = [0; 16];
+    getrandom::fill(&mut hash).map_err(|_| "the system's random number generator failed")?;
+    Ok(hash)
 }
 
 fn chained(earlier: [u8; 16], line: &str) -> [u8; 16] {

@@ -61,7 +61,7 @@ async fn export_import_and_export_give_the_same_content() {
     assert!(first.wait_for_log("importing records").await.contains(" at 127.0.0.1"));
     let again = import(&first, input, &["--append"], 0).await.stdout;
     assert!(again.starts_with("imported 0 messages") && again.contains("earlier run"), "{again}");
-    assert!(again.contains("erase their room first"), "{again}");
+    assert!(again.contains("state with --replace-state"), "{again}");
 
     let directory = new_directory();
     let file = directory.path().join("all.jsonl");
@@ -191,6 +191,29 @@ async fn appending_skips_existing_messages_one_to_one() {
     );
     records.extend(added);
     assert_exports(&server, &records).await;
+}
+
+#[tokio::test]
+async fn appending_a_finished_import_restores_an_erased_user_each_time() {
+    let server = Server::start();
+    let from = |username: &str| with(message("chat", 1), &json!({ "username": username }));
+    let records =
+        [entry("chat", "topic", ""), from("chat/bob"), from("chat/ann"), from("chat/ann")];
+    let input = export_of(&records);
+    import(&server, &input, &[], 0).await;
+    for _ in 0..2 {
+        let erased = run(&["erase", "--user=ann", "--yes", "--server", &server.url()]).await;
+        assert_eq!(erased.code, Some(0), "{}", erased.stderr);
+        assert!(import(&server, &input, &[], 0).await.stdout.contains("with --append"));
+        assert_exports(&server, &records[..2]).await;
+        let printed = import(&server, &input, &["--append", "--json"], 0).await.stdout;
+        let skipped = json!({ "already_present": 1, "earlier_state": 1 });
+        let report =
+            json!({ "messages": 2, "state_entries": 0, "imported_earlier": 0, "skipped": skipped });
+        assert_eq!(printed.trim(), report.to_string());
+        import(&server, &input, &["--append"], 0).await;
+        assert_exports(&server, &records).await;
+    }
 }
 
 /// A server on which an import with webhooks stops after its first batch.

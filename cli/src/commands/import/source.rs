@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
 use std::path::Path;
 
-use rollcall_server::import::{Existing, Plan, Positions, Selection, Step};
+use rollcall_server::import::{Existing, Plan, Positions, Repeated, Selection, Step};
 
 use crate::commands::backup::BACKUP_MAGIC;
 use crate::commands::input::text::Lines;
@@ -14,6 +14,7 @@ use crate::output::progress::Progress;
 pub(super) struct Source {
     file: File,
     selection: Selection,
+    pub(super) repeated: Repeated,
 }
 
 /// One reading of the input.
@@ -34,7 +35,9 @@ impl Source {
         let needs_copy = matches!(selection, Selection::Replacement { .. });
         match file.metadata().map_err(failed)? {
             metadata if metadata.is_dir() => Err(failed(io::ErrorKind::IsADirectory.into())),
-            metadata if metadata.is_file() && !needs_copy => Ok(Self { file, selection }),
+            metadata if metadata.is_file() && !needs_copy => {
+                Ok(Self { file, selection, repeated: Repeated::new() })
+            }
             _ => Self::copy(file, selection),
         }
     }
@@ -49,7 +52,7 @@ impl Source {
         };
         let mut file = tempfile::tempfile().map_err(failed)?;
         io::copy(&mut pipe, &mut file).map_err(failed)?;
-        Ok(Self { file, selection })
+        Ok(Self { file, selection, repeated: Repeated::new() })
     }
 
     /// Checks and measures the whole input.
@@ -75,7 +78,8 @@ impl Source {
             return Err(Failure::Refused(format!("the input is {format}")));
         }
         let lines = Lines::new(reader).unicode_only();
-        Ok(Pass { lines, imported, plan: Plan::new(self.selection.clone(), existing) })
+        let plan = Plan::new(self.selection.clone(), self.repeated.clone(), existing);
+        Ok(Pass { lines, imported, plan })
     }
 }
 
