@@ -136,6 +136,7 @@ fn describe_command(
 fn syntax(arg: &Arg) -> String {
     let value = arg.get_value_names().unwrap_or_default().join(" ");
     match arg.get_long() {
+        Some(flag) if arg.is_require_equals_set() => format!("--{flag}[={value}]"),
         Some(flag) if arg.get_action().takes_values() => format!("--{flag} {value}"),
         Some(flag) => format!("--{flag}"),
         None => value,
