@@ -10,6 +10,7 @@ mod operations;
 mod page;
 mod production;
 mod quotes;
+mod readme;
 mod transcript;
 
 use std::{os::unix::fs::symlink, path::Path};
@@ -72,7 +73,9 @@ const LANGUAGES: [&str; 6] = ["js", "html", "sh", "toml", "python", "rust"];
 fn every_sample_is_run_or_marked_with_a_reason() {
     let samples: Vec<Sample> = PAGES.concat().into_iter().flat_map(page::samples).collect();
     for Sample { location, language, mark, .. } in &samples {
-        let is_covered = LANGUAGES.contains(&language.as_str()) || !mark.is_empty();
+        let is_transcript = language == "console" && location.starts_with("README.md");
+        let is_covered =
+            LANGUAGES.contains(&language.as_str()) || is_transcript || !mark.is_empty();
         assert!(is_covered, "{location}: no test runs {language:?}");
         let is_known = mark.is_empty() || NOT_RUN.iter().any(|(known, _)| known == mark);
         assert!(is_known, "{location}: {mark:?} is no reason");
