@@ -3,9 +3,11 @@
 //!
 //! `cargo xtask test packaged` builds the program from the sources in `client-wasm/packaged`.
 
+mod application;
 mod devices;
 mod react_native;
 mod socket_io;
+mod tanstack_ai;
 
 use std::{fs, process::Stdio};
 

@@ -1,16 +1,18 @@
 //! `rollcall-client/socket.io` from the packed package, with real Socket.IO servers and clients. The scripts in
 //! `socket_io` have the assertions.
 
-use std::{fs, os::unix::fs::symlink, path::Path};
+use std::{fs, path::Path};
 
 use rollcall_tests::{
     cluster::Cluster,
     program::Program,
     released::lay_out,
-    server::{LONG_TIMEOUT_FLAGS, Server, new_directory},
+    server::{LONG_TIMEOUT_FLAGS, Server},
 };
 use tempfile::TempDir;
 use tokio::process::Command;
+
+use crate::application::{application, node};
 
 #[tokio::test]
 async fn the_adapter_connects_processes() {
@@ -95,39 +97,14 @@ async fn succeeds(node: &mut Command) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
-fn node(project: &TempDir) -> Command {
-    let mut node = Command::new(crate::command("node").as_std().get_program());
-    node.current_dir(project).kill_on_drop(true);
-    node
-}
-
-/// An application with the scripts and its packages. Node.js resolves a link's imports from its target, so ours is copied.
 fn project() -> TempDir {
-    let (project, tests) = (new_directory(), Path::new(env!("CARGO_MANIFEST_DIR")));
-    let modules = project.path().join("node_modules");
-    copy(&tests.join("tests/npm/socket_io"), project.path());
-    copy(&tests.join("../target/npm/rollcall-client"), &modules.join("rollcall-client"));
-    for name in ["socket.io", "socket.io-adapter", "socket.io-client", "typescript", "node-24"] {
-        let package = tests.join("../target/tools/javascript/node_modules").join(name);
-        symlink(package, modules.join(name)).expect("the directory is writable");
-    }
+    let packages = ["socket.io", "socket.io-adapter", "socket.io-client", "typescript", "node-24"];
+    let project = application("socket_io", &packages, GUIDE);
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let released = project.path().join("released");
     lay_out(&tests.join("releases/022eca23/javascript"), &released);
     fs::write(released.join("package.json"), r#"{ "type": "module" }"#).expect("writable");
-    fs::write(project.path().join("guide.md"), GUIDE).expect("the directory is writable");
     project
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("the directory is writable");
-    for entry in fs::read_dir(from).expect("`cargo xtask npm` has written the package").flatten() {
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).expect("the file is readable");
-        }
-    }
 }
 
 const GUIDE: &str = include_str!("../../../docs/guides/socket-io.md");
