@@ -1,11 +1,13 @@
-//! Limits the length of the two books, and checks the order of the manual's introductions.
+//! Limits the length of the README and the two books, and checks the order of the manual's introductions.
 
 use std::cmp::Reverse;
 
 use crate::project::{File, project_files};
 
-/// The maximum number of whitespace-separated words in the hand-written pages of both books.
-const WORDS_LIMIT: usize = 135_000;
+// Limits on whitespace-separated words in hand-written pages.
+const BOOKS_WORDS: usize = 122_000;
+const MANUAL_WORDS: usize = 72_000;
+const README_WORDS: usize = 750;
 
 /// The tables of contents and the generated pages.
 const UNCOUNTED: [&str; 5] = [
@@ -18,21 +20,33 @@ const UNCOUNTED: [&str; 5] = [
 
 #[test]
 fn both_books_together_stay_within_their_word_limit() {
-    let is_counted = |it: &File| it.is("md") && it.within(&["docs"]) && !it.within(&UNCOUNTED);
+    check_length(BOOKS_WORDS, |page| page.within(&["docs"]));
+}
+
+#[test]
+fn the_manual_stays_within_its_word_limit() {
+    check_length(MANUAL_WORDS, |page| page.within(&["docs"]) && !page.within(&["docs/internals"]));
+}
+
+#[test]
+fn the_readme_stays_within_its_word_limit() {
+    check_length(README_WORDS, |page| page.within(&["README.md"]));
+}
+
+fn check_length(limit: usize, is_selected: impl Fn(&File) -> bool) {
+    let is_counted = |page: &File| page.is("md") && is_selected(page) && !page.within(&UNCOUNTED);
     let mut pages: Vec<_> = (project_files().into_iter().filter(is_counted))
         .map(|page| (page.text.split_whitespace().count(), page.path))
         .collect();
-    assert!(pages.len() > 20, "only {} pages found", pages.len());
-    assert!(pages.iter().any(|(_, path)| path.starts_with("docs/internals")));
-    pages.sort_by_key(|(words, _)| Reverse(*words));
     let total: usize = pages.iter().map(|(words, _)| words).sum();
+    assert!(total > limit / 2, "only {total} words found in {} pages", pages.len());
+    pages.sort_by_key(|(words, _)| Reverse(*words));
+    pages.truncate(5);
     assert!(
-        total <= WORDS_LIMIT,
-        "the hand-written pages have {total} words, {} more than the limit of {WORDS_LIMIT}.\n\
+        total < limit,
+        "the hand-written pages have {total} words, and must stay below {limit}.\n\
          State each fact on one page and link to it from the others, and cut what the code or the generated \
-         reference already has. Do not write denser sentences or raise the limit.\nThe longest pages: {:?}",
-        total - WORDS_LIMIT,
-        &pages[..5],
+         reference already has. Do not write denser sentences or raise the limit.\nThe longest pages: {pages:?}",
     );
 }
 
