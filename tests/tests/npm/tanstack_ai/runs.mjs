@@ -110,6 +110,7 @@ assert.equal(model.state.callCount, 1);
 const snapshot = await rival.snapshot();
 assert.equal(snapshot.map(({ chunk }) => chunk.delta ?? "").join(""), "one two three🎉");
 assert.deepEqual(await second.rollcallStream(request, "bob").snapshot(), []);
+await assert.rejects(rival.read("now").next(), /offset is invalid/);
 const otherUser = await fetch(request.url, { headers: { User: "bob" } });
 assert.match(await otherUser.text(), /^data: .*RUN_ERROR.*has expired/);
 
