@@ -171,7 +171,7 @@ export type ClientMessage = {
   origin?: string;
   /** Payload of `Unsubscribe` and `Unsubscribed`. */
   payload: {
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {
@@ -836,7 +836,7 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `Unsubscribe` and `Unsubscribed`. */
   payload: {
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {
@@ -1042,7 +1042,7 @@ export type ServerMessage = {
     port?: number;
     /** The presence event's position in the global order of events. */
     revision: Revision;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
     /** The username whose device came online or was updated. */
     username: Username;
@@ -1066,7 +1066,7 @@ export type ServerMessage = {
     port?: number;
     /** The presence event's position in the global order of events. */
     revision: Revision;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
     /** The username whose device came online or was updated. */
     username: Username;
@@ -1084,7 +1084,7 @@ export type ServerMessage = {
     reason: Reason;
     /** The presence event's position in the global order of events. */
     revision: Revision;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
     /** The username whose device went offline. */
     username: Username;
@@ -1124,7 +1124,7 @@ export type ServerMessage = {
     sent_at_ms: number;
     /** `false` if the message is not stored in the history; otherwise absent. */
     store?: boolean;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
     /** The username that a direct message was sent to. */
     to?: Username;
@@ -1144,7 +1144,7 @@ export type ServerMessage = {
     revision: Revision;
     /** The room. Exactly one of `room` and `user` is present. */
     room?: RoomName;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
     /** The token subject that the messages were published to. */
     user?: Subject;
@@ -1166,7 +1166,7 @@ export type ServerMessage = {
     revision: Revision;
     /** The room whose history holds the edited message. */
     room: RoomName;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {
@@ -1188,7 +1188,7 @@ export type ServerMessage = {
     revision: Revision;
     /** The room whose history holds the message. */
     room: RoomName;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {
@@ -1202,7 +1202,7 @@ export type ServerMessage = {
     more: boolean;
     /** The room that the state entries belong to. */
     room: RoomName;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {
@@ -1228,7 +1228,7 @@ export type ServerMessage = {
     room: RoomName;
     /** The entry's new value, which may be `null`. A change has exactly one operation, such as `set` or `delete`. */
     set?: unknown;
-    /** The id of the subscription to cancel, from `Subscribed`. */
+    /** The id of the subscription, from `Subscribed`. */
     subscription: SubscriptionId;
   };
 } | {

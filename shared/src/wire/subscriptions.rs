@@ -66,7 +66,7 @@ objects! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Unsubscribe {
-        /// The id of the subscription to cancel, from `Subscribed`.
+        /// The id of the subscription, from `Subscribed`.
         pub subscription: SubscriptionId,
     }
 
