@@ -170,11 +170,7 @@ fn validate(service: &Service, link: &Link, input: Input) -> Result<Validated, E
             to_write(service, link, request, after).map(Validated::Write)
         }
         Input::Revoke(revoke) => to_revocation(service, revoke).map(Validated::Revoke),
-        Input::Block(block) => {
-            let until_ms =
-                refusal_end_ms(service, clock::unix_millis().div_ceil(1000), block.ttl_s)?;
-            Ok(Validated::Revoke(Call::Block { subject: block.sub, until_ms }))
-        }
+        Input::Block(block) => to_block(service, link, block).map(Validated::Revoke),
         Input::Unblock(subject) => Ok(Validated::Revoke(Call::Block { subject, until_ms: 0 })),
         Input::Adapted(write) => Ok(Validated::Write(write)),
     }
@@ -253,6 +249,18 @@ fn to_revocation(service: &Service, revoke: Revoke) -> Result<Call, Error> {
     let issued_before = clock::unix_millis() / 1000 + 1;
     let until_ms = refusal_end_ms(service, issued_before, revoke.ttl_s)?;
     Ok(Call::Revoke { subject: revoke.sub, issued_before, until_ms })
+}
+
+fn to_block(service: &Service, link: &Link, block: Block) -> Result<Call, Error> {
+    let is_covered =
+        |grant: &Grant| grant.is_signed() && grant.subject.as_ref() == Some(&block.sub);
+    if link.state().grant.as_ref().is_some_and(is_covered) {
+        let message = "a JWT cannot block its own subject, because it could not lift the block; \
+                       use a token of another subject";
+        return Err(Error::in_field("sub", message));
+    }
+    let until_ms = refusal_end_ms(service, clock::unix_millis().div_ceil(1000), block.ttl_s)?;
+    Ok(Call::Block { subject: block.sub, until_ms })
 }
 
 /// When a revocation or block that begins at the Unix second `from_s` ends.

@@ -90,3 +90,11 @@ async fn a_block_lasts_for_its_latest_ttl() {
     .await;
     assert_eq!(who(&server, "ann").await["blocks"], json!([]));
 }
+
+#[tokio::test]
+async fn a_jwt_cannot_block_its_own_subject() {
+    let server = strict_server();
+    let (status, error) = http(&server, &backend(), r#"POST /v1/blocks {"sub": "app"}"#).await;
+    assert_eq!((status, &error["field"]), (400, &json!("sub")));
+    log_in(&server, &backend()).await;
+}
