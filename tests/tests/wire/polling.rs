@@ -195,7 +195,7 @@ async fn the_setting_turns_the_fallback_off() {
 }
 
 #[tokio::test]
-async fn a_token_is_required_and_its_revocation_closes_the_connection() {
+async fn a_token_is_required_and_a_revocation_or_block_closes_the_connection() {
     let secret = "0123456789abcdef0123456789abcdef";
     let flags = rollcall_tests::server::LONG_TIMEOUT_FLAGS;
     let server = Server::with_auth("[auth]\nsecret_file = 'secret'", &[("secret", secret)], flags);
@@ -210,6 +210,15 @@ async fn a_token_is_required_and_its_revocation_closes_the_connection() {
     let headers = format!("{JSON}Authorization: Bearer {}\r\n", token("app"));
     let revoke = api::send(&server, "POST /v1/revocations", &headers, r#"{"sub":"ann"}"#);
     tokio::join!(revoke, link.expect_close(4100)).0.expect(200);
+
+    let mut link = Polled::open(&server, "").await;
+    assert_eq!(link.call("Hello", json!({ "token": token("bob") })).await["type"], "Welcome");
+    let block = api::send(&server, "POST /v1/blocks", &headers, r#"{"sub":"bob"}"#);
+    let expelled = async {
+        assert_eq!(link.message().await["payload"]["reason"], "blocked");
+        link.expect_close(4100).await;
+    };
+    tokio::join!(block, expelled).0.expect(200);
 }
 
 #[tokio::test]

@@ -186,6 +186,7 @@ fn a_block_and_a_revocation_expire_separately() {
 #[test]
 fn blocks_need_format_9_and_share_the_limit_of_revocations() {
     assert_eq!(block("eve", 0).min_format(), Format(9));
+    assert!(Format(8).write(&block("eve", 0), Vec::new()).is_err());
     let mut app = app_after((0..Revocations::LIMIT).map(|number| revoke(&number.to_string())));
     assert_eq!(app.call(block("eve", 500)), Called::Full);
     assert_eq!(app.call(block("0", 500)), Called::Done);
