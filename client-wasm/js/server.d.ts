@@ -153,7 +153,7 @@ export interface DataFilter {
   prefix?: string;
   /** A member's name without the room, and the subject that received notifications or direct messages. */
   user?: string | number | bigint;
-  /** Selects only the messages sent at or after this time, in Unix milliseconds. To erase, it needs `user`. */
+  /** Selects only messages sent since this time, in Unix milliseconds. `user`, needed to erase, is their sender. */
   sent_since_ms?: number;
 }
 

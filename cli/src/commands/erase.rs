@@ -60,7 +60,9 @@ impl Erase {
             // An age selects less on each run, so a repetition needs this time.
             let time =
                 humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms));
-            output::stderr_line(format_args!("selecting only the messages sent since {time}"));
+            output::stderr_line(format_args!(
+                "selecting only the messages that the user sent since {time}"
+            ));
         }
         let report = self.follow(self.start().await?.into_body()).await;
         let printed = if self.client.json { output::json(&report) } else { self.print(&report) };

@@ -344,7 +344,7 @@ class SyncRollcall:
         """Deletes the selected data for good. After a failure, it is safe to repeat. It needs `admin`.
 
         `nested` includes the rooms under `room`: `team/7/chat` for `team/7`, but not `team/70`. With `user`,
-        `sent_since_ms` selects only the messages from that time on, and `state` adds the user's state entries.
+        `sent_since_ms` selects only what the user sent since then, and `state` adds the user's state entries.
         """
         flags = {"dry_run": read_flag("dry_run", dry_run)}
         # An older server refuses the field, even if it is false.

@@ -20,6 +20,7 @@ pub struct Filter {
     /// The last part of the selected usernames, and the subject of the selected notifications and direct messages.
     pub user: Option<Subject>,
     /// Selects only the messages sent at or after this time, in Unix milliseconds, and no reactions or state.
+    /// `user` then matches only the sender.
     pub sent_since_ms: Option<u64>,
 }
 
@@ -136,8 +137,13 @@ impl Filter {
     /// Whether a message of a selected room or subject is selected.
     #[must_use]
     pub fn has_message(&self, stored: &StoredMessage) -> bool {
-        self.sent_since_ms.is_none_or(|time| stored.message.sent_at_ms >= time)
-            && (self.has_name_in(&stored.message) || self.is_recipient_of(stored))
+        let message = &stored.message;
+        let Some(time) = self.sent_since_ms else {
+            return self.has_name_in(message) || self.is_recipient_of(stored);
+        };
+        // The owner of a hijacked account must not lose what others sent her along with the spam.
+        message.sent_at_ms >= time
+            && (self.user.is_none() || self.is_user(message.username.as_str()))
     }
 
     /// Whether the filter has a user, and a direct message went to that name or subject.

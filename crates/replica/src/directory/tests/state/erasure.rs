@@ -159,6 +159,30 @@ fn an_erasure_is_announced_to_the_endpoints_whose_prefix_overlaps_its_rooms() {
 }
 
 #[test]
+fn a_time_spares_the_messages_that_a_user_received() {
+    let mut app = app_with(Rule::default());
+    app.publish(message("a/ann"));
+    let template = app.database().messages().get(Revision(1)).unwrap();
+    let always = Filter::new(None, None, "ann".parse().ok()).unwrap();
+    let recent = Filter { sent_since_ms: Some(template.message.sent_at_ms), ..always.clone() };
+    for (sender, to, user, is_selected) in [
+        ("a/ann", None, None, true),
+        ("a/ann", Some("a/bob"), None, true),
+        ("ann", None, Some("bob"), true),
+        ("a/bob", Some("a/ann"), None, false),
+        ("server", None, Some("ann"), false),
+        ("$pusher/1/#server-to-user-ann/server", None, None, false),
+    ] {
+        let mut stored = crate::StoredMessage::clone(template);
+        stored.message.username = Username::reserved(sender).unwrap();
+        stored.message.to = to.map(|name: &str| name.parse().unwrap());
+        stored.message.user = user.map(|name: &str| name.parse().unwrap());
+        assert!(always.has_message(&stored), "{sender}");
+        assert_eq!(recent.has_message(&stored), is_selected, "{sender}");
+    }
+}
+
+#[test]
 fn the_erasure_of_a_room_fits_the_format_of_the_log() {
     for format in [Format(8), Format(9)] {
         let call = Call::erase_room((&room()).into(), Revision(7), format);
