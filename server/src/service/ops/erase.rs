@@ -16,10 +16,10 @@ mod user;
 
 use std::sync::Arc;
 
-use rollcall_replica::Database;
 use rollcall_replica::command::{AnnouncedErasure, Call};
 use rollcall_replica::directory::{ERASURE, FULL_ERASURE};
 use rollcall_replica::scan::{Filter, Rooms};
+use rollcall_replica::{Database, Format};
 use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::runtime::Handle;
 
@@ -60,16 +60,7 @@ impl Erasure {
             ));
         }
         let start = service.backend.state().database.clone();
-        if start.format() < ERASURE {
-            let message = "not all servers can erase data; complete the upgrade";
-            return Err(Error::new(ErrorCode::InvalidArgument, message));
-        }
-        if start.format() < FULL_ERASURE && filter.user.is_some() && entries == Entries::Erase {
-            return Err(Error::in_field(
-                "state",
-                "not all servers can erase a user's state; complete the upgrade",
-            ));
-        }
+        check_format(start.format(), &filter, entries)?;
         let unavailable = |cause| Error::new(ErrorCode::Overloaded, cause);
         let scan = match filter.user {
             Some(_) => Some(Scan::begin(service, filter.clone()).await.map_err(unavailable)?),
@@ -142,5 +133,36 @@ impl Erasure {
             retry::apply(&self.service, Call::AnnounceErasure(Arc::new(erasure))).await?;
         }
         Ok(())
+    }
+}
+
+/// Refuses an erasure that the log cannot encode in full, before it deletes anything.
+fn check_format(format: Format, filter: &Filter, entries: Entries) -> Result<(), Error> {
+    if format < ERASURE {
+        let message = "not all servers can erase data; complete the upgrade";
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    if format < FULL_ERASURE && filter.user.is_some() && entries == Entries::Erase {
+        return Err(Error::in_field(
+            "state",
+            "not all servers can erase a user's state; complete the upgrade",
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_8_refuses_only_the_erasure_of_a_users_state() {
+        let user = Filter::new(None, None, "ann".parse().ok()).unwrap();
+        let room = Filter::new("a".parse().ok(), None, None).unwrap();
+        let refusal = check_format(ERASURE, &user, Entries::Erase).unwrap_err();
+        assert!(refusal.message.contains("complete the upgrade"), "{refusal:?}");
+        check_format(ERASURE, &user, Entries::Keep).unwrap();
+        check_format(ERASURE, &room, Entries::Erase).unwrap();
+        check_format(FULL_ERASURE, &user, Entries::Erase).unwrap();
     }
 }

@@ -10,11 +10,15 @@ use rollcall_shared::time::Instant;
 use rollcall_shared::wire::Encoding;
 
 use super::app::{App, message};
+use super::reactions::react;
 use crate::caller::{Attempt, Caller};
-use crate::command::{Call, CallId, Called, Command, Edit, Editor, Publication, Write};
+use crate::command::{
+    AnnouncedErasure, Call, CallId, Called, Command, Edit, Editor, Publication, Write,
+};
 use crate::directory::{Effect, Event};
 use crate::erasure::Deadline;
 use crate::resume::Interest;
+use crate::scan::Filter;
 use crate::{ChangeKind, Format, History, Refused, Rules, Scope};
 
 fn edit(revision: u64, data: &str) -> Edit {
@@ -135,6 +139,42 @@ fn a_replay_shows_no_superseded_or_deleted_edit() {
         _ => None,
     });
     assert_eq!(edits.collect::<Vec<_>>(), ["4 12", "6 12"]);
+}
+
+#[test]
+fn no_replay_passes_an_erased_reaction() {
+    let user = Filter::new(None, None, "ann".parse().ok()).unwrap();
+    for (filter, expected) in [
+        (user.clone(), [true, true, false]),
+        (Filter::new(Some(room(2)), None, user.user.clone()).unwrap(), [false, true, false]),
+        (Filter::new(Some(room(3)), None, None).unwrap(), [false, false, true]),
+        (Filter { sent_since_ms: Some(0), ..user }, [false; 3]),
+    ] {
+        let mut app = four_rooms();
+        app.apply(&Command::Format(Format(9)));
+        let before = app.database().revision();
+        app.call(react("r1", 1, "ann", "+", true));
+        // No scan finds a reaction that was taken back.
+        app.call(react("r1", 1, "ann", "+", false));
+        app.call(react("r2", 2, "ann", "+", true));
+        app.call(react("r3", 3, "bob", "+", true));
+        let began = app.database().revision();
+        let erasure = AnnouncedErasure { filter, has_state: false, began };
+        app.call(Call::AnnounceErasure(Arc::new(erasure)));
+        let history = history_of(&app, 100, usize::MAX);
+        let gaps_after = |since: Revision| {
+            [1, 2, 3].map(room).map(|name| {
+                history.has_gap_after(
+                    since,
+                    app.database(),
+                    Scope::Room(&name),
+                    &[ChangeKind::Reaction],
+                )
+            })
+        };
+        assert_eq!(gaps_after(before), expected);
+        assert_eq!(gaps_after(began), [false; 3]);
+    }
 }
 
 fn history_of(app: &App, max_changes: usize, max_bytes: usize) -> History {

@@ -183,6 +183,19 @@ fn a_time_spares_the_messages_that_a_user_received() {
 }
 
 #[test]
+fn format_8_cannot_encode_an_erasure_of_state_or_an_announcement() {
+    let began = Revision(7);
+    let state = ErasedState { room: room(), entries: ErasedEntries::All, began };
+    let announced = AnnouncedErasure { filter: Filter::default(), has_state: true, began };
+    for call in [Call::EraseState(Box::new(state)), Call::AnnounceErasure(Arc::new(announced))] {
+        assert_eq!(call.min_format(), Format(9));
+        assert!(Format(8).write(&call, Vec::new()).is_err());
+        let bytes = Format(9).write(&call, Vec::new()).unwrap();
+        assert!(Format(8).read::<Call>(&bytes).is_err());
+    }
+}
+
+#[test]
 fn the_erasure_of_a_room_fits_the_format_of_the_log() {
     for format in [Format(8), Format(9)] {
         let call = Call::erase_room((&room()).into(), Revision(7), format);
