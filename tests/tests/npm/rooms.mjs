@@ -3,9 +3,11 @@
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
+import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { afterEach, test } from "node:test";
+import { promisify } from "node:util";
 import zlib, { deflateSync } from "node:zlib";
 import { inflate as inflateStream, inflater } from "../../../target/npm/rollcall-client/inflate.js";
 import { Rollcall } from "../../../target/npm/rollcall-client/node.js";
@@ -239,15 +241,34 @@ test("a roster of thousands names the option that declines it, once", async ({ m
   }
   const client = await connect();
   await assert.rejects(client.join("crowd", { as: "ann", presence: "no" }), { field: "presence" });
-  await (await client.join("crowd", { as: "ann" })).leave();
-  await client.join("crowd", { as: "ann", presence: false });
-  await client.join("crowd", { as: "bob", presence: false });
+  const room = await client.join("crowd", { as: "ann" });
+  const add = (name) =>
+    Promise.all([
+      new Promise((resolve) => room.on("joined", (member) => member.name === name && resolve())),
+      client.join("crowd", { as: name, presence: false }),
+    ]);
+  // A member who replaces another leaves the roster at 1,999.
+  await clients[0].disconnectUser("crowd/a0");
+  await add("bob");
   assert.equal(warn.mock.callCount(), 0);
-  for (const as of ["ann", "cat"]) {
-    await client.join("crowd", { as });
+  for (const name of ["cat", "dan"]) {
+    await add(name);
     assert.equal(warn.mock.callCount(), 1);
   }
   assert.match(warn.mock.calls[0].arguments[0], /presence: false/);
+
+  // A process warns only once, so another one joins the full room.
+  const script = `
+    import { Rollcall } from "${import.meta.resolve("../../../target/npm/rollcall-client/node.js")}";
+    console.warn = () => console.log("warning");
+    const client = await Rollcall.connect({ servers: [process.env.SERVER], timeout: 20_000 });
+    for (const presence of [false, true, true]) {
+      await client.join("crowd", { as: "eve", presence });
+      console.log("joined");
+    }
+    await client.close();`;
+  const { stdout } = await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", script]);
+  assert.equal(stdout, "joined\nwarning\njoined\njoined\n");
 });
 
 test("the manual's large audience counts its members without a roster", async () => {
