@@ -35,6 +35,8 @@ TABLE = """CREATE TABLE IF NOT EXISTS members (
     PRIMARY KEY (room, user)
 )"""
 INDEX = "CREATE INDEX IF NOT EXISTS pending ON members (due_at) WHERE latest > handled"
+# The cluster that sent the last event.
+SOURCE = "CREATE TABLE IF NOT EXISTS source (cluster text PRIMARY KEY)"
 
 
 def send_push(url: str, key: str, notification: dict[str, object]) -> int:
@@ -47,15 +49,25 @@ def send_push(url: str, key: str, notification: dict[str, object]) -> int:
         return connection.getresponse().status
 
 
+def follow_cluster(database: sqlite3.Connection, cluster: str, revision: int) -> None:
+    """At another cluster's first event, forgets the revisions that would hide its messages. Pending rows stay so."""
+    if database.execute("INSERT OR IGNORE INTO source VALUES (?)", [cluster]).rowcount:
+        database.execute("DELETE FROM source WHERE cluster != ?", [cluster])
+        forget = "UPDATE members SET latest = (latest > handled), handled = 0 WHERE max(latest, handled) >= ?"
+        database.execute(forget, [revision])
+
+
 def enqueue(database: sqlite3.Connection, batch: WebhookBatch) -> None:
     """Marks the members of each message's room as pending. A redelivered event is not above `latest`."""
     update = "UPDATE members SET latest = :revision, received_at = :now, due_at = min(due_at, :now), attempts = 0"
     for event in batch["events"]:
         values = {"revision": event["revision"], "now": time.time()}
         if event["type"] == "message":
+            follow_cluster(database, batch["cluster"], event["revision"])
             room = event["username"].rpartition("/")[0]
             database.execute(f"{update} WHERE latest < :revision AND room = :room", {**values, "room": room})
         elif event["type"] == "gap":  # The missed messages can be in any room.
+            follow_cluster(database, batch["cluster"], event["from"])
             database.execute(f"{update} WHERE latest < :revision", values)
 
 
@@ -86,7 +98,8 @@ def notify(rollcall: SyncRollcall, push_url: str, member: sqlite3.Row) -> tuple[
 def record(database: sqlite3.Connection, member: sqlite3.Row, handled: int | None) -> None:
     """Stores an attempt's result. A retry is delayed, unless a webhook arrived during the attempt."""
     values = {**dict(member), "now": time.time(), "handled": handled}
-    row = "WHERE room = :room AND user = :user"
+    # If `latest` fell during the attempt, the result is a revision of the former cluster.
+    row = "WHERE room = :room AND user = :user AND latest >= :latest"
     with database:
         database.execute(f"UPDATE members SET handled = coalesce(:handled, handled), due_at = :now {row}", values)
         if handled is None:
@@ -154,6 +167,7 @@ def main() -> None:
     with open_database(options.database) as database:
         database.execute(TABLE)
         database.execute(INDEX)
+        database.execute(SOURCE)
         database.executemany("INSERT OR IGNORE INTO members (room, user) VALUES (?, ?)", options.member)
     rollcall = SyncRollcall(options.servers.split(","), token=os.environ.get("ROLLCALL_TOKEN"))
     server = receiver(options.port, options.database, options.secret_file.read_text())

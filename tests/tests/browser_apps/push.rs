@@ -107,7 +107,7 @@ async fn a_message_counted_before_its_webhook_arrives_is_notified_once() {
 }
 
 #[tokio::test]
-async fn changes_during_an_attempt_cause_no_empty_push_and_no_delay() {
+async fn changes_during_an_attempt_cause_no_empty_delayed_or_lost_push() {
     let mut command = python();
     command.args(["-c", RACES]).env("PYTHONPATH", "../push:../../client-python/src");
     Program::start(&mut command).succeeds().await;
@@ -120,6 +120,7 @@ import notifier
 
 database = notifier.open_database(":memory:")
 database.execute(notifier.TABLE)
+database.execute(notifier.SOURCE)
 database.execute("INSERT INTO members (room, user, latest) VALUES ('alerts', 'dan', 1)")
 row = lambda: database.execute("SELECT * FROM members").fetchone()
 notifier.time, notifier.send_push = Mock(time=lambda: 100), Mock(return_value=204)
@@ -133,9 +134,25 @@ notifier.send_push.assert_not_called()
 notifier.record(database, row(), None)
 member = row()
 assert (member["due_at"], member["attempts"]) == (101, 1), dict(member)
-notifier.enqueue(database, {"events": [{"type": "message", "username": "alerts/ann", "revision": 2}]})
+message = lambda revision, room="alerts": {"type": "message", "username": f"{room}/ann", "revision": revision}
+notifier.enqueue(database, {"cluster": "a", "events": [message(2)]})
 notifier.record(database, member, None)
 assert (row()["due_at"], row()["attempts"], row()["handled"]) == (100, 0, 0), dict(row())
+
+# The application moves to another cluster during an attempt. The pairs are `latest` and `handled`.
+for before, cluster, event, expected in [
+    ((900, 900), "a", message(5), (900, 900)),  # only a redelivery
+    ((900, 900), "b", message(5), (5, 0)),
+    ((900, 900), "a", message(5, "other"), (0, 0)),
+    ((900, 800), "c", message(5, "other"), (1, 0)),
+    ((900, 900), "d", {"type": "gap", "from": 5, "to": 7, "revision": 7}, (7, 0)),
+    ((900, 900), "restored", message(901), (901, 900)),
+]:
+    database.execute("UPDATE members SET latest = ?, handled = ?", before)
+    member = row()
+    notifier.enqueue(database, {"cluster": cluster, "events": [event]})
+    notifier.record(database, member, 900)
+    assert (row()["latest"], row()["handled"]) == expected, (cluster, dict(row()))
 "#;
 
 struct App {
