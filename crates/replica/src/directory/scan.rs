@@ -113,7 +113,7 @@ impl Database {
     fn may_hold(&self, object: &Archived, user: NameHash) -> bool {
         let Archived { room, kind, stub, .. } = object;
         stub.names.may_contain(user, stub.checksum)
-            || stub.is_lost
+            || self.may_need_recovery(stub)
             || *kind == Kind::Messages && self.messages().is_patched(room.history(), stub)
     }
 

@@ -11,8 +11,8 @@ use rollcall_shared::id::{Revision, StateKey};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Archived, Encoded, Folder, Items, Key, Kind, Object, ObjectId, Op, Overlay, Span, Stub,
-    Timelines, encode_messages, object,
+    Archived, Condition, Encoded, Folder, Items, Key, Kind, Object, ObjectId, Op, Overlay, Span,
+    Stub, Timelines, encode_messages, object,
 };
 use crate::Format;
 use crate::command::{Call, Called};
@@ -406,6 +406,11 @@ impl Database {
         let head = &self.archive.head;
         // Small numbers are those of claims.
         Some(ObjectId { folder: head.folder?, round: head.round, number: random | 1 << 63 })
+    }
+
+    /// Whether the object is damaged, or is still in an old folder, where it may be missing without any record.
+    pub(in crate::directory) fn may_need_recovery(&self, stub: &Stub) -> bool {
+        stub.condition() != Condition::Intact || self.archive.head.folder != Some(stub.id.folder)
     }
 
     /// Applies [`Op::Adopt`]. Returns `None` if it is outdated.

@@ -125,13 +125,14 @@ proptest! {
             rig.check_scan(name);
             rig.run(1);
         }
+        for user in USERS {
+            rig.check_scan(user);
+        }
         // A restored cluster copies the objects to a new folder.
         rig.app.restore();
-        for seconds in [0, 40] {
-            rig.run(seconds);
-            for user in USERS {
-                rig.check_scan(user);
-            }
+        rig.run(40);
+        for user in USERS {
+            rig.check_scan(user);
         }
     }
 }
@@ -182,11 +183,24 @@ fn the_name_filter_starts_with_format_9() {
 }
 
 #[test]
-fn the_name_filter_skips_no_lost_object() {
+fn the_name_filter_skips_no_damaged_object() {
+    for condition in [Condition::Lost, Condition::Unreadable] {
+        let mut rig = Rig::with_stub();
+        assert_eq!(rig.objects_read_for("bob"), 0);
+        let stub = rig.app.database().archived().next().unwrap();
+        let report = rig.app.database().report_condition(&stub, condition).unwrap();
+        assert_eq!(rig.app.call(report), Called::Done);
+        assert_eq!(rig.objects_read_for("bob"), 1, "{condition:?}");
+    }
+}
+
+#[test]
+fn the_name_filter_skips_no_object_until_a_restored_cluster_has_copied_it() {
     let mut rig = Rig::with_stub();
-    assert_eq!(rig.objects_read_for("bob"), 0);
-    let stub = rig.app.database().archived().next().unwrap();
-    let report = rig.app.database().report_condition(&stub, Condition::Lost).unwrap();
-    assert_eq!(rig.app.call(report), Called::Done);
+    rig.app.restore();
     assert_eq!(rig.objects_read_for("bob"), 1);
+    rig.archiver = Archiver::new(rig.app.now_ms, Duration::from_secs(40));
+    rig.run(90);
+    assert_eq!(rig.archived(), ["d/a"]);
+    assert_eq!(rig.objects_read_for("bob"), 0);
 }
