@@ -11,7 +11,7 @@ use crate::{
     figure::{Figure, row},
     link::Link,
     live_room::LiveRoom,
-    turns::{scaled, start},
+    turns::{compare, scaled, start, take_rounds},
     usage::CpuMeter,
 };
 
@@ -19,7 +19,7 @@ pub(crate) const FIGURE: Figure = Figure {
     name: "audience",
     description: "10,000 connected users of an in-memory server join at once: rooms of ten with their rosters, or one \
            room with `presence: false`. Another room receives 100 messages a second, and its latency is the median \
-           in the worst half second.",
+           in the worst half second. The layouts alternate four times, each on a new server.",
     rows: &[
         row("rooms of ten: CPU", "s"),
         row("one room: CPU", "s"),
@@ -43,10 +43,11 @@ struct Cost {
 }
 
 fn measure() -> Vec<f64> {
-    let small = cost(Layout::RoomsOfTen);
-    let large = cost(Layout::OneRoom);
-    let cpu = [small.cpu_s, large.cpu_s, large.cpu_s / small.cpu_s];
-    [cpu, [small.latency_ms, large.latency_ms, large.latency_ms / small.latency_ms]].concat()
+    let costs = take_rounds(ROUNDS, |at| cost([Layout::RoomsOfTen, Layout::OneRoom][at]));
+    let compared = |value: fn(&Cost) -> f64| {
+        compare(costs.each_ref().map(|turns| turns.iter().map(value).collect::<Vec<_>>()))
+    };
+    [compared(|turn| turn.cpu_s), compared(|turn| turn.latency_ms)].concat()
 }
 
 fn cost(layout: Layout) -> Cost {
@@ -55,9 +56,13 @@ fn cost(layout: Layout) -> Cost {
     let server = start(&binary(), &[]);
     let mut live = LiveRoom::open(&server, MESSAGES_PER_S);
     let mut links: Vec<_> = (0..users).map(|_| Link::open(&server)).collect();
-    let cpu = CpuMeter::start(&[server.pid()]);
-    let ((), times) = live.during(|| join(&mut links, layout));
-    let cpu_s = cpu.elapsed().as_secs_f64();
+    let pid = server.pid();
+    // The other room goes on to a whole second. Counting that on both sides would pull the ratio toward 1.
+    let (cpu_s, times) = live.during(|| {
+        let cpu = CpuMeter::start(&[pid]);
+        join(&mut links, layout);
+        cpu.elapsed().as_secs_f64()
+    });
     // Clients that close first would hold their ports in TIME_WAIT.
     drop(server);
     let half_seconds = times.windows(scaled(MESSAGES_PER_S / 2) as usize);
@@ -85,4 +90,5 @@ fn join(links: &mut [Link], layout: Layout) {
     }
 }
 
+const ROUNDS: usize = 4;
 const MESSAGES_PER_S: u64 = 100;

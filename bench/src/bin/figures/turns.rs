@@ -33,12 +33,16 @@ pub(crate) fn scaled(count: u64) -> u64 {
 
 /// Runs two competing benchmark variants, numbered 0 and 1, in alternating turns. Returns each one's results, without
 /// those of a warm-up turn.
-pub(crate) fn take_turns<T>(mut turn: impl FnMut(usize) -> T) -> [Vec<T>; 2] {
+pub(crate) fn take_turns<T>(turn: impl FnMut(usize) -> T) -> [Vec<T>; 2] {
+    take_rounds(TURNS + 1, turn).map(|mut results| results.split_off(1))
+}
+
+/// Like [`take_turns`], for this many rounds and without a warm-up.
+pub(crate) fn take_rounds<T>(rounds: usize, mut turn: impl FnMut(usize) -> T) -> [Vec<T>; 2] {
     let mut results = [Vec::new(), Vec::new()];
-    for round in 0..=TURNS {
+    for round in 0..rounds {
         for contestant in [round % 2, 1 - round % 2] {
-            let result = turn(contestant);
-            results[contestant].extend((round > 0).then_some(result));
+            results[contestant].push(turn(contestant));
         }
     }
     results

@@ -57,8 +57,8 @@ pub(crate) const FIGURE: Figure = Figure {
 
 pub(crate) const SMALL_ROOMS: Figure = Figure {
     name: "erase-small-rooms",
-    description: "An in-memory server archives 10,000 rooms, each with ten messages from three users, in a bucket that is \
-           30 ms away. The command erases a user who has one further message in ten of them.",
+    description: "An in-memory server archives 10,000 rooms, where 2 to 30 users each sent a message, in a bucket \
+           that is 30 ms away. The command erases a user who has one further message in ten of them.",
     rows: &[
         row("objects", ""),
         row("erasing the user", "s"),
@@ -134,12 +134,14 @@ async fn small_rooms() -> Vec<f64> {
     let rooms = scaled(10_000);
     let bucket = Bucket::start("message_bytes = 262144\nroom_message_bytes = 1048576").await;
     let server = &bucket.serve(1).await[0];
-    let visited: Vec<_> = (0..10).map(|tenth| room("chat", tenth * rooms / 10)).collect();
-    let commit = |number| {
+    let visited: Vec<u64> = (0..10).map(|tenth| tenth * rooms / 10).collect();
+    // A filter with only a few names would almost never cause a needless read.
+    let users = |number: u64| 2 + number % 29;
+    let commit = |number: u64| {
         let room = room("chat", number);
-        let members = (0..10).map(|turn| format!("user{}", 3 * number + turn % 3));
-        let senders = members.chain(visited.contains(&room).then(|| "xena".to_owned()));
-        let message = |from| format!(r#"{{"room":"{room}","from":"{from}","data":{}}}"#, data());
+        let members = (0..users(number)).map(|member| format!("user{}", number + member));
+        let senders = members.chain(visited.contains(&number).then(|| "xena".to_owned()));
+        let message = |from| format!(r#"{{"room":"{room}","from":"{from}","data":"Hello"}}"#);
         format!(r#"{{"messages":[{}]}}"#, senders.map(message).collect::<Vec<_>>().join(","))
     };
     Link::open(server).call_with_retries("Commit", (0..rooms).map(commit), "Committed", 16);
@@ -149,8 +151,9 @@ async fn small_rooms() -> Vec<f64> {
     let objects = metric(server, "rollcall_archive_objects").await;
     let usage = Target { url: server.url(), pid: server.pid() }.run("erase --user xena --yes");
     let gets = bucket.take_traffic().gets;
-    for room in &visited {
-        assert_eq!(remaining(server, room).await, 10, "{room}");
+    for &number in &visited {
+        let room = room("chat", number);
+        assert_eq!(remaining(server, &room).await, users(number), "{room}");
     }
     vec![objects, usage.seconds, gets, gets / objects]
 }
