@@ -108,6 +108,9 @@ async fn room_list_shows_the_age_of_shared_rankings() {
     let note =
         "return document.getElementById('rooms-note').innerText.includes('ranked 2 min ago')";
     page.wait_true("the list's age", note).await;
+    let is_above = "const box = (id) => document.getElementById(id).getBoundingClientRect();
+        return box('rooms-note').bottom <= box('room-list').top";
+    page.wait_true("the age above the list", is_above).await;
     page.assert_no_console_errors().await;
 }
 
