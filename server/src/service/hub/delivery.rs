@@ -322,8 +322,8 @@ impl Hub {
         }
         if !topic.can_resume(after, &self.applied.borrow()) {
             // The missed events were evicted, so the client reads more slowly than changes arrive. Or the
-            // room was erased, or its state discarded.
-            link.close(Closing::Now(CloseCode::SlowReader));
+            // room was erased, or its state discarded. Queued events precede the gap, so no replay could return them.
+            link.close(Closing::AfterQueue(CloseCode::SlowReader));
             return 0;
         }
         let mut examined = 0;

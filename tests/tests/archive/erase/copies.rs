@@ -54,6 +54,25 @@ async fn a_users_state_is_erased_from_memory_the_archive_and_replays() {
 }
 
 #[tokio::test]
+async fn a_subscriber_receives_every_deletion_before_the_gap_in_state() {
+    let chat = Chat::new();
+    let server = chat.serve().await;
+    let mut user = join(&server, NAME).await;
+    let mut bob = join(&server, "bob").await;
+    let own = format!("chat/{NAME}");
+    user.call("SendMessage", json!({ "username": own, "data": SECRET })).await;
+    user.call("SendMessage", json!({ "username": own, "to": "chat/bob", "data": SECRET })).await;
+    commit(&server, json!({ "room": "chat", "key": format!("{NAME}/k"), "set": SECRET })).await;
+    let subscribe = json!({
+        "room": "chat", "inbox": "chat/bob", "messages": 0, "deletions": true, "state": true
+    });
+    bob.call("Subscribe", subscribe).await;
+    chat.erase(&server, &format!("--user {NAME} --state --yes")).await;
+    bob.expect_close(4000).await;
+    assert_eq!(bob.unread().filter(|event| event["type"] == "MessageDeleted").count(), 2);
+}
+
+#[tokio::test]
 async fn state_that_was_deleted_before_its_erasure_is_not_replayed() {
     let chat = Chat::new();
     let mut server = chat.serve().await;

@@ -47,8 +47,13 @@ pub(super) struct EntryEraser<'a> {
     /// The runtime of the request's shard.
     runtime: Handle,
     pace: Pace<'a>,
-    /// A room in which an entry stays, because it has changed since the scan and may now be someone else's.
-    changed_room: Option<RoomName>,
+    selected: Vec<Selected>,
+}
+
+/// Entries of one room that remain to be erased.
+struct Selected {
+    name: RoomName,
+    keys: Vec<StateKey>,
 }
 
 impl<'a> EntryEraser<'a> {
@@ -67,40 +72,46 @@ impl<'a> EntryEraser<'a> {
             began: scan.database().revision(),
             runtime,
             pace,
-            changed_room: None,
+            selected: Vec::new(),
         }
     }
 
-    /// Returns whether `items` had entries to erase.
-    pub(super) async fn handle(&mut self, room: &RoomKey, items: &[Item]) -> Result<bool, String> {
-        let mut keys: Vec<_> = items.iter().filter_map(key_of).collect();
-        let Some(name) = room.name().filter(|_| !keys.is_empty()) else { return Ok(false) };
+    /// Notes the entries to erase among `items`, and returns whether there are any.
+    pub(super) fn select(&mut self, room: &RoomKey, items: &[Item]) -> bool {
+        let keys: Vec<_> = items.iter().filter_map(key_of).collect();
+        let Some(name) = room.name().filter(|_| !keys.is_empty()) else { return false };
         if self.entries == Entries::Keep {
             self.tally.add_room_with_state(room);
-            return Ok(false);
+            return false;
         }
         self.tally.warn(YJS);
         if self.tally.is_dry_run() {
             self.tally.totals().state_entries += keys.len() as u64;
-            return Ok(true);
+        } else {
+            self.selected.push(Selected { name, keys });
         }
-        while !keys.is_empty() {
-            let size = self.pace.next_step(&[room]).await.min(keys.len());
-            let erased = self.erase(&name, keys.drain(..size).collect()).await;
-            if erased.map_err(|cause| format!("room {name:?}: {cause}"))? == Outcome::Done {
-                self.changed_room = Some(name.clone());
-            } else {
-                self.tally.totals().state_entries += size as u64;
-            }
-        }
-        Ok(true)
+        true
     }
 
-    /// Fails unless every entry to erase is gone.
-    pub(super) fn finish(self) -> Result<(), String> {
-        let Some(room) = self.changed_room else { return Ok(()) };
+    /// Erases the selected entries, and fails unless all are gone.
+    pub(super) async fn finish(mut self) -> Result<(), String> {
+        // An entry that has changed since the scan stays, because it may now be someone else's.
+        let mut changed_room = None;
+        for Selected { name, mut keys } in std::mem::take(&mut self.selected) {
+            let room: RoomKey = (&name).into();
+            while !keys.is_empty() {
+                let size = self.pace.next_step(&[&room]).await.min(keys.len());
+                let erased = self.erase(&name, keys.drain(..size).collect()).await;
+                if erased.map_err(|cause| format!("room {name:?}: {cause}"))? == Outcome::Done {
+                    changed_room = Some(name.clone());
+                } else {
+                    self.tally.totals().state_entries += size as u64;
+                }
+            }
+        }
+        let Some(room) = changed_room else { return Ok(()) };
         Err(format!(
-            "entries in room {room:?} have changed since the erasure began, and stay; revoke the user's tokens"
+            "entries in room {room:?} have changed since the erasure began, and stay; block the user"
         ))
     }
 

@@ -33,7 +33,7 @@ pub(super) async fn erase(
     }
     if is_live(&directory) {
         tally.warn(
-            "a live session keeps the name; revoke the user's tokens, or erase again after it has ended",
+            "a live session keeps the name; block the user, or erase again after it has ended",
         );
     }
     if tally.is_dry_run() {

@@ -58,8 +58,8 @@ pub(super) async fn erase(
         matches.has_any |= !batch.items.is_empty();
         matches.user_spellings.merge(batch.spellings);
         if let Place::Room(room) = batch.place {
-            let has_erased = state.handle(&room, &batch.items).await?;
-            if (has_erased || queue.targets.len() > queued) && last_room.as_ref() != Some(&room) {
+            let has_entries = state.select(&room, &batch.items);
+            if (has_entries || queue.targets.len() > queued) && last_room.as_ref() != Some(&room) {
                 tally.add_room(&room);
                 if room.name().is_none() {
                     tally.warn(NO_EVENTS);
@@ -74,8 +74,10 @@ pub(super) async fn erase(
         yield_now().await;
     }
     queue.drain().await?;
+    // State goes last, because its gap disconnects subscribers, and their new snapshot reports no deletions.
+    let erased = state.finish().await;
     if damaged.is_empty() {
-        return state.finish().map(|()| matches);
+        return erased.map(|()| matches);
     }
     Err(format!(
         "lost or unreadable objects of {} may hold more of the user's data; run `rollcall archive verify`",
