@@ -247,7 +247,13 @@ impl Import {
         }
         if earlier > 0 {
             output::line(format_args!("an earlier run imported {}", counted(earlier, "record")))?;
-            output::line(NOT_REPEATED)?;
+            if !self.append {
+                output::line(NOT_REPEATED)?;
+            }
+            if !self.skip_state {
+                let is_of_user = plan.header.as_ref().is_some_and(|header| header.user.is_some());
+                output::line(if is_of_user { RESTORE_KEYS } else { RESTORE_STATE })?;
+            }
         }
         if plan.messages > 0 { output::line(NEW_REVISIONS) } else { Ok(()) }
     }
@@ -296,7 +302,9 @@ const INCOMPLETE: &str = "The import is incomplete. Repeat the command to resume
 const PARTLY_REPLACED: &str =
     "A room's state may be empty or incomplete. Repeat the command to replace it again.";
 const NOT_REPEATED: &str = "Those were skipped, even if they have been deleted since. Another run restores \
-                            missing messages with --append, or state with --replace-state.";
+                            missing messages with --append.";
+const RESTORE_STATE: &str = "You can restore lost state with --replace-state.";
+const RESTORE_KEYS: &str = "You can restore the user's lost keys with `rollcall state set`.";
 const NEW_REVISIONS: &str = "The messages have new revisions, so read markers and links to them no longer match. \
                              Retention counts from the import.";
 

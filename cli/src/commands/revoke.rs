@@ -56,7 +56,8 @@ pub(crate) struct Block {
 
 /// Lift the block of a subject
 ///
-/// Revoked tokens stay revoked. The command needs the same permission as `rollcall revoke`.
+/// Every server accepts the subject's JWTs again, and its clients can reconnect. Revoked tokens stay revoked.
+/// The command needs the same permission as `rollcall revoke`.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = "EXAMPLES\n  Accept only new tokens:\n    rollcall revoke mallory\n    rollcall unblock mallory"
@@ -86,6 +87,12 @@ impl Block {
         let body = Some(body(&self.subject, self.ttl_s));
         let call = Call { path: "/v1/blocks", body, result: "expires_at_ms", since: "0.7" };
         let subject = Escaped::new(&self.subject);
+        // Some identity providers put a slash in a subject, so this is not an error.
+        if self.subject.contains('/') {
+            output::stderr_line(format_args!(
+                "warning: {subject} has a slash, like a username; block the token subject that `rollcall who` shows"
+            ));
+        }
         let duration = uptime(Duration::from_secs(self.ttl_s.unwrap_or(DEFAULT_REVOCATION_S)));
         call.run(&self.client, |_| format!("blocked {subject} for {duration}")).await
     }

@@ -58,7 +58,7 @@ impl fmt::Display for Skip {
             Self::Pusher => "Pusher channels cannot be imported",
             Self::Unknown => "this release does not know the record type",
             Self::Present => "the room already has the message",
-            Self::EarlierState => "an earlier run imported this state; see --replace-state",
+            Self::EarlierState => "an earlier run imported this state, and state is never appended",
         })
     }
 }

@@ -62,6 +62,7 @@ async fn export_import_and_export_give_the_same_content() {
     let again = import(&first, input, &["--append"], 0).await.stdout;
     assert!(again.starts_with("imported 0 messages") && again.contains("earlier run"), "{again}");
     assert!(again.contains("state with --replace-state"), "{again}");
+    assert!(!again.contains("--append"), "{again}");
 
     let directory = new_directory();
     let file = directory.path().join("all.jsonl");
@@ -269,7 +270,7 @@ async fn state_is_replaced_only_with_yes_and_from_a_fitting_export() {
         (only(json!({ "ephemeral": true })), "no lasting state"),
         (only(json!({ "expires_at_ms": 1 })), "no lasting state"),
         (only(json!({ "value": "x".repeat(4096) })), "room_state_bytes"),
-        (good.replace(r#""version""#, r#""user":"ann","version""#), "without --user"),
+        (good.replace(r#""version""#, r#""user":"ann","version""#), "--append --skip-state"),
         (both.clone(), "--all-rooms"),
     ] {
         let error = import(&server, input, &REPLACE, 1).await.stderr;

@@ -37,7 +37,8 @@ impl Replacement {
         let rooms = plan.demands().count();
         let cause = if let Some(user) = &header.user {
             format!(
-                "the input has only the entries of user {user}, so all others would be lost; export without --user"
+                "the input has only the entries of user {user}, so all others would be lost; restore that user's \
+                 messages with --append --skip-state, and each key with `rollcall state set`"
             )
         } else if let Some(room) = self.room.iter().find(|room| plan.records(&(*room).into()) == 0)
         {

@@ -68,6 +68,16 @@ async fn a_block_applies_everywhere_and_lifting_it_revives_no_revoked_token() {
 }
 
 #[tokio::test]
+async fn blocking_a_username_warns_about_its_slash() {
+    let server = strict_server();
+    for (subject, warns) in [("team/ann", true), ("ann", false)] {
+        let done = run(&["block", subject, "--server", &server.url()]).await;
+        assert_eq!(done.code, Some(0), "{done:?}");
+        assert_eq!(done.stderr.contains("has a slash"), warns, "{done:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_block_lasts_for_its_latest_ttl() {
     let server = strict_server();
     let ann = member("ann", &["team"]);
