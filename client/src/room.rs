@@ -147,10 +147,8 @@ impl Join {
             None => client.subject("name", "pass a name to join").await?.to_string(),
         };
         registration.device.get_or_insert_with(|| client.device().as_str().to_owned());
-        check_names(&room, &name, exact)?;
+        let username = member_username(&room, &name, exact)?;
         let prefix = format!("{room}/");
-        let longer = if room.len() > name.len() { "room" } else { "name" };
-        let username: Username = parse_name(longer, &format!("{prefix}{name}"))?;
         check_history(history)?;
         let filter = if exact {
             Filter::Room(parse_name("room", &room)?)
@@ -212,14 +210,15 @@ impl Join {
     }
 }
 
-fn check_names(room: &str, name: &str, exact: bool) -> Result<(), Error> {
+fn member_username(room: &str, name: &str, exact: bool) -> Result<Username, Error> {
     parse_name::<Username>("room", room)?;
     parse_name::<Username>("name", name)?;
     if exact && name.contains('/') {
         let message = format!("name {name:?} must not contain a slash in an exact join");
         return Err(Error::invalid("name", message));
     }
-    Ok(())
+    let longer = if room.len() > name.len() { "room" } else { "name" };
+    parse_name(longer, &format!("{room}/{name}"))
 }
 
 pub(crate) fn check_history(history: u32) -> Result<(), Error> {

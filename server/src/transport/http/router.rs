@@ -22,7 +22,8 @@ use super::{
 use crate::net::remote::Channel;
 use crate::net::reply::Reply;
 
-fn routes() -> Routes {
+/// The routes that pages of other origins may call.
+fn cross_origin_routes() -> Routes {
     Routes(Router::new())
         .route("/v1/messages", Kind::Publish, post(messages::publish))
         .route("/v1/messages", Kind::GetMessages, get(messages::history))
@@ -61,6 +62,10 @@ fn routes() -> Routes {
         )
         .stream("/v1/events", get(events::open))
         .with_cors()
+}
+
+fn routes() -> Routes {
+    cross_origin_routes()
         .route("/v1/users/", Kind::GetUserAddress, get(users::look_up))
         .route("/v1/users/{*name}", Kind::GetUserAddress, get(users::look_up))
         .route("/pusher/apps", Kind::GetStatus, get(pusher_console::apps))
