@@ -222,7 +222,7 @@ const SHORTEST_WAIT_MS = 150;
 const SHORTEST_DELAY_MS = 100;
 const LONGEST_DELAY_MS = 5000;
 /** Every result has one of these. Another program's `200 {}` must not count as a success. */
-const RESULT_FIELDS = ["revision", "revisions", "more", "deleted", "issued_before"];
+const RESULT_FIELDS = ["revision", "revisions", "more", "deleted", "issued_before", "expires_at_ms", "lifted"];
 const UNCERTAIN_CODES = ["outcome_unknown", "internal"];
 /** The refusals that a repetition of an applied request does not get. */
 const CONTENT_CODES = ["conflict", "invalid_argument", "too_large"];
