@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rollcall_tests::{cluster::Cluster, program::Program, server::LONG_TIMEOUT_FLAGS};
+use rollcall_tests::{cluster::Cluster, program::Program};
 
 use crate::application::{application, node};
 
@@ -15,7 +15,7 @@ async fn a_run_continues_through_a_reload_and_a_killed_leader() {
     fs::write(&config, settings).expect("the directory is writable");
     fs::write(project.path().join("secret"), SECRET).expect("the directory is writable");
     let flag = format!("--config={}", config.display());
-    let mut cluster = Cluster::with(3, &[LONG_TIMEOUT_FLAGS, &[flag.as_str()]].concat()).await;
+    let mut cluster = Cluster::with(3, &[&flag]).await;
     for id in cluster.running() {
         cluster.wait_voting(id).await;
     }
