@@ -11,9 +11,10 @@ async fn a_run_continues_through_a_reload_and_a_killed_leader() {
     let project = application("tanstack_ai", &["@tanstack", "@hono"], GUIDE);
     let rule = GUIDE.split("```").find_map(|block| block.strip_prefix("toml")).expect("a rule");
     let config = project.path().join("rollcall.toml");
-    let settings = format!("[auth]\nsecret_file = 'secret'\ndefault_rights = 'none'\n{rule}");
+    let secret = project.path().join("secret");
+    let settings = format!("[auth]\nsecret_file = {secret:?}\ndefault_rights = 'none'\n{rule}");
     fs::write(&config, settings).expect("the directory is writable");
-    fs::write(project.path().join("secret"), SECRET).expect("the directory is writable");
+    fs::write(secret, SECRET).expect("the directory is writable");
     let flag = format!("--config={}", config.display());
     let mut cluster = Cluster::with(3, &[&flag]).await;
     for id in cluster.running() {
