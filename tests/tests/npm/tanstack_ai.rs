@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use rollcall_tests::{cluster::Cluster, program::Program};
+use rollcall_tests::{TEST_TIMEOUT, cluster::Cluster, program::Program};
+use tokio::time::timeout;
 
 use crate::application::{application, node};
 
@@ -29,7 +30,9 @@ async fn a_run_continues_through_a_reload_and_a_killed_leader() {
     let leader = cluster.leader().await;
     cluster.kill9(leader);
     script.send("").await;
-    assert_eq!(script.line().await, "passed");
+    // The script's last step lasts for the grace period of the producer's session.
+    let result = timeout(3 * TEST_TIMEOUT, script.next_line()).await.expect("the script ends");
+    assert_eq!(result.as_deref(), Some("passed"));
     script.succeeds().await;
 }
 
