@@ -13,7 +13,8 @@ pub(crate) fn draw(title: &str, rows: &[(&Row, Measured)]) -> String {
     for (row, measured) in rows {
         y += HEADING_HEIGHT;
         let better = if row.metric().higher_is_better() { "higher" } else { "lower" };
-        let (heading, unit) = (escaped(row.description), row.metric().label());
+        let heading = escaped(row.description);
+        let unit = row.metric().label();
         line(
             &mut body,
             &format!(r#"<text y="{y}" class="what">{heading}: {unit} ({better} is better)</text>"#),
