@@ -4,6 +4,9 @@
 // A late request was either lost at a frozen server or delayed by a slow line. As in the session, order decides. One
 // late attempt, the witness, stays in flight: the line is slow if it is answered, and it is lost if a later attempt is
 // answered first.
+//
+// A long timeout applies only while responses confirm it. Otherwise it would sustain itself after one pause: lost
+// requests hold the browser's HTTP connections, and the wait for a free one looks like a slow line.
 
 /** @import { Attempt, HttpRequests } from "./http_requests.js" */
 
@@ -18,10 +21,19 @@ export class Conditions {
   #lostAt = -Infinity;
   /** The number of repeats in the current series. */
   #repeats = 0;
+  /** @type {{ kind: "slow" | "quick", at: number } | undefined} A response that puts the round trip in doubt. */
+  #outlier;
 
   /** The time after which a small request is late. */
   get timeoutMs() {
-    return this.roundTripMs === undefined ? SLOW_MS : Math.max(MIN_TIMEOUT_MS, 3 * this.roundTripMs);
+    if (this.roundTripMs === undefined) return SLOW_MS;
+    const timeoutMs = Math.max(MIN_TIMEOUT_MS, 3 * this.roundTripMs);
+    return this.#outlier ? Math.min(timeoutMs, SLOW_MS) : timeoutMs;
+  }
+
+  /** Whether the line has either paused or become slow, and no later request has shown which. */
+  get mayBeSlow() {
+    return this.#outlier?.kind === "slow";
   }
 
   /** Whether a request failed or was late recently. */
@@ -62,15 +74,28 @@ export class Conditions {
     const { witness } = this;
     const tookMs = performance.now() - answered.startedAt;
     if (witness && witness.startedAt + witness.waitMs < answered.startedAt) this.handleLoss();
+    // The line has only paused.
+    if (this.mayBeSlow && tookMs < SLOW_MS) {
+      this.roundTripMs = tookMs;
+      this.#outlier = undefined;
+    }
+    const known = this.roundTripMs ?? tookMs;
+    const isQuick = tookMs < Math.min(known / 2, QUICK_MS);
+    if (isQuick) this.#outlier = { kind: "quick", at: performance.now() };
     // The time that a poll has waited at the server is unknown.
     if (answered !== witness && answered.waitMs > 0) return false;
     const isSlow = tookMs - answered.waitMs - uploadMs > SLOW_MS;
+    if (isSlow && tookMs > 3 * known) {
+      this.#outlier = { kind: "slow", at: performance.now() };
+    } else if (!isQuick && this.#outlier && answered.startedAt >= this.#outlier.at) {
+      // An earlier attempt confirms nothing, because the same pause may have delayed it.
+      this.#outlier = undefined;
+    }
     if (answered === witness) this.witness = undefined;
     if (answered === witness && isSlow) {
       this.roundTripMs = tookMs;
       this.#lostAt = -Infinity;
     } else if (answered.waitMs === 0) {
-      const known = this.roundTripMs ?? tookMs;
       this.roundTripMs = known + (Math.min(tookMs, Math.max(known, tookMs - uploadMs)) - known) / 8;
     }
     return isSlow;
@@ -82,6 +107,8 @@ const isRecent = (at) => performance.now() < at + RECENT_MS;
 
 /** A round trip or an upload that takes longer shows a slow line. */
 export const SLOW_MS = 1000;
+/** Only so quick a response puts a confirmed round trip in doubt, because that of a congested line varies widely. */
+const QUICK_MS = 250;
 /** The longest silence of a working request. */
 export const LONG_WAIT_MS = 25_000;
 const RECENT_MS = 15_000;

@@ -122,7 +122,9 @@ export class HttpRequests {
     if (!late || late.waitMs === LONG_WAIT_MS) return false;
     if (late.kind === "open" && this.#conditions.roundTripMs === undefined) return true;
     // Only a large send that completes can reveal a slow uplink.
-    return isLarge(late.body.length) || this.#conditions.offerWitness(late);
+    if (isLarge(late.body.length)) return true;
+    // On a slow line, an abort would cost the round trips of a new HTTP connection.
+    return this.#conditions.offerWitness(late) || this.#conditions.mayBeSlow;
   }
 
   /** @param {Content} content */

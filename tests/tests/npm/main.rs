@@ -163,6 +163,11 @@ async fn stalled_handshakes_give_way_on_simulated_lines() {
     simulate("handshakes.mjs").await;
 }
 
+#[tokio::test]
+async fn polling_timeouts_follow_the_line() {
+    simulate("polling_timeouts.mjs").await;
+}
+
 async fn simulate(script: &str) {
     let mut node = Command::new(command("node").as_std().get_program());
     node.arg(format!("{}/tests/npm/{script}", env!("CARGO_MANIFEST_DIR")));

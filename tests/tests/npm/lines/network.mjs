@@ -82,6 +82,11 @@ export class Network {
     for (const { fail } of [...this.#requests]) fail();
   }
 
+  /** Holds back all uploads for a while, like a pause of the network or of a proxy. */
+  pause(ms) {
+    this.#freeAt = Math.max(this.#freeAt, now() + ms);
+  }
+
   route(node) {
     return node === nodeOf(BALANCER) ? (this.choices.shift() ?? 1 + (this.turn++ % 3)) : node;
   }
@@ -134,7 +139,7 @@ export class Network {
     }
   }
 
-  async #fetch(node, { body, signal }) {
+  async #fetch(node, { body, signal, keepalive }) {
     const { promise: failure, reject } = Promise.withResolvers();
     const { promise: admitted, resolve: admit } = Promise.withResolvers();
     const fail = () => this.#requests.delete(request) && reject(new TypeError("fetch failed"));
@@ -171,6 +176,8 @@ export class Network {
       const { done, value } = await read();
       return done ? Buffer.alloc(0) : Buffer.concat([value, await arrayBuffer()]);
     };
+    // The client does not read the response to its last request. A browser buffers it, which frees the connection.
+    if (keepalive) await arrayBuffer();
     const stream = this.streams ? { getReader: () => ({ read }) } : undefined;
     return { ok: Boolean(bytes), status: bytes ? 200 : 410, body: stream, arrayBuffer };
   }
