@@ -87,7 +87,7 @@ async function measureThroughput() {
     }
   }
   stopAll();
-  console.log("| Adapter | Deliveries/s | Relative to Redis |\n|---|--:|--:|");
+  console.log("| Adapter | Deliveries/s | Relative to Redis, median of the turns |\n|---|--:|--:|");
   for (const { name, rates } of contestants) {
     const base = contestants[0].rates;
     console.log(

@@ -24,7 +24,7 @@ pub(crate) struct FilterArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<Subject>,
     /// Select only the messages sent at or after this time: 2h for two hours ago, 2026-12-31T09:00:00Z, or Unix
-    /// milliseconds
+    /// milliseconds; with --user, only those that the user sent
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) sent_since: Option<u64>,
 }

@@ -314,7 +314,8 @@ fn export(known: &mut Known) -> Value {
         .query::<bool>("nested", "Whether to include the rooms nested under `room`.")
         .query::<u64>(
             "sent_since_ms",
-            "Export only the messages sent at or after this time, in Unix milliseconds.",
+            "Export only the messages sent at or after this time, in Unix milliseconds. \
+             `user` then matches only the sender.",
         )
         .value;
     // A client generator may drop a response whose media type it does not know.

@@ -223,7 +223,7 @@ impl fmt::Display for Unfit {
             Cause::HasState => write!(
                 f,
                 "{place} already has state, and state is never appended to state; pass --skip-state to keep it, \
-                 or --replace-state to replace it, unless the export is of one user"
+                 or --replace-state (not for a --user export) to replace it"
             ),
             Cause::Exceeds { setting, needed, limit } => write!(
                 f,
