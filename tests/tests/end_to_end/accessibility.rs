@@ -79,7 +79,9 @@ pub(crate) async fn assert_accessible(page: &Browser, state: &str) {
         page.resize(width, height).await;
         for scheme in ["light", "dark"] {
             let when = format!("{state}, {scheme}, {width} pixels wide");
-            page.emulate(&[("prefers-color-scheme", scheme)]).await;
+            // A feed line can arrive during the checks, and has too little contrast while it fades in.
+            page.emulate(&[("prefers-color-scheme", scheme), ("prefers-reduced-motion", "reduce")])
+                .await;
             let still = "return document.getAnimations().every(one => one.playState !== 'running')";
             page.wait_true("the end of all animations", still).await;
             let sideways = page.value("return document.documentElement.scrollWidth > innerWidth");
