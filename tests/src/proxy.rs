@@ -89,7 +89,10 @@ impl Traffic {
         if self.stall_at.fetch_update(Ordering::SeqCst, Ordering::SeqCst, reached).is_ok()
             && let Some(state) = self.state.upgrade()
         {
-            state.send_modify(|state| state.generation += 1);
+            state.send_modify(|state| {
+                state.generation += 1;
+                state.target.take_if(|_| state.is_stall_final);
+            });
         }
     }
 }
@@ -103,6 +106,8 @@ struct State {
     back: bool,
     /// A counter that the proxy increments to stall all its existing connections permanently.
     generation: u64,
+    /// Whether the stall at `stall_at` also holds up all later connections.
+    is_stall_final: bool,
 }
 
 impl State {
@@ -119,8 +124,13 @@ impl Proxy {
         listener.set_nonblocking(true).expect("the socket becomes nonblocking");
         let listener = TcpListener::from_std(listener).expect("the listener is valid");
         let address = listener.local_addr().expect("the socket is bound");
-        let (state, changes) =
-            watch::channel(State { target: None, forth: true, back: true, generation: 0 });
+        let (state, changes) = watch::channel(State {
+            target: None,
+            forth: true,
+            back: true,
+            generation: 0,
+            is_stall_final: false,
+        });
         let state = Arc::new(state);
         let (bytes, stall_at) = (AtomicU64::new(0), AtomicU64::new(Traffic::NEVER));
         let traffic = Arc::new(Traffic { bytes, stall_at, state: Arc::downgrade(&state) });
@@ -162,6 +172,12 @@ impl Proxy {
     /// reaches this threshold is not forwarded.
     pub fn stall_after(&self, bytes: u64) {
         self.traffic.stall_at.store(self.carried() + bytes, Ordering::SeqCst);
+    }
+
+    /// Like [`Self::stall_after`], but new connections stall too.
+    pub fn stall_all_after(&self, bytes: u64) {
+        self.state.send_modify(|state| state.is_stall_final = true);
+        self.stall_after(bytes);
     }
 
     /// Number of bytes read in both directions, including those that stalled.

@@ -60,7 +60,8 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
     let mut third = start(&proxied, StorageMode::Memory, TRIM_SOON).await;
     assert_eq!(take_numbers(&third, 1).await, 3);
     let stalls_at = proxy.carried() + PART_BYTES;
-    proxy.stall_after(PART_BYTES);
+    // The gateway would otherwise finish the upload on a new connection, unless it is killed within a second.
+    proxy.stall_all_after(PART_BYTES);
     // Stopping the second gateway makes the third one the coordinator (the gateway that uploads snapshots).
     stop(second).await;
     eventually("the upload stalls", async || {
