@@ -98,6 +98,12 @@ async fn an_operators_jwt_shows_only_the_latencies_without_a_quorum() {
         let claims = json!({ "sub": "ops", "exp": now() + 900, "rollcall": { "admin": is_admin } });
         run(&["status", "--server", &cluster.url(1), "--token", &issuer.sign(&claims)]).await
     };
+    // While its read lease lasts, the server knows every revocation, and shows the full status.
+    eventually("the lease ends", async || {
+        let text = status(true).await.stdout;
+        if text.contains("not served locally") { Ok(()) } else { Err(text) }
+    })
+    .await;
     let text = eventually("the cluster is unavailable", async || match status(true).await {
         finished if finished.code == Some(1) => Ok(finished.stdout),
         finished => Err(finished.stdout),
