@@ -125,7 +125,7 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
 }
 
 /// The commit of the latest release.
-pub(crate) const RELEASED: &str = "c6b93d70";
+pub(crate) const RELEASED: &str = "37bc7243";
 
 #[cfg(test)]
 mod tests {
