@@ -357,11 +357,6 @@ impl Server {
         process::resident_kib(self.child.id())
     }
 
-    /// The CPU time that the server has used.
-    pub fn cpu_time(&self) -> Duration {
-        process::cpu_time(self.child.id())
-    }
-
     /// The last lines of the server's standard error.
     pub fn log(&self) -> String {
         self.log.text()

@@ -68,7 +68,7 @@ enum Command {
     Burst(soak::Burst),
     Herd(soak::Herd),
     Upgrade(upgrade::Upgrade),
-    /// Measure failover time, storage cost and capacity
+    /// Measure storage cost and capacity
     #[command(disable_help_flag = true)]
     Figures(Args),
     /// Compare Rollcall with Socket.IO, NATS, Sockudo and Redis

@@ -67,17 +67,7 @@ const EDGES: [(&str, &[&str]); 17] = [
     ("tests/simulation", &["rollcall-shared", "rollcall-replica", "rollcall-storage"]),
     ("tests/checker", &["rollcall-shared", "rollcall-replica"]),
     ("tests/fuzz", &["rollcall-shared", "rollcall-replica", "rollcall-storage", "rollcall-server"]),
-    (
-        "bench",
-        &[
-            "rollcall-client",
-            "rollcall-loadgen",
-            "rollcall-replica",
-            "rollcall-shared",
-            "rollcall-storage",
-            "rollcall-tests",
-        ],
-    ),
+    ("bench", &["rollcall-client", "rollcall-loadgen", "rollcall-shared", "rollcall-tests"]),
     ("xtask", &[]),
 ];
 

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use rollcall_tests::server::{Server, binary, new_directory, wrapped_command};
+use rollcall_tests::server::{binary, new_directory, wrapped_command};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -31,14 +31,6 @@ pub(crate) async fn bench(servers: &[String], flags: &str) -> BenchResult {
         per_second: number(&report["per_second"]),
         p99: number(&report["latency_us"]["p99"]) / 1e3,
     }
-}
-
-/// Runs `rollcall bench` against one server. Returns the operations per second and the server's CPU time per
-/// operation, in microseconds.
-pub(crate) async fn rate_and_cost(server: &Server, flags: &str, seconds: f64) -> (f64, f64) {
-    let before = server.cpu_time();
-    let rate = bench(&[server.url()], &format!("{flags} --seconds {seconds}")).await.per_second;
-    (rate, (server.cpu_time() - before).as_secs_f64() * 1e6 / (rate * seconds))
 }
 
 /// Flags for requesting sequence numbers at the default load: 64 connections with 16 requests in flight on each.

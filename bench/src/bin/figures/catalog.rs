@@ -1,74 +1,29 @@
 //! The list of all benchmarks ("figures"), with their descriptions, result rows and target values.
 //!
-//! To add a benchmark, extend [`FIGURES`] with a function that runs it once and returns a value for each row. The
-//! failover benchmarks are in [`crate::outage`], and the disk benchmarks in [`crate::disk`].
+//! To add a benchmark, extend [`FIGURES`] with a function that runs it once and returns a value for each row. Name it
+//! on the page that relies on its result.
 
 use futures::FutureExt as _;
-use rustix::process::Signal;
 
 use crate::{
     archive, attacks, audience, burst, capacity, disk,
-    figure::{Figure, Row, row},
-    heavy_reader, herd, history, messages, monitoring, node,
-    outage::{self, Outage, Role},
-    reactions, revocations, scale, sessions, slow_store, state, store, webhooks,
+    figure::{Figure, row},
+    heavy_reader, herd, history, messages, monitoring, node, outage, scale, slow_store, state,
+    store, webhooks,
 };
 
 /// All benchmarks, in the order in which they run.
 pub(crate) const FIGURES: &[Figure] = &[
     Figure {
-        name: "leader-killed-reads",
-        description: "The leader is killed while clients only read.",
-        rows: &[NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
-        measure: |run| outage::measure(run, Outage { writers: 0, ..LEADER_KILLED }).boxed_local(),
-    },
-    Figure {
-        name: "leader-killed-crowd",
-        description: "The leader is killed while eight clients write to a follower. The new leader inherits writes \
-               that it cannot commit until all old leases have expired.",
-        rows: &[NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
-        measure: |run| {
-            let all = outage::measure(run, Outage { writers: 8, ..LEADER_KILLED });
-            all.map(|mut rows| rows.split_off(2)).boxed_local()
-        },
-    },
-    Figure {
-        name: "leader-stopped",
-        description: "The leader is paused (SIGSTOP) while a client writes to a follower.",
-        rows: &[NEXT_WRITE.at_most(500.0), NO_WRITE, NEXT_READ, LONGEST_READ.at_most(500.0)],
-        measure: |run| {
-            outage::measure(run, Outage { signal: Signal::STOP, ..LEADER_KILLED }).boxed_local()
-        },
-    },
-    Figure {
-        name: "shutdown-relayed",
-        description: "The leader gets SIGTERM, and keeps serving for half a second, while a client writes to a \
-               follower.",
-        rows: &[NEXT_WRITE, NO_WRITE.at_most(30.0), NEXT_READ, LONGEST_READ],
-        measure: |run| outage::measure(run, SHUTDOWN).boxed_local(),
-    },
-    Figure {
         name: "shutdown-direct",
         description: "The leader gets SIGTERM while a client writes to it.",
-        rows: &[NEXT_WRITE, NO_WRITE.at_most(30.0), NEXT_READ, LONGEST_READ],
-        measure: |run| outage::measure(run, Outage { at: Role::Leader, ..SHUTDOWN }).boxed_local(),
-    },
-    Figure {
-        name: "follower-killed-relayed",
-        description: "A follower is killed while a client writes to it.",
-        rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
-        measure: |run| {
-            outage::measure(run, Outage { to: Role::Follower, ..LEADER_KILLED }).boxed_local()
-        },
-    },
-    Figure {
-        name: "follower-killed-direct",
-        description: "A follower is killed while a client writes to the leader.",
-        rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
-        measure: |run| {
-            let (to, at) = (Role::Follower, Role::Leader);
-            outage::measure(run, Outage { to, at, ..LEADER_KILLED }).boxed_local()
-        },
+        rows: &[
+            row("time to the next write", "ms"),
+            row("longest gap between writes", "ms").at_most(30.0),
+            row("time to the next read", "ms"),
+            row("longest read latency", "ms"),
+        ],
+        measure: |run| outage::measure(run).boxed_local(),
     },
     herd::FIGURE,
     audience::FIGURE,
@@ -109,41 +64,11 @@ pub(crate) const FIGURES: &[Figure] = &[
         ],
         measure: |_| messages::retention().boxed_local(),
     },
-    Figure {
-        name: "messages-fan-out",
-        description: "One client sends messages to a room on an in-memory server at the rate limit (a burst of 200, \
-               then 50 per second), each after all members have received the previous one. For comparison, one \
-               client updates its registration in the same way. CPU time is that of the server.",
-        rows: &[
-            row("room of 10: CPU per message / per presence event", ""),
-            row("room of 1,000: CPU per message / per presence event", "").at_most(1.5),
-            row("room of 9,000: CPU per message / per presence event", "").at_most(1.5),
-        ],
-        measure: |_| messages::fan_out().boxed_local(),
-    },
-    capacity::POSTGRES,
-    capacity::CURSORS,
-    capacity::GATEWAYS,
     capacity::COSTS,
     node::COSTS,
-    sessions::SESSIONS,
-    history::EVICTION,
     history::MEMORY,
-    history::RESUME,
-    reactions::FIGURE,
-    state::COST,
     state::MEMORY,
-    archive::MEMORY,
-    archive::ROOM_MEMORY,
-    archive::OPEN,
-    archive::chat::BESIDE,
-    archive::MILLION,
-    archive::chat::UNUSED,
-    archive::traffic::SMALL,
-    archive::traffic::LARGE,
-    archive::traffic::EXPIRING,
     archive::traffic::CLUSTER,
-    archive::long_room::SPLIT,
     archive::long_room::TEN_MILLION,
     archive::long_room::FLOOD,
     archive::ownership::FIGURE,
@@ -166,60 +91,6 @@ pub(crate) const FIGURES: &[Figure] = &[
         measure: |_| scale::by_users().boxed_local(),
     },
     Figure {
-        name: "scale-one",
-        description: "10,000 users register on an on-disk server that already has many, each on its own connection, \
-               which then closes.",
-        rows: &[row("memory per user with its session", "B"), row("log size per join", "B")],
-        measure: |_| scale::per_session().boxed_local(),
-    },
-    Figure {
-        name: "scale-gateways",
-        description: "`rollcall bench` loads three gateways on a three-member etcd, then three in-memory servers, then \
-               three on-disk servers: for 3 s, on 64 connections with 16 requests in flight each. CPU time is \
-               per request and excludes etcd.",
-        rows: &[
-            row("gateways: joins and leaves", "/s"),
-            row("gateways / in-memory servers", ""),
-            row("gateways / on-disk servers", ""),
-            row("CPU: gateways / in-memory servers", ""),
-            row("gateways: lookups", "/s"),
-            row("gateways / in-memory servers", ""),
-            row("gateways / on-disk servers", ""),
-            row("CPU: gateways / in-memory servers", ""),
-            row("gateways: presence deliveries", "/s"),
-            row("gateways / in-memory servers", ""),
-            row("gateways / on-disk servers", ""),
-            row("CPU: gateways / in-memory servers", ""),
-        ],
-        measure: |_| scale::gateways_against_cluster().boxed_local(),
-    },
-    Figure {
-        name: "scale-one-gateway",
-        description: "One of three gateways and one of three in-memory servers each have a CPU to themselves. \
-               `rollcall bench` loads only that process for 3 s: with lookups on 64 connections with 64 in \
-               flight each, then with changes for 2,000 subscribers, 64 in flight.",
-        rows: &[
-            row("gateway: lookups", "/s"),
-            row("gateway / server", ""),
-            row("CPU: gateway / server", ""),
-            row("gateway: presence deliveries", "/s"),
-            row("gateway / server", ""),
-            row("CPU: gateway / server", ""),
-        ],
-        measure: |_| scale::single_gateway().boxed_local(),
-    },
-    Figure {
-        name: "revocations",
-        description: "One server has 100,000 revoked subjects of 36 bytes, and another has one. \
-               Both deliver messages to 200 clients with a JWT.",
-        rows: &[
-            row("additional memory after a restore", "MiB"),
-            row("CPU time per delivery", "µs"),
-            row("relative to one revocation", "×").at_most(1.05),
-        ],
-        measure: |_| revocations::measure().boxed_local(),
-    },
-    Figure {
         name: "store-snapshot",
         description: "A gateway with 1,000,000 registrations (or ROLLCALL_FIGURE_USERS) writes a snapshot to the store while a client \
                writes every 10 ms. It is then killed and replaced with an empty gateway. Each store is one server without fsync.",
@@ -236,19 +107,6 @@ pub(crate) const FIGURES: &[Figure] = &[
         measure: |_| store::snapshots().boxed_local(),
     },
     slow_store::FIGURE,
-    Figure {
-        name: "etcd-leader-killed",
-        description: "The leader of a three-member etcd is killed while clients of three gateways write and read.",
-        rows: &[NEXT_WRITE.at_most(4000.0), LONGEST_READ.at_most(4000.0)],
-        measure: |_| outage::etcd_failover(Signal::KILL).boxed_local(),
-    },
-    Figure {
-        name: "etcd-leader-stopped",
-        description: "The leader of a three-member etcd is paused (SIGSTOP) while clients of three gateways write and \
-               read.",
-        rows: &[NEXT_WRITE.at_most(4000.0), LONGEST_READ.at_most(4000.0)],
-        measure: |_| outage::etcd_failover(Signal::STOP).boxed_local(),
-    },
     Figure {
         name: "attacks",
         description: "Hostile clients run each attack in turn against an in-memory server that requires tokens. From 1 \
@@ -279,13 +137,35 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
 ];
 
-const LEADER_KILLED: Outage =
-    Outage { signal: Signal::KILL, to: Role::Leader, writers: 1, at: Role::Follower };
-const SHUTDOWN: Outage = Outage { signal: Signal::TERM, ..LEADER_KILLED };
+#[cfg(test)]
+mod tests {
+    use std::{fs, path::Path};
 
-/// The result rows of [`outage::measure`]. The first two describe writes, and are reported only if clients write.
-/// The last two describe reads.
-const NEXT_WRITE: Row = row("time to the next write", "ms");
-const NO_WRITE: Row = row("longest gap between writes", "ms");
-const NEXT_READ: Row = row("time to the next read", "ms");
-const LONGEST_READ: Row = row("longest read latency", "ms");
+    use super::FIGURES;
+
+    #[test]
+    fn a_page_names_every_figure() {
+        let pages = read_pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs"));
+        // Only a command or a table's last cell counts, because names such as `audience` have other meanings.
+        let is_named = |name: &str| {
+            pages.contains(&format!("figures {name}`"))
+                || pages.contains(&format!("| `{name}` |\n"))
+        };
+        let names = FIGURES.iter().map(|figure| figure.name);
+        let unnamed: Vec<_> = names.filter(|name| !is_named(name)).collect();
+        assert!(unnamed.is_empty(), "no page names {unnamed:?}; publish or delete these figures");
+    }
+
+    fn read_pages(directory: &Path) -> String {
+        let mut text = String::new();
+        for entry in fs::read_dir(directory).expect("the directory exists") {
+            let path = entry.expect("the directory is readable").path();
+            if path.is_dir() {
+                text.push_str(&read_pages(&path));
+            } else if path.extension().is_some_and(|extension| extension == "md") {
+                text.push_str(&fs::read_to_string(path).expect("a page is text"));
+            }
+        }
+        text
+    }
+}

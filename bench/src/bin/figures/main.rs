@@ -23,12 +23,9 @@ mod monitoring;
 mod node;
 mod outage;
 mod probe;
-mod reactions;
 mod report;
-mod revocations;
 mod rounds;
 mod scale;
-mod sessions;
 mod slow_store;
 mod state;
 mod store;
@@ -48,11 +45,11 @@ use tokio::time::timeout;
 use catalog::FIGURES;
 use figure::Figure;
 
-/// Measure failover time, the cost of disk storage and other properties of real servers
+/// Measure unit costs, the cost of storage and other properties of real servers
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask figures", after_help = NOTES)]
 struct Options {
-    /// Run only the figures whose name contains one of these, such as `disk` or `killed`
+    /// Run only the figures whose name contains one of these, such as `disk` or `segments`
     #[arg(value_name = "NAME", value_parser = name_filter)]
     names: Vec<String>,
     /// Measure each figure this many times
@@ -70,12 +67,12 @@ struct Options {
 }
 
 const NOTES: &str = "\
-FAILOVER
-  One of three in-memory servers gets a signal while clients write continuously and one client per surviving server
+SHUTDOWN
+  The leader of three in-memory servers gets SIGTERM while a client writes continuously and one client per follower
   reads. Times start at the signal and are those of the slowest client. The next request is the first one sent after
-  the process has exited or stopped; gaps between writes count until 200 ms after that. Writers are connected to all
-  servers. If one disconnects, shuts down, refuses or is silent for 50 ms, they repeat the request on the next and
-  use the first response. `cargo xtask soak` measures the client library instead, and
+  the process has exited; gaps between writes count until 200 ms after that. The writer is connected to all
+  servers. If one disconnects, shuts down, refuses or is silent for 50 ms, it repeats the request on the next and
+  uses the first response. `cargo xtask soak` measures the client library instead, and
   `cargo xtask bench failover` the pause in writes after the leader is killed.
 
 RESULTS

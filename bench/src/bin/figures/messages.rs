@@ -1,4 +1,4 @@
-//! Measures the cost of message retention and fan-out.
+//! Measures the cost of message retention.
 
 use std::{fs, path::Path};
 
@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{bench::rate_and_cost, client::restart_ms};
+use crate::client::restart_ms;
 
 /// The length of each test message's text in bytes, just under the maximum message size.
 const TEXT_BYTES: usize = 16_000;
@@ -19,8 +19,6 @@ const MESSAGES_PER_ROOM: usize = 66;
 const ROOMS: usize = 66;
 /// The number of messages per sender. It is just under the burst size that the server's rate limit allows.
 const BURST: usize = 198;
-const ROOM_SIZES: [u32; 3] = [10, 1000, 9000];
-const SECONDS: f64 = 5.0;
 
 /// Measures the memory, disk usage and restart time of a server with no retained messages, and then with a full
 /// history.
@@ -57,18 +55,4 @@ async fn footprint_and_restart(server: &mut Server) -> Vec<f64> {
 fn bytes_of(dir: &Path) -> u64 {
     let files = fs::read_dir(dir).expect("the server has a data directory").flatten();
     files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
-}
-
-/// Compares the CPU time per delivered message with that of a presence event, for each room size.
-pub(crate) async fn fan_out() -> Vec<f64> {
-    let mut values = Vec::new();
-    for members in ROOM_SIZES {
-        let server = Server::with_storage(StorageMode::Memory, &[]);
-        let flags =
-            |workload| format!("--workload {workload} --connections {members} --in-flight 1");
-        let (_, change) = rate_and_cost(&server, &flags("fanout"), SECONDS).await;
-        let (_, message) = rate_and_cost(&server, &flags("chat"), SECONDS).await;
-        values.push(message / change);
-    }
-    values
 }

@@ -1,4 +1,4 @@
-//! Measures how long clients go unserved when one of three in-memory servers is killed, paused or shut down.
+//! Measures how long clients go unserved when the leader of three in-memory servers shuts down.
 
 use std::{cell::OnceCell, time::Duration};
 
@@ -6,7 +6,6 @@ use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
     crowd::waits::millis,
-    etcd::Etcd,
     process::is_alive,
     server::{StorageMode, send_signal},
 };
@@ -16,27 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 
-/// A failure scenario and the writers that run during it. Each surviving server also has one reading client.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Outage {
-    /// The Unix signal to send to the server (leader or follower) that `to` selects.
-    pub(crate) signal: Signal,
-    pub(crate) to: Role,
-    /// The number of writing clients. Each is connected to all servers.
-    pub(crate) writers: usize,
-    /// The server that the writing clients send their requests to at first.
-    pub(crate) at: Role,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Role {
-    Leader,
-    /// One of the two followers. Runs alternate between them, so that half of the runs pick the follower that would
-    /// become the next leader.
-    Follower,
-}
-
-/// When the server process was sent the signal, and when it had exited or stopped.
+/// When the server process was sent the signal, and when it had exited.
 #[derive(Clone, Copy, Debug)]
 struct FaultTimes {
     began: Instant,
@@ -50,106 +29,48 @@ struct Timeline {
     fault: FaultTimes,
 }
 
-/// Runs one outage. Returns, in milliseconds: the time from the signal to the next write's response and the longest
-/// gap between writes (both only if there are writers), then the time to the next read's response and the longest
-/// read latency.
-pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
-    let mut cluster = Cluster::direct(3, StorageMode::Memory).await;
+/// Runs one shutdown. Returns, in milliseconds: the time from the signal to the next write's response, the longest
+/// gap between writes, the time to the next read's response and the longest read latency.
+pub(crate) async fn measure(run: usize) -> Vec<f64> {
+    let cluster = Cluster::direct(3, StorageMode::Memory).await;
     let leader = cluster.leader().await;
-    let server = |role| match role {
-        Role::Leader => leader,
-        Role::Follower => cluster.others(leader)[run % 2],
-    };
-    let (victim, first) = (server(outage.to), server(outage.at));
     let mut endpoints = cluster.endpoints();
-    endpoints.sort_by_key(|endpoint| endpoint.id != first);
+    endpoints.sort_by_key(|endpoint| endpoint.id != leader);
     let mut readers = Vec::new();
-    for id in cluster.others(victim) {
+    for id in cluster.others(leader) {
         readers.push(Client::open(&[cluster.endpoint(id)]).await);
     }
-    let mut writers = Vec::new();
-    for _ in 0..outage.writers {
-        writers.push(Client::open(&endpoints).await);
-    }
+    let mut writer = Client::open(&endpoints).await;
 
     let fault_times = OnceCell::new();
     let (number, lookup) = (&json!({}), &json!({ "usernames": ["nobody"] }));
-    let writes = writers.iter_mut().map(|client| {
-        let request = async move || client.request("GetSequenceNumber", number).await;
-        record_requests(&fault_times, Duration::ZERO, request)
-    });
+    let write = async move || writer.request("GetSequenceNumber", number).await;
     let reads = readers.iter_mut().map(|client| {
         record_requests(&fault_times, READ_PAUSE, async move || {
             client.request("GetUserAddress", lookup).await
         })
     });
     let (written, read, ()) = tokio::join!(
-        join_all(writes),
+        record_requests(&fault_times, Duration::ZERO, write),
         join_all(reads),
-        inject_fault(outage.signal, victim, &mut cluster, run, &fault_times)
+        shut_down(cluster.server(leader).pid(), run, &fault_times)
     );
-    let slowest = |timelines: &[Timeline], time: fn(&Timeline) -> Duration| {
-        timelines.iter().map(time).max().map(millis)
-    };
-    let numbers = [
-        slowest(&written, Timeline::time_to_recover),
-        slowest(&written, Timeline::longest_gap),
-        slowest(&read, Timeline::time_to_recover),
-        slowest(&read, Timeline::longest_wait),
+    let times = [
+        written.time_to_recover(),
+        written.longest_gap(),
+        read.iter().map(Timeline::time_to_recover).max().unwrap_or_default(),
+        read.iter().map(Timeline::longest_wait).max().unwrap_or_default(),
     ];
-    numbers.into_iter().flatten().collect()
+    times.map(millis).into()
 }
 
-/// Kills or pauses the etcd leader behind three gateways. Returns the time to the next write's response and the
-/// longest read latency, in milliseconds.
-pub(crate) async fn etcd_failover(signal: Signal) -> Vec<f64> {
-    let mut etcd = Etcd::start(3).await;
-    let cluster = Cluster::of_gateways(&vec![etcd.address("it"); 3], StorageMode::Memory).await;
-    let leader = etcd.leader().await;
-    let mut writer = Client::open(&cluster.endpoints()).await;
-    let mut reader = Client::open(&cluster.endpoints()).await;
-    let (number, lookup) = (&json!({}), &json!({ "usernames": ["nobody"] }));
-    let fault_times = OnceCell::new();
-    let (written, read, ()) = tokio::join!(
-        record_requests(&fault_times, Duration::ZERO, async || writer
-            .request("GetSequenceNumber", number)
-            .await),
-        record_requests(&fault_times, READ_PAUSE, async || reader
-            .request("GetUserAddress", lookup)
-            .await),
-        async {
-            sleep(WARM_UP).await;
-            let began = Instant::now();
-            match signal {
-                Signal::STOP => etcd.pause(leader),
-                _ => etcd.kill(leader),
-            }
-            fault_times
-                .set(FaultTimes { began, done: Instant::now() })
-                .expect("only one fault is injected");
-        }
-    );
-    vec![millis(written.time_to_recover()), millis(read.longest_wait())]
-}
-
-/// Kills, pauses or stops a server after a warm-up, at a different point between heartbeats in each run.
-async fn inject_fault(
-    signal: Signal,
-    id: u64,
-    cluster: &mut Cluster,
-    run: usize,
-    fault_times: &OnceCell<FaultTimes>,
-) {
+/// Stops a server after a warm-up, at a different point between heartbeats in each run.
+async fn shut_down(pid: u32, run: usize, fault_times: &OnceCell<FaultTimes>) {
     sleep(WARM_UP + HEARTBEAT.mul_f64((run as f64 * GOLDEN_RATIO).fract())).await;
     let began = Instant::now();
-    if signal == Signal::STOP {
-        cluster.stop(id).await;
-    } else {
-        let pid = cluster.server(id).pid();
-        send_signal(pid, signal);
-        while is_alive(pid) {
-            sleep(Duration::from_millis(1)).await;
-        }
+    send_signal(pid, Signal::TERM);
+    while is_alive(pid) {
+        sleep(Duration::from_millis(1)).await;
     }
     fault_times
         .set(FaultTimes { began, done: Instant::now() })
@@ -206,7 +127,7 @@ impl Timeline {
 
 /// The warm-up before the failure, long enough for leases to be granted.
 const WARM_UP: Duration = Duration::from_millis(400);
-/// How long clients keep running after a server is killed, paused or shut down.
+/// How long clients keep running after the signal.
 const OBSERVATION_TIME: Duration = Duration::from_millis(800);
 /// An upper bound on the time until a failed server's read leases have expired.
 const LEASE_EXPIRY: Duration = Duration::from_millis(200);

@@ -1,11 +1,6 @@
-//! Room members that send messages at a fixed rate, and gateways to run them on, for the `capacity-` figures.
+//! A sender and a listener, and gateways to run them on, for the figure `capacity-costs`.
 
-use std::{
-    path::Path,
-    process::Command,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{process::Command, thread, time::Duration};
 
 use rollcall_tests::{
     foreign::Process,
@@ -14,25 +9,22 @@ use rollcall_tests::{
     server::{Server, free_port},
     wire::eventually,
 };
-use serde_json::json;
 
 use crate::{link::Link, usage::CpuMeter};
 
 /// Gateways with a PostgreSQL server of their own, which syncs its commits.
 pub(crate) struct Gateways {
     pub(crate) servers: Vec<Server>,
-    pub(crate) postgres: Postgres,
+    postgres: Postgres,
 }
 
 impl Gateways {
-    pub(crate) async fn start(binary: &Path, count: u64, flags: &[&str]) -> Self {
+    async fn start(count: u64, flags: &[&str]) -> Self {
         let postgres = Postgres::start_with("trust", &["--fsync=on".to_owned()]).await;
         let store = format!("--log={}", postgres.address("it"));
         let mut servers = Vec::new();
         for id in 1..=count {
-            // The binary can be chosen only for a restart, and no other binary may create the log.
             let mut server = Server::numbered(id);
-            server.set_binary(binary);
             server.add_flags(&[&[&store, NO_PINGS], flags].concat());
             server.restart();
             eventually("the gateway is ready", async || {
@@ -46,7 +38,7 @@ impl Gateways {
     }
 
     /// Starts gateways that send transient messages through a new NATS server, which is returned with them.
-    pub(crate) async fn with_broker(binary: &Path, count: u64) -> (Self, Process) {
+    pub(crate) async fn with_broker(count: u64) -> (Self, Process) {
         let port = free_port();
         let broker = Process::start(port, |_| {
             let mut command =
@@ -56,7 +48,7 @@ impl Gateways {
         });
         broker.listens().await;
         let flag = format!("--broker=nats://{}", broker.address());
-        let gateways = Self::start(binary, count, &[&UNORDERED[..], &[&flag]].concat()).await;
+        let gateways = Self::start(count, &[&UNORDERED[..], &[&flag]].concat()).await;
         for server in &gateways.servers {
             wait_until_unordered(server).await;
         }
@@ -68,11 +60,6 @@ impl Gateways {
         let pids =
             self.postgres.execute("SELECT pid FROM pg_stat_activity WHERE pid <> pg_backend_pid()");
         pids.lines().map(|pid| pid.parse().expect("a process id is a number")).collect()
-    }
-
-    pub(crate) fn wal_bytes(&self) -> f64 {
-        let bytes = self.postgres.execute("SELECT pg_current_wal_insert_lsn() - '0/0'");
-        bytes.trim().parse().expect("a difference of positions is a number")
     }
 }
 
@@ -86,90 +73,43 @@ pub(crate) async fn wait_until_unordered(server: &Server) {
     .await;
 }
 
-/// The connections of room members. In a round, every sender sends once.
+/// One member that sends bursts as fast as a listener receives them. A round is one burst.
 pub(crate) struct Rounds {
-    members: Vec<Member>,
-    period: Duration,
-    /// The messages that a sender sends at once.
-    burst: usize,
-}
-
-struct Member {
-    link: Link,
-    /// The member's username, if it sends.
-    sender: Option<String>,
-    /// The responses and messages that the member receives in a round.
-    frames: usize,
+    sender: Link,
+    listener: Link,
 }
 
 impl Rounds {
-    /// Rooms whose members all send and listen, at `rate` messages per second in total. `place` chooses the server
-    /// from the numbers of the room and of the member.
-    pub(crate) fn paced<'a>(
-        [rooms, size]: [usize; 2],
-        rate: f64,
-        place: impl Fn(usize, usize) -> &'a Server,
-    ) -> Self {
-        let member = |number| {
-            let (room, member) = (number % rooms, number / rooms);
-            let (mut link, name) =
-                (Link::open(place(room, member)), format!("room-{room}/{member}"));
-            join(&mut link, &name);
-            subscribe(&mut link, room);
-            Member { link, sender: Some(name), frames: size + 1 }
-        };
-        let period = Duration::from_secs_f64((rooms * size) as f64 / rate);
-        Self::new((0..rooms * size).map(member).collect(), period, 1)
-    }
-
-    /// One member that sends bursts as fast as another receives them.
     pub(crate) fn saturating(from: &Server, to: &Server) -> Self {
         let [mut sender, mut listener] = [from, to].map(Link::open);
-        join(&mut sender, "room-0/0");
-        subscribe(&mut listener, 0);
-        let members = [(sender, Some("room-0/0".to_owned())), (listener, None)];
-        let members = members.map(|(link, sender)| Member { link, sender, frames: BURST });
-        Self::new(members.into(), Duration::ZERO, BURST)
-    }
-
-    fn new(members: Vec<Member>, period: Duration, burst: usize) -> Self {
+        sender.call("ConnectUser", r#"{"username":"room-0/0"}"#, "Connected");
+        let filter = r#"{"room":"room-0","messages":0,"presence":false}"#;
+        listener.call("Subscribe", filter, "Subscribed");
         // No response confirms that other servers have learned of a subscription.
         thread::sleep(Duration::from_millis(500));
-        Self { members, period, burst }
+        Self { sender, listener }
     }
 
-    /// Sends and receives `rounds` rounds. Returns the number of messages sent, and the CPU time of each group of
-    /// processes in microseconds per message. Panics if a message is lost.
-    pub(crate) fn run(&mut self, rounds: u64, store: bool, groups: &[Vec<u32>]) -> (f64, Vec<f64>) {
+    /// Sends and receives `rounds` rounds. Returns the CPU time of each group of processes in microseconds per
+    /// message. Panics if a message is lost.
+    pub(crate) fn run(&mut self, rounds: u64, store: bool, groups: &[Vec<u32>]) -> Vec<f64> {
         let meters: Vec<_> = groups.iter().map(|pids| CpuMeter::start(pids)).collect();
-        let step = self.period.div_f64(self.members.len() as f64);
-        let (data, mut due, mut sent) = ("x".repeat(DATA_BYTES - 2), Instant::now(), 0);
-        // A round is received two rounds later, so that waiting for it does not delay the senders.
+        let data = "x".repeat(DATA_BYTES - 2);
+        let message = format!(r#"{{"username":"room-0/0","data":"{data}","store":{store}}}"#);
+        let mut sent = 0;
+        // A round is received two rounds later, so that waiting for it does not delay the sender.
         for round in 0..rounds + 2 {
-            for Member { link, sender, frames } in &mut self.members {
-                if let Some(name) = sender.as_ref().filter(|_| round < rounds) {
-                    thread::sleep(due.saturating_duration_since(Instant::now()));
-                    due += step;
-                    let message =
-                        format!(r#"{{"username":"{name}","data":"{data}","store":{store}}}"#);
-                    sent += link.send("SendMessage", std::iter::repeat_n(message, self.burst));
-                }
-                if round >= 2 {
-                    (0..*frames).for_each(|_| _ = link.receive("Message"));
+            if round < rounds {
+                sent += self.sender.send("SendMessage", std::iter::repeat_n(&message, BURST));
+            }
+            if round >= 2 {
+                for link in [&mut self.sender, &mut self.listener] {
+                    (0..BURST).for_each(|_| _ = link.receive("Message"));
                 }
             }
         }
-        (sent as f64, meters.iter().map(|meter| meter.micros() / sent as f64).collect())
+        meters.iter().map(|meter| meter.micros() / sent as f64).collect()
     }
-}
-
-fn join(link: &mut Link, name: &str) {
-    link.call("ConnectUser", &json!({ "username": name }).to_string(), "Connected");
-}
-
-fn subscribe(link: &mut Link, room: usize) {
-    let filter = json!({ "room": format!("room-{room}"), "messages": 0, "presence": false });
-    link.call("Subscribe", &filter.to_string(), "Subscribed");
 }
 
 /// Flags that take transient messages out of the log and lift the rate limits.

@@ -4,11 +4,7 @@ use std::{ops::Range, path::Path};
 
 use rollcall_tests::{http::get_as_operator, server::Server, setting};
 
-use crate::{
-    link::Link,
-    report::median,
-    usage::{CpuMeter, memory_kib},
-};
+use crate::{link::Link, report::median, usage::memory_kib};
 
 /// Starts `binary` as an in-memory server without rate limits. `settings` are like `MESSAGE_BYTES=1024`.
 pub(crate) fn start(binary: &Path, settings: &[&str]) -> Server {
@@ -57,13 +53,6 @@ pub(crate) fn compare([first, second]: [Vec<f64>; 2]) -> Vec<f64> {
         median(&values)
     };
     [first, second, ratios].map(middle).into()
-}
-
-/// The CPU time that these processes use during `work`, in microseconds per operation.
-pub(crate) fn cpu_us(pids: &[u32], operations: u64, work: impl FnOnce()) -> f64 {
-    let meter = CpuMeter::start(pids);
-    work();
-    meter.micros() / operations as f64
 }
 
 /// Publishes the messages with these numbers, round robin to `rooms` rooms.

@@ -1,40 +1,22 @@
-//! One room with a long history: the cost of a page, of its memory and of a join, and the time that a flood needs to
+//! One room with a long history: the cost of its memory and of a join, and the time that a flood needs to
 //! displace it.
 
 use std::{fs, time::Instant};
 
 use futures::FutureExt as _;
 use rollcall_tests::{
-    http::Metrics,
-    server::{Server, StorageMode, binary, new_directory},
+    server::{Server, new_directory},
     tokens::sha256,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{
-    bucket::{Bucket, cluster, counted_bytes, wait_for_rule},
-    join,
-};
+use super::bucket::{Bucket, cluster, counted_bytes, wait_for_rule};
 use crate::{
     figure::{Figure, row},
-    history::baseline,
     link::Link,
     live_room::wait,
     turns::{compare, data, metric, scaled, slope, take_turns},
     usage::memory_kib,
-};
-
-pub(crate) const SPLIT: Figure = Figure {
-    name: "segments-split",
-    description: "ROLLCALL_BASELINE_BIN, which must be release 0.4.0, archives a room of 25,000 messages as one object. \
-           This build splits it, and a client reads all pages of 50 after a restart. A page needs at most two \
-           adjacent segments, so the result is the largest sum of two consecutive fetches.",
-    rows: &[
-        row("the whole room", "MiB"),
-        row("segments", ""),
-        row("most fetched for a page", "MiB").at_most(2.5),
-    ],
-    measure: |_| split().boxed_local(),
 };
 
 pub(crate) const TEN_MILLION: Figure = Figure {
@@ -67,48 +49,6 @@ pub(crate) const FLOOD: Figure = Figure {
     measure: |_| flood().boxed_local(),
 };
 
-async fn split() -> Vec<f64> {
-    let Some(baseline) = baseline() else { return vec![f64::NAN; SPLIT.rows.len()] };
-    let bucket = Bucket::start("message_bytes = 16777216\nroom_message_bytes = 16777216").await;
-    let mut server = Server::begin_with_storage(1, StorageMode::OnDisk, bucket.flags());
-    // The release cannot read a data directory of this build.
-    server.listens().await;
-    server.kill9();
-    fs::remove_dir_all(server.data_dir()).expect("the directory is writable");
-    server.set_binary(&baseline);
-    server.restart();
-    wait_for_rule(&server).await;
-    publish(&mut Link::open(&server), "long", 25_000);
-    displace(&mut Link::open(&server));
-    bucket.settle().await;
-
-    let objects = metric(&server, "rollcall_archive_objects").await;
-    server.set_binary(&binary());
-    server.restart();
-    wait_for_rule(&server).await;
-    Metrics::wait_for(&server, "rollcall_archive_objects", |it| it > objects + 4.0).await;
-    bucket.settle().await;
-    server.restart();
-    wait_for_rule(&server).await;
-    bucket.move_away();
-    bucket.settle().await;
-
-    let (mut fetches, mut request) = (Vec::new(), json!({ "room": "long" }));
-    let mut link = Link::open(&server);
-    loop {
-        link.call_with_retries("GetMessages", [request.to_string()].into_iter(), "Messages", 1);
-        let page = link.parse();
-        // Less than that is a probe of the storage.
-        fetches.extend(Some(bucket.take_traffic().downloaded / MIB).filter(|it| *it > 0.01));
-        request["before"] = page["messages"][0]["revision"].clone();
-        if page["more"] != true {
-            break;
-        }
-    }
-    let most = fetches.windows(2).map(|it| it[0] + it[1]).fold(fetches[0], f64::max);
-    vec![fetches.iter().sum(), fetches.len() as f64, most]
-}
-
 async fn ten_million() -> Vec<f64> {
     let bucket = Bucket::start("message_bytes = 16777216\nroom_message_bytes = 17179869184").await;
     let server = &bucket.serve(1).await[0];
@@ -134,6 +74,23 @@ async fn ten_million() -> Vec<f64> {
     let later = compare(take_turns(|at| seconds(at, 20) * 1e6));
     let growth = slope(&memory[STEPS as usize / 10 - 1..]) * STEPS as f64;
     [&[segments, growth], &first[..], &later].concat()
+}
+
+fn join(link: &mut Link, room: &str) {
+    let name = format!("{room}/ann");
+    let member = json!({ "username": name }).to_string();
+    link.call("ConnectUser", &member, "Connected");
+    let filter = json!({ "prefix": format!("{room}/"), "inbox": name, "messages": 50 });
+    let mut read = |kind, payload: Value, response| {
+        link.call_with_retries(kind, [payload.to_string()].into_iter(), response, 1);
+        link.parse()
+    };
+    let subscribed = read("Subscribe", filter, "Subscribed");
+    let page = read("GetMessages", json!({ "room": room }), "Messages");
+    assert!([&subscribed, &page].iter().all(|it| it["messages"][0].is_object()), "{room} is empty");
+    let subscription = json!({ "subscription": subscribed["subscription"] });
+    link.call("Unsubscribe", &subscription.to_string(), "Unsubscribed");
+    link.call("DisconnectUser", &member, "Disconnected");
 }
 
 /// Publishes short messages, 100 in a commit.

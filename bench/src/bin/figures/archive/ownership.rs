@@ -15,10 +15,7 @@ use rollcall_tests::{
 };
 use tokio::time::sleep;
 
-use super::{
-    bucket::{Bucket, cluster, wait_for_rule},
-    room,
-};
+use super::bucket::{Bucket, cluster, wait_for_rule};
 use crate::{
     figure::{Figure, row},
     link::Link,
@@ -138,7 +135,7 @@ async fn small_rooms() -> Vec<f64> {
     // A filter with only a few names would almost never cause a needless read.
     let users = |number: u64| 2 + number % 29;
     let commit = |number: u64| {
-        let room = room("chat", number);
+        let room = small_room(number);
         let members = (0..users(number)).map(|member| format!("user{}", number + member));
         let senders = members.chain(visited.contains(&number).then(|| "xena".to_owned()));
         let message = |from| format!(r#"{{"room":"{room}","from":"{from}","data":"Hello"}}"#);
@@ -152,10 +149,14 @@ async fn small_rooms() -> Vec<f64> {
     let usage = Target { url: server.url(), pid: server.pid() }.run("erase --user xena --yes");
     let gets = bucket.take_traffic().gets;
     for &number in &visited {
-        let room = room("chat", number);
+        let room = small_room(number);
         assert_eq!(remaining(server, &room).await, users(number), "{room}");
     }
     vec![objects, usage.seconds, gets, gets / objects]
+}
+
+fn small_room(number: u64) -> String {
+    format!("chat/{number:07}")
 }
 
 fn fill(server: &Server, messages: u64) {
