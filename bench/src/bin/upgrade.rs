@@ -1,6 +1,6 @@
-//! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback while clients write, read, subscribe, change
-//! room state and fill archived rooms. It then kills three leaders. It does so in a cluster, and in gateways on etcd
-//! and on PostgreSQL.
+//! `cargo xtask upgrade`: performs a rolling upgrade with a rollback before and after its end, while clients write,
+//! read, subscribe, change room state and fill archived rooms. It then kills three leaders. It does so in a cluster,
+//! and in gateways on etcd and on PostgreSQL.
 //!
 //! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no response or
 //! event is wrong. `ROLLCALL_BIN` names the older binary, of release bccc726c or later, and the first argument the
@@ -10,7 +10,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    process::ExitCode,
+    process::{Command, ExitCode},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -68,6 +68,9 @@ const FILLING_MESSAGES: usize = 750;
 /// How long old gateways stay absent once they are missed. A coordinator considers a switch every second.
 const ABSENCE: Duration = Duration::from_secs(5);
 
+/// The releases whose storage format is older than this version's. A finished upgrade from any other is reversible.
+const OLDER_FORMATS: [&str; 3] = ["0.4.0", "0.5.0", "0.6.0"];
+
 const BACKENDS: [&str; 3] = ["cluster", "etcd", "postgres"];
 
 #[tokio::main]
@@ -114,6 +117,13 @@ struct Binaries {
     newer: PathBuf,
 }
 
+/// Goes by the version, because a format that was added by mistake must fail the run.
+fn has_older_format(binary: &Path) -> bool {
+    let output = Command::new(binary).arg("--version").output().expect("the binary runs");
+    let version = String::from_utf8_lossy(&output.stdout);
+    version.split_whitespace().any(|word| OLDER_FORMATS.contains(&word))
+}
+
 /// Returns the longest gap between a client's writes while a server was replaced.
 async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -> Duration {
     let mut run = Run::start(Cluster::on_disk(3, flags).await).await;
@@ -130,7 +140,11 @@ async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -
         run.replace(id, version, step).await;
         check_unordered(&run.cluster).await;
     }
-    check_late_rollback(&mut run.cluster, older, newer).await;
+    if has_older_format(older) {
+        check_refused_rollback(&mut run.cluster, older, newer).await;
+    } else {
+        check_late_rollback(&mut run, older, newer).await;
+    }
     run.finish().await
 }
 
@@ -145,6 +159,7 @@ async fn upgrade_gateways(
         Run::start(Cluster::of_gateways_with(&logs, StorageMode::OnDisk, flags).await).await;
     run.replace(1, newer, "gateway 1 is upgraded, which coordinated").await;
     let has_new_format = is_switch_pending(&run.cluster).await;
+    assert_eq!(has_new_format, has_older_format(older), "only an older format needs a switch");
 
     run.cluster.stop(2).await;
     run.cluster.stop(3).await;
@@ -171,6 +186,8 @@ async fn upgrade_gateways(
             run.cluster.server(id).wait_for_log("switching to format").await;
         }
         print_line("every gateway has logged the switch");
+    } else {
+        check_late_rollback(&mut run, older, newer).await;
     }
     run.finish().await
 }
@@ -429,19 +446,30 @@ async fn check_unordered(cluster: &Cluster) {
     }
 }
 
-/// Checks that the old version either reads the upgraded data or reports it as newer, never as corrupt.
-async fn check_late_rollback(cluster: &mut Cluster, older: &Path, newer: &Path) {
+/// Takes every server back to the old version after a finished upgrade, with its data, and then upgrades it again.
+async fn check_late_rollback(run: &mut Run, older: &Path, newer: &Path) {
+    let steps = [
+        (1, older, "server 1 goes back after the finished upgrade"),
+        (2, older, "server 2 goes back"),
+        (3, older, "server 3 goes back, the last one"),
+        (1, newer, "server 1 is upgraded again"),
+        (2, newer, "server 2 is upgraded again"),
+        (3, newer, "server 3 is upgraded again"),
+    ];
+    for (id, version, step) in steps {
+        run.replace(id, version, step).await;
+    }
+}
+
+/// Checks that a version with an older format reports the upgraded data as newer, never as corrupt.
+async fn check_refused_rollback(cluster: &mut Cluster, older: &Path, newer: &Path) {
     cluster.terminate(1);
     cluster.exited(1).await;
     let server = cluster.server_mut(1);
     server.set_binary(older);
-    match server.starts_or_refuses().await {
-        Ok(()) => print_line("the old version still reads the folder of server 1"),
-        Err((_, error)) => {
-            assert!(error.contains("newer version"), "{error}");
-            print_line("the old version refuses the folder of server 1: a newer one wrote it");
-        }
-    }
+    let (_, error) = server.starts_or_refuses().await.expect_err("the format has switched");
+    assert!(error.contains("newer version"), "{error}");
+    print_line("the old version refuses the folder of server 1: a newer one wrote it");
     cluster.server_mut(1).set_binary(newer);
     cluster.restart(1).await;
     cluster.wait_admitted(1).await;
