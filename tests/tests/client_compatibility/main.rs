@@ -15,9 +15,10 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const RELEASES: [&str; 6] = ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70"];
+const RELEASES: [&str; 7] =
+    ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"];
 /// The releases whose Python and npm packages are frozen.
-const PACKAGED: [&str; 3] = ["bccc726c", "022eca23", "c6b93d70"];
+const PACKAGED: [&str; 4] = ["bccc726c", "022eca23", "c6b93d70", "37bc7243"];
 const MODULE: &str = r#"{ "type": "module", "exports": "./index.js" }"#;
 
 /// The name under which a project has the current npm package. A release's package is named after its commit.
@@ -26,8 +27,8 @@ const CURRENT: &str = "rollcall-client";
 #[tokio::test]
 async fn the_python_programs_work() {
     let programs = RELEASES.map(|release| (release, "program.py"));
-    let workers =
-        ["f04dab1a", "bccc726c", "022eca23", "c6b93d70"].map(|release| (release, "worker.py"));
+    let workers = ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"]
+        .map(|release| (release, "worker.py"));
     for (release, file) in programs.into_iter().chain(workers) {
         let (server, mut python) = (server_for(release), python(&format!("{release}/{file}")));
         assert_eq!(within(release, output(python.arg(server.url()))).await, "ok\n");
@@ -51,14 +52,14 @@ async fn the_released_python_packages_work() {
 
 #[tokio::test]
 async fn the_python_package_keeps_its_names_and_parameters() {
-    for release in ["f04dab1a", "bccc726c", "022eca23", "c6b93d70"] {
+    for release in ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"] {
         assert_eq!(output(&mut python(&format!("{release}/signatures.py"))).await, "ok\n");
     }
 }
 
 #[tokio::test]
 async fn the_http_back_ends_work() {
-    for release in ["6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70"] {
+    for release in ["6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"] {
         // Set no timeout here. The Python script has its own, so that it always stops the server that it starts.
         let mut python = python(&format!("{release}/backend.py"));
         let directory = new_directory();
@@ -124,20 +125,25 @@ async fn the_programs_of_bccc726c_work_with_released_packages_and_the_current_on
 
 #[tokio::test]
 async fn the_programs_of_022eca23_work_with_its_package_and_the_current_one() {
-    check_chat_programs("022eca23").await;
+    check_chat_programs("022eca23", &[]).await;
 }
 
 #[tokio::test]
 async fn the_programs_of_c6b93d70_work_with_its_package_and_the_current_one() {
-    check_chat_programs("c6b93d70").await;
+    check_chat_programs("c6b93d70", &[]).await;
+}
+
+#[tokio::test]
+async fn the_programs_of_37bc7243_work_with_its_package_and_the_current_one() {
+    check_chat_programs("37bc7243", &["types.ts"]).await;
 }
 
 /// Runs the TypeScript programs of a release from 022eca23 on.
-async fn check_chat_programs(release: &str) {
+async fn check_chat_programs(release: &str, only_compiled: &[&str]) {
     let directory = project_with_peer_dependencies();
     let project = directory.path();
     let files = ["check.ts", "program.ts", "backend.ts", "adapter.ts", "app.tsx"];
-    compile(project, release, &files, &["--skipLibCheck"]).await;
+    compile(project, release, &[&files[..], only_compiled].concat(), &["--skipLibCheck"]).await;
     install_package(release, project);
 
     run(project, release, "render.mjs", &[]).await;

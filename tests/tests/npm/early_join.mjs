@@ -151,20 +151,22 @@ for (const [script, join = script] of [
   }
 }
 
-/** Renders the script as a back end does that copied it from the manual of 0.6.0. */
-function renderReleased(options) {
-  const html = readFileSync(new URL("../../releases/c6b93d70/early-join-script.txt", import.meta.url), "utf8");
+/** Renders the script as a back end does that copied it from the manual of a release. */
+const renderReleased = (release) => (options) => {
+  const html = readFileSync(new URL(`../../releases/${release}/early-join-script.txt`, import.meta.url), "utf8");
   return html.replace("OPTIONS", () => JSON.stringify(options));
-}
+};
 
-for (const [server, options] of [
-  [SERVER, {}],
-  [SERVER, { exact: true, reactions: "summary", meta: { away: false } }],
-  [OPEN_SERVER, { reactions: true, presence: true }],
+for (const [release, server, options] of [
+  ["c6b93d70", SERVER, {}],
+  ["c6b93d70", SERVER, { exact: true, reactions: "summary", meta: { away: false } }],
+  ["c6b93d70", OPEN_SERVER, { reactions: true, presence: true }],
+  ["37bc7243", SERVER, { exact: true, reactions: "summary", meta: { away: false } }],
+  ["37bc7243", OPEN_SERVER, { presence: false }],
 ]) {
-  test(`the script of 0.6.0 hands over a join with ${JSON.stringify(options)}`, async (context) => {
+  test(`the script of ${release} hands over a join with ${JSON.stringify(options)}`, async (context) => {
     const tab = await Tab.open(context, server);
-    assert.deepEqual(await tab.run(options, renderReleased), ["old"]);
+    assert.deepEqual(await tab.run(options, renderReleased(release)), ["old"]);
     await tab.publish("loading");
     await tab.join(await tab.connect(), options, ["old", "loading"]);
     tab.assertAdopted();
@@ -174,7 +176,7 @@ for (const [server, options] of [
 }
 
 for (const [name, render, presence] of [
-  ["the script of 0.6.0 cannot decline the roster, but the join after it does", renderReleased, false],
+  ["the script of 0.6.0 cannot decline the roster, but the join after it does", renderReleased("c6b93d70"), false],
   ["a join gets the roster that only the script declined", earlyJoinScript, true],
 ]) {
   inTab(name, async (tab) => {

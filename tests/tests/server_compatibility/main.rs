@@ -12,6 +12,9 @@ mod program;
 #[path = "../../releases/022eca23/program.rs"]
 mod program_022eca23;
 #[allow(deprecated)]
+#[path = "../../releases/37bc7243/program.rs"]
+mod program_37bc7243;
+#[allow(deprecated)]
 #[path = "../../releases/6aee268/program.rs"]
 mod program_6aee268;
 #[allow(deprecated)]
@@ -29,6 +32,9 @@ mod types;
 #[allow(warnings, clippy::all, reason = "only compiled")]
 #[path = "../../releases/022eca23/types.rs"]
 mod types_022eca23;
+#[allow(warnings, clippy::all, reason = "only compiled")]
+#[path = "../../releases/37bc7243/types.rs"]
+mod types_37bc7243;
 #[allow(warnings, clippy::all, reason = "generated, and only compiled")]
 #[rustfmt::skip]
 #[path = "../../releases/6aee268/types/mod.rs"]
@@ -88,6 +94,16 @@ async fn the_rust_program_with_summaries_and_room_groups_works() {
     let config = include_str!("../../releases/c6b93d70/rollcall.toml");
     let server = Server::with_auth(config, &[secret], &[]);
     within("the program", program_c6b93d70::run(server.url())).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_without_presence_works() {
+    let secret = ("secret.txt", include_str!("../../releases/37bc7243/secret.txt"));
+    let config = include_str!("../../releases/37bc7243/rollcall.toml");
+    let server = Server::with_auth(config, &[secret], &[]);
+    let secret_file = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/37bc7243/secret.txt");
+    let program = program_37bc7243::run(server.url(), &secret_file);
+    within("the program", program).await.expect("the program succeeds");
 }
 
 #[test]
