@@ -183,7 +183,16 @@ export type ExportLine =
   | ({ type: "notification"; user: string } & ExportedMessage)
   | { type: "reaction"; room: string; revision: Wire.Revision; key: string; by: string }
   | ({ type: "state"; room: string; subject?: string } & Wire.StateEntry)
-  | { type: "warning"; message: string }
+  | {
+      type: "warning";
+      message: string;
+      /**
+       * The export's revision, which servers of 0.7.0 omit. It is `any` so that programs can both read a number from
+       * every line before the last, and build a warning without one.
+       */
+      revision?: any;
+      room?: never;
+    }
   | ({ type: "end" } & DataTotals);
 
 /** What an erasure has deleted, or with `dryRun` would delete. */

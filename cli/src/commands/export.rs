@@ -168,7 +168,7 @@ impl<W: Write> Sink<W> {
                 self.show(&format!("exporting: read {scanned} of {total} messages and entries"));
                 return Ok(false);
             }
-            Line::Warning(text) => {
+            Line::Warning { message: text, .. } => {
                 self.progress.iter_mut().for_each(Progress::clear);
                 output::stderr_line(format_args!("warning: {}", Escaped::new(&text)));
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rollcall_replica::command::Principal;
 use rollcall_replica::scan::{Batch, Entry, Filter, Item, Place, Rooms};
 use rollcall_replica::{Database, StoredMessage};
-use rollcall_shared::id::Subject;
+use rollcall_shared::id::{Revision, Subject};
 
 use super::record::{
     Header, Line, MessageLine, Progress, ReactionLine, StateLine, Totals, VERSION, room_of,
@@ -18,6 +18,7 @@ pub(crate) struct Encoder {
     totals: Totals,
     progress: Progress,
     filter: Filter,
+    revision: Option<Revision>,
     /// The first subjects that have received direct messages as the filter's user.
     recipients: BTreeSet<Subject>,
 }
@@ -46,6 +47,7 @@ impl Encoder {
             totals: Totals::default(),
             progress,
             filter: filter.clone(),
+            revision: Some(database.revision()),
             recipients: BTreeSet::new(),
         }
     }
@@ -89,7 +91,7 @@ impl Encoder {
                  `recipients` before you pass the export on",
                 names.join(", ")
             );
-            Line::Warning(message).write(&mut self.pending);
+            Line::Warning { message, revision: self.revision }.write(&mut self.pending);
         }
         self.flush_with(&Line::End(self.totals))
     }

@@ -29,7 +29,12 @@ pub enum Line {
     /// A heartbeat, which an HTTP response has only on request.
     Progress(Progress),
     /// Something to check before the export is passed on.
-    Warning(String),
+    Warning {
+        /// What to check.
+        message: String,
+        /// The export's revision, because readers of 0.6.0 expect one in every line before the last.
+        revision: Option<Revision>,
+    },
     /// The last line of a failed export, with the cause.
     Error(String),
     /// The last line of a complete export.
@@ -157,7 +162,7 @@ impl Line {
             Self::Reaction(_) => "reaction",
             Self::State(_) => "state",
             Self::Progress(_) => "progress",
-            Self::Warning(_) => "warning",
+            Self::Warning { .. } => "warning",
             Self::Error(_) => "error",
             Self::End(_) => "end",
             Self::Unknown(kind) => kind,
@@ -190,7 +195,11 @@ impl Line {
                 progress.scanned.put(object, "scanned");
                 progress.total.put(object, "total");
             }
-            Self::Warning(message) | Self::Error(message) => message.put(object, "message"),
+            Self::Warning { message, revision } => {
+                message.put(object, "message");
+                revision.put(object, "revision");
+            }
+            Self::Error(message) => message.put(object, "message"),
             Self::End(totals) => {
                 totals.messages.put(object, "messages");
                 totals.direct_messages.put(object, "direct_messages");
@@ -225,7 +234,10 @@ impl Line {
                 scanned: Field::find(object, "scanned")?,
                 total: Field::find(object, "total")?,
             }),
-            "warning" => Self::Warning(Field::find(object, "message")?),
+            "warning" => Self::Warning {
+                message: Field::find(object, "message")?,
+                revision: Field::find(object, "revision")?,
+            },
             "error" => Self::Error(Field::find(object, "message")?),
             "end" => Self::End(Totals {
                 messages: Field::find(object, "messages")?,

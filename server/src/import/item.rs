@@ -72,7 +72,11 @@ pub(crate) fn convert(record: Line) -> Result<Parsed, String> {
         Line::State(record) => ImportItem::Entry(entry(record)?),
         Line::Reaction(_) => return Ok(Parsed::Skipped(Skip::Reaction)),
         Line::Unknown(_) => return Ok(Parsed::Skipped(Skip::Unknown)),
-        Line::Header(_) | Line::Progress(_) | Line::Warning(_) | Line::Error(_) | Line::End(_) => {
+        Line::Header(_)
+        | Line::Progress(_)
+        | Line::Warning { .. }
+        | Line::Error(_)
+        | Line::End(_) => {
             return Ok(Parsed::Framing);
         }
     };

@@ -165,6 +165,9 @@ async fn direct_messages_belong_to_the_subject_that_received_them() {
         assert_eq!(done.stderr.contains(r#"several subjects, including "former", "next""#), warns);
     }
     let both = chat.site.ask(&server, "export --user sam", 0).await.stdout;
+    let lines: Vec<Value> = both.lines().map(|line| line.parse().unwrap()).collect();
+    let warning = lines.iter().find(|line| line["type"] == "warning").unwrap();
+    assert_eq!(revision(warning), revision(&lines[0]));
     assert_eq!(totals(&chat.erase(&server, "--user former --yes").await), [0, 1, 0, 0]);
     let rest = chat.site.ask(&server, "export --user sam", 0).await.stdout;
     assert!(rest.contains("next") && !rest.contains("former"), "{rest}");
