@@ -383,6 +383,16 @@ pub fn deserialize<'de, T: Json, D: Deserializer<'de>>(from: D) -> Result<T, D::
     T::read(text.get()).map_err(|fault| de::Error::custom(fault.into_parts().1))
 }
 
+/// Reads an object with arbitrary names, in order. A lookup of each name would take quadratic time.
+pub(crate) fn entries<T: Json>(text: &str) -> Result<Vec<(String, T)>, Fault> {
+    let mut entries = Vec::new();
+    for (name, text) in &Object::read(text)?.0 {
+        let value = T::read(text).map_err(|fault| fault.within(name))?;
+        entries.push((String::from(&**name), value));
+    }
+    Ok(entries)
+}
+
 /// Splits a JSON array into the texts of its items.
 pub(crate) fn items(text: &str) -> Option<Vec<&str>> {
     let mut items = Vec::new();

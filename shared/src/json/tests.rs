@@ -110,3 +110,17 @@ fn error_includes_the_path_of_the_invalid_value() {
     assert_eq!(error_text(r#"{"list":[1,70000]}"#), "list[1] is too large");
     assert_eq!(error_text(r#"{"list":5}"#), "list is not a list");
 }
+
+/// A lookup by name would give both copies of a repeated name the last value.
+#[test]
+fn entries_are_read_without_a_lookup_by_name() {
+    use crate::wire::{KeyPatterns, ReactionSummary, Reactions};
+
+    let lists = r#"{"b":["x"],"a":[],"b":["y"]}"#;
+    assert_eq!(super::text(&Reactions::read(lists).unwrap()), lists);
+    assert_eq!(super::text(&KeyPatterns::read(lists).unwrap()), lists);
+    let counts = r#"{"b":{"count":1},"b":{"count":2}}"#;
+    assert_eq!(super::text(&ReactionSummary::read(counts).unwrap()), counts);
+    let fault = Reactions::read(r#"{"a":[1]}"#).unwrap_err();
+    assert_eq!(fault.into_parts().1, "a[0] is not a string");
+}

@@ -2,7 +2,7 @@
 
 use super::Endpoint;
 use crate::id::{ClientId, NodeId, RequestId, SessionNumber, Subject};
-use crate::json::{self, Fault, Field as _, Json, Object};
+use crate::json::{self, Fault, Json};
 use crate::limits;
 
 objects! {
@@ -249,21 +249,12 @@ impl From<Vec<(String, Vec<String>)>> for KeyPatterns {
 
 impl Json for KeyPatterns {
     fn read(text: &str) -> Result<Self, Fault> {
-        read_lists(text).map(Self)
+        json::entries(text).map(Self)
     }
 
     fn write(&self, out: &mut String) {
         write_lists(&self.0, out);
     }
-}
-
-/// Reads an object whose members are lists of strings.
-pub(super) fn read_lists(text: &str) -> Result<Vec<(String, Vec<String>)>, Fault> {
-    let (object, mut lists) = (Object::read(text)?, Vec::new());
-    for name in object.names() {
-        lists.push((name.to_owned(), Vec::find(&object, name)?));
-    }
-    Ok(lists)
 }
 
 pub(super) fn write_lists(lists: &[(String, Vec<String>)], out: &mut String) {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::connection::{read_lists, write_lists};
+use super::connection::write_lists;
 use crate::id::{ReactionKey, Revision, RoomName, Username};
-use crate::json::{self, Fault, Json, Object};
+use crate::json::{self, Fault, Json};
 
 objects! {
     /// Payload of `React`.
@@ -67,7 +67,7 @@ impl From<Vec<(String, Vec<String>)>> for Reactions {
 
 impl Json for Reactions {
     fn read(text: &str) -> Result<Self, Fault> {
-        read_lists(text).map(Self)
+        json::entries(text).map(Self)
     }
 
     fn write(&self, out: &mut String) {
@@ -103,12 +103,7 @@ impl From<Vec<(String, ReactionCount)>> for ReactionSummary {
 
 impl Json for ReactionSummary {
     fn read(text: &str) -> Result<Self, Fault> {
-        let object = Object::read(text)?;
-        let mut keys = Vec::new();
-        for key in object.names() {
-            keys.push((key.to_owned(), json::Field::find(&object, key)?));
-        }
-        Ok(keys.into())
+        json::entries(text).map(Self::from)
     }
 
     fn write(&self, out: &mut String) {
