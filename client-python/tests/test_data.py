@@ -51,6 +51,11 @@ class Data(unittest.TestCase):
             self.server.body = chunked({"done": False}, last)
             self.assertRaisesRegex(RollcallError, cause, self.client.erase, user=7)
 
+    def test_the_lines_of_another_program_are_no_result(self) -> None:
+        self.server.body = chunked({"done": True})
+        self.assertRaisesRegex(RollcallError, "check the URL", next, self.client.export())
+        self.assertRaisesRegex(RollcallError, "check the URL", self.client.erase, user=7)
+
     def test_a_filter_without_a_value_is_refused(self) -> None:
         for call in (self.client.export, self.client.erase):
             for user in (None, ""):

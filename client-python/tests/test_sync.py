@@ -85,7 +85,7 @@ class Sync(unittest.TestCase):
         self.assertEqual(error.field, "at_most_once")
 
     def test_a_request_that_is_not_repeated_waits_until_the_deadline(self):
-        attempts = Attempts(Call("POST", "/", is_repeatable=False), 2, 0, 0.0, 10.0, Random(0))
+        attempts = Attempts(Call("POST", "/", "revision", is_repeatable=False), 2, 0, 0.0, 10.0, Random(0))
         self.assertEqual((attempts.time_limit(0.0), attempts.response_limit(0.0)), (2.0, 10.0))
 
     def test_a_refusal_after_a_lost_response_is_an_unknown_outcome(self):
@@ -99,13 +99,43 @@ class Sync(unittest.TestCase):
         self.assertIn("check the URL", self.error(client.publish, 1, room="r").message)
         self.assertEqual(self.error(client.get_user, "ann").code, "unreachable")
 
+    def test_each_call_needs_its_own_field_in_the_result(self):
+        client = self.serve()
+        result = {"revisions": [7], "lifted": False, "more": False}
+        result |= dict.fromkeys(("revision", "deleted", "issued_before", "expires_at_ms"), 0)
+        result |= dict.fromkeys(("entries", "messages", "rooms", "users"), ())
+        for field, call in (
+            ("revision", lambda: client.publish(1, room="r")),
+            ("revisions", lambda: client.publish(b"x", room="r")),
+            ("revisions", lambda: client.publish_batch([Publication(1, room="r")])),
+            ("revisions", lambda: client.commit(changes=[{"room": "r", "key": "k", "set": 1}])),
+            ("entries", lambda: client.get_state("r")),
+            ("deleted", lambda: client.clear_state("r")),
+            ("messages", lambda: client.get_messages("r")),
+            ("rooms", client.get_rooms),
+            ("rooms", lambda: client.get_counts({"r": 0})),
+            ("users", lambda: client.get_members("r")),
+            ("users", lambda: client.get_user("ann")),
+            ("revision", lambda: client.react("r", 1, "+", by="ann")),
+            ("revision", lambda: client.edit_message("r", 1, "x")),
+            ("revision", lambda: client.delete_message("r", 1)),
+            ("issued_before", lambda: client.revoke("ann")),
+            ("expires_at_ms", lambda: client.block("ann")),
+            ("lifted", lambda: client.unblock("ann")),
+        ):
+            for foreign in ({}, {**result, field: None}):
+                self.server.script.append((200, foreign))
+                self.assertIn("check the URL", self.error(call).message, field)
+            self.server.script.append((200, result))
+            call()
+
     def test_a_long_rate_limit_fails_at_once(self):
         client = self.serve(refusal(429, "rate_limited", retry_after_ms=600_000))
         self.assertEqual(self.error(client.publish, 1, room="r").code, "rate_limited")
 
     def test_the_final_error_tells_whether_a_write_may_be_applied(self):
         for was_sent, code in ((False, "unreachable"), (True, "timeout")):
-            attempts, now, tried = Attempts(Call("POST", "/"), 3, 1, 0, 10, Random(0)), 0, []
+            attempts, now, tried = Attempts(Call("POST", "/", "revision"), 3, 1, 0, 10, Random(0)), 0, []
             while not attempts.is_over(now):
                 tried.append(attempts.server)
                 now = max(now, attempts.ready_at)
@@ -118,7 +148,7 @@ class Sync(unittest.TestCase):
     def test_an_outage_of_the_archive_is_waited_out_on_one_server_and_named(self):
         body = json.dumps(refusal(503, "overloaded", message="the archive is down", retry_after_ms=100)[1]).encode()
         for timeout_s in (1, 4, 10, 10.1, 10.2):
-            attempts, now = Attempts(Call("POST", "/"), 3, 1, 0, timeout_s, Random(0)), 0
+            attempts, now = Attempts(Call("POST", "/", "revision"), 3, 1, 0, timeout_s, Random(0)), 0
             while not attempts.is_over(now):
                 now = max(now, attempts.ready_at)
                 held_s = max(int(attempts.preference(now).removeprefix("wait=")), 0.15)
@@ -129,7 +159,7 @@ class Sync(unittest.TestCase):
 
     def test_a_server_that_cannot_reach_the_archive_is_left_for_the_next(self):
         body = json.dumps(refusal(503, "overloaded", message="the archive's storage is unreachable")[1]).encode()
-        attempts = Attempts(Call("POST", "/"), 3, 1, 0, 10, Random(0))
+        attempts = Attempts(Call("POST", "/", "revision"), 3, 1, 0, 10, Random(0))
         attempts.handle_response(0, "server", 503, body)
         self.assertEqual(attempts.server, 2)
 

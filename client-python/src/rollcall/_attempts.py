@@ -26,6 +26,8 @@ class Call:
 
     method: str
     path: str
+    result: str
+    """The field that the result must have. A `200` without it comes from another program."""
     body: bytes | None = None
     key: bytes | None = None
     """The `Idempotency-Key`."""
@@ -89,7 +91,7 @@ class Attempts:
     def handle_response(self, now: float, server: str, status: int, body: bytes) -> dict[str, Any] | None:
         """Returns the result, or `None` to try again. Raises an error that no retry can fix."""
         payload = read_object(body)
-        if payload is not None and status == 200:
+        if payload is not None and status == 200 and payload.get(self._call.result) is not None:
             return payload
         error = read_error(payload) if payload and {"code", "message", "retry"} <= payload.keys() else None
         reason = None if error is None else reason_of(error)

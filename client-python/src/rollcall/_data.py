@@ -63,6 +63,8 @@ def run_export(transport: Transport, call: Call) -> Generator[dict[str, Any], No
     with closing(transport.run(call)["lines"]) as lines:
         for line in map(parse, lines):
             kind = line.get("type")
+            if kind is None:
+                raise RollcallError("unreachable", "the response is not an export; check the URL")
             if kind == "error":
                 raise RollcallError("internal", f"{line['message']}; the export is incomplete")
             if kind != "progress":
@@ -78,6 +80,8 @@ def run_erasure(transport: Transport, call: Call) -> Erasure:
             if line.get("error"):
                 raise RollcallError("internal", line["error"], None, "partly_applied")
             if line.get("done") is True:
+                if "messages" not in line:
+                    raise RollcallError("outcome_unknown", "the response is not an erasure's report; check the URL")
                 return Erasure(**{field.name: line[field.name] for field in fields(Erasure)})
     raise RollcallError("outcome_unknown", "the connection ended early; the erasure may be incomplete, so repeat it")
 

@@ -188,14 +188,14 @@ class SyncRollcall:
     def clear_state(self, room: Name, *, prefix: Name | None = None) -> int:
         """Deletes the entries whose keys have the prefix, or all of the room's, not atomically. Returns how many."""
         path = with_query("/v1/state", **commits.state_query(room, prefix, None, None))
-        return int(self._transport.run(Call("DELETE", path, feature="clear_state"))["deleted"])
+        return int(self._transport.run(Call("DELETE", path, "deleted", feature="clear_state"))["deleted"])
 
     def get_state(
         self, room: Name, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50
     ) -> StatePage:
         """Returns a page of a room's state. `after` is the last key of the previous page."""
         path = with_query("/v1/state", **commits.state_query(room, prefix, after, limit))
-        return commits.read_state(self._transport.run(Call("GET", path, feature="state")))
+        return commits.read_state(self._transport.run(Call("GET", path, "entries", feature="state")))
 
     def get_messages(
         self,
@@ -221,7 +221,7 @@ class SyncRollcall:
             self._require_read_rooms()
         self._require_chat("GetMessages", query)
         flags: dict[str, Any] = {name: "true" for name in ("reactions", "reaction_summary") if name in query}
-        page = read_history(query, self._read("/v1/messages", **{**query, **flags}))
+        page = read_history(query, self._read("/v1/messages", "messages", **{**query, **flags}))
         # An older server ignores `reaction_summary`, and sends all names.
         if reactions == "summary" and any(it.reactions for it in page.messages):
             raise unsupported("reaction_summary")
@@ -251,14 +251,14 @@ class SyncRollcall:
     def get_rooms(self, *, prefix: Name | None = None, after: Name | None = None, limit: int = 50) -> RoomList:
         """Lists the rooms that have members, by name. `after` is the last room of the previous page."""
         prefix, after = arguments.optional_name("prefix", prefix), arguments.optional_name("after", after)
-        page = self._read("/v1/rooms", prefix=prefix, after=after, limit=limit)
+        page = self._read("/v1/rooms", "rooms", prefix=prefix, after=after, limit=limit)
         return RoomList(tuple(RoomInfo(it["room"], it["members"]) for it in page["rooms"]), page["more"])
 
     def get_members(self, room: Name, *, after: Name | None = None, limit: int = 50) -> MemberList:
         """Lists the members of exactly this room, by name. `after` is the last name of the previous page."""
         room = arguments.name_part("room", room)
         after = None if after is None else f"{room}/{arguments.name('after', after)}"
-        page = self._read("/v1/presence", room=room, after=after, limit=limit)
+        page = self._read("/v1/presence", "users", room=room, after=after, limit=limit)
         found = users(read_users(page["users"]))
         members = tuple(Member(it.username.removeprefix(f"{room}/"), it.addresses, room=room) for it in found)
         return MemberList(members, page["more"], page["revision"])
@@ -267,7 +267,7 @@ class SyncRollcall:
         """Looks up a user, who is `None` if offline."""
         name = quote(arguments.name_part("username", username), safe="", errors="surrogatepass")
         try:
-            found = self._read(f"/v1/users/{name}")
+            found = self._read(f"/v1/users/{name}", "users")
         except RollcallError as error:
             if error.code == "not_found" and reason_of(error) != "unknown_route":
                 return None
@@ -280,7 +280,7 @@ class SyncRollcall:
         `lock=True` prevents the author from editing the message afterwards, and `lock=False` allows that again.
         """
         path = with_query(message_path(revision), room=arguments.name_part("room", room))
-        call = Call("PATCH", path, self._body(arguments.patch(data, lock)), feature="edit")
+        call = Call("PATCH", path, "revision", self._body(arguments.patch(data, lock)), feature="edit")
         return int(self._transport.run(call)["revision"])
 
     def delete_message(
@@ -293,23 +293,24 @@ class SyncRollcall:
         path = with_query(message_path(revision), **arguments.target(optional_room(room), user))
         if user is not None:
             self._require_read_rooms()
-        return self._transport.run(Call("DELETE", path, done_code="not_found")).get("revision")
+        return self._transport.run(Call("DELETE", path, "revision", done_code="not_found")).get("revision")
 
     def revoke(self, subject: Name, *, ttl_s: int | None = None) -> int:
         """Invalidates the subject's tokens for `ttl_s`. Returns the Unix second from which new ones are valid."""
         body = self._body(without_none({"sub": arguments.name("subject", subject), "ttl_s": ttl_s}))
         # The server waits for the next whole second. A repeated revocation only moves that second.
-        return int(self._transport.run(Call("POST", "/v1/revocations", body, hold_s=1.0))["issued_before"])
+        call = Call("POST", "/v1/revocations", "issued_before", body, hold_s=1.0)
+        return int(self._transport.run(call)["issued_before"])
 
     def block(self, subject: Name, *, ttl_s: int | None = None) -> int:
         """Refuses every JWT of the subject for `ttl_s`, by default 30 days. Returns the end in Unix milliseconds."""
         body = self._body(without_none({"sub": arguments.name("subject", subject), "ttl_s": ttl_s}))
-        return int(self._transport.run(Call("POST", "/v1/blocks", body))["expires_at_ms"])
+        return int(self._transport.run(Call("POST", "/v1/blocks", "expires_at_ms", body))["expires_at_ms"])
 
     def unblock(self, subject: Name) -> bool:
         """Lifts a block. Returns false if there was none, as for a retry after a lost response."""
         path = with_query("/v1/blocks", sub=arguments.name("subject", subject))
-        return bool(self._transport.run(Call("DELETE", path))["lifted"])
+        return bool(self._transport.run(Call("DELETE", path, "lifted"))["lifted"])
 
     def export(
         self,
@@ -328,7 +329,7 @@ class SyncRollcall:
         if read_flag("nested", nested):
             query["nested"] = "true"
         path = with_query("/v1/export", **query, **read_time(sent_since_ms), progress="true")
-        return run_export(self._transport, Call("GET", path, feature="export", is_stream=True))
+        return run_export(self._transport, Call("GET", path, "lines", feature="export", is_stream=True))
 
     def erase(
         self,
@@ -354,7 +355,7 @@ class SyncRollcall:
         if state is not OMITTED and (read_flag("state", state) or user is OMITTED):
             flags["state"] = state
         body = self._body({**read_filter(room=room, prefix=prefix, user=user), **read_time(sent_since_ms), **flags})
-        call = Call("POST", "/v1/erasures", body, feature="erase", is_read=dry_run, is_stream=True)
+        call = Call("POST", "/v1/erasures", "lines", body, feature="erase", is_read=dry_run, is_stream=True)
         return run_erasure(self._transport, call)
 
     def sign_token(
@@ -375,23 +376,25 @@ class SyncRollcall:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _read(self, path: str, **query: object) -> dict[str, Any]:
-        return self._transport.run(Call("GET", with_query(path, **query)))
+    def _read(self, path: str, result: str, **query: object) -> dict[str, Any]:
+        return self._transport.run(Call("GET", with_query(path, **query), result))
 
     def _write(
         self, path: str, payload: dict[str, Any], key: bytes | None, feature: str | None = None
     ) -> dict[str, Any]:
         """Posts to a route that applies each `Idempotency-Key` once. Without a key, it would apply a repetition."""
-        call = Call("POST", path, self._body(payload), key, feature=feature, is_repeatable=key is not None)
+        result = "revisions" if path == "/v1/commits" or "messages" in payload else "revision"
+        call = Call("POST", path, result, self._body(payload), key, feature=feature, is_repeatable=key is not None)
         self._require_chat("Commit", payload)
         return self._transport.run(call)
 
     def _react(self, payload: dict[str, Any]) -> int:
-        call = Call("POST", "/v1/reactions", self._body(payload), feature="reactions")
+        call = Call("POST", "/v1/reactions", "revision", self._body(payload), feature="reactions")
         return int(self._transport.run(call)["revision"])
 
     def _count(self, payload: dict[str, Any], feature: str | None) -> dict[str, Any]:
-        return self._transport.run(Call("POST", "/v1/counts", self._body(payload), feature=feature, is_read=True))
+        call = Call("POST", "/v1/counts", "rooms", self._body(payload), feature=feature, is_read=True)
+        return self._transport.run(call)
 
     def _require_chat(self, kind: str, payload: dict[str, Any]) -> None:
         """An older server ignores the fields of these features. It also lacks counts, which is checked once."""
@@ -444,7 +447,7 @@ class SyncRollcall:
         """An older server ignores `after` and `user`. It also lacks the state route, which is checked once."""
         if not self._reads_rooms:
             try:
-                self._transport.run(Call("GET", "/v1/state", feature="read_rooms"))
+                self._transport.run(Call("GET", "/v1/state", "entries", feature="read_rooms"))
             except RollcallError as error:
                 if error.code != "invalid_argument":
                     raise
@@ -458,7 +461,7 @@ class SyncRollcall:
         first = page.messages[0].revision if page.messages else after + 1
         if first <= after + 1 or not page.more:
             return first > after
-        earlier = self._read("/v1/messages", room=room, before=first, limit=1)["messages"]
+        earlier = self._read("/v1/messages", "messages", room=room, before=first, limit=1)["messages"]
         return all(it["revision"] <= after for it in earlier)
 
 

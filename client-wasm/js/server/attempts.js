@@ -9,6 +9,7 @@ import { failure } from "../arguments.js";
  * @typedef {object} Call
  * @property {string} method
  * @property {string} path
+ * @property {string} result The field that the result must have. A `200` without it comes from another program.
  * @property {string} [body]
  * @property {string} [key] The `Idempotency-Key`.
  * @property {number} [holdMs] How long a healthy server may wait before it responds.
@@ -95,7 +96,7 @@ export class Attempts {
    */
   handleResponse(now, server, status, body) {
     const payload = readObject(body);
-    if (status === 200 && RESULT_FIELDS.some((name) => name in payload)) return payload;
+    if (status === 200 && (payload[this.#call.result] ?? null) !== null) return payload;
     const { code, message, field, retry, retry_after_ms } = payload;
     if (typeof code !== "string" || typeof message !== "string" || typeof retry !== "boolean") {
       return void this.#handleForeign(now, server, status);
@@ -221,8 +222,6 @@ const FIRST_ATTEMPT_MS = 2000;
 const SHORTEST_WAIT_MS = 150;
 const SHORTEST_DELAY_MS = 100;
 const LONGEST_DELAY_MS = 5000;
-/** Every result has one of these. Another program's `200 {}` must not count as a success. */
-const RESULT_FIELDS = ["revision", "revisions", "more", "deleted", "issued_before", "expires_at_ms", "lifted"];
 const UNCERTAIN_CODES = ["outcome_unknown", "internal"];
 /** The refusals that a repetition of an applied request does not get. */
 const CONTENT_CODES = ["conflict", "invalid_argument", "too_large"];

@@ -121,6 +121,7 @@ export class RollcallServer {
   async getState(options) {
     const page = await this.#read(
       "/v1/state",
+      "entries",
       readPayload("getState", options, ["room", "prefix", "after", "limit", "lifetimes", "usage"]),
     );
     for (const entry of page.entries) decodeBytes(entry, "value");
@@ -133,7 +134,7 @@ export class RollcallServer {
     if ("prefix" in Object(options) && query.prefix === undefined) {
       throw invalid("prefix", "has no value; omit it to clear the whole room");
     }
-    return this.#transport.run({ method: "DELETE", path: withQuery("/v1/state", query) });
+    return this.#transport.run({ method: "DELETE", path: withQuery("/v1/state", query), result: "deleted" });
   }
 
   /** @param {unknown} options */
@@ -146,7 +147,7 @@ export class RollcallServer {
     if ("reactions" in query) checkFlag("reactions", query.reactions);
     if ("user" in query || "after" in query) await this.#requireReadRooms();
     if (query.reactions) await this.#requireChat();
-    const page = await this.#read("/v1/messages", query);
+    const page = await this.#read("/v1/messages", "messages", query);
     // An older server ignores `reaction_summary`, and sends all names.
     if (query.reaction_summary && page.messages.some((/** @type {Options} */ message) => message.reactions)) {
       throw failure(
@@ -160,14 +161,20 @@ export class RollcallServer {
 
   /** @param {unknown} [options] */
   async getRooms(options) {
-    return this.#read("/v1/rooms", readPayload("getRooms", options, ["prefix", "after", "limit", "usage"]));
+    return this.#read("/v1/rooms", "rooms", readPayload("getRooms", options, ["prefix", "after", "limit", "usage"]));
   }
 
   /** @param {unknown} options */
   async getCounts(options) {
     return joinCounts(
       await countAll(readCounts(options), (payload) =>
-        this.#transport.run({ method: "POST", path: "/v1/counts", body: toBody(payload), isRead: true }),
+        this.#transport.run({
+          method: "POST",
+          path: "/v1/counts",
+          result: "rooms",
+          body: toBody(payload),
+          isRead: true,
+        }),
       ),
     );
   }
@@ -187,7 +194,7 @@ export class RollcallServer {
     const query = readPayload("getMembers", options, ["room", "after", "limit"]);
     if ("after" in query) query.after = `${query.room}/${toName("after", query.after)}`;
     /** @type {{ users: User[], more: boolean, revision: number }} */
-    const { users, ...page } = await this.#read("/v1/presence", query);
+    const { users, ...page } = await this.#read("/v1/presence", "users", query);
     return { members: users.map((user) => ({ name: nameIn(query.room, user.username), ...user })), ...page };
   }
 
@@ -197,7 +204,7 @@ export class RollcallServer {
     // `fetch` resolves dots as path segments, even if they are percent-encoded.
     if (/^\.{0,2}$/.test(name)) throw invalid("username", `cannot be looked up over HTTP, got ${JSON.stringify(name)}`);
     try {
-      return (await this.#read(`/v1/users/${encodeURIComponent(name)}`, {})).users[0];
+      return (await this.#read(`/v1/users/${encodeURIComponent(name)}`, "users", {})).users[0];
     } catch (error) {
       if (/** @type {Failure} */ (error).code !== "not_found") throw error;
       return undefined;
@@ -207,7 +214,8 @@ export class RollcallServer {
   /** @param {unknown} message */
   async editMessage(message) {
     const { room, revision, ...patch } = readPayload("editMessage", message, ["room", "revision", "data", "lock"]);
-    return this.#transport.run({ method: "PATCH", path: messagePath(revision, { room }), body: toBody(patch) });
+    const path = messagePath(revision, { room });
+    return this.#transport.run({ method: "PATCH", path, result: "revision", body: toBody(patch) });
   }
 
   /** @param {unknown} message */
@@ -215,7 +223,7 @@ export class RollcallServer {
     const { revision, ...target } = readPayload("deleteMessage", message, ["room", "user", "revision"]);
     const path = messagePath(revision, target);
     if ("user" in target) await this.#requireReadRooms();
-    return this.#transport.run({ method: "DELETE", path, doneCode: "not_found" });
+    return this.#transport.run({ method: "DELETE", path, result: "revision", doneCode: "not_found" });
   }
 
   /**
@@ -225,7 +233,13 @@ export class RollcallServer {
   async revoke(subject, options) {
     const body = toBody({ sub: toName("subject", subject), ...readPayload("revoke", options, ["ttl_s"]) });
     // The server waits for the next whole second. A repeated revocation only moves that second.
-    return this.#transport.run({ method: "POST", path: "/v1/revocations", body, holdMs: 1000 });
+    return this.#transport.run({
+      method: "POST",
+      path: "/v1/revocations",
+      result: "issued_before",
+      body,
+      holdMs: 1000,
+    });
   }
 
   /**
@@ -234,19 +248,19 @@ export class RollcallServer {
    */
   async block(subject, options) {
     const body = toBody({ sub: toName("subject", subject), ...readPayload("block", options, ["ttl_s"]) });
-    return this.#transport.run({ method: "POST", path: "/v1/blocks", body });
+    return this.#transport.run({ method: "POST", path: "/v1/blocks", result: "expires_at_ms", body });
   }
 
   /** @param {unknown} subject */
   async unblock(subject) {
     const path = withQuery("/v1/blocks", { sub: toName("subject", subject) });
-    return this.#transport.run({ method: "DELETE", path });
+    return this.#transport.run({ method: "DELETE", path, result: "lifted" });
   }
 
   /** @param {unknown} [filter] */
   async *export(filter) {
     const path = withQuery("/v1/export", { ...readFilter("export", filter, []), progress: true });
-    const { lines } = await this.#transport.run({ method: "GET", path, isStream: true });
+    const { lines } = await this.#transport.run({ method: "GET", path, result: "lines", isStream: true });
     yield* readExport(lines);
   }
 
@@ -258,7 +272,7 @@ export class RollcallServer {
     if (state || ("state" in Object(options) && !("user" in filter))) filter.state = state;
     const dryRun = readFlag(options, "dryRun");
     const body = toBody({ ...filter, dry_run: dryRun });
-    const call = { method: "POST", path: "/v1/erasures", body, isRead: dryRun, isStream: true };
+    const call = { method: "POST", path: "/v1/erasures", result: "lines", body, isRead: dryRun, isStream: true };
     return readErasure((await this.#transport.run(call)).lines);
   }
 
@@ -273,15 +287,16 @@ export class RollcallServer {
    */
   #react(method, reaction) {
     const payload = { ...readPayload(method, reaction, ["room", "revision", "by", "key"]), on: method === "react" };
-    return this.#transport.run({ method: "POST", path: "/v1/reactions", body: toBody(payload) });
+    return this.#transport.run({ method: "POST", path: "/v1/reactions", result: "revision", body: toBody(payload) });
   }
 
   /**
    * @param {string} path
+   * @param {string} result
    * @param {Options} query
    */
-  #read(path, query) {
-    return this.#transport.run({ method: "GET", path: withQuery(path, query) });
+  #read(path, result, query) {
+    return this.#transport.run({ method: "GET", path: withQuery(path, query), result });
   }
 
   /**
@@ -295,7 +310,9 @@ export class RollcallServer {
     if (messages.some(({ editable, original_sent_at_ms }) => editable || original_sent_at_ms !== undefined)) {
       await this.#requireChat();
     }
-    return this.#transport.run({ method: "POST", path, body: toBody(payload), key, isAtMostOnce: key === undefined });
+    const result = path === "/v1/commits" || "messages" in payload ? "revisions" : "revision";
+    const body = toBody(payload);
+    return this.#transport.run({ method: "POST", path, result, body, key, isAtMostOnce: key === undefined });
   }
 
   /**
@@ -321,7 +338,9 @@ export class RollcallServer {
   /** An older server ignores `after` and `user`. It also lacks the state route, which is checked once. */
   async #requireReadRooms() {
     if (this.#readsRooms) return;
-    await this.#read("/v1/state", {}).catch((error) => error.code === "invalid_argument" || Promise.reject(error));
+    await this.#read("/v1/state", "entries", {}).catch(
+      (error) => error.code === "invalid_argument" || Promise.reject(error),
+    );
     this.#readsRooms = true;
   }
 
@@ -329,7 +348,7 @@ export class RollcallServer {
   async #requireChat() {
     if (this.#hasChat) return;
     await this.#transport
-      .run({ method: "POST", path: "/v1/counts", body: "{}", isRead: true })
+      .run({ method: "POST", path: "/v1/counts", result: "rooms", body: "{}", isRead: true })
       .catch((error) => error.code === "invalid_argument" || Promise.reject(error));
     this.#hasChat = true;
   }

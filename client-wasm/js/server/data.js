@@ -41,6 +41,7 @@ export function readFlag(options, name) {
 /** @param {AsyncIterable<Record<string, any>>} lines */
 export async function* readExport(lines) {
   for await (const line of lines) {
+    if (!line.type) throw failure("unreachable", "the response is not an export; check the URL");
     if (line.type === "error") throw failure("internal", `${line.message}; the export is incomplete`);
     if (line.type !== "progress") yield line;
     if (line.type === "end") return;
@@ -52,7 +53,9 @@ export async function* readExport(lines) {
 export async function readErasure(lines) {
   for await (const { done, error, ...report } of lines) {
     if (error) throw Object.assign(failure("internal", error), { reason: "partly_applied" });
-    if (done === true) return report;
+    if (done !== true) continue;
+    if ("messages" in report) return report;
+    throw failure("outcome_unknown", "the response is not an erasure's report; check the URL");
   }
   throw failure("outcome_unknown", "the connection ended early; the erasure may be incomplete, so repeat it");
 }

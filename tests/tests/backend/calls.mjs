@@ -131,6 +131,38 @@ test("another program, a redirect or an old server is never a success", async ()
   await assert.rejects(old().getUser("ann"), { code: "unknown_type" });
 });
 
+test("each call needs its own field in the result", async () => {
+  const target = { room: "a", revision: 1 };
+  const calls = [
+    ["revision", (client) => client.publish(MESSAGE)],
+    ["revisions", (client) => client.publish({ room: "a", data: new Uint8Array(1) })],
+    ["revisions", (client) => client.publishBatch([MESSAGE])],
+    ["revisions", (client) => client.commit({ changes: [{ room: "a", key: "k", set: 1 }] })],
+    ["entries", (client) => client.getState({ room: "a" })],
+    ["deleted", (client) => client.clearState({ room: "a" })],
+    ["messages", (client) => client.getMessages({ room: "a" })],
+    ["rooms", (client) => client.getRooms()],
+    ["rooms", (client) => client.getCounts({ counts: [{ room: "a" }] })],
+    ["users", (client) => client.getMembers({ room: "a" })],
+    ["users", (client) => client.getUser("ann")],
+    ["revision", (client) => client.react({ ...target, by: "ann", key: "+" })],
+    ["revision", (client) => client.editMessage({ ...target, data: 1 })],
+    ["revision", (client) => client.deleteMessage(target)],
+    ["issued_before", (client) => client.revoke("ann")],
+    ["expires_at_ms", (client) => client.block("ann")],
+    ["lifted", (client) => client.unblock("ann")],
+    ["type", (client) => client.export().next()],
+    ["messages", (client) => client.erase({ user: "ann" })],
+  ];
+  const all = { ...Object.fromEntries(calls.map(([field]) => [field, []])), done: true };
+  const answering = (body) => connect({ fetch: async () => new Response(`${JSON.stringify(body)}\n`) });
+  for (const [field, call] of calls) {
+    await call(answering(all));
+    await assert.rejects(call(answering({ ...all, [field]: undefined })), /check the URL/, String(call));
+  }
+  await assert.rejects(answering({ revision: null }).deleteMessage(target), { code: "outcome_unknown" });
+});
+
 test("a caller's key makes a repeated call apply once, and only a call without one is unordered", async () => {
   const options = { idempotencyKey: "order 17" };
   assert.deepEqual(await api.publish(MESSAGE, options), await api.publish(MESSAGE, options));

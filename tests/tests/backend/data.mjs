@@ -33,7 +33,7 @@ test("an erasure succeeds only with its final report", async () => {
 });
 
 test("a filter without a value or with an unknown name is refused", async () => {
-  const api = scripted(encode([{ type: "end", done: true }]));
+  const api = scripted(encode([{ type: "end", done: true, messages: 0 }]));
   for (const wrong of [
     { user: undefined },
     { user: null },
