@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use rollcall_replica::Rule;
+use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::wire::{Error, Message};
 
 use super::Destination;
@@ -118,11 +119,34 @@ fn message_problems(message: &Message) -> impl Iterator<Item = Error> {
     };
     let reactions = message.reactions.iter().flat_map(|reactions| &reactions.0);
     let names = [
+        check_sender(message),
+        message.to.iter().try_for_each(|to| check_parts("to", to)),
         check_visible("device", message.device.as_str()),
         message.to.iter().try_for_each(|to| check_visible("to", to.as_str())),
         reactions.flat_map(|(_, names)| names).try_for_each(|by| check_visible("reactions", by)),
     ];
     origin.problems().chain(names.into_iter().filter_map(Result::err))
+}
+
+fn check_sender(message: &Message) -> Result<(), Error> {
+    let sender = &message.username;
+    if message.user.is_some() && sender.as_str().contains('/') {
+        let problem = format!("{sender:?} has a slash; a notification's sender has no room");
+        return Err(Error::in_field("username", problem));
+    }
+    check_parts("username", sender)
+}
+
+/// A publication's room and sender are validated separately, but a record has them joined.
+fn check_parts(field: &str, username: &Username) -> Result<(), Error> {
+    let problem = match username.as_str().rsplit_once('/') {
+        Some((_, "")) => "has no name after its last slash",
+        Some(_) if RoomName::of(username).is_none() => {
+            "has a room that is empty or ends in a slash"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::in_field(field, format!("{username:?} {problem}; use <room>/<name>")))
 }
 
 const SHOWN_PER_TOPIC: usize = 5;

@@ -195,6 +195,44 @@ async fn appending_skips_existing_messages_one_to_one() {
 }
 
 #[tokio::test]
+async fn appending_compares_numbers_by_value() {
+    let same = [
+        ["10.0", "10"],
+        ["100", "1E+2"],
+        ["-0.0", "0"],
+        ["-0", "0"],
+        ["1e-07", "0.00000010"],
+        ["1e+19", "10000000000000000000"],
+        ["0.1", "0.10000000000000001"],
+        ["122.416294033786585", "122.41629403378658"],
+        [r#"{"b":[1.0,{"c":-2.50}],"a":1e300}"#, r#"{"a":1e300,"b":[1,{"c":-2.5}]}"#],
+    ];
+    let different = [
+        ["10.5", "10"],
+        ["-1.0", "1"],
+        ["10", r#""10""#],
+        [r#""10.0""#, r#""10""#],
+        ["9007199254740993", "9007199254740992"],
+        ["1e300", "2e300"],
+    ];
+    let pairs = [&same[..], &different].concat();
+    let records: Vec<_> =
+        (0..pairs.len()).map(|time| with(message("chat", time), &json!({ "data": "?" }))).collect();
+    let [original, rewritten] = [0, 1].map(|side| {
+        pairs.iter().fold(export_of(&records), |text, pair| text.replacen(r#""?""#, pair[side], 1))
+    });
+    let server = Server::start();
+    import(&server, original, &[], 0).await;
+    import(&server, rewritten, &["--append"], 0).await;
+    let exported = run(&["export", "--server", &server.url()]).await.stdout;
+    let stored: Vec<_> = exported
+        .lines()
+        .filter_map(|line| Some(line.split_once(r#""data":"#)?.1.split_once(r#","revision""#)?.0))
+        .collect();
+    assert_eq!(stored[pairs.len()..], different.map(|[_, added]| added));
+}
+
+#[tokio::test]
 async fn appending_a_finished_import_restores_an_erased_user_each_time() {
     let server = Server::start();
     let from = |username: &str| with(message("chat", 1), &json!({ "username": username }));
@@ -346,6 +384,33 @@ async fn values_that_a_write_refuses_are_imported_with_a_warning() {
     }
     assert!(!warnings.contains("b2"), "{warnings}");
     assert_exports(&server, &records).await;
+}
+
+#[tokio::test]
+async fn a_name_with_a_misplaced_slash_is_imported_with_a_warning() {
+    let records = [
+        json!({ "username": "b/" }),
+        json!({ "username": "/ann" }),
+        json!({ "username": "b//ann" }),
+        json!({ "type": "notification", "user": "cy" }),
+        json!({ "type": "direct", "to": "b/", "recipients": ["cy"] }),
+        json!({ "username": "ann" }),
+        json!({ "username": "/b//c/ann" }),
+        json!({ "type": "notification", "username": "ann", "user": "c/y" }),
+    ];
+    let base = with(message("b", 1), &json!({ "room": null }));
+    let input = export_of(&records.map(|fields| with(base.clone(), &fields)));
+    let printed = import(&Server::start(), input, &[], 0).await;
+    let expected = [
+        r#"line 2: username "b/" has no name"#,
+        r#"line 3: username "/ann" has a room that is empty"#,
+        r#"line 4: username "b//ann" has a room that is empty or ends in a slash"#,
+        r#"line 5: username "b/ann" has a slash"#,
+        r#"line 6: to "b/" has no name"#,
+    ];
+    assert!(expected.iter().all(|warning| printed.stderr.contains(warning)), "{printed:?}");
+    assert_eq!(printed.stderr.lines().count(), expected.len(), "{printed:?}");
+    assert!(printed.stdout.starts_with("imported 8 messages"), "{printed:?}");
 }
 
 #[tokio::test]
