@@ -134,6 +134,8 @@ impl Recording {
         self.assert_reads(server, &expected["reads"]).await;
         self.assert_counts(server).await;
         self.assert_held_rules(server).await;
+        self.assert_announced_limits(server).await;
+        self.assert_blocks(server).await;
         self.assert_reopened_sessions(server).await;
         for subject in list(&expected["revoked"]) {
             let hello = json!({ "token": self.token(text(subject)) });
@@ -168,7 +170,8 @@ impl Recording {
     }
 
     /// Waits until the recorded loads and copies have been finished. Checks that every object is intact, and that
-    /// exports have no erased data, although the objects may.
+    /// exports have no erased data, although the objects may. From format 9 on, the exports also depend on the
+    /// recorded name filters.
     pub async fn assert_archive(&self, server: &Server) {
         // The recordings before format 6 have no archive.
         let Some(loading) = self.expected["loading"].as_array() else { return };
@@ -300,12 +303,44 @@ impl Recording {
         .await;
     }
 
+    /// From format 9 on, lower limits of archived rooms wait for their delay.
+    async fn assert_announced_limits(&self, server: &Server) {
+        let Some(recorded) = self.expected.get("announced") else { return };
+        let headers = format!("Authorization: Bearer {}\r\n", self.backend_token());
+        eventually("the recorded limits are announced", async || {
+            let response = api::send(server, "GET /archive/limits", &headers, "").await;
+            // The route refuses until the leader has processed this server's rules.
+            if response.status == 409 {
+                return Err(response.text());
+            }
+            let found = &response.expect(200)["announced"];
+            if includes(found, recorded) { Ok(()) } else { Err(found.to_string()) }
+        })
+        .await;
+    }
+
+    /// From format 9 on, a block refuses new tokens until it is lifted.
+    async fn assert_blocks(&self, server: &Server) {
+        let Some(blocked) = self.expected.get("blocked") else { return };
+        let hello = |subject: &Value| json!({ "token": self.token(text(subject)) });
+        for subject in list(blocked) {
+            let mut client = Client::anonymous(server).await;
+            let error = client.refused("Hello", hello(subject), "unauthenticated").await;
+            assert_eq!(error["reason"], "blocked", "{error}");
+        }
+        for subject in list(&self.expected["unblocked"]) {
+            Client::anonymous(server).await.call("Hello", hello(subject)).await;
+        }
+    }
+
     /// Repeats each interrupted import, which must store only the remaining records.
     async fn assert_imports(&self, server: &Server) {
         let url = server.url();
         let command = ["import", "-", "--json", "--server", &url, "--token", self.backend_token()];
         for import in self.expected["imports"].as_array().into_iter().flatten() {
-            let resumed = run_with_stdin(&command, text(&import["input"])).await;
+            let mut arguments = command.to_vec();
+            arguments.extend(import["flags"].as_array().into_iter().flatten().map(text));
+            let resumed = run_with_stdin(&arguments, text(&import["input"])).await;
             assert_eq!(resumed.code, Some(0), "{resumed:?}");
             let summary: Value = serde_json::from_str(&resumed.stdout).expect("JSON");
             assert!(includes(&summary, &import["summary"]), "{summary}");

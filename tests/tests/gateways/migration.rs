@@ -277,4 +277,19 @@ mod s3 {
     async fn a_backup_of_format_8_is_restored_into_gateways() {
         is_restored_into_gateways("8", Some(&Seaweed::start().await)).await;
     }
+
+    #[tokio::test]
+    async fn an_etcd_a_data_directory_and_an_archive_of_format_9_open_whole() {
+        opens_with_its_archive("9", "etcd", &released_etcd("9").await.address("it")).await;
+    }
+
+    #[tokio::test]
+    async fn a_postgresql_a_data_directory_and_an_archive_of_format_9_open_whole() {
+        opens_with_its_archive("9", "postgres", &released_postgres("9").await.address("it")).await;
+    }
+
+    #[tokio::test]
+    async fn a_backup_of_format_9_is_restored_into_gateways() {
+        is_restored_into_gateways("9", Some(&Seaweed::start().await)).await;
+    }
 }

@@ -121,6 +121,12 @@ async fn data_directories_and_the_archive_of_format_8_open_whole() {
     directories_open_whole("8", &[&archive_of("8", home.path())]).await;
 }
 
+#[tokio::test]
+async fn data_directories_and_the_archive_of_format_9_open_whole() {
+    let home = new_directory();
+    directories_open_whole("9", &[&archive_of("9", home.path())]).await;
+}
+
 async fn directories_open_whole(format: &str, flags: &[&str]) {
     let (home, recording) = (new_directory(), Recording::new(format, "servers.json.gz"));
     let mut cluster =
@@ -192,8 +198,8 @@ async fn room_rules_are_added_to_released_data_one_server_at_a_time() {
 }
 
 #[tokio::test]
-async fn backups_of_formats_4_to_8_are_restored_whole() {
-    for (format, users) in [("4", 11), ("5", 11), ("6", 45), ("7", 28), ("8", 22)] {
+async fn backups_of_formats_4_to_9_are_restored_whole() {
+    for (format, users) in [("4", 11), ("5", 11), ("6", 45), ("7", 28), ("8", 22), ("9", 26)] {
         let (home, recording) = (new_directory(), Recording::new(format, "backup.json.gz"));
         let server = restored(format, users, home.path(), &[&recording.flag()]).await;
         recording.assert_whole(&server).await;
@@ -214,6 +220,11 @@ async fn a_rescued_state_of_format_7_is_restored_with_its_archive() {
 #[tokio::test]
 async fn a_rescued_state_of_format_8_is_restored_with_its_archive() {
     rescued_state_is_restored("8", "backup.json.gz").await;
+}
+
+#[tokio::test]
+async fn a_rescued_state_of_format_9_is_restored_with_its_archive() {
+    rescued_state_is_restored("9", "backup.json.gz").await;
 }
 
 /// Unlike a backup, a rescued state leaves its objects in the archive.
@@ -264,7 +275,7 @@ async fn a_backup_of_format_1_is_restored() {
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    (1..=8).map(Format).for_each(check_frames);
+    (1..=9).map(Format).for_each(check_frames);
 }
 
 fn check_frames(format: Format) {

@@ -102,7 +102,8 @@ mod tests {
             include_str!("../../../../tests/data/format-5/reports"),
             include_str!("../../../../tests/data/format-6/reports"),
             include_str!("../../../../tests/data/format-7/reports"),
-            include_str!("../../../../tests/data/format-8/reports")
+            include_str!("../../../../tests/data/format-8/reports"),
+            include_str!("../../../../tests/data/format-9/reports")
         );
         assert!(reports.lines().all(|report| Report::decode(report).is_some()));
         assert!(reports.lines().count() > 1);

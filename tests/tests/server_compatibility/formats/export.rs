@@ -19,7 +19,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 
 #[tokio::test]
 async fn the_backups_of_every_format_are_exported_with_their_recorded_data() {
-    for format in ["1", "2", "2-extended", "3", "4", "5", "6", "7", "8"] {
+    for format in ["1", "2", "2-extended", "3", "4", "5", "6", "7", "8", "9"] {
         let done = export(format, "backup.gz").await;
         assert_eq!(done.code, Some(0), "format {format}: {}", done.stderr);
         assert!(!done.stdout.contains("ann-early"), "format {format} reveals a client id");

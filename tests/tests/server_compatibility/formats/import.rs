@@ -9,7 +9,16 @@ use serde_json::{Value, json};
 
 #[tokio::test]
 async fn an_export_of_format_8_is_imported_whole() {
-    let export = String::from_utf8(unpack(&data("8").join("export.jsonl.gz"))).unwrap();
+    is_imported_whole("8", 212).await;
+}
+
+#[tokio::test]
+async fn an_export_of_format_9_is_imported_whole() {
+    is_imported_whole("9", 181).await;
+}
+
+async fn is_imported_whole(format: &str, count: usize) {
+    let export = String::from_utf8(unpack(&data(format).join("export.jsonl.gz"))).unwrap();
     let lines: Vec<Value> =
         export.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let mut records = lines[1..lines.len() - 1].to_vec();
@@ -17,7 +26,7 @@ async fn an_export_of_format_8_is_imported_whole() {
     let is_pusher =
         |record: &Value| record["room"].as_str().is_some_and(|room| room.starts_with('$'));
     records.retain(|record| record["ephemeral"] != true && !is_pusher(record));
-    assert_eq!(records.len(), 212);
+    assert_eq!(records.len(), count);
     for record in &mut records {
         for field in ["revision", "edit_revision"] {
             if let Some(revision) = record.get_mut(field) {

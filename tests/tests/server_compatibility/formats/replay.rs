@@ -17,8 +17,8 @@ use digest::Replay;
 mod digest;
 
 #[test]
-fn journals_of_formats_6_to_8_replay_with_the_released_results() {
-    for format in [Format(6), Format(7), Format(8)] {
+fn journals_of_formats_6_to_9_replay_with_the_released_results() {
+    for format in (6..=9).map(Format) {
         for server in SERVERS {
             let log = log_of(&format.to_string(), server);
             assert_results(Replay::of(&log), format, "results.gz");
@@ -36,7 +36,7 @@ fn journals_of_all_formats_replay_to_the_released_digests() {
         check(format, "server-1");
         check(format, "server-2");
     }
-    for format in ["6", "7", "8"] {
+    for format in ["6", "7", "8", "9"] {
         for server in SERVERS {
             check(format, server);
         }
@@ -44,6 +44,8 @@ fn journals_of_all_formats_replay_to_the_released_digests() {
     check("5", "lifetimes");
     check("8", "misdated");
     check("8", "upgraded/server-3");
+    check("9", "restored");
+    check("9", "upgraded/server-3");
 }
 
 /// These commands reach a log only in races, so the recorded journals lack their results.
@@ -55,6 +57,11 @@ fn repeated_late_and_revoked_commands_of_format_7_have_the_released_results() {
 #[test]
 fn repeated_erasures_imports_and_rules_of_format_8_have_the_released_results() {
     assert_variants(Format(8));
+}
+
+#[test]
+fn repeated_blocks_erasures_and_rules_of_format_9_have_the_released_results() {
+    assert_variants(Format(9));
 }
 
 fn assert_variants(format: Format) {
@@ -70,11 +77,12 @@ fn assert_variants(format: Format) {
 }
 
 #[test]
-fn replayed_journals_of_formats_6_to_8_reach_the_released_snapshots() {
+fn replayed_journals_of_formats_6_to_9_reach_the_released_snapshots() {
     assert_snapshots("6", "server-2", &["server-1", "server-3"]);
     let folders = ["server-2", "server-3", "stalled/server-3", "held/server-3"];
     assert_snapshots("7", "server-1", &folders);
     assert_snapshots("8", "server-1", &["server-2", "server-3", "faults/server-3"]);
+    assert_snapshots("9", "server-1", &["server-2", "server-3"]);
 }
 
 /// The data directory `whole` has the whole log, and `folders` have snapshots of it.

@@ -16,6 +16,7 @@ fn released_frames_keep_their_encoding_and_subjects() {
     check(include_bytes!("../../../../../tests/data/format-6/broker.json.gz"));
     check(include_bytes!("../../../../../tests/data/format-7/broker.json.gz"));
     check(include_bytes!("../../../../../tests/data/format-8/broker.json.gz"));
+    check(include_bytes!("../../../../../tests/data/format-9/broker.json.gz"));
 }
 
 fn check(packed: &[u8]) {

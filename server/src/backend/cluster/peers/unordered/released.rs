@@ -14,6 +14,7 @@ fn released_frames_decode_and_encode_unchanged() {
     check(Format(6), include_bytes!("../../../../../../tests/data/format-6/unordered.gz"));
     check(Format(7), include_bytes!("../../../../../../tests/data/format-7/unordered.gz"));
     check(Format(8), include_bytes!("../../../../../../tests/data/format-8/unordered.gz"));
+    check(Format(9), include_bytes!("../../../../../../tests/data/format-9/unordered.gz"));
 }
 
 fn check(format: Format, packed: &[u8]) {
