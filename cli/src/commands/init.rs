@@ -34,6 +34,7 @@ impl Init {
                 file.display()
             )));
         }
+        super::signals::defer()?;
         let directory = self.directory.display();
         fs::create_dir_all(&self.directory).and_then(|()| write(&files)).map_err(|error| {
             // Remove the files after a failure, because a partial set would block the next `init`. If a file already

@@ -39,6 +39,7 @@ impl Readmit {
         let Self { id, data_dir, outdated } = self;
         let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let refused = |error: data::DataError| Failure::Refused(error.to_string());
+        super::signals::defer()?;
         let moved_to = if outdated {
             data::set_aside_outdated(&dir, id).map_err(refused)?
         } else {

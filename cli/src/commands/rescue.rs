@@ -72,6 +72,7 @@ impl Rescue {
         }
         let (epoch, last) = remains.newest();
         let has_objects = remains.archived_objects() > 0;
+        super::signals::defer()?;
         let saved = remains.save(&file).map_err(refused)?;
         backup::print_summary(&file, &saved, 0)?;
         output::line(format_args!(

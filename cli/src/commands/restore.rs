@@ -9,6 +9,7 @@ use rollcall_server::config::ArchiveLocation;
 use rollcall_server::data::{self, RestoredArchive};
 use rollcall_shared::id::NodeId;
 
+use super::signals::Interruptible;
 use crate::output;
 use crate::output::counted;
 use crate::output::failure::Failure;
@@ -52,6 +53,8 @@ impl Restore {
         let Self { file, id, data_dir, next_number, archive } = self;
         let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let mut input = BackupInput::open(&file)?;
+        // A failed restore deletes the objects that it has stored.
+        input.stream = Box::new(Interruptible::new(input.stream)?);
         let restored = data::restore_with_archive(
             &input.name,
             &mut input.stream,
@@ -78,7 +81,7 @@ impl Restore {
 /// A backup in a file or on standard input.
 pub(super) struct BackupInput {
     pub(super) name: String,
-    pub(super) stream: Box<dyn Read>,
+    pub(super) stream: Box<dyn Read + Send>,
     /// The program that decompresses the input, if it is compressed.
     decompressor: Option<&'static str>,
 }
@@ -86,7 +89,7 @@ pub(super) struct BackupInput {
 impl BackupInput {
     pub(super) fn open(file: &Path) -> Result<Self, Failure> {
         if file.as_os_str() == "-" {
-            return Ok(Self::new("standard input", start_of_stdin()?, io::stdin().lock()));
+            return Ok(Self::new("standard input", start_of_stdin()?, io::stdin()));
         }
         let failed = |error| Failure::Refused(format!("{}: {error}", file.display()));
         let opened = File::open(file).map_err(failed)?;
@@ -95,7 +98,7 @@ impl BackupInput {
         Ok(Self::new(&file.to_string_lossy(), start, opened))
     }
 
-    fn new(name: &str, start: Vec<u8>, rest: impl Read + 'static) -> Self {
+    fn new(name: &str, start: Vec<u8>, rest: impl Read + Send + 'static) -> Self {
         let found = DECOMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic));
         let stream = Box::new(io::Cursor::new(start).chain(rest));
         Self { name: name.to_owned(), stream, decompressor: found.map(|(_, program)| *program) }

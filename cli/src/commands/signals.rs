@@ -1,10 +1,13 @@
 //! Handles the termination signals SIGINT (Ctrl-C), SIGTERM and SIGHUP.
 
-use std::io;
+use std::io::{self, Read};
+use std::sync::mpsc;
+use std::{process, thread};
 
 use rollcall_server::platform::sighup_is_ignored;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::output;
 use crate::output::failure::Failure;
 
 /// Listens for termination signals. Once it has been created, they no longer kill the process.
@@ -18,8 +21,6 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let to_failure =
-            |error: io::Error| Failure::Refused(format!("cannot handle signals: {error}"));
         Ok(Self {
             interrupt: signal(SignalKind::interrupt()).map_err(to_failure)?,
             terminate: signal(SignalKind::terminate()).map_err(to_failure)?,
@@ -33,8 +34,7 @@ impl Signals {
     /// Stops treating SIGHUP as a termination signal, and returns a stream of it for the caller to handle.
     pub(crate) fn take_sighup(&mut self) -> Result<Signal, Failure> {
         self.hang_up = None;
-        signal(SignalKind::hangup())
-            .map_err(|error| Failure::Refused(format!("cannot handle signals: {error}")))
+        signal(SignalKind::hangup()).map_err(to_failure)
     }
 
     /// Waits for the next termination signal.
@@ -46,3 +46,76 @@ impl Signals {
         }
     }
 }
+
+/// Runs `action` on another thread at the first termination signal, for a command that blocks its own thread. A second
+/// signal exits at once.
+pub(super) fn on_signal(action: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
+    let (ready, listening) = mpsc::sync_channel(1);
+    let watch = async move {
+        let mut signals = Signals::listen()?;
+        let _ = ready.send(());
+        signals.next().await;
+        thread::spawn(action);
+        signals.next().await;
+        exit("interrupted again; partial files may remain")
+    };
+    let watcher = thread::Builder::new().spawn(|| crate::current_thread()?.block_on(watch));
+    let watcher = watcher.map_err(to_failure)?;
+    listening.recv().or_else(|_| watcher.join().expect("a panic ends the process"))
+}
+
+/// Lets the command complete its files despite one termination signal.
+pub(super) fn defer() -> Result<(), Failure> {
+    on_signal(|| output::stderr_line("finishing the files first; interrupt again to stop now"))
+}
+
+/// Prints an error and exits with status 1, without running destructors.
+pub(super) fn exit(message: &str) -> ! {
+    output::stderr_line(format_args!("error: {message}"));
+    process::exit(1)
+}
+
+/// An input that fails at a termination signal, even while it blocks, so that its reader cleans up as after any error.
+pub(super) struct Interruptible {
+    /// An empty part marks the end.
+    parts: mpsc::Receiver<io::Result<Vec<u8>>>,
+    part: io::Cursor<Vec<u8>>,
+    has_ended: bool,
+}
+
+impl Interruptible {
+    pub(super) fn new(mut input: impl Read + Send + 'static) -> Result<Self, Failure> {
+        let (sender, parts) = mpsc::sync_channel(0);
+        let interrupter = sender.clone();
+        on_signal(move || {
+            output::stderr_line("stopping at a safe point; interrupt again to stop now");
+            let _ = interrupter.send(Err(io::Error::other("interrupted")));
+        })?;
+        let copy = move || loop {
+            let mut part = vec![0; PART_BYTES];
+            let read = input.read(&mut part).map(|length| part.truncate(length));
+            let is_last = part.is_empty();
+            if sender.send(read.map(|()| part)).is_err() || is_last {
+                return;
+            }
+        };
+        thread::Builder::new().spawn(copy).map_err(to_failure)?;
+        Ok(Self { parts, part: io::Cursor::default(), has_ended: false })
+    }
+}
+
+impl Read for Interruptible {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if !self.has_ended && self.part.position() == self.part.get_ref().len() as u64 {
+            self.part = io::Cursor::new(self.parts.recv().map_err(io::Error::other)??);
+            self.has_ended = self.part.get_ref().is_empty();
+        }
+        self.part.read(buffer)
+    }
+}
+
+fn to_failure(error: impl std::fmt::Display) -> Failure {
+    Failure::Refused(format!("cannot handle signals: {error}"))
+}
+
+const PART_BYTES: usize = 256 << 10;

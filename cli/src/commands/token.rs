@@ -121,6 +121,7 @@ impl Token {
 
     fn sign_with_key(&self, request: &Wish<'_>) -> Result<String, Failure> {
         let file = &self.signing_key;
+        super::signals::defer()?;
         let (key, created) = SigningKey::open(file).map_err(|error| of_file(file, &error))?;
         if created {
             output::stderr_line(format_args!(

@@ -2,12 +2,17 @@
 
 use std::{
     fs,
-    io::Read as _,
+    io::{Read as _, Write as _},
     process::Stdio,
     time::{Duration, SystemTime},
 };
 
-use rollcall_tests::{http::Metrics, server::bare_command, wire::eventually};
+use rollcall_tests::{
+    http::Metrics,
+    server::{bare_command, send_signal},
+    wire::eventually,
+};
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::{
@@ -37,6 +42,8 @@ async fn a_backup_restores_without_the_old_folder_and_only_if_it_is_whole() {
         assert_eq!(files(&site.path("new/archive")).len(), 0, "a failed restore leaves objects");
     }
 
+    interrupt_restore(&site, &whole[..whole.len() - 24]).await;
+
     site.run("restore whole --data-dir new", 0).await;
     let restored = files(&site.path("new/archive")).len();
     site.run("restore whole --data-dir new", 1).await;
@@ -46,6 +53,24 @@ async fn a_backup_restores_without_the_old_folder_and_only_if_it_is_whole() {
     assert_ne!(folder(&server).await, old);
     assert_eq!(fs::read_dir(site.path("new/archive")).unwrap().count(), 1);
     site.ask(&server, "archive verify", 0).await;
+}
+
+/// Terminates a restore that waits for the rest of its input, and checks that it removes its objects.
+async fn interrupt_restore(site: &Site, start: &[u8]) {
+    let mut command = bare_command(&site.path(""));
+    command.args(["restore", "-", "--data-dir=new"]).stdin(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.spawn().unwrap();
+    child.stdin.as_mut().unwrap().write_all(start).unwrap();
+    let folders = || fs::read_dir(site.path("new/archive")).unwrap().count();
+    eventually("the upload has begun", async || {
+        (folders() > 0).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    send_signal(child.id(), Signal::TERM);
+    eventually("the restore exits", async || child.try_wait().unwrap().ok_or_else(String::new))
+        .await;
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert_eq!(folders(), 0);
 }
 
 #[tokio::test]

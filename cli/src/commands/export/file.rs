@@ -3,17 +3,20 @@
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempPath};
 
 use crate::commands::backup::BACKUP_MAGIC;
+use crate::commands::signals;
 use crate::output::failure::Failure;
+use crate::output::progress::Progress;
 
 pub(super) enum Target {
     Stream(Box<dyn Write>),
-    /// Only its owner can read `partial`, and dropping it removes it.
+    /// Only its owner can read `partial`. A drop or a termination signal removes it.
     File {
-        partial: NamedTempFile,
+        partial: File,
         path: PathBuf,
     },
 }
@@ -40,7 +43,12 @@ impl Target {
                 "it is a backup; pass it to --backup, or name another file",
             ));
         }
-        let partial = NamedTempFile::with_prefix_in("partial-export-", path.with_file_name(""))?;
+        // The lock makes an early signal wait until the file is known.
+        let mut slot = partial_path();
+        signals::on_signal(abort).map_err(|failure| io::Error::other(failure.to_string()))?;
+        let (partial, name) =
+            NamedTempFile::with_prefix_in("partial-export-", path.with_file_name(""))?.into_parts();
+        *slot = Some(name);
         Ok(Self::File { partial, path })
     }
 
@@ -52,14 +60,36 @@ impl Target {
     }
 
     pub(super) fn finish(self) -> Result<(), Failure> {
-        let Self::File { partial, path } = self else { return Ok(()) };
+        let Self::File { partial, path } = &self else { return Ok(()) };
         let persist = || {
-            partial.as_file().sync_all()?;
-            partial.persist(&path)?;
+            partial.sync_all()?;
+            partial_path().take().expect("an abort keeps the lock").persist(path)?;
             File::open(path.with_file_name(""))?.sync_all()
         };
-        persist().map_err(|error| failed(&path, &error))
+        persist().map_err(|error| failed(path, &error))
     }
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        *partial_path() = None;
+    }
+}
+
+/// Removes the partial file and exits, unless the export has already ended.
+fn abort() {
+    let mut slot = partial_path();
+    if slot.take().is_some() {
+        // Clear the progress line of the blocked thread.
+        Progress::new().show("");
+        signals::exit("interrupted; no export was written");
+    }
+}
+
+/// The partial file of this process's one export. Dropping the path removes the file.
+fn partial_path() -> MutexGuard<'static, Option<TempPath>> {
+    static PATH: Mutex<Option<TempPath>> = Mutex::new(None);
+    PATH.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn failed(path: &Path, error: &io::Error) -> Failure {
