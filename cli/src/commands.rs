@@ -39,6 +39,7 @@ pub(crate) mod who;
 mod client;
 mod filter;
 mod input;
+mod servers;
 mod signals;
 mod survey;
 mod unreachable;

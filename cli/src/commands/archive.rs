@@ -5,12 +5,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use hyper::{Method, Response, StatusCode};
+use hyper::{Method, Response};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use super::backup::STORAGE_WAIT;
-use super::client::{self, OperatorError};
+use super::client::Operator;
+use super::servers::{Effect, Servers, accept};
 use super::state::api::parameter;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -88,13 +89,16 @@ impl Archive {
         let Self { action, client: args } = self;
         match action {
             Action::Verify => {
-                let response = post(&args, "/archive/verify", Duration::ZERO).await?;
+                let response =
+                    send(Servers::new(&args), Effect::Read, Method::POST, "/archive/verify")
+                        .await?;
                 conclude(&follow(response, "verification", &args).await?, args.json)
             }
             Action::Recover { older, unreadable } => {
                 let path =
                     format!("/archive/recover?older={older}{}", unreadable_option(unreadable));
-                let response = post(&args, &path, Duration::ZERO).await?;
+                let response =
+                    send(Servers::new(&args), Effect::Idempotent, Method::POST, &path).await?;
                 conclude_recovery(&follow(response, "recovery", &args).await?, older, args.json)
             }
             Action::ApplyLimits { yes } => apply_limits(&args, yes).await,
@@ -104,7 +108,7 @@ impl Archive {
                 let query =
                     if room.is_empty() { "room=".to_owned() } else { parameter(("room", &room)) };
                 let path = format!("/archive/discard?{query}{}", unreadable_option(unreadable));
-                let body = json_body(post(&args, &path, STORAGE_WAIT).await?).await?;
+                let body = change(&args, &path).await?;
                 let mut objects = body["discarded"].as_array().into_iter().flatten();
                 objects.try_for_each(|it| print_object(it, "discarded ", args.json))?;
                 conclude_discard(&body)
@@ -120,7 +124,7 @@ const fn unreadable_option(is_set: bool) -> &'static str {
 
 async fn new_folder(args: &ClientArgs, force: bool) -> Result<(), Failure> {
     let path = format!("/archive/new-folder?force={force}");
-    let body = json_body(post(args, &path, STORAGE_WAIT).await?).await?;
+    let body = change(args, &path).await?;
     if args.json {
         return output::line(body);
     }
@@ -131,8 +135,9 @@ async fn new_folder(args: &ClientArgs, force: bool) -> Result<(), Failure> {
 }
 
 async fn apply_limits(args: &ClientArgs, is_confirmed: bool) -> Result<(), Failure> {
+    let servers = Servers::new(args).allow(STORAGE_WAIT);
     let mut list =
-        json_body(send(args, Method::GET, "/archive/limits", STORAGE_WAIT).await?).await?;
+        json_body(send(servers, Effect::Read, Method::GET, "/archive/limits").await?).await?;
     let announced =
         list["announced"].as_array().ok_or_else(|| refused("the response is incomplete"))?;
     for limit in announced.iter().filter(|_| !args.json) {
@@ -145,9 +150,7 @@ async fn apply_limits(args: &ClientArgs, is_confirmed: bool) -> Result<(), Failu
     } else if is_confirmed {
         let path =
             format!("/archive/limits/apply?listed={}", list["version"].as_u64().unwrap_or(0));
-        applied = json_body(post(args, &path, STORAGE_WAIT).await?).await?["applied"]
-            .as_u64()
-            .unwrap_or(0);
+        applied = change(args, &path).await?["applied"].as_u64().unwrap_or(0);
         format!("applied {} now", counted(applied, "change"))
     } else {
         "nothing was changed; add --yes to apply this now".to_owned()
@@ -163,38 +166,23 @@ async fn json_body(response: Response<Incoming>) -> Result<Value, Failure> {
     body.ok_or_else(|| refused("the response is incomplete"))
 }
 
-async fn post(
-    args: &ClientArgs,
-    path: &str,
-    reading: Duration,
-) -> Result<Response<Incoming>, Failure> {
-    send(args, Method::POST, path, reading).await
+/// Requests a change that cannot be undone. A repeat could leave a second folder, or report that nothing was deleted.
+async fn change(args: &ClientArgs, path: &str) -> Result<Value, Failure> {
+    let servers = Servers::new(args).allow(STORAGE_WAIT);
+    json_body(send(servers, Effect::Once, Method::POST, path).await?).await
 }
 
-/// Sends the request to each server in turn, until one accepts it or refuses it for good. `reading` is how long a
-/// server may read objects before it responds.
 async fn send(
-    args: &ClientArgs,
+    mut servers: Servers,
+    effect: Effect,
     method: Method,
     path: &str,
-    reading: Duration,
 ) -> Result<Response<Incoming>, Failure> {
-    let (mut refusal, mut cause) = (None, String::new());
-    for server in &args.servers {
-        let request = client::request_as_operator(args, server, method.clone(), path);
-        match timeout(args.timeout_ms.0 + reading, request).await {
-            Ok(Ok(response)) if response.status().is_success() => return Ok(response),
-            Ok(Ok(response)) if response.status() == StatusCode::CONFLICT => {
-                return Err(client::refusal(server, response).await);
-            }
-            Ok(Ok(response)) => refusal = Some(client::refusal(server, response).await),
-            Ok(Err(OperatorError::Key(failure))) => refusal = Some(failure),
-            Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
-            Err(_) if reading.is_zero() => "timed out".clone_into(&mut cause),
-            Err(_) => "timed out; the server or its storage is stalled".clone_into(&mut cause),
-        }
-    }
-    Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
+    let attempt = async |operator: &Operator| {
+        let response = operator.http_request(method.clone(), path).await?;
+        accept(operator, response, "has no route for this command; upgrade all servers").await
+    };
+    Ok(servers.request(effect, attempt).await?)
 }
 
 /// Prints the damaged objects and the progress of a verification or recovery, and returns its summary.

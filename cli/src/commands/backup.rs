@@ -13,10 +13,10 @@ use rollcall_server::data::{self, Verifier};
 use rollcall_shared::wire::error_reason::NO_LEADER;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
-use super::client;
-use super::client::OperatorError;
+use super::client::{self, Operator};
+use super::servers::{Cause, Effect, Servers, Setback};
 use super::signals::Signals;
 use super::status::archive::other_folders;
 use crate::output;
@@ -92,38 +92,26 @@ impl Backup {
 
     async fn take(self) -> Result<(), Failure> {
         let Self { file, client: args } = self;
-        let deadline = Instant::now() + args.timeout_ms.0;
-        let mut error = None;
-        for server in &args.servers {
-            let request = client::request_as_operator(&args, server, Method::GET, PATH);
-            let response = match timeout_at(deadline, request).await {
-                Ok(Ok(response)) => response,
-                Ok(Err(OperatorError::Key(cause))) => return Err(cause),
-                Ok(Err(OperatorError::Unreachable(cause))) => {
-                    let cause = format!("{server}: {cause}");
-                    error.get_or_insert_with(|| client::no_server_reachable(&args.servers, &cause));
-                    continue;
-                }
-                Err(_) => break,
-            };
-            match response.status() {
-                StatusCode::OK if is_stdout(&file) => return print(response, &args, server).await,
-                StatusCode::OK => return save(response, &file, &args, server).await,
-                _ if response
-                    .headers()
-                    .get("rollcall-reason")
-                    .is_some_and(|it| it == NO_LEADER) =>
-                {
-                    error = Some(Failure::Refused(format!("{server} has no leader (no_quorum)")));
-                }
-                StatusCode::UNAUTHORIZED => return Err(client::refusal(server, response).await),
-                // The error response may come from another program listening at that address, so try the next
-                // server.
-                _ => error = Some(client::refusal(server, response).await),
-            }
+        let (server, response) = Servers::new(&args).request(Effect::Read, start).await?;
+        if is_stdout(&file) {
+            print(response, &args, &server).await
+        } else {
+            save(response, &file, &args, &server).await
         }
-        Err(error.unwrap_or_else(|| client::no_server_reachable(&args.servers, "timed out")))
     }
+}
+
+/// Returns the server's URL and its response.
+async fn start(operator: &Operator) -> Result<(String, Response<Incoming>), Setback> {
+    let server = operator.server.clone();
+    let response = operator.http_request(Method::GET, PATH).await?;
+    if response.status() == StatusCode::OK {
+        return Ok((server, response));
+    }
+    if response.headers().get("rollcall-reason").is_some_and(|reason| reason == NO_LEADER) {
+        return Err(Setback::new(Cause::Refused, format!("{server} has no leader (no_quorum)")));
+    }
+    Err(Setback::of(operator, response).await)
 }
 
 /// Downloads the backup to a temporary file next to `file`, verifies it, and only then renames it.

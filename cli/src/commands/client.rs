@@ -25,39 +25,19 @@ use crate::settings::flags::ClientArgs;
 
 /// Connects to the first server that accepts the client.
 pub(super) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
-    match &args.token {
-        Some(token) => connect_with(args, Client::builder().token(token)).await,
-        None => connect_with(args, Client::builder()).await,
-    }
-}
-
-/// Connects with `--token`, or else to the first server whose operator key is readable on this machine. That key is
-/// sent to no other server.
-pub(super) async fn connect_as_operator(mut args: ClientArgs) -> Result<Client, Failure> {
-    if args.token.is_some() {
-        return connect(&args).await;
-    }
-    let roots = args.roots();
-    for server in &args.servers {
-        match operator(&roots, server, None).await {
-            Ok(Operator { server, token: Some(token) }) => {
-                args.servers = vec![server];
-                return connect_with(&args, Client::builder().key(token)).await;
-            }
-            Err(OperatorError::Key(failure)) => return Err(failure),
-            Ok(_) | Err(OperatorError::Unreachable(_)) => {}
-        }
-    }
-    // No operator key was found. Connect without one, so that the server's error names the missing permission.
-    connect(&args).await
-}
-
-async fn connect_with(args: &ClientArgs, builder: Builder) -> Result<Client, Failure> {
-    let builder = builder.servers(&args.servers).timeout(args.timeout_ms.0).roots(args.roots());
-    builder.connect().await.map_err(|error| match error.code {
+    let builder = match &args.token {
+        Some(token) => Client::builder().token(token),
+        None => Client::builder(),
+    };
+    configure(args, builder).connect().await.map_err(|error| match error.code {
         Code::Unreachable => no_server_reachable(&args.servers, &error.message),
         _ => error.into(),
     })
+}
+
+/// Applies the connection flags other than `--token`.
+pub(super) fn configure(args: &ClientArgs, builder: Builder) -> Builder {
+    builder.servers(&args.servers).timeout(args.timeout_ms.0).roots(args.roots())
 }
 
 /// Replaces the advice of [`no_server_reachable`] if one of `servers` runs but requires TLS. This asks the servers
@@ -92,28 +72,27 @@ impl From<RequestError> for OperatorError {
 }
 
 /// A server URL and the operator credential for it, if there is one.
-pub(super) struct Operator {
+#[derive(Clone)]
+pub(crate) struct Operator {
+    pub(super) roots: Roots,
     pub(super) server: String,
     pub(super) token: Option<String>,
 }
 
 /// Finds the operator credential for a server: `token` if given, or else the server's operator key if it is
-/// readable on this machine.
+/// readable on this machine. The caller limits the time.
 pub(super) async fn operator(
     roots: &Roots,
     server: &str,
     token: Option<&str>,
 ) -> Result<Operator, OperatorError> {
-    let named = |token| Operator { server: server.to_owned(), token };
+    let named = |token| Operator { server: server.to_owned(), token, roots: roots.clone() };
     if let Some(token) = token {
         return Ok(named(Some(token.to_owned())));
     }
     let challenge = Question::new().map_err(RequestError::from)?;
-    let pending = timeout(
-        HEALTH_TIMEOUT,
-        http_request(roots, server, challenge.request(), "/healthz", Bytes::new()),
-    );
-    let (at, response) = pending.await.map_err(|_| RequestError::from("timed out"))??;
+    let (at, response) =
+        http_request(roots, server, challenge.request(), "/healthz", Bytes::new()).await?;
     let key = challenge.key(response.headers(), at).map_err(|cause| {
         OperatorError::Key(Failure::Refused(format!(
             "{server} requires a token with the `admin` permission; pass --token, or run this \
@@ -121,7 +100,7 @@ pub(super) async fn operator(
         )))
     })?;
     Ok(match key {
-        Some(key) => Operator { server: by_address(server, at), token: Some(key) },
+        Some(key) => Operator { server: by_address(server, at), ..named(Some(key)) },
         None => named(None),
     })
 }
@@ -137,24 +116,22 @@ impl Operator {
     /// Sends an authenticated HTTP request to `path`, relative to the server's WebSocket URL.
     pub(super) async fn http_request(
         &self,
-        roots: &Roots,
         method: Method,
         path: &str,
     ) -> Result<Response<Incoming>, RequestError> {
         let request = with_token(Request::builder().method(method), self.token.as_deref());
-        Ok(http_request(roots, &self.server, request, path, Bytes::new()).await?.1)
+        Ok(http_request(&self.roots, &self.server, request, path, Bytes::new()).await?.1)
     }
 
     /// Sends an authenticated POST request with a JSON body to `path`, relative to the server's WebSocket URL.
     pub(super) async fn post(
         &self,
-        roots: &Roots,
         path: &str,
         json: String,
     ) -> Result<Response<Incoming>, RequestError> {
         let request = Request::post(path).header(CONTENT_TYPE, "application/json");
         let request = with_token(request, self.token.as_deref());
-        Ok(http_request(roots, &self.server, request, path, json.into()).await?.1)
+        Ok(http_request(&self.roots, &self.server, request, path, json.into()).await?.1)
     }
 }
 
@@ -167,7 +144,7 @@ pub(super) async fn request_as_operator(
 ) -> Result<Response<Incoming>, OperatorError> {
     let roots = args.roots();
     let operator = operator(&roots, server, args.token.as_deref()).await?;
-    Ok(operator.http_request(&roots, method, path).await?)
+    Ok(operator.http_request(method, path).await?)
 }
 
 /// Sends an unauthenticated GET request to `path`, relative to the server's WebSocket URL. Returns once the headers
@@ -215,8 +192,8 @@ pub(super) async fn http_request(
     Ok((at, response))
 }
 
-/// The timeout for a `/healthz` request, such as the one that locates the operator key.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a `/healthz` request that only improves a message.
+pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Converts an HTTP error response into a failure that quotes its status and its message or plain text.
 pub(super) async fn refusal(server: &str, response: Response<Incoming>) -> Failure {

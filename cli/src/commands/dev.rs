@@ -86,6 +86,8 @@ pub(crate) fn passed_flags(matches: &ArgMatches, sets_unordered: bool) -> Vec<Os
 
 impl Dev {
     pub(crate) async fn run(self, mut passed: Vec<OsString>) -> Result<(), Failure> {
+        // Listen first, so that a signal leaves no temporary file.
+        let mut signals = Signals::listen()?;
         let addresses = Addresses::choose(self.listen, self.base_port, self.size, self.tls)?;
         let secret = new_secret()
             .map_err(|why| Failure::Refused(format!("cannot generate a cluster secret: {why}")))?;
@@ -113,7 +115,6 @@ impl Dev {
         if let Some(root) = root.filter(|_| self.config().archive().is_none()) {
             passed.extend(["--archive".into(), root.join("archive").into()]);
         }
-        let mut signals = Signals::listen()?;
         let mut cluster = Vec::new();
         for (id, address) in addresses.servers() {
             match Server::spawn(id, address, &addresses, &location, &passed) {
@@ -377,9 +378,13 @@ async fn supervise(
             }
             let (scheme, console) = (if addresses.tls { "https" } else { "http" }, server.address);
             // The operator key in the URL enables the console's administrative views and actions.
-            let operator = client::operator(roots, &addresses.url(console), None).await.ok();
+            let url = addresses.url(console);
+            let operator =
+                tokio::time::timeout(client::HEALTH_TIMEOUT, client::operator(roots, &url, None));
             let key = operator
-                .and_then(|it| it.token)
+                .await
+                .ok()
+                .and_then(|found| found.ok()?.token)
                 .map_or_else(String::new, |key| format!("#key={key}"));
             output::stderr_line(format_args!(
                 "console: {scheme}://{console}/{key} (Ctrl-C stops the cluster)"

@@ -107,8 +107,7 @@ impl Drain {
             OperatorError::Key(error) => error,
             OperatorError::Unreachable(cause) => unreachable(cause),
         })?;
-        let response =
-            operator.http_request(&roots, Method::POST, &path).await.map_err(unreachable)?;
+        let response = operator.http_request(Method::POST, &path).await.map_err(unreachable)?;
         let is_new = response.status() == StatusCode::ACCEPTED;
         if !response.status().is_success() {
             return Err(client::refusal(server, response).await);

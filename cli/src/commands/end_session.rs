@@ -1,10 +1,14 @@
 //! `rollcall end-session`: lets an operator terminate the sessions of an online user.
 
+use std::time::Duration;
+
 use clap::Args;
+use rollcall_client::Client;
 use rollcall_shared::id::{Device, Username};
 use rollcall_shared::json;
 
-use super::client;
+use super::client::{self, Operator};
+use super::servers::{Cause, Effect, Servers, Setback};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
@@ -31,7 +35,10 @@ pub(crate) struct EndSession {
 impl EndSession {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let json = self.client.json;
-        let cluster = client::connect_as_operator(self.client).await?;
+        let connect = async |operator: &Operator| self.connect(operator).await;
+        let cluster =
+            Servers::new(&self.client).allow(CLIENT_MARGIN).request(Effect::Read, connect).await?;
+        // The client repeats the request with the same id, so it cannot end a newer session too.
         let ended = cluster.end_session(&self.username, self.device).await?;
         cluster.close().await;
         if json {
@@ -39,7 +46,34 @@ impl EndSession {
         }
         output::line(format_args!("ended the session of {}", ended.username))
     }
+
+    async fn connect(&self, operator: &Operator) -> Result<Client, Setback> {
+        let Operator { server, token, .. } = operator;
+        let Some(token) = token else {
+            let text = format!(
+                "{server} requires a token with the `admin` permission (forbidden); pass --token, or run this \
+                 command on the server's machine as the server's user"
+            );
+            return Err(Setback::new(Cause::Denied, text));
+        };
+        let mut args = self.client.clone();
+        let builder = if args.token.is_some() {
+            args.servers.sort_by_key(|url| url != server);
+            Client::builder().token(token)
+        } else {
+            // An operator key is sent to no other server.
+            args.servers = vec![server.clone()];
+            Client::builder().key(token.clone())
+        };
+        client::configure(&args, builder).connect().await.map_err(|error| match error.into() {
+            Failure::Unreachable(text) => Setback::lost(text),
+            refusal => Setback::new(Cause::Refused, refusal),
+        })
+    }
 }
+
+/// Lets the client's own timeout come first, because its error names the cause.
+const CLIENT_MARGIN: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 EXAMPLES

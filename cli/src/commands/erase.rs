@@ -4,14 +4,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use http_body_util::BodyExt as _;
+use hyper::Response;
 use hyper::body::Incoming;
-use hyper::{Response, StatusCode};
 use rollcall_shared::json;
 use rollcall_shared::wire::{self, ErasureReport};
 use tokio::time::timeout;
 
-use super::client::{self, OperatorError};
+use super::client::Operator;
 use super::filter::FilterArgs;
+use super::servers::{Effect, Servers, accept};
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
 use crate::output::progress::Progress;
@@ -71,27 +72,7 @@ impl Erase {
         Err(Failure::Refused(format!("the {task} is incomplete and must be repeated: {cause}")))
     }
 
-    /// Repeating an erasure is harmless, so any failure moves on to the next server.
     async fn start(&self) -> Result<Response<Incoming>, Failure> {
-        let mut refusal = None;
-        let mut cause = String::new();
-        for server in &self.client.servers {
-            match timeout(self.client.timeout_ms.0 + SERVER_WAIT, self.request(server)).await {
-                Ok(Ok(response)) if response.status() == StatusCode::OK => return Ok(response),
-                Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND => {
-                    let text = format!("{server} has no route /v1/erasures; upgrade all servers");
-                    refusal = Some(Failure::Refused(text));
-                }
-                Ok(Ok(response)) => refusal = Some(client::refusal(server, response).await),
-                Ok(Err(OperatorError::Key(failure))) => refusal = Some(failure),
-                Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
-                Err(_) => "timed out".clone_into(&mut cause),
-            }
-        }
-        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&self.client.servers, &cause)))
-    }
-
-    async fn request(&self, server: &str) -> Result<Response<Incoming>, OperatorError> {
         let FilterArgs { room, nested, prefix, user, sent_since } = self.filter.clone();
         let body = wire::Erase::new().user(user).room(room).prefix(prefix).dry_run(!self.yes);
         // An older server refuses these fields, even if they are false.
@@ -99,9 +80,12 @@ impl Erase {
             .nested(nested.then_some(true))
             .state(self.state.then_some(true))
             .sent_since_ms(sent_since);
-        let roots = self.client.roots();
-        let operator = client::operator(&roots, server, self.client.token.as_deref()).await?;
-        Ok(operator.post(&roots, "/v1/erasures", json::text(&body)).await?)
+        let attempt = async |operator: &Operator| {
+            let response = operator.post("/v1/erasures", json::text(&body)).await?;
+            accept(operator, response, "has no route /v1/erasures; upgrade all servers").await
+        };
+        let effect = if self.yes { Effect::Idempotent } else { Effect::Read };
+        Ok(Servers::new(&self.client).allow(SERVER_WAIT).request(effect, attempt).await?)
     }
 
     /// Shows the progress and the warnings. Returns the last report, which has `done` or `error`.

@@ -7,16 +7,17 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use http_body_util::BodyExt as _;
+use hyper::Method;
 use hyper::body::Incoming;
-use hyper::{Method, StatusCode};
 use rollcall_server::export::{self, Filter, Line, Totals};
 use rollcall_shared::id::Revision;
 use tokio::time::timeout;
 
 use super::backup::STORAGE_WAIT;
-use super::client::{self, OperatorError};
+use super::client::Operator;
 use super::filter::FilterArgs;
 use super::restore::BackupInput;
+use super::servers::{Effect, Servers, accept};
 use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -77,30 +78,11 @@ impl Export {
 
     /// Starts the export on the first server that accepts it.
     async fn request(&self) -> Result<Incoming, Failure> {
-        let args = &self.client;
         let path = format!("/v1/export?progress=true&{}", self.filter.query());
-        let mut refusal = None;
-        let mut cause = String::new();
-        for server in &args.servers {
-            let request = client::request_as_operator(args, server, Method::GET, &path);
-            match timeout(args.timeout_ms.0, request).await {
-                Ok(Ok(response)) => match response.status() {
-                    StatusCode::OK => return Ok(response.into_body()),
-                    StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                        return Err(client::refusal(server, response).await);
-                    }
-                    StatusCode::NOT_FOUND => {
-                        refusal
-                            .get_or_insert_with(|| Failure::Refused(format!("{server} {TOO_OLD}")));
-                    }
-                    _ => refusal = Some(client::refusal(server, response).await),
-                },
-                Ok(Err(OperatorError::Key(failure))) => return Err(failure),
-                Ok(Err(OperatorError::Unreachable(error))) => cause = format!("{server}: {error}"),
-                Err(_) => cause = format!("{server}: timed out"),
-            }
-        }
-        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
+        let start = async |operator: &Operator| {
+            accept(operator, operator.http_request(Method::GET, &path).await?, TOO_OLD).await
+        };
+        Ok(Servers::new(&self.client).request(Effect::Read, start).await?.into_body())
     }
 
     /// A full pipe blocks this thread, which is what slows the server down.

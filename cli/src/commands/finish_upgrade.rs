@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::client::{self, OperatorError};
+use super::client::{self, Operator};
+use super::servers::{Cause, Effect, Servers, Setback, accept};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
@@ -30,65 +31,39 @@ pub(crate) struct FinishUpgrade {
 
 impl FinishUpgrade {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let args = &self.client;
-        let mut refusal = None;
-        let mut cause = String::new();
-        // Repeating the request is harmless, so any failure moves on to the next server.
-        for server in &args.servers {
-            match self.finish(server).await {
-                Ok(Ok(body)) if args.json => return output::line(body),
-                Ok(Ok(body)) => {
-                    return output::line(format_args!("the storage format is {}", body["format"]));
-                }
-                // A gateway of an older release lacks the route, which explains less than any other refusal.
-                Ok(Err(Refusal::NoRoute)) => _ = refusal.get_or_insert_with(|| too_old(server)),
-                Ok(Err(Refusal::Other(failure))) | Err(OperatorError::Key(failure)) => {
-                    refusal = Some(failure);
-                }
-                Err(OperatorError::Unreachable(error)) => cause = error.to_string(),
-            }
+        let mut servers = Servers::new(&self.client);
+        let mut switched = servers.request(Effect::Idempotent, finish).await?;
+        let deadline = Instant::now() + self.client.timeout_ms.0 + SWITCH_TIME;
+        while switched.is_none() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            switched = servers.request(Effect::Idempotent, finish).await?;
         }
-        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
-    }
-
-    /// Repeats the request until the format has switched, and returns the last response's body.
-    async fn finish(&self, server: &str) -> Result<Result<Value, Refusal>, OperatorError> {
-        let limit = self.client.timeout_ms.0;
-        let timed_out = || OperatorError::Unreachable("timed out".into());
-        let deadline = Instant::now() + limit + SWITCH_TIME;
-        while Instant::now() < deadline {
-            let request = client::request_as_operator(&self.client, server, Method::POST, PATH);
-            let response = timeout(limit, request).await.map_err(|_| timed_out())??;
-            match response.status() {
-                StatusCode::ACCEPTED => sleep(POLL_INTERVAL).await,
-                StatusCode::OK => {
-                    let body = client::short_body(response).await.ok_or_else(timed_out)?;
-                    let body = serde_json::from_slice(&body);
-                    return Ok(Ok(body.map_err(client::RequestError::from)?));
-                }
-                StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
-                    return Ok(Err(Refusal::NoRoute));
-                }
-                _ => return Ok(Err(Refusal::Other(client::refusal(server, response).await))),
-            }
+        match switched {
+            Some(body) if self.client.json => output::line(body),
+            Some(body) => output::line(format_args!("the storage format is {}", body["format"])),
+            None => Err(Failure::Refused(NOT_SWITCHED.to_owned())),
         }
-        let message =
-            "the wait has ended, but the format has not switched yet; run `rollcall status`";
-        Ok(Err(Refusal::Other(Failure::Refused(message.to_owned()))))
     }
 }
 
-enum Refusal {
-    NoRoute,
-    Other(Failure),
+/// Returns the response's body if the format has switched.
+async fn finish(operator: &Operator) -> Result<Option<Value>, Setback> {
+    let response =
+        accept(operator, operator.http_request(Method::POST, PATH).await?, TOO_OLD).await?;
+    if response.status() == StatusCode::ACCEPTED {
+        return Ok(None);
+    }
+    let body = client::short_body(response).await.ok_or_else(|| Setback::lost("timed out"))?;
+    let body: Value = serde_json::from_slice(&body).map_err(Setback::lost)?;
+    if body["format"].is_null() {
+        return Err(Setback::new(Cause::TooOld, format!("{} {TOO_OLD}", operator.server)));
+    }
+    Ok(Some(body))
 }
 
-fn too_old(server: &str) -> Failure {
-    Failure::Refused(format!(
-        "{server} runs an older release; upgrade it, or name another --server"
-    ))
-}
-
+const TOO_OLD: &str = "runs an older release; upgrade it, or name another --server";
+const NOT_SWITCHED: &str =
+    "the wait has ended, but the format has not switched yet; run `rollcall status`";
 const PATH: &str = "/upgrade/finish";
 /// How long the coordinator takes to learn of the request and switch, on a prompt store.
 const SWITCH_TIME: Duration = Duration::from_secs(3);

@@ -10,7 +10,8 @@ use rollcall_shared::id::NodeId;
 use rollcall_shared::message::Status;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::client::OperatorError;
+use super::client::{Operator, OperatorError};
+use super::servers::{Cause, Effect, Servers, Setback};
 use super::signals::Signals;
 use super::{client, status};
 use crate::output;
@@ -163,9 +164,10 @@ async fn request_change(
     };
     let path = format!("/members?{query}");
     // Look up the credential on every attempt, because each server has its own operator key.
+    let operator = find_operator(args, &leader.url).await;
     let request = async {
-        match find_operator(args, &leader.url).await {
-            Some(operator) => Ok(operator.http_request(&args.roots(), Method::POST, &path).await?),
+        match operator {
+            Some(operator) => Ok(operator.http_request(Method::POST, &path).await?),
             // Without a credential, send the request anyway: the leader's error then names the missing credential.
             None => client::request_as_operator(args, &leader.url, Method::POST, &path).await,
         }
@@ -193,15 +195,15 @@ async fn request_change(
 
 /// The first server for which this command has a credential: the leader, or else one of `--server`, which forwards
 /// the request to the leader.
-async fn find_operator(args: &ClientArgs, leader: &str) -> Option<client::Operator> {
-    let roots = args.roots();
-    for server in std::iter::once(leader).chain(args.servers.iter().map(String::as_str)) {
-        let found = client::operator(&roots, server, args.token.as_deref()).await;
-        if let Some(operator) = found.ok().filter(|operator| operator.token.is_some()) {
-            return Some(operator);
-        }
-    }
-    None
+async fn find_operator(args: &ClientArgs, leader: &str) -> Option<Operator> {
+    let mut args = args.clone();
+    args.servers.retain(|server| server != leader);
+    args.servers.insert(0, leader.to_owned());
+    let with_credential = async |operator: &Operator| match operator.token {
+        Some(_) => Ok(operator.clone()),
+        None => Err(Setback::new(Cause::Denied, "no credential")),
+    };
+    Servers::new(&args).request(Effect::Read, with_credential).await.ok()
 }
 
 /// The server's response text for an accepted membership change. It must not change, because released versions of

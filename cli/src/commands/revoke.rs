@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use http_body_util::BodyExt as _;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use super::client::{self, OperatorError, RequestError};
+use super::client::Operator;
+use super::servers::{Cause, Effect, Servers, Setback, accept};
 use super::status::uptime;
 use crate::output;
 use crate::output::escape::Escaped;
@@ -128,42 +128,29 @@ impl Call<'_> {
         args: &ClientArgs,
         describe: impl Fn(&Value) -> String,
     ) -> Result<(), Failure> {
-        let mut refusal = None;
-        let mut cause = String::new();
-        // Repeating these calls is harmless, so any failure moves on to the next server.
-        for server in &args.servers {
-            match timeout(args.timeout_ms.0 + SERVER_WAIT, self.request(args, server)).await {
-                Ok(Ok(Ok(body))) if args.json => return output::line(body),
-                Ok(Ok(Ok(body))) => return output::line(describe(&body[self.result])),
-                Ok(Ok(Err(failure)) | Err(OperatorError::Key(failure))) => refusal = Some(failure),
-                Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
-                Err(_) => "timed out".clone_into(&mut cause),
-            }
-        }
-        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
+        let attempt = async |operator: &Operator| self.request(operator).await;
+        let body =
+            Servers::new(args).allow(SERVER_WAIT).request(Effect::Idempotent, attempt).await?;
+        if args.json { output::line(body) } else { output::line(describe(&body[self.result])) }
     }
 
-    async fn request(
-        &self,
-        args: &ClientArgs,
-        server: &str,
-    ) -> Result<Result<Value, Failure>, OperatorError> {
-        let roots = args.roots();
-        let operator = client::operator(&roots, server, args.token.as_deref()).await?;
+    async fn request(&self, operator: &Operator) -> Result<Value, Setback> {
         let response = match &self.body {
-            Some(body) => operator.post(&roots, self.path, body.clone()).await?,
-            None => operator.http_request(&roots, Method::DELETE, self.path).await?,
+            Some(body) => operator.post(self.path, body.clone()).await?,
+            None => operator.http_request(Method::DELETE, self.path).await?,
         };
-        let status = response.status();
-        let body = response.into_body().collect().await.map_err(RequestError::from)?.to_bytes();
+        let too_old = format!(
+            "returned {}: check that it runs version {} or later",
+            response.status(),
+            self.since
+        );
+        let body = accept(operator, response, &too_old).await?.into_body();
+        let body = body.collect().await.map_err(Setback::lost)?.to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-        if status == StatusCode::OK && !body[self.result].is_null() {
-            return Ok(Ok(body));
+        if body[self.result].is_null() {
+            return Err(Setback::new(Cause::TooOld, format!("{} {too_old}", operator.server)));
         }
-        let advice = format!("check that it runs version {} or later", self.since);
-        let cause =
-            body["message"].as_str().filter(|_| status != StatusCode::NOT_FOUND).unwrap_or(&advice);
-        Ok(Err(Failure::Refused(format!("{server} returned {status}: {}", Escaped::new(cause)))))
+        Ok(body)
     }
 }
 

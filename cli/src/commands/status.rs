@@ -6,11 +6,10 @@ mod held;
 mod latency;
 mod webhooks;
 
+use std::cell::OnceCell;
 use std::time::Duration;
 
 use clap::Args;
-use futures::StreamExt as _;
-use futures::stream::FuturesOrdered;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Response};
@@ -20,10 +19,11 @@ use rollcall_shared::json::{self, Json};
 use rollcall_shared::message::api::{StatusExtras, With};
 use rollcall_shared::message::{self, Health, MemberState, MemberStatus, Role};
 use rollcall_shared::wire;
-use tokio::time::timeout;
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
-use super::client;
-use super::client::OperatorError;
+use super::client::{self, Operator, OperatorError};
+use super::servers::{Cause, Credential, Effect, Servers, Setback};
 use crate::output;
 use crate::output::counted;
 use crate::output::escape::Escaped;
@@ -113,7 +113,7 @@ pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
     output::columns(&members(&checkup)).into_iter().try_for_each(output::line)
 }
 
-/// Fetches the cluster's status. All servers are queried concurrently, so that one that hangs adds little delay.
+/// Fetches the cluster's status.
 pub(super) async fn fetch_cluster_status(args: &ClientArgs) -> Result<Checkup, Failure> {
     Ok(report(args).await?.body.0)
 }
@@ -121,35 +121,48 @@ pub(super) async fn fetch_cluster_status(args: &ClientArgs) -> Result<Checkup, F
 /// Fetches the cluster's status, including webhooks. If a webhook has a backlog, prefers the details from the
 /// server that delivers it.
 async fn report(args: &ClientArgs) -> Result<Report, Failure> {
-    let ClientArgs { servers, timeout_ms, token, .. } = args;
-    let roots = args.roots();
-    let server_timeout = timeout_ms.0.min(SERVER_TIMEOUT);
-    let roots = &roots;
-    let responses = servers.iter().map(|server| async move {
-        let response = timeout(server_timeout, fetch(roots, server, token.as_deref())).await;
-        response.unwrap_or_else(|_| Err("request timed out".into())).map_err(|it| (server, it))
-    });
-    let mut responses: FuturesOrdered<_> = responses.collect();
-    let (mut found, mut why) = (None, None);
-    while let Some(response) = responses.next().await {
-        match response {
-            Ok(mut report) if report.body.0.health != Health::Unavailable => {
-                let extras = &mut report.body.1;
-                while webhooks::needs_sender(extras)
-                    && let Some(other) = responses.next().await
-                {
-                    let other = other.ok().map(|report| report.body.1);
-                    if let Some(other) = other.filter(webhooks::is_from_sender) {
-                        *extras = other;
-                    }
-                }
-                return Ok(report);
-            }
-            Ok(checkup) => found = found.or(Some(checkup)),
-            Err((server, error)) => why = why.or_else(|| Some(format!("{server}: {error}"))),
+    let mut servers = Servers::new(args).credential(Credential::KeyIfReadable);
+    let unavailable = OnceCell::new();
+    let has_report = Notify::new();
+    let available = async |operator: &Operator| {
+        let report = fetch(operator).await.map_err(Setback::unreachable)?;
+        if report.body.0.health != Health::Unavailable {
+            return Ok(report);
+        }
+        unavailable.get_or_init(|| report);
+        has_report.notify_one();
+        Err(Setback::new(Cause::Refused, "the cluster is unavailable"))
+    };
+    // During an outage, a report in hand should not wait a long `--timeout` for a frozen server.
+    let cutoff = async {
+        has_report.notified().await;
+        sleep(SERVER_TIMEOUT * (args.servers.len() as u32 - 1)).await;
+        Setback::unreachable("timed out")
+    };
+    let found = tokio::select! {
+        found = servers.request(Effect::Report, available) => found,
+        setback = cutoff => Err(setback),
+    };
+    let mut report = match found {
+        Ok(report) => report,
+        Err(setback) => return unavailable.into_inner().ok_or_else(|| setback.into()),
+    };
+    if webhooks::needs_sender(&report.body.1) && args.servers.len() > 1 {
+        servers.advance();
+        let mut servers = servers.limit(args.timeout_ms.0.min(SERVER_TIMEOUT));
+        if let Ok(extras) = servers.request(Effect::Report, extras_of_sender).await {
+            report.body.1 = extras;
         }
     }
-    found.ok_or_else(|| client::no_server_reachable(servers, &why.unwrap_or_default()))
+    Ok(report)
+}
+
+async fn extras_of_sender(operator: &Operator) -> Result<StatusExtras, Setback> {
+    let extras = fetch(operator).await?.body.1;
+    if !webhooks::is_from_sender(&extras) {
+        return Err(Setback::new(Cause::Refused, "another server delivers the webhooks"));
+    }
+    Ok(extras)
 }
 
 /// Fetches one server's status, as an operator if possible.
@@ -158,24 +171,23 @@ pub(super) async fn check(
     server: &str,
     token: Option<&str>,
 ) -> Result<Checkup, client::RequestError> {
-    Ok(fetch(roots, server, token).await?.body.0)
-}
-
-async fn fetch(
-    roots: &Roots,
-    server: &str,
-    token: Option<&str>,
-) -> Result<Report, client::RequestError> {
-    let response = match client::operator(roots, server, token).await {
-        Ok(operator) => operator.http_request(roots, Method::GET, "/v1/status").await?,
+    let operator = match client::operator(roots, server, token).await {
+        Ok(operator) => operator,
         Err(OperatorError::Unreachable(error)) => return Err(error),
         // Without the operator key, fetch the public part of the status.
-        Err(OperatorError::Key(_)) => client::get(roots, server, "/v1/status").await?,
+        Err(OperatorError::Key(_)) => {
+            Operator { server: server.to_owned(), token: None, roots: roots.clone() }
+        }
     };
+    Ok(fetch(&operator).await?.body.0)
+}
+
+async fn fetch(operator: &Operator) -> Result<Report, client::RequestError> {
+    let response = operator.http_request(Method::GET, "/v1/status").await?;
     let token_error = response.headers().get("rollcall-token-error");
     let token_error = token_error.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
     let With(body, complete) = read(response).await?;
-    Ok(Report { server: server.to_owned(), body, complete, token_error })
+    Ok(Report { server: operator.server.clone(), body, complete, token_error })
 }
 
 /// Parses the JSON body of a successful HTTP response.
@@ -282,7 +294,7 @@ pub(super) fn uptime(time: Duration) -> String {
     }
 }
 
-/// The timeout per server. A server responds within a second even without a leader.
+/// The wait per server for optional details. A server responds within a second even without a leader.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An upper bound on the size of a status response.
 const MAX_BODY_BYTES: usize = 1 << 20;

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt as _};
 use http_body_util::BodyExt as _;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
-use tokio::time::timeout;
 
-use super::client::{self, OperatorError, RequestError};
+use super::client::Operator;
+use super::servers::{Cause, Effect, Servers, Setback, accept};
 use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -16,51 +15,23 @@ use crate::settings::flags::ClientArgs;
 
 /// Returns the report at `path` from the first server that provides it.
 pub(super) async fn fetch(args: &ClientArgs, path: &str) -> Result<Value, Failure> {
-    let mut refusal = None;
-    let mut cause = String::new();
-    let limit = args.timeout_ms.0 + COLLECTION_TIME;
-    let mut servers = args.servers.iter();
-    let mut requests = FuturesUnordered::new();
-    loop {
-        requests.extend(servers.next().map(|server| timeout(limit, request(args, server, path))));
-        let Ok(next) = timeout(HEAD_START, requests.next()).await else { continue };
-        let Some(result) = next else { break };
-        match result {
-            Ok(Ok(Ok(report))) => return Ok(report),
-            Ok(Ok(Err(failure)) | Err(OperatorError::Key(failure))) => refusal = Some(failure),
-            Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
-            Err(_) => "timed out".clone_into(&mut cause),
-        }
-    }
-    Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
+    let attempt = async |operator: &Operator| request(operator, path).await;
+    Ok(Servers::new(args).allow(COLLECTION_TIME).request(Effect::Report, attempt).await?)
 }
 
-/// Returns the server's report or its refusal.
-async fn request(
-    args: &ClientArgs,
-    server: &str,
-    path: &str,
-) -> Result<Result<Value, Failure>, OperatorError> {
-    let unsupported = || {
-        let advice = "upgrade it, or pass a server of version 0.6.0 or later with --server";
-        Failure::Refused(format!("{server} does not provide this report; {advice}"))
-    };
-    let response = client::request_as_operator(args, server, Method::GET, path).await?;
-    Ok(match response.status() {
-        StatusCode::OK => {
-            let body = response.into_body().collect().await.map_err(RequestError::from)?;
-            let report: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-            if report["servers"].is_array() { Ok(report) } else { Err(unsupported()) }
-        }
-        StatusCode::NOT_FOUND => Err(unsupported()),
-        StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE => {
-            Err(match client::refusal(server, response).await {
-                Failure::Refused(text) => Failure::Refused(format!("{text}\n{ACCESS_ADVICE}")),
-                other => other,
-            })
-        }
-        _ => Err(client::refusal(server, response).await),
-    })
+async fn request(operator: &Operator, path: &str) -> Result<Value, Setback> {
+    let response = operator.http_request(Method::GET, path).await?;
+    if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE) {
+        let setback = Setback::of(operator, response).await;
+        return Err(Setback { text: format!("{}\n{ACCESS_ADVICE}", setback.text), ..setback });
+    }
+    let body = accept(operator, response, TOO_OLD).await?.into_body();
+    let body = body.collect().await.map_err(Setback::lost)?;
+    let report: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    if !report["servers"].is_array() {
+        return Err(Setback::new(Cause::TooOld, format!("{} {TOO_OLD}", operator.server)));
+    }
+    Ok(report)
 }
 
 /// A line for each server whose data a report lacks.
@@ -104,7 +75,6 @@ pub(super) fn table<const N: usize>(
 
 /// How long a server waits for a leader and, up to twice, for the other servers before it responds without them.
 const COLLECTION_TIME: Duration = Duration::from_secs(12);
-/// How long a server may be silent before the next one is asked as well.
-const HEAD_START: Duration = Duration::from_secs(1);
+const TOO_OLD: &str = "does not provide this report; upgrade it, or pass a server of version 0.6.0 or later with --server";
 const ACCESS_ADVICE: &str = "set ROLLCALL_TOKEN to an admin token, which must be static while there is no quorum; \
                              `rollcall status` prints why a token is refused";

@@ -1,11 +1,12 @@
 //! `rollcall webhook`: operator actions on the undelivered events of a webhook endpoint.
 
 use clap::{Args, Subcommand};
-use hyper::Method;
+use hyper::header::CONTENT_TYPE;
+use hyper::{Method, StatusCode};
 use serde_json::json;
-use tokio::time::timeout;
 
-use super::client::{self, OperatorError};
+use super::client::Operator;
+use super::servers::{Cause, Effect, Servers, Setback};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
@@ -45,35 +46,27 @@ struct Skip {
 impl Webhook {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let Self { action: Action::Skip(skip), client: args } = self;
-        let (mut refusal, mut cause) = (None, String::new());
-        // Repeating a skip is harmless, so any failure moves on to the next server.
-        for server in &args.servers {
-            match timeout(args.timeout_ms.0, skip.request(&args, server)).await {
-                Ok(Ok(None)) => return skip.print(args.json),
-                Ok(Ok(Some(failure)) | Err(OperatorError::Key(failure))) => refusal = Some(failure),
-                Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
-                Err(_) => "timed out".clone_into(&mut cause),
-            }
-        }
-        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&args.servers, &cause)))
+        let attempt = async |operator: &Operator| skip.request(operator).await;
+        Servers::new(&args).request(Effect::Idempotent, attempt).await?;
+        skip.print(args.json)
     }
 }
 
 impl Skip {
-    /// Returns the server's refusal, if there is one.
-    async fn request(
-        &self,
-        args: &ClientArgs,
-        server: &str,
-    ) -> Result<Option<Failure>, OperatorError> {
+    async fn request(&self, operator: &Operator) -> Result<(), Setback> {
         let path = format!("/webhooks/skip?name={}&revision={}", self.endpoint, self.revision);
-        let roots = args.roots();
-        let operator = client::operator(&roots, server, args.token.as_deref()).await?;
-        let response = operator.http_request(&roots, Method::POST, &path).await?;
+        let response = operator.http_request(Method::POST, &path).await?;
         if response.status().is_success() {
-            return Ok(None);
+            return Ok(());
         }
-        Ok(Some(client::refusal(server, response).await))
+        // An unknown endpoint or event is a 404 in JSON, and a missing route is one in text.
+        let is_unknown = response.status() == StatusCode::NOT_FOUND
+            && response
+                .headers()
+                .get(CONTENT_TYPE)
+                .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
+        let setback = Setback::of(operator, response).await;
+        Err(if is_unknown { Setback { cause: Cause::Final, ..setback } } else { setback })
     }
 
     fn print(&self, is_json: bool) -> Result<(), Failure> {

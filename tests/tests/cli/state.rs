@@ -137,8 +137,7 @@ async fn a_commit_is_read_from_standard_input_and_a_list_has_every_page() {
 async fn a_change_whose_response_is_lost_is_applied_once() {
     let server = Server::start();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let urls =
-        format!("ws://{}/ws,{}", listener.local_addr().expect("the socket is bound"), server.url());
+    let url = format!("ws://{}/ws", listener.local_addr().expect("the socket is bound"));
     let lose_response = async {
         let (mut client, _) = listener.accept().await.expect("the command connects");
         let upstream = TcpStream::connect(server.address()).await.expect("the server listens");
@@ -147,8 +146,12 @@ async fn a_change_whose_response_is_lost_is_applied_once() {
             _ = copy(&mut client, &mut request) => {}
             _ = response.read_u8() => {}
         }
+        drop(client);
+        let (mut client, _) = listener.accept().await.expect("the command repeats the request");
+        let mut upstream = TcpStream::connect(server.address()).await.expect("the server listens");
+        let _ = tokio::io::copy_bidirectional(&mut client, &mut upstream).await;
     };
-    tokio::join!(lose_response, succeeds(&urls, "append hall log once --if-revision 0", ""));
+    tokio::join!(lose_response, succeeds(&url, "append hall log once --if-revision 0", ""));
     assert_eq!(succeeds(&server.url(), "get hall log", "").await, r#""once""#);
 }
 

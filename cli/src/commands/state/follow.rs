@@ -14,8 +14,9 @@ use rollcall_shared::json::{self, Json as _};
 use rollcall_shared::wire::{StateChanged, StateEntries, StateOperation, tag};
 use tokio::time::{sleep, timeout};
 
-use super::api::{Api, Failed, PAUSE, parameter};
-use crate::commands::client;
+use super::api::{self, Api, parameter};
+use crate::commands::client::{self, Operator};
+use crate::commands::servers::{Effect, Setback};
 use crate::commands::signals::Signals;
 use crate::commands::watch::{Replay, clock};
 use crate::output;
@@ -76,31 +77,28 @@ impl Watch {
                 "/v1/events?state={state}&presence=false{rooms}{keys}{}",
                 parameter(("cursor", &cursor))
             );
-            let attempt = async |api: &Api| {
+            let attempt = async |operator: &Operator| {
                 let mut replay = Replay::default();
                 if !has_started || !api.args.json {
                     // A server without room state would accept the stream and send nothing. It lacks this route.
-                    let response = api.send(Request::builder(), &probe, "").await?;
+                    let response = api::send(operator, Request::builder(), &probe, "").await?;
                     let page: serde_json::Value =
-                        serde_json::from_str(&api.body(response).await?).unwrap_or_default();
+                        serde_json::from_str(&api::text(response).await?).unwrap_or_default();
                     replay.until = page["revision"].as_u64().map(Revision);
                 }
-                Stream::open(api, &path, replay).await
+                Stream::open(operator, &path, replay).await
             };
-            match api.retry(attempt).await {
+            match api.servers.request(Effect::Read, attempt).await {
                 Ok((stream, first)) => {
                     has_started = true;
                     stream.print(first, &mut cursor, api.args.json).await?;
-                    api.switch_server();
+                    api.servers.advance();
                 }
-                Err(Failed { failure, retry_after: Some(wait), .. }) if has_started => {
-                    output::stderr_line(format_args!(
-                        "warning: {}; retrying",
-                        Escaped::new(&failure.to_string())
-                    ));
+                Err(Setback { text, retry_after: Some(wait), .. }) if has_started => {
+                    output::stderr_line(format_args!("warning: {}; retrying", Escaped::new(&text)));
                     sleep(wait).await;
                 }
-                Err(failed) => return Err(failed.failure),
+                Err(setback) => return Err(setback.into()),
             }
             sleep(PAUSE).await;
         }
@@ -110,18 +108,22 @@ impl Watch {
 impl Stream {
     /// Opens the stream and waits for its `Subscribed` event. A server that is temporarily unable to serve sends its
     /// error as a comment instead.
-    async fn open(api: &Api, path: &str, replay: Replay) -> Result<(Self, String), Failed> {
-        let body = api.send(Request::builder(), path, "").await?.into_body();
+    async fn open(
+        operator: &Operator,
+        path: &str,
+        replay: Replay,
+    ) -> Result<(Self, String), Setback> {
+        let body = api::send(operator, Request::builder(), path, "").await?.into_body();
         let mut stream = Self { body, received: Vec::new(), replay };
         while let Some(event) = stream.next().await {
             if field(&event, "event").is_some() {
                 return Ok((stream, event));
             }
             if let Some(error) = field(&event, "").filter(|it| it.starts_with('{')) {
-                return Err(api.refusal(StatusCode::SERVICE_UNAVAILABLE, error));
+                return Err(api::refusal(operator, StatusCode::SERVICE_UNAVAILABLE, error));
             }
         }
-        Err(api.unreachable("the event stream ended", false))
+        Err(Setback::lost("the event stream ended"))
     }
 
     /// The lines of the next event or comment, or `None` if the stream has ended or stalled.
@@ -230,3 +232,5 @@ fn field<'a>(event: &'a str, name: &str) -> Option<&'a str> {
 
 /// A stream is resumed on another server after three default heartbeats without any data.
 const MAX_SILENCE: Duration = Duration::from_secs(15);
+/// The pause before a stream is reopened.
+const PAUSE: Duration = Duration::from_millis(100);
