@@ -2,7 +2,8 @@
 //! and PyPI packages, and on Linux as a Debian package. It adds the JavaScript and Python clients.
 //!
 //! `cli/Cargo.toml` lists the Debian package's contents, and the hand-written files are in `packaging`. [`mod@check`]
-//! validates those files, and the `packages` test installs and runs the results.
+//! validates those files, and the `packages` test installs and runs the results. Size budgets belong there too, so that
+//! they never fail a user's build.
 
 pub(crate) mod check;
 mod registries;
@@ -26,30 +27,34 @@ pub(crate) struct Dist {
 impl Dist {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result {
         npm::require_node()?;
+        // These depend on what the machine has installed, so they precede the long build.
+        tools::flit(workspace)?;
+        let third_party = Notices::collect(workspace)?;
         let dist = workspace.root.join("target/dist");
         if let Some(binary) = &self.binary {
-            pack(workspace, &std::path::absolute(binary)?, &dist)?;
+            pack(workspace, &std::path::absolute(binary)?, &third_party, &dist)?;
         } else {
             web::run(workspace)?;
             dev::build_release(workspace)?;
-            build(workspace, "release", &dist)?;
+            build(workspace, "release", &third_party, &dist)?;
         }
-        for entry in fs::read_dir(&dist)? {
+        for entry in fs::read_dir(&dist)?.chain(fs::read_dir(dist.join(REGISTRY))?) {
             let entry = entry?;
             if entry.file_type()?.is_file() {
                 let (path, size) = (entry.path(), entry.metadata()?.len());
                 eprintln!("wrote {} ({:.1} MB)", path.display(), size as f64 / 1e6);
             }
         }
+        if let Err(error) = check_static(&dist) {
+            eprintln!("warning: the packages may not run on other distributions: {error}");
+        }
         Ok(())
     }
 }
 
 /// Builds all packages in `dist`, from the existing binary of this cargo profile.
-fn build(workspace: &Workspace, profile: &str, dist: &Path) -> Result {
-    pack(workspace, &workspace.binary(profile), dist)?;
-    let limit = if profile == "release" { PROGRAM_BYTES } else { PROGRAM_BYTES_WITHOUT_LTO };
-    check_program(&dist.join(TREE).join("rollcall"), limit)?;
+fn build(workspace: &Workspace, profile: &str, third_party: &Notices, dist: &Path) -> Result {
+    pack(workspace, &workspace.binary(profile), third_party, dist)?;
     if IS_LINUX {
         tools::cargo_deb(workspace)?;
         let tree = workspace.root.join(DEBIAN_TREE);
@@ -65,30 +70,27 @@ fn build(workspace: &Workspace, profile: &str, dist: &Path) -> Result {
 
 /// Replaces the directory `dist` with one that holds the clients, and the archive and the npm and PyPI packages of
 /// `binary`.
-fn pack(workspace: &Workspace, binary: &Path, dist: &Path) -> Result {
+fn pack(workspace: &Workspace, binary: &Path, third_party: &Notices, dist: &Path) -> Result {
     if dist.exists() {
         fs::remove_dir_all(dist)?;
     }
     let name = format!("{TREE}-{VERSION}-{}-{}", std::env::consts::ARCH, std::env::consts::OS);
     write_tree(workspace, binary, &dist.join(&name))?;
-    let third_party = Notices::collect(workspace)?;
     fs::write(dist.join(&name).join(notices::FILE), third_party.of_binary())?;
-    tools::compress(dist, &name, &format!("{name}.tar.gz"))?;
+    tools::compress(dist, &[&name], &format!("{name}.tar.gz"))?;
     fs::rename(dist.join(name), dist.join(TREE))?;
+    fs::create_dir(dist.join(REGISTRY))?;
     registries::pack(workspace, &dist.join(TREE), dist)?;
     let of_client = third_party.of_client(workspace)?.into_bytes();
     npm::pack(workspace, dist, web::Files::from([(notices::FILE.to_owned(), of_client)]))?;
+    fs::copy(dist.join(npm::TARBALL), dist.join(REGISTRY).join(npm::TARBALL))?;
     python::build_wheel(workspace, dist).map(drop)
 }
 
-/// Checks that the stripped binary is small and, on Linux, needs no shared library.
-fn check_program(program: &Path, limit: u64) -> Result {
-    let size = fs::metadata(program)?.len();
-    if size > limit {
-        return Err(format!("the program has {size} bytes, of {limit} at most").into());
-    }
-    let headers = Task::words("readelf --program-headers").arg(program.display().to_string());
-    if IS_LINUX && headers.output(Path::new("."))?.contains("INTERP") {
+/// Checks that the packed binary needs no shared library on Linux.
+fn check_static(dist: &Path) -> Result {
+    let headers = Task::words("readelf --program-headers rollcall");
+    if IS_LINUX && headers.output(&dist.join(TREE))?.contains("INTERP") {
         return Err(
             "the program is not static; build it with glibc 2.34 or later and its libc.a".into()
         );
@@ -132,10 +134,8 @@ const TREE: &str = "rollcall";
 /// The directory in which `cli/Cargo.toml` expects the generated files of the Debian package.
 const DEBIAN_TREE: &str = "target/debian-tree";
 
-/// The size limit of the stripped binary, in bytes.
-const PROGRAM_BYTES: u64 = 32_000_000;
-/// The same limit for the `release-test` profile, whose binary is about 50 % larger.
-const PROGRAM_BYTES_WITHOUT_LTO: u64 = 48_000_000;
+/// The directory with the npm packages in the form that a registry needs.
+const REGISTRY: &str = "registry";
 
 /// Repository files that are copied into the archive.
 const EXTRA_FILES: [&str; 5] =

@@ -5,6 +5,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde_json::{Value, json};
+
 use crate::process::{Result, Task, on_path};
 use crate::web::{self, Files};
 use crate::workspace::Workspace;
@@ -40,11 +42,28 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path, mut files: Files) -> Resul
     add(workspace, &mut files, "protocol.d.ts", "docs/reference/schema/rollcall.d.ts")?;
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
-    files.insert("package.json".to_owned(), manifest().into_bytes());
+    files.insert("package.json".to_owned(), manifest(repository()).into_bytes());
     web::sync_dir(&dir.join("package"), &files)?;
     translate(workspace, &dir.join("package"))?;
-    tools::compress(dir, "package", TARBALL)?;
+    compress(dir, TARBALL)
+}
+
+/// Replaces the directory `package` in `dir` with a tarball.
+pub(crate) fn compress(dir: &Path, tarball: &str) -> Result {
+    // The public registry rejects a tarball that has entries for directories.
+    let files = Task::words("find package -type f").output(dir)?;
+    let mut files: Vec<_> = files.lines().collect();
+    files.sort_unstable();
+    tools::compress(dir, &files, tarball)?;
     Ok(fs::remove_dir_all(dir.join("package"))?)
+}
+
+/// The `repository` field of a package that GitHub Actions builds. Trusted publishing requires it to name the
+/// workflow's repository.
+pub(crate) fn repository() -> Option<Value> {
+    let server = std::env::var("GITHUB_SERVER_URL").ok()?;
+    let name = std::env::var("GITHUB_REPOSITORY").ok()?;
+    Some(json!({ "type": "git", "url": format!("git+{server}/{name}.git") }))
 }
 
 /// Adds the translation of the package's WebAssembly module, for runtimes without WebAssembly.
@@ -79,7 +98,7 @@ const PAGES: [&str; 7] = [
 
 /// The output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
 const OUTPUT: &str = "target/npm";
-const TARBALL: &str = concat!("rollcall-client-", env!("CARGO_PKG_VERSION"), ".tgz");
+pub(crate) const TARBALL: &str = concat!("rollcall-client-", env!("CARGO_PKG_VERSION"), ".tgz");
 
 fn tarball(workspace: &Workspace) -> PathBuf {
     workspace.root.join(OUTPUT).join(TARBALL)
@@ -109,7 +128,9 @@ fn add(workspace: &Workspace, files: &mut Files, name: &str, source: &str) -> Re
 /// peer dependencies have no version range, because npm would refuse the whole package next to another version.
 /// Bundlers for edge runtimes also set `browser`, so their conditions precede it in `./server`.
 /// `typesVersions` is for TypeScript's `node10` resolution, the default with CommonJS, which ignores `exports`.
-fn manifest() -> String {
+fn manifest(repository: Option<Value>) -> String {
+    let repository =
+        repository.map(|value| format!("\n  \"repository\": {value},")).unwrap_or_default();
     let version = env!("CARGO_PKG_VERSION");
     let entries = ENTRIES.map(|(entry, file)| {
         format!(r#""./{entry}": {{ "types": "./{file}.d.ts", "default": "./{file}.js" }},"#)
@@ -121,7 +142,7 @@ fn manifest() -> String {
   "name": "rollcall-client",
   "version": "{version}",
   "description": "JavaScript client for Rollcall, a WebSocket server for presence and pub/sub messaging",
-  "license": "MIT OR Apache-2.0",
+  "license": "MIT OR Apache-2.0",{repository}
   "keywords": ["presence", "directory", "sequence", "websocket", "wasm"],
   "type": "module",
   "exports": {{
@@ -186,9 +207,10 @@ mod tests {
 
     #[test]
     fn the_manifest_is_json_with_its_conditions_in_order() {
-        let text = manifest();
-        let json: serde_json::Value = serde_json::from_str(&text).expect("package.json is JSON");
+        let text = manifest(Some(json!({ "type": "git" })));
+        let json: Value = serde_json::from_str(&text).expect("package.json is JSON");
         assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
+        assert_eq!(json["repository"]["type"], "git");
         let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("no {needle}"));
         assert!(position("\"types\": \"./") < position("\"browser\": \"./"));
         assert!(position("\"browser\": \"./") < position("\"node\": \"./"));

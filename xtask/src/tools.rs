@@ -451,15 +451,16 @@ pub(crate) fn build_book(workspace: &Workspace, source: &Path, site: &Path) -> R
         .run(&workspace.root)
 }
 
-/// Compresses the directory `tree` of `dir` into the file `archive` beside it.
-pub(crate) fn compress(dir: &Path, tree: &str, archive: &str) -> Result {
+/// Compresses these paths within `dir` into the file `archive` in `dir`.
+pub(crate) fn compress(dir: &Path, paths: &[&str], archive: &str) -> Result {
     let tar = if cfg!(target_os = "linux") {
         "tar --sort=name --owner=0 --group=0"
     } else {
         "tar --uid 0 --gid 0"
     };
     Task::words(tar)
-        .args(["--numeric-owner", "-czf", archive, tree])
+        .args(["--numeric-owner", "-czf", archive])
+        .args(paths.iter().copied())
         // Without `COPYFILE_DISABLE`, tar on macOS adds an extra file with each file's extended attributes.
         .env("COPYFILE_DISABLE", "1")
         .run(dir)

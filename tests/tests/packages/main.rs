@@ -5,6 +5,7 @@
 mod managers;
 mod notices;
 mod pages;
+mod registry;
 
 use std::{
     env, fs,
@@ -50,6 +51,10 @@ async fn the_main_npm_package_finds_the_binary_or_names_its_package() {
     let alone = npx().arg("dev").output().await.unwrap();
     let errors = String::from_utf8_lossy(&alone.stderr);
     assert!(!alone.status.success() && errors.contains("rollcall-server-linux-"), "{errors}");
+    let script = "Object.defineProperty(process, 'arch', { value: 's390x' }); require('rollcall-server/rollcall')";
+    let unsupported = user.command("node").args(["-e", script]).output().await.unwrap();
+    let errors = String::from_utf8_lossy(&unsupported.stderr);
+    assert!(errors.contains("there is no package rollcall-server-linux-s390x"), "{errors}");
     install(platform_package()).await;
     assert_eq!(npx().arg("no-such-command").output().await.unwrap().status.code(), Some(2));
     chat_through_dev("npx-main", npx()).await;
@@ -154,7 +159,9 @@ impl User {
         let (directory, path) = (new_directory(), env::var_os("PATH").expect("PATH is set"));
         let programs = directory.path().join("programs");
         fs::create_dir(&programs).unwrap();
-        for name in ["node", "npm", "npx", "sh", "dirname", "sed", "uname", "readlink"] {
+        for name in
+            ["node", "npm", "npx", "sh", "dirname", "sed", "uname", "readlink", "tar", "gzip"]
+        {
             let found = env::split_paths(&path).map(|dir| dir.join(name)).find(|it| it.is_file());
             symlink(found.expect(name), programs.join(name)).unwrap();
         }
@@ -175,10 +182,12 @@ fn platform_package() -> PathBuf {
     package("rollcall-server-linux-", ".tgz")
 }
 
+fn packages() -> PathBuf {
+    env::var_os("ROLLCALL_PACKAGES").map_or_else(|| root().join("target/dist"), PathBuf::from)
+}
+
 fn package(start: &str, end: &str) -> PathBuf {
-    let directory =
-        env::var_os("ROLLCALL_PACKAGES").map_or_else(|| root().join("target/dist"), PathBuf::from);
-    let files = fs::read_dir(directory).expect("`cargo xtask dist` writes the packages");
+    let files = fs::read_dir(packages()).expect("`cargo xtask dist` writes the packages");
     let mut files = files.map(|file| file.unwrap().path());
     let is_wanted = |name: &str| name.starts_with(start) && name.ends_with(end);
     files.find(|file| is_wanted(&file.file_name().unwrap().to_string_lossy())).expect(start)

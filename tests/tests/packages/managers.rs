@@ -83,7 +83,7 @@ fn manager(user: &User, program: &Path, words: &str) -> Command {
     command
 }
 
-fn tool(file: &str) -> PathBuf {
+pub(crate) fn tool(file: &str) -> PathBuf {
     root().join("target/tools/javascript/node_modules").join(file)
 }
 

@@ -1,8 +1,9 @@
-//! The `dist` and `deployment files` steps of `cargo xtask test`: validate the Debian package and the hand-written
-//! files with their respective tools.
+//! The `dist`, `crates` and `deployment files` steps of `cargo xtask test`: validate the Debian package, the published
+//! crates and the hand-written files with their respective tools.
 
 use std::fs;
 
+use crate::notices::Notices;
 use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
@@ -10,10 +11,21 @@ use crate::workspace::Workspace;
 /// The directory of the packages under test. It is not `target/dist`, so that they are never shipped by mistake.
 pub(crate) const PACKAGES: &str = "target/packages";
 
-/// Builds the packages with this cargo profile, then validates the Debian package's configuration and systemd unit.
+/// The size budget of the stripped binary. It is set for the `release-test` profile, whose binary is the larger one.
+const BINARY_BUDGET_BYTES: u64 = 48_000_000;
+
+/// Builds the packages with this cargo profile, then validates the binary's size and linkage, and the Debian package's
+/// configuration and systemd unit.
 pub(crate) fn debian(workspace: &Workspace, profile: &str) -> Result {
     let dist = workspace.root.join(PACKAGES);
-    super::build(workspace, profile, &dist)?;
+    super::build(workspace, profile, &Notices::collect(workspace)?, &dist)?;
+    super::check_static(&dist)?;
+    let size = fs::metadata(dist.join(super::TREE).join("rollcall"))?.len();
+    if size > BINARY_BUDGET_BYTES {
+        let advice =
+            format!("shrink it to {BINARY_BUDGET_BYTES}, or raise the budget in {}", file!());
+        return Err(format!("the binary has {size} bytes; {advice}").into());
+    }
     let unpacked = dist.join("unpacked");
     for entry in fs::read_dir(&dist)? {
         let package = entry?.path();
@@ -36,6 +48,17 @@ pub(crate) fn debian(workspace: &Workspace, profile: &str) -> Result {
         return Err("the package does not make the user that its unit names".into());
     }
     Ok(())
+}
+
+/// Packs the crates for crates.io, which fails if one of them needs an unpublished crate. Only the release workflow
+/// also builds the results, because that compiles their dependencies again.
+pub(crate) fn crates(workspace: &Workspace) -> Result {
+    let workflow = fs::read_to_string(workspace.root.join(".github/workflows/release.yml"))?;
+    let names = workflow.lines().find_map(|line| line.strip_prefix("  CRATES: "));
+    let names = names.ok_or("release.yml does not list the published crates in `env.CRATES`")?;
+    Task::words("cargo package --locked --allow-dirty --no-verify --target-dir target/crates")
+        .args(names.split(' ').map(|name| format!("--package={name}")))
+        .run(&workspace.root)
 }
 
 /// Validates the Docker and Kubernetes files and the GitHub workflows.

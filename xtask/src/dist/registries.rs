@@ -1,7 +1,9 @@
 //! Packs the binary for npm and PyPI under the name `rollcall-server`. It publishes nothing.
 //!
-//! On npm, each platform has a package with the binary. `rollcall-server` lists them as optional peers, because a package
-//! manager looks up even optional dependencies in the registry, which lacks them. Yarn and `npm ci` would then fail.
+//! On npm, each platform has a package with the binary, and `rollcall-server` has two forms:
+//! - For a registry, it lists them as optional dependencies, so that a package manager installs the matching one.
+//! - For installs from files, it lists them as optional peers. A package manager looks up even optional dependencies in
+//!   the registry, and Yarn and `npm ci` fail if it lacks them.
 
 use std::env::consts::{ARCH, OS};
 use std::fs;
@@ -9,38 +11,41 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use super::{VERSION, copy_into};
+use super::{REGISTRY, VERSION, copy_into};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{notices, tools};
+use crate::{notices, npm};
 
 /// `tree` has the contents of the archive.
 pub(super) fn pack(workspace: &Workspace, tree: &Path, dist: &Path) -> Result {
     let program = tree.join("rollcall");
     let notices = tree.join(notices::FILE);
-    let platform = PLATFORMS.iter().find(|platform| platform.rust == (OS, ARCH));
-    let platform = platform.ok_or_else(|| format!("there are no packages for {ARCH} {OS}"))?;
+    let Some(platform) = PLATFORMS.iter().find(|platform| platform.rust == (OS, ARCH)) else {
+        eprintln!("warning: omitting the server's npm and PyPI packages, which lack {ARCH} {OS}");
+        return Ok(());
+    };
     let (name, (os, cpu)) = (platform.npm_name(), platform.node);
     // Name each platform package's command after the package itself. When npm skips the packages of other platforms, it
     // removes their commands, so a shared name would be removed too.
     let fields =
         json!({ "bin": { &name: "rollcall" }, "os": [os], "cpu": [cpu], "preferUnplugged": true });
     pack_for_npm(workspace, &name, fields, &[&program, &notices], dist)?;
-    let peers = |value: Value| -> Map<_, _> {
-        PLATFORMS.iter().map(|it| (it.npm_name(), value.clone())).collect()
+    let registry = dist.join(REGISTRY);
+    fs::copy(dist.join(tarball(&name)), registry.join(tarball(&name)))?;
+
+    let each_platform = |value: Value| -> Map<_, _> {
+        PLATFORMS.iter().map(|platform| (platform.npm_name(), value.clone())).collect()
     };
-    let fields = json!({
-        "bin": { "rollcall": "rollcall" },
-        "peerDependencies": peers(VERSION.into()),
-        "peerDependenciesMeta": peers(json!({ "optional": true })),
+    let for_files = json!({
+        "peerDependencies": each_platform(VERSION.into()),
+        "peerDependenciesMeta": each_platform(json!({ "optional": true })),
     });
-    pack_for_npm(
-        workspace,
-        NAME,
-        fields,
-        &[&workspace.root.join("packaging/npm/rollcall"), &notices],
-        dist,
-    )?;
+    let for_registry = json!({ "optionalDependencies": each_platform(VERSION.into()) });
+    let launcher = workspace.root.join("packaging/npm/rollcall");
+    for (mut fields, dir) in [(for_files, dist), (for_registry, &registry)] {
+        fields["bin"] = json!({ "rollcall": "rollcall" });
+        pack_for_npm(workspace, NAME, fields, &[&launcher, &notices], dir)?;
+    }
     Task::words("python3 packaging/pypi/build_wheel.py")
         .args([VERSION, platform.wheel_tags])
         .args([&*program, &notices, dist].map(|path| path.display().to_string()))
@@ -59,6 +64,9 @@ fn pack_for_npm(
     manifest["description"] =
         "A replicated WebSocket server for presence and pub/sub messaging".into();
     manifest["license"] = env!("CARGO_PKG_LICENSE").into();
+    if let Some(repository) = npm::repository() {
+        manifest["repository"] = repository;
+    }
     let dir = dist.join("package");
     fs::create_dir(&dir)?;
     fs::write(dir.join("package.json"), format!("{manifest:#}\n"))?;
@@ -67,8 +75,11 @@ fn pack_for_npm(
     }
     fs::copy(workspace.root.join("packaging/description.txt"), dir.join("README.md"))?;
     copy_into(workspace, &["LICENSE-MIT", "LICENSE-APACHE"], &dir)?;
-    tools::compress(dist, "package", &format!("{name}-{VERSION}.tgz"))?;
-    Ok(fs::remove_dir_all(dir)?)
+    npm::compress(dist, &tarball(name))
+}
+
+fn tarball(name: &str) -> String {
+    format!("{name}-{VERSION}.tgz")
 }
 
 /// An operating system and a CPU architecture, as each ecosystem names them.

@@ -32,6 +32,7 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
     let needs = [optimized.step, "node", "systemd", "flit", "cargo-deb", "cargo-bundle-licenses"];
     steps.push(call(Package, "dist", &needs, dist).on(Lane::Package));
+    steps.push(call(Package, "crates", &[], dist::check::crates));
     steps.extend(checks(workspace));
     steps
         .extend(suites(workspace, optimized, server).into_iter().map(|step| step.on(Lane::Suites)));
