@@ -1,10 +1,18 @@
-# Builds every artifact of a version and attaches it to a draft release. It publishes to no package registry.
+# Builds every artifact of a version and attaches it to a draft release. Each `publish-` job is off until its
+# repository variable is `true`; see docs/internals/releasing.md. This workflow has never run.
 name: release
 on:
   push:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  # Each crate follows its dependencies.
+  CRATES: rollcall-config-files rollcall-shared rollcall-client
+defaults:
+  run:
+    # Naming the shell turns on `pipefail`.
+    shell: bash
 jobs:
   version:
     runs-on: ubuntu-latest
@@ -25,22 +33,42 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: cargo xtask dist
+      - name: Check that the binary is static, as the wheel's tags promise
+        if: runner.os == 'Linux'
+        run: |
+          headers=$(readelf --program-headers target/dist/rollcall/rollcall)
+          [[ $headers != *INTERP* ]]
       - name: Run the npm package and the wheel
         run: |
           npx --yes ./target/dist/rollcall-server-*-*-*.tgz --version
           pipx run --spec ./target/dist/rollcall_server-*.whl rollcall --version
       # Every platform builds the same clients and package `rollcall-server`, so only one uploads them.
       - if: matrix.runner != 'ubuntu-24.04'
-        run: rm "target/dist/rollcall-server-${GITHUB_REF_NAME#v}.tgz" target/dist/rollcall?client-*
+        run: rm target/dist/{.,registry}/{rollcall-server-[0-9]*,rollcall?client-*}
       - uses: actions/upload-artifact@v4
         with:
-          name: server-${{ matrix.runner }}
+          name: release-server-${{ matrix.runner }}
           path: |
             target/dist/*.tar.gz
             target/dist/*.tgz
             target/dist/*.whl
             target/dist/*.deb
           if-no-files-found: error
+      - uses: actions/upload-artifact@v4
+        with:
+          name: npm-${{ matrix.runner }}
+          path: target/dist/registry/*.tgz
+          if-no-files-found: error
+  crates:
+    needs: version
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - name: Build the crates from their packages
+        run: |
+          read -ra crates <<< "$CRATES"
+          cargo package --locked "${crates[@]/#/--package=}"
   image:
     needs: version
     strategy:
@@ -51,19 +79,19 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Build the image and save it for `docker load`
-        shell: bash
         run: |
           image="rollcall:${GITHUB_REF_NAME#v}"
-          docker build --tag "$image" --file packaging/docker/Dockerfile .
+          docker build --tag "$image" --file packaging/docker/Dockerfile \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker run --rm "$image" --version
           docker save "$image" | gzip > "rollcall-image-${GITHUB_REF_NAME#v}-$(uname -m).tar.gz"
       - uses: actions/upload-artifact@v4
         with:
-          name: image-${{ matrix.runner }}
+          name: release-image-${{ matrix.runner }}
           path: rollcall-image-*.tar.gz
           if-no-files-found: error
   draft:
-    needs: [server, image]
+    needs: [server, crates, image]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -71,6 +99,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
+          pattern: release-*
           merge-multiple: true
       - name: Attach the files and their checksums to a draft release
         env:
@@ -79,3 +108,103 @@ jobs:
         run: |
           sha256sum rollcall* > SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." rollcall* SHA256SUMS
+  publish-npm:
+    if: vars.PUBLISH_NPM == 'true'
+    needs: draft
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: npm
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      - uses: actions/checkout@v4
+      # Trusted publishing needs npm 11.5.1 or later, which the latest Node.js 24 includes.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+          registry-url: https://registry.npmjs.org
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: npm-*
+          merge-multiple: true
+          path: target/dist/registry
+      - run: packaging/npm/publish.sh target/dist/registry
+  publish-pypi:
+    if: vars.PUBLISH_PYPI == 'true'
+    needs: draft
+    strategy:
+      fail-fast: false
+      matrix:
+        project: [server, client]
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    # PyPI allows one pending publisher for each workflow and environment.
+    environment: pypi-${{ matrix.project }}
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-server-*
+          merge-multiple: true
+      - run: mkdir dist && mv rollcall_${{ matrix.project }}-*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          skip-existing: ${{ github.run_attempt != '1' }}
+  publish-crates:
+    if: vars.PUBLISH_CRATES == 'true'
+    needs: draft
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: crates-io
+    permissions:
+      contents: read
+      id-token: write
+    env:
+      # Trusted publishing cannot create a crate, so the first publication uses a token.
+      HAS_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN != '' }}
+    steps:
+      - uses: actions/checkout@v4
+      - if: env.HAS_TOKEN != 'true'
+        id: trusted
+        uses: rust-lang/crates-io-auth-action@v1
+      # The job `crates` has verified them, so no build script runs with the token.
+      - name: Publish the crates
+        env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN || steps.trusted.outputs.token }}
+        run: |
+          for crate in $CRATES; do
+            # Within the workspace, `cargo info` would find the local crate.
+            if [[ $GITHUB_RUN_ATTEMPT != 1 ]] && (cd "$RUNNER_TEMP" && cargo info "$crate@${GITHUB_REF_NAME#v}"); then
+              echo "$crate is already published"
+            else
+              cargo publish --locked --no-verify --package "$crate"
+            fi
+          done
+  publish-image:
+    if: vars.PUBLISH_IMAGE == 'true'
+    needs: draft
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-image-*
+          merge-multiple: true
+      - name: Push both images and join them under one tag
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          # An image's name must be in lower case.
+          image="ghcr.io/${GITHUB_REPOSITORY,,}"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          for cpu in x86_64 aarch64; do
+            docker load --input "rollcall-image-$version-$cpu.tar.gz"
+            docker tag "rollcall:$version" "$image:$version-$cpu"
+            docker push "$image:$version-$cpu"
+          done
+          docker buildx imagetools create --tag "$image:$version" --tag "$image:latest" "$image:$version-"{x86_64,aarch64}
