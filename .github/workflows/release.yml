@@ -123,6 +123,7 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 24
+          check-latest: true
       - uses: actions/download-artifact@v4
         with:
           pattern: npm-*

@@ -13,15 +13,17 @@ async fn npx_runs_the_published_server() {
     let owner = User::new();
     let registry = Registry::start(&owner).await;
     let publish = || registry.command(&owner, root().join("packaging/npm/publish.sh"));
-    let refused = publish().arg(packages()).output().await.unwrap();
-    let errors = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && errors.contains("use target/dist/registry"), "{errors}");
+    let directory = packages().join("registry");
+    for (wrong, advice) in [(&packages(), "use target/dist/registry"), (&directory, "--partial")] {
+        let refused = publish().arg(wrong).output().await.unwrap();
+        let errors = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && errors.contains(advice), "{errors}");
+    }
 
     // One package is there already, as after an interrupted run.
-    let directory = packages().join("registry");
     let client = directory.join(format!("rollcall-client-{VERSION}.tgz"));
     succeed(registry.command(&owner, "npm").arg("publish").arg(client)).await;
-    let output = succeed(publish().arg(directory)).await;
+    let output = succeed(publish().arg(directory).arg("--partial")).await;
     assert!(output.starts_with("+ rollcall-server-linux-"), "{output}");
     assert!(
         output.contains(&format!("rollcall-client@{VERSION} is already published")),
