@@ -181,6 +181,17 @@ class Lines(unittest.TestCase):
                         self.assertLessEqual(network.uploaded, limit)
                         self.assertLessEqual(network.now - network.started, limit / line["up_bytes_s"])
 
+    def test_a_burst_that_outlasts_the_timeout_is_uploaded_once(self) -> None:
+        burst = {**LINES["4 kB/s"], "round_trip_ms": 100, "timeout_ms": 8000, "messages": 20, "message_bytes": 3000}
+        # The slower upload also outlasts three heartbeats.
+        for rate, seed in product((6000, 4000), range(10)):
+            with self.subTest(rate=rate, seed=seed):
+                network = Network({**burst, "up_bytes_s": rate}, 3, seed)
+                network.send_messages()
+                network.finish(20)
+                self.assertEqual(len(network.applied), 20)
+                self.assertIn(network.uploaded, range(60_000, 90_000))
+
     def test_a_line_that_is_known_to_be_slow_causes_no_connection_and_no_failover(self) -> None:
         for network in variants("congested"):
             network.send_messages()

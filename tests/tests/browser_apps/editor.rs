@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures::{future::join_all, join};
 use rollcall_tests::browser::Browser;
 use serde_json::json;
-use tokio::time::{Instant, sleep_until};
 
 use crate::{
     assert_no_errors,
@@ -24,7 +23,6 @@ async fn editors_converge_through_an_outage_a_large_paste_and_a_killed_leader() 
     }
     carl.value("setOffline(true)").await;
     shows(&carl, "#status", "Offline").await;
-    let back_online = Instant::now() + Duration::from_secs(60);
     write_agenda(&ann, &bob).await;
 
     ann.value("watchStoredBytes()").await;
@@ -37,7 +35,7 @@ async fn editors_converge_through_an_outage_a_large_paste_and_a_killed_leader() 
     ann.wait_true("the first parts", "return peakBytes > 500_000").await;
     app.kill_leader().await;
     join!(typed(&ann, 7000), typed(&bob, 7000), typed(&carl, 6000));
-    sleep_until(back_online).await;
+    // The outage lasts until the others have dropped Carl. `yjs/outage.mjs` simulates a longer one.
     ann.wait_equal("the editors", PEOPLE, "Ann,Bob").await;
     carl.value("setOffline(false)").await;
 

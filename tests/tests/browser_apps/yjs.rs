@@ -33,6 +33,11 @@ async fn saved_edits_reach_a_newcomer() {
 }
 
 #[tokio::test]
+async fn edits_survive_a_simulated_minute_offline() {
+    run_with("outage.mjs", &["--session-grace-ms=1000"]).await;
+}
+
+#[tokio::test]
 async fn flushed_edits_survive_random_actions() {
     run("random.mjs").await;
 }
@@ -65,10 +70,14 @@ async fn the_provider_compiles_and_loads_without_y_protocols() {
     succeed(node(&project).arg("types.js")).await;
 }
 
-/// Runs a script against a server without tokens and one with them.
 async fn run(script: &str) {
+    run_with(script, &[]).await;
+}
+
+/// Runs a script against a server without tokens, which gets the flags, and one with tokens.
+async fn run_with(script: &str, flags: &[&str]) {
     let open =
-        Server::with_auth("[[rooms]]\nprefix = 'small/'\nroom_state_bytes = 262144\n", &[], &[]);
+        Server::with_auth("[[rooms]]\nprefix = 'small/'\nroom_state_bytes = 262144\n", &[], flags);
     let write = ", write = { 'guarded/*' = ['yjs/*'] }";
     let tokens =
         [("writer", "writer", write), ("viewer", "viewer", ""), ("promoted", "viewer", write)];

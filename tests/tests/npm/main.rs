@@ -168,6 +168,11 @@ async fn polling_timeouts_follow_the_line() {
     simulate("polling_timeouts.mjs").await;
 }
 
+#[tokio::test]
+async fn a_blocked_client_resumes_in_simulated_time() {
+    simulate("blocks.mjs").await;
+}
+
 async fn simulate(script: &str) {
     let mut node = Command::new(command("node").as_std().get_program());
     node.arg(format!("{}/tests/npm/{script}", env!("CARGO_MANIFEST_DIR")));

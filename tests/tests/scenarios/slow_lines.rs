@@ -21,13 +21,12 @@ use crate::{
     launch::Language,
 };
 
-scenarios!(
-    history_is_downloaded_once = downloads_history(50_000),
-    download_outlasts_the_timeout = downloads_history(20_000),
-);
+scenarios!(history_is_downloaded_once = downloads_history(50_000));
 scenarios!(writes_in_flight_survive_an_expired_session);
-scenarios!(on [served, python]: a_large_write_is_uploaded_once = uploads(1, 60_000));
-scenarios!(on [python, rust]: a_burst_is_uploaded_once = uploads(20, 3000));
+// The other clients run these three in simulated time: see `npm/lines.mjs`, `test_lines.py` and the session's tests.
+scenarios!(on [python]: download_outlasts_the_timeout = downloads_history(20_000));
+scenarios!(on [python]: a_large_write_is_uploaded_once = uploads(1, 60_000));
+scenarios!(on [rust]: a_burst_is_uploaded_once = uploads(20, 3000));
 scenarios!(a_large_snapshot_is_compressed_and_precedes_later_events);
 scenarios!(on [python]: a_subscription_beyond_the_limit_is_overloaded);
 scenarios!(with hermes: frequent_updates_end_with_the_last_value);

@@ -41,9 +41,9 @@ export async function open(
   name,
   as,
   doc = new Y.Doc(),
-  { token, Client, Provider = YjsProvider, handle, ...options } = {},
+  { token, Client, timeout, Provider = YjsProvider, handle, ...options } = {},
 ) {
-  const client = await connect(t, { token, Client });
+  const client = await connect(t, { token, Client, timeout });
   const room = await (as
     ? client.join(name, { as, state: true, ...handle })
     : client.listen(name, { state: true, ...handle }));

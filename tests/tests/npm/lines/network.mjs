@@ -52,6 +52,7 @@ export class Network {
   /** The times at which the client closed a socket that was still opening. */
   abandonedAt = [];
   sentBytes = 0;
+  receivedBytes = 0;
   posts = 0;
   peakRequests = 0;
   sockets = new Set();
@@ -115,6 +116,7 @@ export class Network {
   }
 
   download(bytes = 0) {
+    this.receivedBytes += bytes;
     this.#downFreeAt = Math.max(this.#downFreeAt, now()) + (1000 * bytes) / this.downBytesPerSecond;
     return sleep(this.#downFreeAt - now() + this.roundTripMs / 2);
   }
