@@ -26,6 +26,7 @@ jobs:
         with:
           path: target/tools
           key: tools-${{ matrix.group }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/cross.rs', 'xtask/package.json') }}
+      - run: cargo xtask test nextest
       - run: cargo xtask test --shipped --group ${{ matrix.group }}
   macos:
     runs-on: macos-latest

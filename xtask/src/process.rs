@@ -16,7 +16,12 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 thread_local! {
     /// If set, the commands that this thread starts run in the background.
     pub(crate) static BACKGROUND: RefCell<Option<Background>> = const { RefCell::new(None) };
+    /// If set, the commands that this thread starts have this value in [`MARK_VARIABLE`].
+    pub(crate) static MARK: RefCell<Option<String>> = const { RefCell::new(None) };
 }
+
+/// The environment variable that identifies the processes of a test step.
+pub(crate) const MARK_VARIABLE: &str = "XTASK_STEP";
 
 /// How commands run beside those of other threads.
 #[derive(Clone)]
@@ -62,6 +67,12 @@ impl Task {
         self
     }
 
+    /// Makes this task's command line the last arguments of `wrapper`.
+    pub(crate) fn wrapped_in(self, mut wrapper: Self) -> Self {
+        wrapper.env.extend(self.env);
+        wrapper.arg(self.program).args(self.args)
+    }
+
     /// Builds the `Command` that runs this task in `dir`.
     pub(crate) fn command(&self, dir: &Path) -> Command {
         // Use the cargo that started xtask, so that the toolchain stays the same.
@@ -80,6 +91,7 @@ impl Task {
                 command.env_remove(name);
             }
         }
+        command.envs(MARK.with_borrow(Clone::clone).map(|mark| (MARK_VARIABLE, mark)));
         command.envs(self.env.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -1,32 +1,40 @@
 //! `cargo xtask test`: selects steps, has them run and prints a report.
 
 mod build;
-mod harness;
-mod integration;
+mod gateways;
 mod plan;
+mod pool;
+mod processes;
+mod results;
 mod reuse;
 mod run;
 mod step;
+mod suite;
 
 use std::io::{self, Write as _};
+use std::num::NonZeroU32;
 use std::process::ExitCode;
 
 use crate::process::Result;
 use crate::tools;
 use crate::workspace::{OPTIMIZED, Workspace};
 use build::Build;
+use pool::Pool;
 use run::{Report, Run};
-use step::{Action, Group, Step};
+use step::{ALL_SUITES, Group, Step};
 
 /// Run the quick tests, one suite or test, or every check with --all
 #[derive(clap::Args, Default)]
 pub(crate) struct Test {
-    /// Run one suite: `units`, or a directory of tests/tests such as `wire`. Any other text selects the steps whose
-    /// name contains it. Uses the build of `dev`, or with --all the optimized one
+    /// Run one suite: `units`, or a directory of tests/tests such as `wire`. `suites` runs them all. Any other text
+    /// selects the steps whose name contains it. Uses the build of `dev`, or with --all the optimized one
     #[arg(value_name = "SUITE")]
     filter: Option<String>,
     /// Run only the suite's tests whose name contains NAME
     name: Option<String>,
+    /// Run the selected tests N times, and N more times while busy threads compete for every core
+    #[arg(long, value_name = "N", requires = "filter")]
+    repeat: Option<NonZeroU32>,
     /// Also run linters, browsers, databases, disk faults, long simulations and packaging; needs root or sudo
     #[arg(long)]
     all: bool,
@@ -58,7 +66,8 @@ impl Test {
                 "note: {free} MB of disk space are free; a first full run needs {DISK_MB} MB"
             );
         }
-        let run = Run::new(workspace, &self.command());
+        let pool = Pool { name: self.name.clone(), repeat: self.repeat };
+        let run = Run::new(workspace, &self.command(), pool);
         if self.group.is_none() && self.filter.is_none() {
             let logs = workspace.target.join("test-logs");
             writeln!(out, "the output of each step goes to {}", logs.display())?;
@@ -66,9 +75,14 @@ impl Test {
         } else {
             run.in_order(&steps);
         }
-        let Report { table, errors, passed } = &*run.report();
+        let Report { table, results, errors, passed } = &*run.report();
         let passed = passed.values().filter(|passed| **passed).count();
-        writeln!(out, "\n{table}{}{passed} passed, {} failed", errors.concat(), errors.len())?;
+        writeln!(
+            out,
+            "\n{table}{results}{}{passed} passed, {} failed",
+            errors.concat(),
+            errors.len()
+        )?;
         Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -116,25 +130,24 @@ impl Test {
             return vec![suite.name.clone()];
         }
         let is_requested = |step: &&Step| match &self.filter {
+            Some(filter) if filter == ALL_SUITES => {
+                step.name == suite::UNITS || step.name.starts_with("test ")
+            }
             Some(filter) => step.name.contains(filter),
             None => self.all || step.group == self.group.or(Some(Group::Quick)),
         };
         steps.iter().filter(is_requested).map(|step| step.name.clone()).collect()
     }
 
-    /// Passes NAME to a requested step, and makes it run even if its outputs are current.
+    /// Makes a requested step run even if its outputs are current.
     fn prepare(&self, mut step: Step) -> Result<Step> {
         step.outputs.clear();
-        match (&mut step.action, &self.name) {
-            (Action::Tests { name, .. }, _) => name.clone_from(&self.name),
-            (Action::Call(_), None) => {}
-            (Action::Call(_), Some(name)) => {
-                return Err(format!(
-                    "`{}` is no suite, so it cannot select the test `{name}`; omit that, or name a suite such as `wire`",
-                    self.filter.as_deref().unwrap_or_default()
-                )
-                .into());
-            }
+        if step.tests().is_none() && (self.name.is_some() || self.repeat.is_some()) {
+            return Err(format!(
+                "`{}` is no suite, so it takes neither a test's name nor --repeat; omit that, or name a suite such as `wire`",
+                step.name
+            )
+            .into());
         }
         Ok(step)
     }
@@ -162,14 +175,19 @@ mod tests {
         Test { all: true, ..Test::default() }.select(&workspace()).unwrap()
     }
 
-    /// Otherwise lanes could wait for each other forever. Suites start in any order.
+    /// Otherwise lanes could wait for each other forever. A merged suite is not reported under its own name, and a
+    /// step that uses spare time has no timeout while a suite waits.
     #[test]
     fn prerequisites_are_earlier_steps_and_no_suites() {
         let steps = all();
         for (index, step) in steps.iter().enumerate() {
             for need in &step.needs {
                 let found = steps[..index].iter().find(|earlier| earlier.name == *need);
-                assert!(found.is_some_and(|it| it.lane != Lane::Suites), "{}: {need}", step.name);
+                assert!(
+                    found.is_some_and(|it| it.lane != Lane::Suites && !it.lane.uses_spare_time()),
+                    "{}: {need}",
+                    step.name
+                );
             }
         }
     }
@@ -184,10 +202,41 @@ mod tests {
     }
 
     #[test]
+    fn all_suites_share_one_lane_and_one_run_per_backend() {
+        let mut steps = all();
+        assert!(steps.iter().all(|step| step.tests().is_none() || step.lane == Lane::Suites));
+        steps.retain(|step| step.lane == Lane::Suites);
+        let runs = steps.chunk_by(Step::can_merge_with).filter_map(|run| run[0].tests());
+        let stores: Vec<_> = runs.map(|tests| tests.server.store).collect();
+        assert_eq!(stores, [Some("postgres"), Some("etcd"), None]);
+    }
+
+    /// A renamed test would otherwise leave its list unnoticed.
+    #[test]
+    fn listed_tests_exist() {
+        let workspace = workspace();
+        let steps = plan::plan(&workspace, OPTIMIZED, Build::Development);
+        for suite in steps.iter().flat_map(Step::suites) {
+            let directory = match &*suite.name {
+                suite::UNITS => workspace.root.join("server/src"),
+                name => workspace.root.join("tests/tests").join(name),
+            };
+            for name in suite.prefixes.iter().chain(&suite.skipped) {
+                let (module, test) = name.rsplit_once("::").expect("the name has a module");
+                let file = directory.join(module.replace("::", "/") + ".rs");
+                let text = std::fs::read_to_string(file).unwrap_or_default();
+                assert!(text.contains(&format!("fn {test}")), "unknown test {name}");
+            }
+        }
+    }
+
+    #[test]
     fn the_quick_tests_compile_only_the_suites_that_they_run() {
         let steps = Test::default().select(&workspace()).unwrap();
-        let targets = steps.iter().flat_map(|step| &step.targets);
-        let compiled: Vec<_> = targets.filter_map(|flag| flag.strip_prefix("--test=")).collect();
+        let targets: Vec<_> =
+            steps.iter().flat_map(Step::suites).flat_map(suite::Suite::targets).collect();
+        let compiled: Vec<_> =
+            targets.iter().filter_map(|flag| flag.strip_prefix("--test=")).collect();
         let run: Vec<_> =
             names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
         assert_eq!(compiled, run);
@@ -218,7 +267,7 @@ mod tests {
         for (suite, step) in [("wire", "test wire"), ("units", "units")] {
             let steps = select(suite).unwrap();
             assert_eq!(names(&steps), ["make", "wasm target", "web", "build", step]);
-            assert_eq!(steps[4].arguments(), format!("'{step}' 'a::b'"));
+            assert_eq!(steps[4].arguments(Some("a::b")), format!("'{step}' 'a::b'"));
         }
         for suite in &workspace.tests {
             let steps = select(suite).unwrap();

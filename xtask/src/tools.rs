@@ -35,6 +35,10 @@ const MDBOOK: CargoTool = CargoTool {
 const GECKODRIVER: CargoTool =
     CargoTool { name: "geckodriver", version: "0.37.1", flags: &[], is_packaged: true };
 
+/// The test runner.
+const NEXTEST: CargoTool =
+    CargoTool { name: "cargo-nextest", version: "0.9.132", flags: &[], is_packaged: true };
+
 /// A tool that `cargo install` provides, pinned to one version.
 struct CargoTool {
     name: &'static str,
@@ -414,6 +418,15 @@ pub(crate) fn root_prefix(dir: &Path) -> Option<&'static str> {
 /// Ensures that cargo-deny is installed.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> Result {
     CARGO_DENY.install(workspace)
+}
+
+/// Ensures that cargo-nextest is installed.
+pub(crate) fn nextest(workspace: &Workspace) -> Result {
+    NEXTEST.install(workspace)
+}
+
+pub(crate) fn find_nextest(workspace: &Workspace) -> Option<Task> {
+    NEXTEST.task(workspace).ok()
 }
 
 /// Ensures that cargo-deb is installed.

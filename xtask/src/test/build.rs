@@ -18,13 +18,17 @@ impl Build {
     /// A cargo command in this build. Arguments after the subcommand follow the selection of packages.
     pub(super) fn cargo(self, workspace: &Workspace, line: &str) -> Task {
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let cargo = Task::new("cargo").arg(command);
-        let cargo = match self {
-            Self::Development => cargo.args(dev::PACKAGES.split_whitespace()),
-            Self::Optimized => optimized(workspace, cargo),
-        };
+        let cargo = self.select(workspace, Task::new("cargo").arg(command), "--profile");
         let server = self.program(workspace, "rollcall").display().to_string();
         cargo.args(rest.split_whitespace()).env("ROLLCALL_BIN", server)
+    }
+
+    /// Adds this build's packages, features and profile to a command of cargo or of one of its plugins.
+    pub(super) fn select(self, workspace: &Workspace, cargo: Task, profile_flag: &str) -> Task {
+        match self {
+            Self::Development => cargo.args(dev::PACKAGES.split_whitespace()),
+            Self::Optimized => optimized(workspace, cargo).args([profile_flag, OPTIMIZED]),
+        }
     }
 
     /// The same as [`Self::cargo`], with the benchmarks among the packages.
@@ -80,7 +84,6 @@ fn optimized(workspace: &Workspace, cargo: Task) -> Task {
     let wrapper = workspace.root.join("xtask/compile.sh").display().to_string();
     cargo
         .args(EVERYTHING.split_whitespace())
-        .args(["--profile", OPTIMIZED])
         .env("RUSTC_WORKSPACE_WRAPPER", wrapper)
         .env("SERVER_LINKAGE", dev::static_linkage(workspace).unwrap_or_default())
 }

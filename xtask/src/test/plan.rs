@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::build::Build;
-use super::integration::{
-    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, ON_RELEASE_ONLY, Server, integration_test,
-    on_gateways, skip_args,
-};
+use super::gateways::{self, ETCD, POSTGRES};
 use super::step::Group::{self, Browser, Clients, Lint, Package, Quick, Search, Storage};
 use super::step::{Action, Lane, Step, call, task, tests};
+use super::suite::{Server, Suite, UNITS};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{
@@ -42,8 +40,8 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -
 
 /// Makes the step `build` compile the test targets of these steps, in one run of cargo.
 pub(super) fn build_for(steps: &mut [Step], build: Build) {
-    let targets: BTreeSet<&str> =
-        steps.iter().flat_map(|step| step.targets.iter().map(String::as_str)).collect();
+    let targets: BTreeSet<_> =
+        steps.iter().flat_map(Step::suites).flat_map(Suite::targets).collect();
     let targets = targets.into_iter().collect::<Vec<_>>().join(" ");
     if let Some(step) = steps.iter_mut().find(|step| step.name == "build") {
         step.action = Action::Call(Box::new(move |workspace| build.compile(workspace, &targets)));
@@ -61,6 +59,7 @@ fn installations() -> Vec<Step> {
     vec![
         install("make", "gcc, make (apt-get, as root)", &[], tools::make),
         install("wasm target", "the wasm32 target (rustup)", &[], tools::wasm_target),
+        install("nextest", "cargo-nextest (in target/tools)", &[], tools::nextest),
         install("chromium", "chromium, chromium-driver (apt-get, as root)", &[], tools::chromium),
         install("firefox and webkit", OTHER_BROWSERS, &[], tools::other_browsers),
         install("curl", "curl (apt-get, as root)", &[], tools::curl),
@@ -166,15 +165,15 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
         call(Lint, "docs", &["make"], move |workspace| build.document(workspace)),
         call(Quick, "build simulator", &[], cargo("build --bin simulate")),
-        Step { group: None, ..call(Quick, "build", &["make", "web"], dev::build) },
-        call(Package, "optimized build", &["make", "web"], optimized),
+        Step { group: None, ..call(Quick, "build", &["make", "web"], dev::build).slow() },
+        call(Package, "optimized build", &["make", "web"], optimized).slow(),
         call(Lint, "clippy", &["make", "web"], move |workspace| build.lint(workspace)),
         call(Clients, "doc tests", &["make", "web"], cargo("test --doc")),
         call(Lint, "bench units", &["make", "web"], bench_units),
     ]
 }
 
-fn client_packages() -> [Step; 5] {
+fn client_packages() -> [Step; 4] {
     [
         call(Clients, "npm", &["node", "web"], npm::run)
             .installing("polywasm and esbuild (in target/tools)")
@@ -185,7 +184,6 @@ fn client_packages() -> [Step; 5] {
         call(Browser, "examples", &["node", "npm", "flit"], example::build_all)
             .writing(example::outputs())
             .installing("the dependencies of the examples from npm and PyPI (in target)"),
-        call(Clients, "python units", &["virtualenv"], python::run),
     ]
 }
 
@@ -211,8 +209,8 @@ fn checks(workspace: &Workspace) -> [Step; 12] {
     ]
 }
 
-/// The integration tests that use much CPU, busiest first, each with its group and prerequisites.
-const BUSY: &[(&str, Group, &[&str])] = &[
+/// The integration tests with their groups and prerequisites. One that is not listed is a quick one.
+const SUITES: &[(&str, Group, &[&str])] = &[
     ("end_to_end", Browser, &["chromium", "packaged", "nginx"]),
     (
         "browser_apps",
@@ -235,10 +233,6 @@ const BUSY: &[(&str, Group, &[&str])] = &[
     ("npm", Clients, &["metro"]),
     ("client_compatibility", Clients, &["virtualenv", "packaged"]),
     ("short", Clients, &[]),
-];
-
-/// The integration tests that mostly wait, with the least busy last. A test in neither list is a quick one.
-const WAITING: &[(&str, Group, &[&str])] = &[
     ("scenarios", Clients, &["virtualenv", "metro", "nginx"]),
     ("identity", Clients, &["virtualenv", "javascript"]),
     ("python", Clients, &["virtualenv"]),
@@ -249,92 +243,68 @@ const WAITING: &[(&str, Group, &[&str])] = &[
     ("durability", Storage, &["strace"]),
     ("log", Storage, &["etcd", "postgresql", "pgbouncer", "nats"]),
     ("gateways", Storage, &["etcd", "postgresql", "pgbouncer", "nats", "seaweedfs"]),
-    ("cluster", Quick, &[]),
+    ("packages", Package, &["dist", "chromium", "javascript", "pipx", "virtualenv"]),
 ];
 
-/// The suites, from the busiest to the one that waits most. Those in the middle start last.
+/// The steps that run in real time. Those with the most prerequisites come last.
 fn suites(workspace: &Workspace, optimized: Server, server: Server) -> Vec<Step> {
-    let listed = |list: &[(&'static str, Group, &[&'static str])]| -> Vec<Step> {
-        list.iter().map(|&(name, group, needs)| integration(name, group, needs, server)).collect()
-    };
-    let is_listed = |name: &str| BUSY.iter().chain(WAITING).any(|it| it.0 == name);
-    let quick = workspace.tests.iter().filter(|name| !is_listed(name) && *name != "packages");
-    let mut steps = listed(BUSY);
-    steps.extend(units(workspace, server.tests));
-    steps.extend(with_gateways(workspace, server));
     let binary = (server.tests == Build::Optimized).then(|| workspace.binary(server.directory));
     let smoke = move |workspace: &Workspace| smoke::run(workspace, binary.as_deref());
-    steps.push(call(Clients, "dev smoke", &[server.step], smoke));
-    steps.extend(on_packages(workspace, optimized, server));
-    steps.extend(quick.map(|name| integration(name, Quick, &[], server)));
-    steps.extend(listed(WAITING));
+    let mut steps = vec![
+        call(Clients, "python units", &["virtualenv"], python::run),
+        call(Clients, "dev smoke", &[server.step], smoke),
+        tests(Package, "wire on release", &[], optimized, Suite::all("wire")),
+    ];
+    steps.extend(on_gateways(server));
+    steps.extend(units(server));
+    steps.extend(workspace.tests.iter().map(|name| integration(name, server)));
     steps
 }
 
-fn units(workspace: &Workspace, build: Build) -> [Step; 2] {
-    const TARGETS: &str = "--lib --bin=rollcall";
-    let units = build.cargo(workspace, &format!("test --no-fail-fast {TARGETS} --"));
-    let planted = "every_planted_fault";
-    let others = units.clone().args(["--skip", planted]);
+fn units(server: Server) -> [Step; 2] {
+    const PLANTED: &str = "service::shard::tests::costs::every_planted_fault";
+    let others = Suite { skipped: vec![PLANTED], ..Suite::all(UNITS) };
+    let planted = Suite { prefixes: vec![PLANTED], ..Suite::all(UNITS) };
     [
-        tests(Quick, "units", &["build"], move |_| others.clone()).with_targets(TARGETS),
-        task(Search, "planted faults of the server", &["build"], units.arg(planted))
-            .with_targets(TARGETS),
+        tests(Quick, UNITS, &[], server, others),
+        tests(Search, "planted faults of the server", &[], server, planted),
     ]
 }
 
-fn integration(name: &str, group: Group, needs: &[&'static str], server: Server) -> Step {
-    let (target, needs_s3) = (name.to_owned(), needs.contains(&"seaweedfs"));
-    let needs = [&["build", server.step], needs].concat();
-    tests(group, &format!("test {name}"), &needs, move |workspace| {
-        let s3 = (needs_s3 && !tools::has_seaweedfs(workspace)).then_some("s3::");
-        let is_unoptimized = server.tests == Build::Development;
-        let memory = ON_RELEASE_ONLY.into_iter().filter(|_| target == "wire" && is_unoptimized);
-        let skipped = skip_args(memory.chain(s3));
-        integration_test(workspace, &target, server).arg("--").args(skipped)
-    })
-    .with_targets(&format!("--test={name}"))
+fn integration(name: &str, server: Server) -> Step {
+    let listed = SUITES.iter().find(|(suite, ..)| *suite == name);
+    let &(_, group, needs) = listed.unwrap_or(&("", Quick, &[]));
+    let mut suite = Suite::all(name);
+    if name == "wire" && server.tests == Build::Development {
+        suite.skipped.extend(ON_RELEASE_ONLY);
+    }
+    tests(group, &format!("test {name}"), needs, server, suite)
 }
 
-/// The tests of the optimized build. It is the only one with jemalloc, on which the memory limits of `wire` depend.
-fn on_packages(workspace: &Workspace, optimized: Server, server: Server) -> [Step; 2] {
-    let wire = integration_test(workspace, "wire", optimized).arg("--");
-    let packages = workspace.root.join(dist::check::PACKAGES).display().to_string();
-    let packages = integration_test(workspace, "packages", server)
-        .env("ROLLCALL_PACKAGES", packages)
-        .arg("--");
-    let needs = ["build", "dist", "chromium", "javascript", "pipx", "virtualenv"];
-    [
-        tests(Package, "wire on release", &["build", optimized.step], move |_| wire.clone())
-            .with_targets("--test=wire"),
-        tests(Package, "test packages", &needs, move |_| packages.clone())
-            .with_targets("--test=packages"),
-    ]
-}
+/// The `wire` tests that measure a server's memory. That depends on the allocator, so only the optimized build runs them.
+const ON_RELEASE_ONLY: [&str; 4] = [
+    "bad_input::flood_of_bad_input_leaks_no_memory",
+    "limits::idle_connection_uses_little_memory",
+    "memory::a_member_keeps_at_most",
+    "memory::tls_adds_only",
+];
 
-/// The steps that rerun the tests of client-visible behavior on gateways.
-fn with_gateways(workspace: &Workspace, server: Server) -> [Step; 3] {
-    let not_on_gateways =
-        skip_args(NOT_ON_GATEWAYS.map(|(name, _)| name).into_iter().chain(ON_RELEASE_ONLY));
-    let not_on_postgres = [&not_on_gateways[..], &skip_args(ON_ETCD_ONLY)].concat();
-    [
-        tests(Storage, "on gateways", &["build", server.step, "etcd"], move |it| {
-            on_gateways(it, server, "etcd", &["wire", "clients"], &not_on_gateways)
-        })
-        .with_targets("--test=wire --test=clients"),
-        task(
-            Browser,
-            "pages on gateways",
-            &["build", server.step, "etcd", "chromium", "packaged"],
-            on_gateways(workspace, server, "etcd", &["end_to_end"], &IN_BROWSERS),
-        )
-        .with_targets("--test=end_to_end"),
+fn on_gateways(server: Server) -> [Step; 5] {
+    let step = |group, suite, store, needs: &[&'static str]| {
+        let server = Server { store: Some(store), ..server };
         tests(
-            Storage,
-            "on gateways to PostgreSQL",
-            &["build", server.step, "postgresql"],
-            move |it| on_gateways(it, server, "postgres", &["wire", "clients"], &not_on_postgres),
+            group,
+            &gateways::step_name(suite, store),
+            needs,
+            server,
+            gateways::suite(suite, store),
         )
-        .with_targets("--test=wire --test=clients"),
+    };
+    [
+        step(Storage, "wire", POSTGRES, &["postgresql"]),
+        step(Storage, "clients", POSTGRES, &["postgresql"]),
+        step(Storage, "wire", ETCD, &["etcd"]),
+        step(Storage, "clients", ETCD, &["etcd"]),
+        step(Browser, "end_to_end", ETCD, &["etcd", "chromium", "packaged"]),
     ]
 }

@@ -1,21 +1,29 @@
 //! Runs steps, in order or side by side, and collects their results. A failure skips only the steps that need the
 //! failed one, so one run shows every problem.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fs;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Condvar, Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::step::{Lane, Step};
-use crate::process::{BACKGROUND, Background, Result};
+use super::pool::Pool;
+use super::processes;
+use super::results::Results;
+use super::step::{Action, Lane, Step};
+use crate::process::{BACKGROUND, Background, MARK, Result};
 use crate::workspace::Workspace;
 
 pub(super) struct Run<'a> {
     workspace: &'a Workspace,
     /// The command that reruns a failed step, without the name of that step.
     command: String,
+    pool: Pool,
     begun: Instant,
+    /// Whether the steps that use only spare CPU time may still be starved.
+    has_pending_suites: AtomicBool,
     report: Mutex<Report>,
     step_ended: Condvar,
 }
@@ -23,83 +31,154 @@ pub(super) struct Run<'a> {
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) table: String,
+    pub(super) results: Results,
     pub(super) errors: Vec<String>,
     /// Whether each step that has ended passed.
     pub(super) passed: BTreeMap<String, bool>,
 }
 
 impl<'a> Run<'a> {
-    pub(super) fn new(workspace: &'a Workspace, command: &str) -> Self {
-        let (report, step_ended) = Default::default();
-        Self { workspace, command: command.to_owned(), begun: Instant::now(), report, step_ended }
+    pub(super) fn new(workspace: &'a Workspace, command: &str, pool: Pool) -> Self {
+        Self {
+            workspace,
+            command: command.to_owned(),
+            pool,
+            begun: Instant::now(),
+            has_pending_suites: AtomicBool::new(false),
+            report: Mutex::default(),
+            step_ended: Condvar::new(),
+        }
     }
 
     pub(super) fn in_order(&self, steps: &[Step]) {
-        steps.iter().for_each(|step| self.step(step));
+        self.queue(&Vec::from_iter(steps), None);
     }
 
-    /// Runs each lane on its own threads, and writes the output of each step to a file in `logs`.
-    ///
-    /// Suites run two at a time, from both ends of their list. It is sorted by CPU use, so a busy suite runs beside
-    /// one that mostly waits.
+    /// Runs each lane on its own thread, and writes the output of each step to a file in `logs`.
     pub(super) fn side_by_side(&self, steps: &[Step], logs: &Path) -> Result {
         crate::web::sync_dir(logs, &BTreeMap::new())?;
-        let mut lanes = BTreeMap::<Lane, Mutex<VecDeque<&Step>>>::new();
+        let mut lanes = BTreeMap::<Lane, Vec<&Step>>::new();
         for step in steps {
-            lanes.entry(step.lane).or_default().get_mut().expect(UNPOISONED).push_back(step);
+            lanes.entry(step.lane).or_default().push(step);
         }
-        let work = |queue: &Mutex<VecDeque<&Step>>, is_from_end: bool| loop {
-            let mut queue = queue.lock().expect(UNPOISONED);
-            let Some(step) = (if is_from_end { queue.pop_back() } else { queue.pop_front() })
-            else {
-                return;
-            };
-            drop(queue);
-            let log = logs.join(format!("{}.log", step.name.replace(' ', "-")));
-            BACKGROUND.set(Some(Background { nice: step.lane.nice(), log }));
-            self.step(step);
-        };
+        let suites = lanes.remove(&Lane::Suites).unwrap_or_default();
+        self.has_pending_suites.store(true, Ordering::Relaxed);
         std::thread::scope(|scope| {
-            for (lane, queue) in &lanes {
-                scope.spawn(move || work(queue, false));
-                if *lane == Lane::Suites {
-                    scope.spawn(move || work(queue, true));
-                }
+            for queue in lanes.values() {
+                scope.spawn(|| self.queue(queue, Some(logs)));
             }
+            self.queue(&suites, Some(logs));
+            self.has_pending_suites.store(false, Ordering::Relaxed);
         });
         Ok(())
     }
 
-    fn step(&self, step: &Step) {
-        let Step { name, needs, .. } = step;
-        let is_waiting = |it: &mut Report| needs.iter().any(|need| !it.passed.contains_key(*need));
-        let report = self.step_ended.wait_while(self.report(), is_waiting).expect(UNPOISONED);
-        let can_run = needs.iter().all(|need| report.passed[*need]);
-        drop(report);
-        eprintln!("== {name}");
-        let start = Instant::now();
-        // Other lanes may wait for this step, so it must be reported even if it panics.
-        let run = std::panic::AssertUnwindSafe(|| step.run(self.workspace));
-        let result =
-            can_run.then(|| std::panic::catch_unwind(run).unwrap_or_else(|_| Err("panic".into())));
-        let mut report = self.report();
-        let outcome = match result {
-            Some(Ok(())) => "ok",
-            Some(Err(error)) => {
-                let log = BACKGROUND.with_borrow(|it| Some(it.as_ref()?.log.clone()));
-                let log = log.filter(|log| fs::exists(log).unwrap_or(false));
-                let log = log.map_or(String::new(), |it| format!("   output: {}\n", it.display()));
-                report.errors.push(format!(
-                    "\n== {name} failed: {error}\n{log}   rerun: {} {}\n",
-                    self.command,
-                    step.arguments()
-                ));
-                "FAILED"
+    /// Runs steps in order. Adjacent suites run as one step, so that the pool stays full at the end of each.
+    fn queue(&self, steps: &[&Step], logs: Option<&Path>) {
+        for batch in steps.chunk_by(|first, second| first.can_merge_with(second)) {
+            let ready: Vec<_> = batch.iter().copied().filter(|step| self.is_ready(step)).collect();
+            match ready[..] {
+                [] => {}
+                [step] => self.step(step, logs),
+                _ => self.step(&Step::merge(&ready), logs),
             }
-            None => "not run",
+        }
+    }
+
+    /// Waits for a step's prerequisites. If one has failed, reports the step as not run.
+    fn is_ready(&self, step: &Step) -> bool {
+        let is_waiting =
+            |report: &mut Report| step.needs.iter().any(|need| !report.passed.contains_key(*need));
+        let report = self.step_ended.wait_while(self.report(), is_waiting).expect(UNPOISONED);
+        let is_ready = step.needs.iter().all(|need| report.passed[*need]);
+        drop(report);
+        if !is_ready {
+            self.record(step, Instant::now(), "not run");
+        }
+        is_ready
+    }
+
+    fn step(&self, step: &Step, logs: Option<&Path>) {
+        eprintln!("== {}", step.name);
+        let log = logs.map(|logs| logs.join(format!("{}.log", step.name.replace(' ', "-"))));
+        BACKGROUND.set(log.clone().map(|log| Background { nice: step.lane.nice(), log }));
+        let start = Instant::now();
+        let mut results = Results::default();
+        let outcome =
+            self.with_timeout(step, || step.run(self.workspace, &self.pool, &mut results));
+        if let Err(error) = &outcome {
+            let advice = self.advice(step, log, results.failures());
+            self.report().errors.push(format!("\n== {} failed: {error}\n{advice}", step.name));
+        }
+        self.report().results.append(results);
+        self.record(step, start, if outcome.is_ok() { "ok" } else { "FAILED" });
+    }
+
+    fn with_timeout(&self, step: &Step, run: impl FnOnce() -> Result) -> Result {
+        let mark = &format!("{} {}", std::process::id(), step.name);
+        let (running, ended) = channel();
+        std::thread::scope(|scope| {
+            let watchdog = scope.spawn(move || self.watch(step, mark, &ended));
+            MARK.set(Some(mark.clone()));
+            // Other lanes may wait for this step, so it must be reported even if it panics.
+            let outcome =
+                catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("panic".into()));
+            MARK.set(None);
+            drop(running);
+            if outcome.is_err() {
+                // A killed test leaves behind the processes that have their own group.
+                processes::kill(mark);
+            }
+            let Some(timeout) = watchdog.join().expect("the watchdog does not panic") else {
+                return outcome;
+            };
+            let cause = outcome.err().map(|error| error.to_string()).unwrap_or_default();
+            Err(format!("timed out after {timeout:?}\n{cause}").into())
+        })
+    }
+
+    /// Waits for a step to end. If it exceeds its timeout, kills its processes and returns that timeout.
+    fn watch(&self, step: &Step, mark: &str, ended: &Receiver<()>) -> Option<Duration> {
+        let runs_after = |time| ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+        while step.lane.uses_spare_time() && self.has_pending_suites.load(Ordering::Relaxed) {
+            if !runs_after(WATCH_INTERVAL) {
+                return None;
+            }
+        }
+        let timeout = match step.action {
+            Action::Call(_) => step.timeout,
+            Action::Tests(_) => step.timeout * self.pool.time_factor(),
         };
-        let (from, seconds) = ((start - self.begun).as_secs(), start.elapsed().as_secs_f64());
+        if !runs_after(timeout) {
+            return None;
+        }
+        eprintln!("== {}: timed out after {timeout:?}; killing its processes", step.name);
+        // The step may start further commands.
+        loop {
+            processes::kill(mark);
+            if !runs_after(WATCH_INTERVAL) {
+                return Some(timeout);
+            }
+        }
+    }
+
+    /// Names a failed step's log, and the commands that rerun its failed tests or else the step.
+    fn advice(&self, step: &Step, log: Option<PathBuf>, mut reruns: BTreeSet<String>) -> String {
+        if reruns.is_empty() {
+            reruns.insert(step.arguments(self.pool.name.as_deref()));
+        }
+        let log =
+            log.filter(|log| log.exists()).map(|log| format!("   output: {}\n", log.display()));
+        let rerun = |arguments| format!("   rerun: {} {arguments}\n", self.command);
+        log.into_iter().chain(reruns.iter().map(rerun)).collect()
+    }
+
+    fn record(&self, step: &Step, start: Instant, outcome: &str) {
+        let name = &step.name;
+        let from = (start - self.begun).as_secs();
+        let seconds = start.elapsed().as_secs_f64();
         eprintln!("== {name}: {outcome} in {seconds:.1} s");
+        let mut report = self.report();
         report.table += &format!("{outcome:<8}{name:<42}{seconds:>7.1} s, from {from:>4} s\n");
         report.passed.insert(name.clone(), outcome == "ok");
         self.step_ended.notify_all();
@@ -111,55 +190,7 @@ impl<'a> Run<'a> {
 }
 
 const UNPOISONED: &str = "no step runs while a lock is held";
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
-mod tests {
-    use std::sync::{Arc, Barrier};
-
-    use super::super::step::{Group::Quick, call};
-    use super::*;
-    use crate::process::Task;
-
-    fn run(name: &str, steps: &[Step]) -> Report {
-        let logs = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
-        let workspace = Workspace { root: ".".into(), target: "target".into(), tests: Vec::new() };
-        let run = Run::new(&workspace, "test");
-        run.side_by_side(steps, &logs).unwrap();
-        fs::remove_dir_all(logs).unwrap();
-        std::mem::take(&mut run.report())
-    }
-
-    #[test]
-    fn a_failure_is_reported_and_skips_only_its_dependents() {
-        let fail = |it: &Workspace| Task::words("sh -c").arg("echo why; false").run(&it.root);
-        let report = run(
-            "failure",
-            &[
-                call(Quick, "panics", &[], |_| panic!()).on(Lane::Search),
-                call(Quick, "a", &[], fail).on(Lane::Build),
-                call(Quick, "b", &["a"], |_| Ok(())).on(Lane::Checks),
-                call(Quick, "c", &["b", "panics"], |_| Ok(())).on(Lane::Suites),
-                call(Quick, "d", &[], |_| Ok(())).on(Lane::Checks),
-            ],
-        );
-        let passed: Vec<_> = report.passed.iter().filter(|it| *it.1).map(|it| it.0).collect();
-        assert_eq!((passed, report.passed.len()), (vec![&"d".to_owned()], 5));
-        assert_eq!(report.errors.len(), 2);
-        assert!(report.errors.iter().any(|it| it.contains("\nwhy\n") && it.contains("a.log")));
-    }
-
-    #[test]
-    fn the_first_and_the_last_suite_run_at_the_same_time() {
-        let both = Arc::new(Barrier::new(2));
-        let meet = |name| {
-            let both = Arc::clone(&both);
-            call(Quick, name, &[], move |_| {
-                both.wait();
-                Ok(())
-            })
-        };
-        let steps = [meet("first"), call(Quick, "middle", &[], |_| Ok(())), meet("last")];
-        let report = run("suites", &steps.map(|step| step.on(Lane::Suites)));
-        assert_eq!(report.passed.into_values().collect::<Vec<_>>(), [true; 3]);
-    }
-}
+mod tests;

@@ -1,6 +1,12 @@
 //! What a step of `cargo xtask test` consists of. `plan` lists the steps.
 
-use super::{harness, reuse};
+use std::time::Duration;
+
+use super::build::Build;
+use super::pool::Pool;
+use super::results::Results;
+use super::reuse;
+use super::suite::{Server, Suite, Tests};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 
@@ -14,8 +20,7 @@ pub(super) struct Step {
     pub(super) needs: Vec<&'static str>,
     /// The tools that this test step installs if they are missing. They are announced before the tests run.
     pub(super) installs: Option<&'static str>,
-    /// The cargo flags that select this step's test targets. The step `build` compiles those of all selected steps.
-    pub(super) targets: Vec<String>,
+    pub(super) timeout: Duration,
     /// What the step writes, if a later run may [reuse](reuse::unless_current) that.
     pub(super) outputs: Vec<String>,
     pub(super) action: Action,
@@ -23,11 +28,7 @@ pub(super) struct Step {
 
 pub(super) enum Action {
     Call(Box<dyn Fn(&Workspace) -> Result + Sync>),
-    /// Runs the tests of a `cargo test` command whose names contain `name`, or all of them.
-    Tests {
-        cargo: Box<dyn Fn(&Workspace) -> Task + Sync>,
-        name: Option<String>,
-    },
+    Tests(Tests),
 }
 
 /// A set of `cargo xtask test` steps that can run as one CI job.
@@ -56,7 +57,7 @@ pub(super) enum Lane {
     Tools,
     /// Compiles and lints. A suite needs cargo's lock to start, so the steps that hold it for long precede `build`.
     Build,
-    /// Tests that start servers, two at a time.
+    /// Tests in real time. No other lane has any, so they share one [pool](Pool).
     Suites,
     /// Tests and linters that need only CPU.
     Checks,
@@ -67,23 +68,26 @@ pub(super) enum Lane {
 }
 
 impl Lane {
-    /// The nice value (CPU priority). Work that no other lane waits for uses the time in which suites wait for servers.
+    /// The nice value (CPU priority). A process at 10 gets a ninth of the CPU time of one at 0.
     pub(super) const fn nice(self) -> u8 {
         match self {
-            Self::Tools | Self::Build | Self::Suites => 0,
-            Self::Checks | Self::Package => 10,
-            Self::Search => 12,
+            Self::Suites => 0,
+            Self::Tools | Self::Build | Self::Package => 10,
+            Self::Checks | Self::Search => 19,
         }
+    }
+
+    /// Whether the lane uses only the time in which suites wait. Its timeouts start once the suites have ended.
+    pub(super) const fn uses_spare_time(self) -> bool {
+        matches!(self, Self::Checks | Self::Search)
     }
 }
 
 impl Step {
-    pub(super) fn run(&self, workspace: &Workspace) -> Result {
-        let run = || match &self.action {
-            Action::Call(call) => call(workspace),
-            Action::Tests { cargo, name } => {
-                harness::run(cargo(workspace), name.as_deref(), &workspace.root)
-            }
+    pub(super) fn run(&self, workspace: &Workspace, pool: &Pool, results: &mut Results) -> Result {
+        let run = match &self.action {
+            Action::Call(call) => || call(workspace),
+            Action::Tests(tests) => return pool.run(workspace, tests, results),
         };
         if self.outputs.is_empty() {
             reuse::forget(&workspace.root, &self.name)?;
@@ -94,14 +98,41 @@ impl Step {
 
     pub(super) fn is_suite(&self, name: &str) -> bool {
         let has_name = self.name == name || self.name.strip_prefix("test ") == Some(name);
-        has_name && matches!(self.action, Action::Tests { .. })
+        has_name && self.tests().is_some()
     }
 
-    /// The arguments of `cargo xtask test` that repeat this step.
-    pub(super) fn arguments(&self) -> String {
+    pub(super) const fn tests(&self) -> Option<&Tests> {
         match &self.action {
-            Action::Tests { name: Some(test), .. } => format!("'{}' '{test}'", self.name),
-            Action::Tests { name: None, .. } | Action::Call(_) => format!("'{}'", self.name),
+            Action::Tests(tests) => Some(tests),
+            Action::Call(_) => None,
+        }
+    }
+
+    pub(super) fn suites(&self) -> &[Suite] {
+        self.tests().map_or(&[], |tests| &tests.suites)
+    }
+
+    pub(super) fn can_merge_with(&self, other: &Self) -> bool {
+        self.tests().zip(other.tests()).is_some_and(|(own, other)| own.server == other.server)
+    }
+
+    /// One step that runs the suites of all these, which [can merge](Self::can_merge_with).
+    pub(super) fn merge(steps: &[&Self]) -> Self {
+        let server = steps[0].tests().expect("only suites merge").server;
+        let suites = steps.iter().flat_map(|step| step.suites()).cloned().collect();
+        // As a filter, each of these names selects the merged steps.
+        let name = server
+            .store
+            .map_or_else(|| ALL_SUITES.to_owned(), |store| format!("gateways to {store}"));
+        let action = Action::Tests(Tests { server, suites });
+        step(Group::Quick, &name, &[], action).on(Lane::Suites).slow()
+    }
+
+    /// The arguments of `cargo xtask test` that repeat this step, for the tests whose names contain `test`.
+    pub(super) fn arguments(&self, test: Option<&str>) -> String {
+        match (&self.action, test) {
+            (Action::Tests(_), Some(test)) => format!("'{}' '{test}'", self.name),
+            (Action::Tests(_), None) | (Action::Call(_), _) => format!("'{}'", self.name),
         }
     }
 
@@ -117,8 +148,9 @@ impl Step {
         Self { installs: Some(what), ..self }
     }
 
-    pub(super) fn with_targets(self, flags: &str) -> Self {
-        Self { targets: flags.split(' ').map(str::to_owned).collect(), ..self }
+    /// Extends the timeout of a step that compiles the workspace or runs whole suites.
+    pub(super) fn slow(self) -> Self {
+        Self { timeout: SLOW_TIMEOUT, ..self }
     }
 }
 
@@ -135,14 +167,19 @@ pub(super) fn call(
     step(group, name, needs, Action::Call(Box::new(action)))
 }
 
-/// A step whose tests can be selected by name. [`harness::run`] describes the command.
+/// A step whose tests run in the pool, and can be selected by name.
 pub(super) fn tests(
     group: Group,
     name: &str,
     needs: &[&'static str],
-    cargo: impl Fn(&Workspace) -> Task + Sync + 'static,
+    server: Server,
+    suite: Suite,
 ) -> Step {
-    step(group, name, needs, Action::Tests { cargo: Box::new(cargo), name: None })
+    let mut needs = [&["build", server.step], needs].concat();
+    if server.tests == Build::Optimized {
+        needs.push("nextest");
+    }
+    step(group, name, &needs, Action::Tests(Tests { server, suites: vec![suite] })).slow()
 }
 
 fn step(group: Group, name: &str, needs: &[&'static str], action: Action) -> Step {
@@ -152,8 +189,14 @@ fn step(group: Group, name: &str, needs: &[&'static str], action: Action) -> Ste
         lane: Lane::Checks,
         needs: needs.to_vec(),
         installs: None,
-        targets: Vec::new(),
+        timeout: TIMEOUT,
         outputs: Vec::new(),
         action,
     }
 }
+
+/// The name that selects every suite.
+pub(super) const ALL_SUITES: &str = "suites";
+
+const TIMEOUT: Duration = Duration::from_mins(25);
+const SLOW_TIMEOUT: Duration = Duration::from_mins(60);

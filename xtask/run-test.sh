@@ -1,0 +1,18 @@
+#!/bin/sh
+# `cargo xtask test` starts each test executable through this script, which sets its user and temporary directory.
+set -eu
+
+case ${1##*/} in
+durability-* | pods-* | prometheus-*)
+    # These suites mount file systems, create networks and trace processes, and they test the real disk. Without sudo,
+    # run them anyway: the system may permit what they need, and otherwise the tests report it.
+    if [ "$(id -u)" != 0 ] && sudo -n true 2>/dev/null; then
+        set -- sudo -n env ROLLCALL_BIN="$ROLLCALL_BIN" ROLLCALL_HUNT="${ROLLCALL_HUNT:-1}" "$@"
+    fi
+    ;;
+*)
+    # Builds and browsers can delay a sync for seconds, and a server then rightly refuses requests.
+    [ -z "${MEMORY_TMPDIR:-}" ] || export TMPDIR="$MEMORY_TMPDIR"
+    ;;
+esac
+exec "$@"

@@ -1,0 +1,52 @@
+//! Runs suites one after another with `cargo test`, for machines without cargo-nextest.
+
+use super::cores;
+use crate::process::Result;
+use crate::test::suite::{Suite, Tests};
+use crate::workspace::Workspace;
+
+pub(super) fn run(workspace: &Workspace, tests: &Tests, name: Option<&str>) -> Result {
+    let mut errors = Vec::new();
+    let mut has_match = false;
+    for suite in &tests.suites {
+        let cargo = tests.server.tests.cargo(workspace, "test --no-fail-fast");
+        let mut cargo = tests
+            .server
+            .command(workspace, cargo)
+            .args(suite.targets())
+            .args(["--".to_owned(), format!("--test-threads={}", threads(suite))])
+            .args(suite.skipped.iter().flat_map(|text| ["--skip", text]));
+        // The harness cannot match a prefix, and reports success if a name matches nothing.
+        if name.is_some() || !suite.prefixes.is_empty() {
+            let list = cargo.clone().arg("--list").args(name).env("CARGO_TERM_QUIET", "true");
+            let list = list.output(&workspace.root)?;
+            let names = with_prefix(&list, &suite.prefixes);
+            if names.is_empty() {
+                continue;
+            }
+            cargo = cargo.arg("--exact").args(names);
+        }
+        has_match = true;
+        errors.extend(cargo.run(&workspace.root).err().map(|error| error.to_string()));
+    }
+    if !has_match {
+        errors.push(format!("no tests to run: no name contains `{}`", name.unwrap_or_default()));
+    }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
+}
+
+/// The names in the harness's list that start with one of the prefixes, or all if there is none.
+fn with_prefix<'a>(list: &'a str, prefixes: &[&str]) -> Vec<&'a str> {
+    let is_selected =
+        |name: &&str| prefixes.is_empty() || prefixes.iter().any(|prefix| name.starts_with(prefix));
+    list.lines().filter_map(|line| line.strip_suffix(": test")).filter(is_selected).collect()
+}
+
+/// The harness has no weights, so all tests of a suite count alike.
+fn threads(suite: &Suite) -> usize {
+    match &*suite.name {
+        "browser_engines" => 1,
+        "browser_apps" | "end_to_end" => cores(),
+        _ => 2 * cores(),
+    }
+}
