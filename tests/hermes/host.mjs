@@ -60,8 +60,7 @@ export function run(bundle, script) {
 
   createInterface({ input: process.stdin })
     .on("line", (line) => {
-      const { op, token_file: file } = JSON.parse(line);
-      if (op === "reset") tokenFiles.clear();
+      const { token_file: file } = JSON.parse(line);
       if (file) tokenFiles.add(file);
       emit("line", line);
     })

@@ -13,8 +13,6 @@ const tokenRequests = [];
 const tokenRooms = [];
 const handles = new Map();
 const lists = new Map();
-/** Counts the resets, with which one process goes on to the next scenario. */
-let scenario = 0;
 const describe = ({ code, message, field, reason }) => ({ code, message, field, reason });
 const EVENT_TYPES = [
   "joined",
@@ -29,23 +27,8 @@ const EVENT_TYPES = [
   "lost",
 ];
 
-/** Returns a function that prints lines until the current scenario ends. */
-function printer() {
-  const own = scenario;
-  return (line) => {
-    if (own !== scenario) return;
-    console.log(JSON.stringify(line, (_, it) => (it instanceof Uint8Array ? { $bytes: [...it] } : it)));
-  };
-}
-
-function reset() {
-  scenario++;
-  client?.close();
-  client = undefined;
-  tokenRequests.length = 0;
-  tokenRooms.length = 0;
-  handles.clear();
-  lists.clear();
+function print(line) {
+  console.log(JSON.stringify(line, (_, it) => (it instanceof Uint8Array ? { $bytes: [...it] } : it)));
 }
 
 function readToken(file, refresh) {
@@ -58,7 +41,6 @@ function readToken(file, refresh) {
 }
 
 async function forward(from, events) {
-  const print = printer();
   try {
     for await (const event of events) {
       print({ ...event, error: event.error && describe(event.error), from, cursor: events.cursor });
@@ -70,7 +52,6 @@ async function forward(from, events) {
 }
 
 async function follow(from, room, read = "iterate", options = {}) {
-  const print = printer();
   handles.set(from, room);
   if (read === "iterate") forward(from, room);
   if (read === "one") print({ ...(await room.next()).value, from });
@@ -84,7 +65,6 @@ async function follow(from, room, read = "iterate", options = {}) {
 }
 
 function addHandlers(from, room, { types = EVENT_TYPES, entries_of: entriesOf }) {
-  const print = printer();
   const report = (event) => {
     const entries = handles.get(entriesOf)?.state.entries();
     print({ ...event, from, cursor: room.cursor, entries });
@@ -108,7 +88,6 @@ async function viewOf(handle, load = () => {}) {
 
 const operations = {
   async connect({ servers, timeout_ms: timeout, token, lazy, token_file: file, token_rooms: readsRooms }) {
-    const print = printer();
     const getToken = (request) => {
       if (readsRooms) tokenRooms.push({ refused: request.refused, open: request.open });
       return readToken(file, request.refresh);
@@ -138,7 +117,6 @@ const operations = {
   },
 
   async unread({ handle: from, rooms, ...options }) {
-    const print = printer();
     const unread = await client.unread(rooms, options);
     handles.set(from, unread);
     unread.on("change", () => print({ from, type: "change" }));
@@ -218,11 +196,6 @@ const operations = {
 
 async function run(line) {
   const { id, op, ...command } = JSON.parse(line, (_, it) => (it?.$bytes ? new Uint8Array(it.$bytes) : it));
-  if (op === "reset") {
-    reset();
-    return printer()({ id, ok: null });
-  }
-  const print = printer();
   try {
     print({ id, ok: (await operations[op](command)) ?? null });
   } catch (error) {

@@ -49,7 +49,6 @@
 //! | `feed_members` | `handle` | a list of `ROOM/NAME` |
 //! | `state_of` | `handle`, `room` | none; the room's name becomes a handle for `state_*` |
 //! | `close` | | |
-//! | `reset` | | none; the JavaScript driver closes its client and forgets the scenario |
 //! | `update` | `handle`, `meta` | |
 //! | `leave` | `handle` | |
 //! | `members` | `handle` | a list of `name`, `meta` |
@@ -59,24 +58,18 @@ use rollcall_tests::{program::Program, server::Server, wire::Client};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    launch::{Language, is_hermes, output_timeout},
-    pool,
-};
+use crate::launch::{Language, output_timeout};
 
-/// A running driver program, which runs one client on the test's commands. Dropping it kills the process, or on
-/// Hermes closes the client.
+/// A running driver program, which runs one client on the test's commands. Dropping it kills the process.
 pub(crate) struct Driver {
-    /// Absent only while the driver is dropped.
-    program: Option<Program>,
+    program: Program,
     unread: Vec<Value>,
     last_id: u64,
 }
 
 impl Driver {
     pub(crate) fn launch(language: Language) -> Self {
-        let start = if is_hermes() { pool::take } else { Program::start };
-        Self { program: Some(start(&mut language.command())), unread: Vec::new(), last_id: 0 }
+        Self { program: Program::start(&mut language.command()), unread: Vec::new(), last_id: 0 }
     }
 
     /// Connects with at least twice the default timeout, to tolerate a busy machine.
@@ -95,7 +88,7 @@ impl Driver {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.program.as_ref().and_then(|it| it.child.id()).expect("the driver is running")
+        self.program.child.id().expect("the driver is running")
     }
 
     /// Sends a command to the driver program without waiting for its result, and returns the command's id.
@@ -103,7 +96,7 @@ impl Driver {
         self.last_id += 1;
         fields["id"] = json!(self.last_id);
         fields["op"] = json!(op);
-        self.program().send(&fields.to_string()).await;
+        self.program.send(&fields.to_string()).await;
         self.last_id
     }
 
@@ -231,16 +224,12 @@ impl Driver {
         self.find(kind, |line| line["from"] == handle && line["type"] == kind).await
     }
 
-    fn program(&mut self) -> &mut Program {
-        self.program.as_mut().expect("the driver is running")
-    }
-
     async fn find(&mut self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         if let Some(at) = self.unread.iter().position(&wanted) {
             return self.unread.remove(at);
         }
         let deadline = Instant::now() + output_timeout();
-        while let Ok(Some(line)) = timeout_at(deadline, self.program().next_line()).await {
+        while let Ok(Some(line)) = timeout_at(deadline, self.program.next_line()).await {
             let line = serde_json::from_str(&line).unwrap_or_else(|why| panic!("{why}: {line}"));
             if wanted(&line) {
                 return line;
@@ -248,18 +237,6 @@ impl Driver {
             self.unread.push(line);
         }
         panic!("the driver printed no {what}; unread: {:.4000}", json!(self.unread).to_string());
-    }
-}
-
-impl Drop for Driver {
-    fn drop(&mut self) {
-        // A failed scenario may have left its process in any state.
-        if is_hermes()
-            && !std::thread::panicking()
-            && let Some(program) = self.program.take()
-        {
-            pool::put_back(program);
-        }
     }
 }
 

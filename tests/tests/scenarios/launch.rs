@@ -50,7 +50,7 @@ pub(crate) fn output_timeout() -> Duration {
     TEST_TIMEOUT * if is_hermes() { 3 } else { 1 }
 }
 
-pub(crate) fn is_hermes() -> bool {
+fn is_hermes() -> bool {
     BUILD.get() == "hermes"
 }
 

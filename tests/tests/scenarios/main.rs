@@ -53,7 +53,6 @@ mod message_lists;
 mod older_servers;
 mod outages;
 mod pending_writes;
-mod pool;
 mod private_rooms;
 mod publishing;
 mod reaction_summaries;
