@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::backup::STORAGE_WAIT;
 use super::client::Operator;
-use super::servers::{Effect, Servers, accept};
+use super::servers::{Effect, Servers, Setback, accept, accept_lines};
 use super::state::api::parameter;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -89,16 +89,13 @@ impl Archive {
         let Self { action, client: args } = self;
         match action {
             Action::Verify => {
-                let response =
-                    send(Servers::new(&args), Effect::Read, Method::POST, "/archive/verify")
-                        .await?;
+                let response = start(&args, Effect::Read, "/archive/verify").await?;
                 conclude(&follow(response, "verification", &args).await?, args.json)
             }
             Action::Recover { older, unreadable } => {
                 let path =
                     format!("/archive/recover?older={older}{}", unreadable_option(unreadable));
-                let response =
-                    send(Servers::new(&args), Effect::Idempotent, Method::POST, &path).await?;
+                let response = start(&args, Effect::Idempotent, &path).await?;
                 conclude_recovery(&follow(response, "recovery", &args).await?, older, args.json)
             }
             Action::ApplyLimits { yes } => apply_limits(&args, yes).await,
@@ -108,7 +105,7 @@ impl Archive {
                 let query =
                     if room.is_empty() { "room=".to_owned() } else { parameter(("room", &room)) };
                 let path = format!("/archive/discard?{query}{}", unreadable_option(unreadable));
-                let body = change(&args, &path).await?;
+                let body = change(&args, &path, "discarded").await?;
                 let mut objects = body["discarded"].as_array().into_iter().flatten();
                 objects.try_for_each(|it| print_object(it, "discarded ", args.json))?;
                 conclude_discard(&body)
@@ -124,7 +121,7 @@ const fn unreadable_option(is_set: bool) -> &'static str {
 
 async fn new_folder(args: &ClientArgs, force: bool) -> Result<(), Failure> {
     let path = format!("/archive/new-folder?force={force}");
-    let body = change(args, &path).await?;
+    let body = change(args, &path, "old_folder").await?;
     if args.json {
         return output::line(body);
     }
@@ -135,9 +132,7 @@ async fn new_folder(args: &ClientArgs, force: bool) -> Result<(), Failure> {
 }
 
 async fn apply_limits(args: &ClientArgs, is_confirmed: bool) -> Result<(), Failure> {
-    let servers = Servers::new(args).allow(STORAGE_WAIT);
-    let mut list =
-        json_body(send(servers, Effect::Read, Method::GET, "/archive/limits").await?).await?;
+    let mut list = call(args, Effect::Read, "/archive/limits", "announced").await?;
     let announced =
         list["announced"].as_array().ok_or_else(|| refused("the response is incomplete"))?;
     for limit in announced.iter().filter(|_| !args.json) {
@@ -150,7 +145,7 @@ async fn apply_limits(args: &ClientArgs, is_confirmed: bool) -> Result<(), Failu
     } else if is_confirmed {
         let path =
             format!("/archive/limits/apply?listed={}", list["version"].as_u64().unwrap_or(0));
-        applied = change(args, &path).await?["applied"].as_u64().unwrap_or(0);
+        applied = change(args, &path, "applied").await?["applied"].as_u64().unwrap_or(0);
         format!("applied {} now", counted(applied, "change"))
     } else {
         "nothing was changed; add --yes to apply this now".to_owned()
@@ -159,30 +154,44 @@ async fn apply_limits(args: &ClientArgs, is_confirmed: bool) -> Result<(), Failu
     if args.json { output::line(list) } else { output::line(summary) }
 }
 
-async fn json_body(response: Response<Incoming>) -> Result<Value, Failure> {
-    let body = Limited::new(response.into_body(), MAX_LINE_BYTES).collect();
-    let body = timeout(STORAGE_WAIT, body).await.ok().and_then(Result::ok);
-    let body = body.and_then(|body| serde_json::from_slice(&body.to_bytes()).ok());
-    body.ok_or_else(|| refused("the response is incomplete"))
-}
-
 /// Requests a change that cannot be undone. A repeat could leave a second folder, or report that nothing was deleted.
-async fn change(args: &ClientArgs, path: &str) -> Result<Value, Failure> {
-    let servers = Servers::new(args).allow(STORAGE_WAIT);
-    json_body(send(servers, Effect::Once, Method::POST, path).await?).await
+async fn change(args: &ClientArgs, path: &str, result: &str) -> Result<Value, Failure> {
+    call(args, Effect::Once, path, result).await
 }
 
-async fn send(
-    mut servers: Servers,
+/// Returns the response's body, whose field `result` proves success.
+async fn call(
+    args: &ClientArgs,
     effect: Effect,
-    method: Method,
+    path: &str,
+    result: &str,
+) -> Result<Value, Failure> {
+    let attempt = async |operator: &Operator| {
+        let method = if effect == Effect::Read { Method::GET } else { Method::POST };
+        let response =
+            accept(operator, operator.http_request(method, path).await?, TOO_OLD).await?;
+        let body = Limited::new(response.into_body(), MAX_LINE_BYTES).collect().await;
+        let body = body.map_err(Setback::lost)?.to_bytes();
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if body[result].is_null() {
+            return Err(Setback::foreign(&operator.server));
+        }
+        Ok(body)
+    };
+    let mut servers = Servers::new(args).allow(STORAGE_WAIT).timeout_text(STALLED);
+    Ok(servers.request(effect, attempt).await?)
+}
+
+/// Starts a verification or recovery.
+async fn start(
+    args: &ClientArgs,
+    effect: Effect,
     path: &str,
 ) -> Result<Response<Incoming>, Failure> {
     let attempt = async |operator: &Operator| {
-        let response = operator.http_request(method.clone(), path).await?;
-        accept(operator, response, "has no route for this command; upgrade all servers").await
+        accept_lines(operator, operator.http_request(Method::POST, path).await?, TOO_OLD).await
     };
-    Ok(servers.request(effect, attempt).await?)
+    Ok(Servers::new(args).timeout_text(STALLED).request(effect, attempt).await?)
 }
 
 /// Prints the damaged objects and the progress of a verification or recovery, and returns its summary.
@@ -315,6 +324,8 @@ fn refused(text: &str) -> Failure {
     Failure::Refused(Escaped::new(text).to_string())
 }
 
+const TOO_OLD: &str = "has no route for this command; upgrade all servers";
+const STALLED: &str = "timed out; the server or its storage is stalled";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_LINE_BYTES: usize = 1 << 20;
 

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::client::{self, Operator};
-use super::servers::{Cause, Effect, Servers, Setback};
+use super::servers::{Cause, Effect, Servers, Setback, has_type};
 use super::signals::Signals;
 use super::status::archive::other_folders;
 use crate::output;
@@ -106,6 +106,9 @@ async fn start(operator: &Operator) -> Result<(String, Response<Incoming>), Setb
     let server = operator.server.clone();
     let response = operator.http_request(Method::GET, PATH).await?;
     if response.status() == StatusCode::OK {
+        if !has_type(&response, "application/octet-stream") {
+            return Err(Setback::foreign(&server));
+        }
         return Ok((server, response));
     }
     if response.headers().get("rollcall-reason").is_some_and(|reason| reason == NO_LEADER) {

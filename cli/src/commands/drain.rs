@@ -1,6 +1,5 @@
 //! `rollcall drain`: gradually disconnects a server's clients and shuts it down without interrupting service.
 
-use std::slice;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,9 +9,10 @@ use rollcall_shared::json;
 use rollcall_shared::message::{self, MemberState, Role};
 use tokio::time::{sleep, timeout};
 
-use super::client::{Operator, OperatorError, RequestError};
+use super::client::Operator;
+use super::servers::{Effect, Servers, Setback};
 use super::signals::Signals;
-use super::{client, status};
+use super::status;
 use crate::output;
 use crate::output::counted;
 use crate::output::failure::Failure;
@@ -40,10 +40,12 @@ pub(crate) struct Drain {
 
 impl Drain {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let (server, request_timeout) = (self.client.servers[0].clone(), self.client.timeout_ms.0);
-        let timed_out = |_| client::no_server_reachable(slice::from_ref(&server), "timed out");
+        let request_timeout = self.client.timeout_ms.0;
+        let mut first = self.client.clone();
+        first.servers.truncate(1);
+        let start = async |operator: &Operator| self.start_drain(operator).await;
         let (operator, is_new, initial) =
-            timeout(request_timeout, self.start_drain(&server)).await.map_err(timed_out)??;
+            Servers::new(&first).request(Effect::Idempotent, start).await?;
         let mut signals = Signals::listen()?;
         let node = initial.status.node;
         if self.client.json {
@@ -96,23 +98,14 @@ impl Drain {
 
     /// Starts the drain. Returns the operator credential, whether this request started the drain, and the server's
     /// status.
-    async fn start_drain(&self, server: &str) -> Result<(Operator, bool, Checkup), Failure> {
+    async fn start_drain(&self, operator: &Operator) -> Result<(Operator, bool, Checkup), Setback> {
         let path = format!("/drain?over_ms={}", self.over_ms.0.as_millis());
-        let roots = self.client.roots();
-        let unreachable = |cause: RequestError| {
-            client::no_server_reachable(&[server.to_owned()], &cause.to_string())
-        };
-        let operator = client::operator(&roots, server, self.client.token.as_deref()).await;
-        let operator = operator.map_err(|error| match error {
-            OperatorError::Key(error) => error,
-            OperatorError::Unreachable(cause) => unreachable(cause),
-        })?;
-        let response = operator.http_request(Method::POST, &path).await.map_err(unreachable)?;
+        let response = operator.http_request(Method::POST, &path).await?;
         let is_new = response.status() == StatusCode::ACCEPTED;
         if !response.status().is_success() {
-            return Err(client::refusal(server, response).await);
+            return Err(Setback::of(operator, response).await);
         }
-        Ok((operator, is_new, status::read(response).await.map_err(unreachable)?))
+        Ok((operator.clone(), is_new, status::read(response).await.map_err(Setback::lost)?))
     }
 }
 

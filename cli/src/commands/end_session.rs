@@ -66,7 +66,7 @@ impl EndSession {
             Client::builder().key(token.clone())
         };
         client::configure(&args, builder).connect().await.map_err(|error| match error.into() {
-            Failure::Unreachable(text) => Setback::lost(text),
+            Failure::Unreachable(text) => Setback::unreachable(text),
             refusal => Setback::new(Cause::Refused, refusal),
         })
     }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::client::Operator;
 use super::filter::FilterArgs;
-use super::servers::{Effect, Servers, accept};
+use super::servers::{Effect, Servers, accept_lines};
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
 use crate::output::progress::Progress;
@@ -82,7 +82,7 @@ impl Erase {
             .sent_since_ms(sent_since);
         let attempt = async |operator: &Operator| {
             let response = operator.post("/v1/erasures", json::text(&body)).await?;
-            accept(operator, response, "has no route /v1/erasures; upgrade all servers").await
+            accept_lines(operator, response, "has no route /v1/erasures; upgrade all servers").await
         };
         let effect = if self.yes { Effect::Idempotent } else { Effect::Read };
         Ok(Servers::new(&self.client).allow(SERVER_WAIT).request(effect, attempt).await?)

@@ -17,7 +17,7 @@ use super::backup::STORAGE_WAIT;
 use super::client::Operator;
 use super::filter::FilterArgs;
 use super::restore::BackupInput;
-use super::servers::{Effect, Servers, accept};
+use super::servers::{Effect, Servers, accept_lines};
 use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -80,7 +80,7 @@ impl Export {
     async fn request(&self) -> Result<Incoming, Failure> {
         let path = format!("/v1/export?progress=true&{}", self.filter.query());
         let start = async |operator: &Operator| {
-            accept(operator, operator.http_request(Method::GET, &path).await?, TOO_OLD).await
+            accept_lines(operator, operator.http_request(Method::GET, &path).await?, TOO_OLD).await
         };
         Ok(Servers::new(&self.client).request(Effect::Read, start).await?.into_body())
     }

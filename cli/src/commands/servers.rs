@@ -5,14 +5,16 @@
 
 mod setback;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use rollcall_client::Roots;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(super) use self::setback::{Cause, Setback, accept};
+pub(super) use self::setback::{Cause, Setback, accept, accept_lines, has_type};
 use super::client::{self, Operator, OperatorError};
 use crate::settings::flags::ClientArgs;
 
@@ -24,6 +26,8 @@ pub(super) struct Servers {
     retry: Retry,
     /// The time for one attempt on one server.
     limit: Duration,
+    /// The error for an attempt that exceeds the limit.
+    timeout_text: &'static str,
     /// The position of the server to try first.
     first: usize,
     /// That server's credential, if it served the last request.
@@ -67,6 +71,8 @@ struct Failures {
     started: Instant,
     /// The failure that explains the most.
     best: Option<Setback>,
+    /// The errors of the unreachable servers, by position.
+    unreachable: BTreeMap<usize, String>,
     may_be_applied: bool,
     /// The longest pause that a temporary failure of this round requires.
     retry_after: Option<Duration>,
@@ -80,6 +86,7 @@ impl Servers {
             credential: Credential::Key,
             retry: Retry::Never,
             limit: args.timeout_ms.0,
+            timeout_text: "timed out",
             first: 0,
             current: None,
             has_succeeded: false,
@@ -94,6 +101,10 @@ impl Servers {
     /// Adds the time that a server may work before it responds.
     pub(super) fn allow(self, work: Duration) -> Self {
         Self { limit: self.limit + work, ..self }
+    }
+
+    pub(super) fn timeout_text(self, timeout_text: &'static str) -> Self {
+        Self { timeout_text, ..self }
     }
 
     pub(super) fn credential(self, credential: Credential) -> Self {
@@ -127,13 +138,15 @@ impl Servers {
         read: impl AsyncFn(R) -> Result<T, Setback>,
     ) -> Result<T, Setback> {
         let limit = self.limit;
+        let timeout_text = self.timeout_text;
         let attempt = async |operator: &Operator| {
             let started = timeout(limit, start(operator)).await;
-            read(started.map_err(|_| Setback::lost("timed out"))??).await
+            read(started.map_err(|_| Setback::lost(timeout_text))??).await
         };
         let mut failures = Failures {
             started: Instant::now(),
             best: None,
+            unreachable: BTreeMap::new(),
             may_be_applied: false,
             retry_after: None,
         };
@@ -145,7 +158,7 @@ impl Servers {
             let pause = failures.retry_after.take().map(|pause| pause.max(backoff));
             match pause {
                 Some(pause) if self.may_retry(&failures, pause) => sleep(pause).await,
-                _ => return Err(failures.conclude(effect)),
+                _ => return Err(failures.conclude(effect, &self.args.servers)),
             }
             backoff = LONGEST_PAUSE.min(2 * backoff);
         }
@@ -163,7 +176,7 @@ impl Servers {
         let turn = Mutex::new(());
         let visit = async |position: usize, known: Option<Operator>| {
             let is_known = known.is_some();
-            let located = |setback: Setback| setback.at(&urls[position], urls);
+            let located = |setback: Setback| setback.at(&urls[position]);
             let operator = match known {
                 Some(operator) => operator,
                 None => self.probe(&urls[position]).await.map_err(located)?,
@@ -181,11 +194,13 @@ impl Servers {
         let mut positions = (self.first..urls.len()).chain(0..self.first);
         let mut visits = FuturesUnordered::new();
         let (position, operator, result) = loop {
-            visits.extend(positions.next().map(|position| visit(position, current.take())));
+            visits.extend(positions.next().map(|position| {
+                visit(position, current.take()).map_err(move |setback| (position, setback))
+            }));
             let Ok(finished) = timeout(HEAD_START, visits.next()).await else { continue };
             match finished? {
                 Ok(success) => break success,
-                Err(setback) => failures.add(setback),
+                Err((position, setback)) => failures.add(position, setback),
             }
             // Returning drops the visits that wait for their turn, before they send anything.
             if failures.is_final(effect) {
@@ -240,7 +255,12 @@ impl Servers {
 }
 
 impl Failures {
-    fn add(&mut self, setback: Setback) {
+    fn add(&mut self, position: usize, setback: Setback) {
+        if setback.cause == Cause::Unreachable {
+            self.unreachable.insert(position, setback.text.clone());
+        } else {
+            self.unreachable.remove(&position);
+        }
         self.may_be_applied |= setback.may_be_applied;
         self.retry_after = self.retry_after.max(setback.retry_after);
         if self.best.as_ref().is_none_or(|best| setback.replaces(best)) {
@@ -259,8 +279,17 @@ impl Failures {
             || self.best.as_ref().is_some_and(|best| best.cause == Cause::Final)
     }
 
-    fn conclude(self, effect: Effect) -> Setback {
+    fn conclude(self, effect: Effect, urls: &[String]) -> Setback {
         let mut best = self.best.expect("--server has at least one URL");
+        best.text = match (best.cause, self.unreachable.values().next()) {
+            (Cause::Unreachable, _) => client::no_server_reachable(urls, &best.text).to_string(),
+            (Cause::Lost, _) => format!("no valid response from {}", best.text),
+            // The unreachable server may be the only one that would accept the command.
+            (Cause::Denied | Cause::TooOld, Some(error)) => {
+                format!("{}; also cannot reach {error}", best.text.trim_end_matches('.'))
+            }
+            _ => best.text,
+        };
         let advice = match effect {
             Effect::Report | Effect::Read => return best,
             Effect::Idempotent => "but it is safe to repeat the command",

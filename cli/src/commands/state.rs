@@ -183,7 +183,7 @@ impl Entry {
 }
 
 async fn commit(api: &mut Api, body: &str) -> Result<Committed, Failure> {
-    let committed: Committed = api.write("POST", "/v1/commits", body).await?;
+    let committed: Committed = api.write("POST", "/v1/commits", body, "revisions").await?;
     let printed = if api.args.json {
         output::line(json::text(&committed))
     } else {
@@ -194,7 +194,7 @@ async fn commit(api: &mut Api, body: &str) -> Result<Committed, Failure> {
 
 async fn increment(api: &mut Api, entry: &Entry, by: i64) -> Result<(), Failure> {
     let body = entry.body(entry.change(StateOperation::Increment(by)));
-    let committed: Committed = api.write("POST", "/v1/commits", &body).await?;
+    let committed: Committed = api.write("POST", "/v1/commits", &body, "revisions").await?;
     output::unless_closed(if api.args.json {
         output::line(json::text(&committed))
     } else {
@@ -205,7 +205,7 @@ async fn increment(api: &mut Api, entry: &Entry, by: i64) -> Result<(), Failure>
 async fn clear(api: &mut Api, room: &RoomName, prefix: Option<&StateKey>) -> Result<(), Failure> {
     let query = [("room", room.as_str()), ("prefix", prefix.map_or("", StateKey::as_str))];
     let path = format!("/v1/state?{}", &query.map(parameter).concat()[1..]);
-    let cleared: StateCleared = api.write("DELETE", &path, "").await?;
+    let cleared: StateCleared = api.write("DELETE", &path, "", "deleted").await?;
     let text = if api.args.json { json::text(&cleared) } else { cleared.deleted.to_string() };
     output::unless_closed(output::line(text))
 }
@@ -263,7 +263,7 @@ async fn page(
     limit: u32,
 ) -> Result<StatePage, Failure> {
     let query = [("room", room.as_str()), ("prefix", prefix), ("after", after)].map(parameter);
-    api.get(&format!("/v1/state?limit={limit}{}", query.concat())).await
+    api.get(&format!("/v1/state?limit={limit}{}", query.concat()), "revision").await
 }
 
 /// Formats entries as lines with the key, the revision and the value.

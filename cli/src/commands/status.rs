@@ -19,8 +19,6 @@ use rollcall_shared::json::{self, Json};
 use rollcall_shared::message::api::{StatusExtras, With};
 use rollcall_shared::message::{self, Health, MemberState, MemberStatus, Role};
 use rollcall_shared::wire;
-use tokio::sync::Notify;
-use tokio::time::sleep;
 
 use super::client::{self, Operator, OperatorError};
 use super::servers::{Cause, Credential, Effect, Servers, Setback};
@@ -121,35 +119,25 @@ pub(super) async fn fetch_cluster_status(args: &ClientArgs) -> Result<Checkup, F
 /// Fetches the cluster's status, including webhooks. If a webhook has a backlog, prefers the details from the
 /// server that delivers it.
 async fn report(args: &ClientArgs) -> Result<Report, Failure> {
-    let mut servers = Servers::new(args).credential(Credential::KeyIfReadable);
+    let mut servers = Servers::new(args)
+        .credential(Credential::KeyIfReadable)
+        .limit(args.timeout_ms.0.min(SERVER_TIMEOUT));
     let unavailable = OnceCell::new();
-    let has_report = Notify::new();
     let available = async |operator: &Operator| {
         let report = fetch(operator).await.map_err(Setback::unreachable)?;
         if report.body.0.health != Health::Unavailable {
             return Ok(report);
         }
         unavailable.get_or_init(|| report);
-        has_report.notify_one();
         Err(Setback::new(Cause::Refused, "the cluster is unavailable"))
     };
-    // During an outage, a report in hand should not wait a long `--timeout` for a frozen server.
-    let cutoff = async {
-        has_report.notified().await;
-        sleep(SERVER_TIMEOUT * (args.servers.len() as u32 - 1)).await;
-        Setback::unreachable("timed out")
-    };
-    let found = tokio::select! {
-        found = servers.request(Effect::Report, available) => found,
-        setback = cutoff => Err(setback),
-    };
+    let found = servers.request(Effect::Report, available).await;
     let mut report = match found {
         Ok(report) => report,
         Err(setback) => return unavailable.into_inner().ok_or_else(|| setback.into()),
     };
     if webhooks::needs_sender(&report.body.1) && args.servers.len() > 1 {
         servers.advance();
-        let mut servers = servers.limit(args.timeout_ms.0.min(SERVER_TIMEOUT));
         if let Ok(extras) = servers.request(Effect::Report, extras_of_sender).await {
             report.body.1 = extras;
         }
@@ -294,7 +282,7 @@ pub(super) fn uptime(time: Duration) -> String {
     }
 }
 
-/// The wait per server for optional details. A server responds within a second even without a leader.
+/// The timeout per server. A server responds within a second even without a leader.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An upper bound on the size of a status response.
 const MAX_BODY_BYTES: usize = 1 << 20;

@@ -1,12 +1,11 @@
 //! `rollcall webhook`: operator actions on the undelivered events of a webhook endpoint.
 
 use clap::{Args, Subcommand};
-use hyper::header::CONTENT_TYPE;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
-use super::client::Operator;
-use super::servers::{Cause, Effect, Servers, Setback};
+use super::client::{self, Operator};
+use super::servers::{Cause, Effect, Servers, Setback, has_type};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
@@ -57,14 +56,15 @@ impl Skip {
         let path = format!("/webhooks/skip?name={}&revision={}", self.endpoint, self.revision);
         let response = operator.http_request(Method::POST, &path).await?;
         if response.status().is_success() {
-            return Ok(());
+            return match client::short_body(response).await {
+                Some(body) if body.trim_ascii() == b"skipped" => Ok(()),
+                Some(_) => Err(Setback::foreign(&operator.server)),
+                None => Err(Setback::lost("the response is incomplete")),
+            };
         }
         // An unknown endpoint or event is a 404 in JSON, and a missing route is one in text.
-        let is_unknown = response.status() == StatusCode::NOT_FOUND
-            && response
-                .headers()
-                .get(CONTENT_TYPE)
-                .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
+        let is_unknown =
+            response.status() == StatusCode::NOT_FOUND && has_type(&response, "application/json");
         let setback = Setback::of(operator, response).await;
         Err(if is_unknown { Setback { cause: Cause::Final, ..setback } } else { setback })
     }

@@ -400,7 +400,7 @@ async fn backup_skips_a_hung_server_and_removes_a_partial_file() {
             let (mut link, _) = listener.accept().await.expect("accept succeeds");
             // A response that precedes its request is an error. A reachability probe sends no request.
             if link.read(&mut [0; 4096]).await.is_ok_and(|count| count > 0) {
-                let begun = "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nrollcall";
+                let begun = "HTTP/1.1 200 OK\r\ncontent-type: application/octet-stream\r\ncontent-length: 99\r\n\r\nrollcall";
                 let _ = link.write_all(begun.as_bytes()).await;
             }
             links.push(link);

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::header::CACHE_CONTROL;
+use hyper::header::CONTENT_TYPE;
 use hyper::{Response, StatusCode};
 
 use crate::commands::client::{self, Operator, RequestError};
@@ -24,7 +24,7 @@ pub(crate) struct Setback {
 pub(crate) enum Cause {
     /// The request was not sent.
     Unreachable,
-    /// The server lacks the route.
+    /// The server lacks the route, or is another program.
     TooOld,
     /// The server refused the credential, as each server on another machine does without a token.
     Denied,
@@ -49,6 +49,12 @@ impl Setback {
         Self { cause: Cause::Lost, may_be_applied: true, ..Self::unreachable(error) }
     }
 
+    /// A successful status without the route's result. A proxy may have replaced the server's response.
+    pub(crate) fn foreign(server: &str) -> Self {
+        let text = format!("the response of {server} is not from a Rollcall server");
+        Self { may_be_applied: true, ..Self::new(Cause::TooOld, text) }
+    }
+
     /// Interprets an error response.
     pub(crate) async fn of(operator: &Operator, response: Response<Incoming>) -> Self {
         let status = response.status();
@@ -58,12 +64,12 @@ impl Setback {
             StatusCode::CONFLICT => Cause::Final,
             _ => Cause::Refused,
         };
-        // A server's own 503 has this header, and permits a repeat. A proxy may fail after forwarding the request.
+        let text = client::refusal(&operator.server, response).await.to_string();
         let is_declined = status == StatusCode::SERVICE_UNAVAILABLE
-            && response.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-store");
+            && text.split_once(": ").is_some_and(|(_, message)| precedes_write(message));
         Self {
             cause,
-            text: client::refusal(&operator.server, response).await.to_string(),
+            text,
             may_be_applied: status.is_server_error() && !is_declined,
             retry_after: matches!(status.as_u16(), 408 | 429 | 502..=504).then_some(Duration::ZERO),
         }
@@ -79,14 +85,21 @@ impl Setback {
         self.cause > earlier.cause || self.cause == earlier.cause && !self.is_silence()
     }
 
-    /// Completes a connection error of `server` with advice.
-    pub(super) fn at(mut self, server: &str, all: &[String]) -> Self {
+    /// Adds the server to a connection error.
+    pub(super) fn at(mut self, server: &str) -> Self {
         if self.is_silence() {
-            self.text =
-                client::no_server_reachable(all, &format!("{server}: {}", self.text)).to_string();
+            self.text = format!("{server}: {}", self.text);
         }
         self
     }
+}
+
+/// Whether servers send this message only before they submit a write. Other 503s, also a proxy's, may follow it.
+fn precedes_write(message: &str) -> bool {
+    message == "no leader"
+        || message.starts_with("the archive is unreachable: ")
+        || message.ends_with("(no_quorum)")
+        || message.ends_with("(overloaded)")
 }
 
 /// Passes on a successful response. `too_old` follows the URL in the error for a server that lacks the route.
@@ -103,6 +116,24 @@ pub(crate) async fn accept(
         setback.text = format!("{} {too_old}", operator.server);
     }
     Err(setback)
+}
+
+/// Like [`accept`], for a stream of JSON lines.
+pub(crate) async fn accept_lines(
+    operator: &Operator,
+    response: Response<Incoming>,
+    too_old: &str,
+) -> Result<Response<Incoming>, Setback> {
+    let response = accept(operator, response, too_old).await?;
+    if !has_type(&response, "application/x-ndjson") {
+        return Err(Setback::foreign(&operator.server));
+    }
+    Ok(response)
+}
+
+pub(crate) fn has_type(response: &Response<Incoming>, media_type: &str) -> bool {
+    let header = response.headers().get(CONTENT_TYPE);
+    header.is_some_and(|value| value.as_bytes().starts_with(media_type.as_bytes()))
 }
 
 impl From<RequestError> for Setback {

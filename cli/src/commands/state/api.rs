@@ -1,5 +1,6 @@
 //! Sends the HTTP API requests of `rollcall state`, and repeats them until `--timeout` ends.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use hyper::{Request, Response, StatusCode};
 use rollcall_shared::json::Json;
 use rollcall_shared::wire::error_reason::PARTLY_APPLIED;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::commands::client::{self, Operator};
 use crate::commands::servers::{Cause, Credential, Effect, Retry, Servers, Setback};
@@ -35,9 +37,9 @@ impl Api {
         Self { args, servers }
     }
 
-    pub(super) async fn get<T: Json>(&mut self, path: &str) -> Result<T, Failure> {
+    pub(super) async fn get<T: Json>(&mut self, path: &str, result: &str) -> Result<T, Failure> {
         let attempt = async |operator: &Operator| {
-            read(send(operator, Request::builder(), path, "").await?).await
+            read(send(operator, Request::builder(), path, "").await?, result).await
         };
         Ok(self.servers.request(Effect::Read, attempt).await?)
     }
@@ -48,6 +50,7 @@ impl Api {
         method: &str,
         path: &str,
         body: &str,
+        result: &str,
     ) -> Result<T, Failure> {
         let random = || {
             getrandom::u64()
@@ -57,7 +60,8 @@ impl Api {
         let attempt = async |operator: &Operator| {
             let request =
                 Request::builder().method(method).header(CONTENT_TYPE, "application/json");
-            read(send(operator, request.header("idempotency-key", &key), path, body).await?).await
+            read(send(operator, request.header("idempotency-key", &key), path, body).await?, result)
+                .await
         };
         Ok(self.servers.request(Effect::Keyed(MAX_RETRYING), attempt).await?)
     }
@@ -124,9 +128,12 @@ pub(super) fn refusal(operator: &Operator, status: StatusCode, body: &str) -> Se
     }
 }
 
-async fn read<T: Json>(response: Response<Incoming>) -> Result<T, Setback> {
-    T::read(&text(response).await?)
-        .map_err(|_| Setback::lost("the response is not from a Rollcall server"))
+/// The field `result` proves success. Parsing alone does not, because a missing list counts as empty.
+async fn read<T: Json>(response: Response<Incoming>, result: &str) -> Result<T, Setback> {
+    let body = text(response).await?;
+    let fields: HashMap<String, &RawValue> = serde_json::from_str(&body).unwrap_or_default();
+    let parsed = T::read(&body).ok().filter(|_| fields.contains_key(result));
+    parsed.ok_or_else(|| Setback::lost("the response is not from a Rollcall server"))
 }
 
 pub(super) async fn text(response: Response<Incoming>) -> Result<String, Setback> {
