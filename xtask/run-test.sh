@@ -7,6 +7,8 @@ durability-* | pods-* | prometheus-*)
     # These suites mount file systems, create networks and trace processes, and they test the real disk. Without sudo,
     # run them anyway: the system may permit what they need, and otherwise the tests report it.
     if [ "$(id -u)" != 0 ] && sudo -n true 2>/dev/null; then
+        # nextest cannot kill root's processes, so end them just before its timeout.
+        [ "${NEXTEST_PROFILE:-}" != default ] || set -- timeout --verbose --signal=KILL 295 "$@"
         set -- sudo -n env ROLLCALL_BIN="$ROLLCALL_BIN" ROLLCALL_HUNT="${ROLLCALL_HUNT:-1}" "$@"
     fi
     ;;

@@ -12,7 +12,7 @@ jobs:
   # Together, the groups run every check of `cargo xtask test --all`, on the development and release builds.
   linux:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:

@@ -12,10 +12,6 @@ pub(super) fn suite(name: &str, store: &str) -> Suite {
     Suite { prefixes: prefixes.collect(), ..Suite::all(name) }
 }
 
-pub(super) fn step_name(suite: &str, store: &str) -> String {
-    format!("{suite} on gateways to {store}")
-}
-
 pub(super) const ETCD: &str = "etcd";
 pub(super) const POSTGRES: &str = "postgres";
 

@@ -158,7 +158,7 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
     };
     [
         call(Quick, "web", &["wasm target"], web::run).writing(["target/web/client/rollcall.js"]),
-        task(Lint, "xtask tests and clippy", &[], xtask),
+        task(Lint, "xtask tests and clippy", &["nextest"], xtask),
         call(Lint, "xtask on Windows", &[], cross::xtask_on_windows)
             .installing("the Windows target (rustup); Zig from PyPI (in target/tools)"),
         call(Lint, "macos", &["make"], cross::macos)
@@ -294,7 +294,7 @@ fn on_gateways(server: Server) -> [Step; 5] {
         let server = Server { store: Some(store), ..server };
         tests(
             group,
-            &gateways::step_name(suite, store),
+            &format!("{suite} on gateways to {store}"),
             needs,
             server,
             gateways::suite(suite, store),

@@ -10,8 +10,8 @@ use std::sync::mpsc::{TryRecvError, channel};
 use std::thread;
 
 use super::results::Results;
-use super::suite::Tests;
-use crate::process::Result;
+use super::suite::{Tests, UNITS};
+use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
 
@@ -31,14 +31,23 @@ impl Pool {
         tests: &Tests,
         results: &mut Results,
     ) -> Result {
-        let tests = &without_missing_s3(workspace, tests);
         let nextest = tools::find_nextest(workspace);
         if nextest.is_none() {
             eprintln!("note: `cargo xtask test nextest` installs a runner that times each test");
         }
+        self.run_with(nextest.as_ref(), workspace, &without_missing_s3(workspace, tests), results)
+    }
+
+    fn run_with(
+        &self,
+        nextest: Option<&Task>,
+        workspace: &Workspace,
+        tests: &Tests,
+        results: &mut Results,
+    ) -> Result {
         let name = self.name.as_deref();
         let rounds = self.repeat.map_or(1, u32::from);
-        let mut run = || match &nextest {
+        let mut run = || match nextest {
             Some(nextest) => nextest::run(workspace, nextest.clone(), tests, self, results),
             None => (0..rounds).try_for_each(|_| libtest::run(workspace, tests, name)),
         };
@@ -61,7 +70,7 @@ impl Pool {
 fn without_missing_s3(workspace: &Workspace, tests: &Tests) -> Tests {
     let mut tests = tests.clone();
     if !tools::has_seaweedfs(workspace) {
-        let suites = tests.suites.iter_mut().filter(|suite| suite.name != super::suite::UNITS);
+        let suites = tests.suites.iter_mut().filter(|suite| suite.name != UNITS);
         suites.for_each(|suite| suite.skipped.push("s3::"));
     }
     tests
@@ -91,3 +100,6 @@ fn cores() -> usize {
 }
 
 const BUSY_THREADS_PER_CORE: usize = 2;
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests;

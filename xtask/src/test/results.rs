@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::gateways;
-use super::suite::UNITS;
+use super::suite::{Suite, UNITS};
 
 #[derive(Default)]
 pub(super) struct Results(Vec<TestResult>);
@@ -18,11 +17,11 @@ struct TestResult {
 }
 
 impl Results {
-    /// Adds the tests of a report, which ran on gateways if there is a `store`.
-    pub(super) fn add_junit(&mut self, report: &str, store: Option<&str>) {
+    /// Adds the tests of a report on these suites.
+    pub(super) fn add_junit(&mut self, report: &str, suites: &[Suite]) {
         // A test's own output is escaped, so it cannot contain a tag.
         let cases = report.split("<testcase").skip(1);
-        self.0.extend(cases.filter_map(|case| TestResult::parse(case, store)));
+        self.0.extend(cases.filter_map(|case| TestResult::parse(case, suites)));
     }
 
     pub(super) fn append(&mut self, other: Self) {
@@ -64,18 +63,19 @@ impl fmt::Display for Results {
 }
 
 impl TestResult {
-    fn parse(case: &str, store: Option<&str>) -> Option<Self> {
+    fn parse(case: &str, suites: &[Suite]) -> Option<Self> {
         let attribute = |name: &str| case.split(&format!(" {name}=\"")).nth(1)?.split('"').next();
         // A repetition appends `@stress-N` to the id of the executable.
         let executable = attribute("classname")?.split('@').next()?;
-        let suite = match executable.split_once("::") {
+        let target = match executable.split_once("::") {
             Some((_, target)) if !target.starts_with("bin/") => target,
             Some(_) | None => UNITS,
         };
+        let name = attribute("name")?;
+        let suite = suites.iter().find(|suite| suite.name == target && suite.contains(name));
         Some(Self {
-            suite: store
-                .map_or_else(|| suite.to_owned(), |store| gateways::step_name(suite, store)),
-            name: attribute("name")?.to_owned(),
+            suite: suite.map_or(target, |suite| &suite.step).to_owned(),
+            name: name.to_owned(),
             seconds: attribute("time")?.parse().ok()?,
             has_failed: case.contains("<failure") || case.contains("<error"),
         })
@@ -97,10 +97,12 @@ mod tests {
     #[test]
     fn the_slowest_tests_come_first_and_failures_name_their_suite() {
         let mut results = Results::default();
-        results.add_junit(REPORT, None);
+        let others = Suite { skipped: vec!["hung"], ..Suite::all(UNITS) };
+        let slow = Suite { step: "slow".into(), prefixes: vec!["hu"], ..Suite::all(UNITS) };
+        results.add_junit(REPORT, &[others, slow]);
         let text = results.to_string();
         assert!(text.contains(" 2.0 s  wire (2)\n"), "{text}");
-        assert!(text.ends_with(" 300.0 s  units hung\n     1.5 s  wire a::quick\n\n"), "{text}");
-        assert_eq!(Vec::from_iter(results.failures()), ["'units' hung"]);
+        assert!(text.ends_with(" 300.0 s  slow hung\n     1.5 s  wire a::quick\n\n"), "{text}");
+        assert_eq!(Vec::from_iter(results.failures()), ["'slow' hung"]);
     }
 }

@@ -192,5 +192,5 @@ impl<'a> Run<'a> {
 const UNPOISONED: &str = "no step runs while a lock is held";
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests;

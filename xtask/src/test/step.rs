@@ -125,7 +125,8 @@ impl Step {
             .store
             .map_or_else(|| ALL_SUITES.to_owned(), |store| format!("gateways to {store}"));
         let action = Action::Tests(Tests { server, suites });
-        step(Group::Quick, &name, &[], action).on(Lane::Suites).slow()
+        let merged = step(Group::Quick, &name, &[], action).on(Lane::Suites);
+        if server.store.is_none() { merged.slow() } else { merged }
     }
 
     /// The arguments of `cargo xtask test` that repeat this step, for the tests whose names contain `test`.
@@ -148,7 +149,7 @@ impl Step {
         Self { installs: Some(what), ..self }
     }
 
-    /// Extends the timeout of a step that compiles the workspace or runs whole suites.
+    /// Extends the timeout of a step that compiles the workspace or runs many suites.
     pub(super) fn slow(self) -> Self {
         Self { timeout: SLOW_TIMEOUT, ..self }
     }
@@ -179,7 +180,8 @@ pub(super) fn tests(
     if server.tests == Build::Optimized {
         needs.push("nextest");
     }
-    step(group, name, &needs, Action::Tests(Tests { server, suites: vec![suite] })).slow()
+    let suite = Suite { step: name.strip_prefix("test ").unwrap_or(name).to_owned(), ..suite };
+    step(group, name, &needs, Action::Tests(Tests { server, suites: vec![suite] }))
 }
 
 fn step(group: Group, name: &str, needs: &[&'static str], action: Action) -> Step {

@@ -56,6 +56,8 @@ impl Server {
 pub(super) struct Suite {
     /// [`UNITS`], or the name of an integration test target.
     pub(super) name: String,
+    /// The name by which `cargo xtask test` selects these tests.
+    pub(super) step: String,
     /// If there are any, a test's name must start with one of these.
     pub(super) prefixes: Vec<&'static str>,
     /// A test's name must contain none of these.
@@ -64,7 +66,18 @@ pub(super) struct Suite {
 
 impl Suite {
     pub(super) fn all(name: &str) -> Self {
-        Self { name: name.to_owned(), prefixes: Vec::new(), skipped: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            step: name.to_owned(),
+            prefixes: Vec::new(),
+            skipped: Vec::new(),
+        }
+    }
+
+    pub(super) fn contains(&self, test: &str) -> bool {
+        let has_prefix = self.prefixes.iter().any(|prefix| test.starts_with(prefix));
+        let is_skipped = self.skipped.iter().any(|text| test.contains(text));
+        (has_prefix || self.prefixes.is_empty()) && !is_skipped
     }
 
     /// The cargo flags that select the suite's test targets.

@@ -20,7 +20,8 @@ pub(super) fn run(workspace: &Workspace, tests: &Tests, name: Option<&str>) -> R
         if name.is_some() || !suite.prefixes.is_empty() {
             let list = cargo.clone().arg("--list").args(name).env("CARGO_TERM_QUIET", "true");
             let list = list.output(&workspace.root)?;
-            let names = with_prefix(&list, &suite.prefixes);
+            let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
+            let names: Vec<_> = names.filter(|name| suite.contains(name)).collect();
             if names.is_empty() {
                 continue;
             }
@@ -33,13 +34,6 @@ pub(super) fn run(workspace: &Workspace, tests: &Tests, name: Option<&str>) -> R
         errors.push(format!("no tests to run: no name contains `{}`", name.unwrap_or_default()));
     }
     if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
-}
-
-/// The names in the harness's list that start with one of the prefixes, or all if there is none.
-fn with_prefix<'a>(list: &'a str, prefixes: &[&str]) -> Vec<&'a str> {
-    let is_selected =
-        |name: &&str| prefixes.is_empty() || prefixes.iter().any(|prefix| name.starts_with(prefix));
-    list.lines().filter_map(|line| line.strip_suffix(": test")).filter(is_selected).collect()
 }
 
 /// The harness has no weights, so all tests of a suite count alike.

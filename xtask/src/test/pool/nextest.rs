@@ -35,8 +35,14 @@ pub(super) fn run(
     }
     let outcome = nextest.run(&workspace.root);
     // There is no report if the tests did not compile.
-    results.add_junit(&fs::read_to_string(junit).unwrap_or_default(), tests.server.store);
-    outcome
+    results.add_junit(&fs::read_to_string(junit).unwrap_or_default(), &tests.suites);
+    outcome?;
+    // With repetitions, nextest's exit code reflects only the last round.
+    if results.failures().is_empty() {
+        Ok(())
+    } else {
+        Err("a test failed in an earlier round".into())
+    }
 }
 
 fn filterset(suite: &Suite) -> String {
