@@ -44,8 +44,13 @@ impl Drain {
         let mut first = self.client.clone();
         first.servers.truncate(1);
         let start = async |operator: &Operator| self.start_drain(operator).await;
-        let (operator, is_new, initial) =
-            Servers::new(&first).request(Effect::Idempotent, start).await?;
+        let mut started = Servers::new(&first).request(Effect::Idempotent, start).await;
+        if let Err(setback) = &mut started
+            && self.client.servers.len() > 1
+        {
+            setback.text.insert_str(0, "drain uses only the first server of --server: ");
+        }
+        let (operator, is_new, initial) = started?;
         let mut signals = Signals::listen()?;
         let node = initial.status.node;
         if self.client.json {

@@ -91,9 +91,13 @@ impl Export {
         mut body: Incoming,
         sink: &mut Sink<impl Write>,
     ) -> Result<(), String> {
+        let limit = self.client.timeout_ms.0 + STORAGE_WAIT;
+        let silence = |_| {
+            format!("the server sent nothing for {} s, so check `rollcall status`", limit.as_secs())
+        };
         while sink.totals.is_none() {
-            let frame = timeout(self.client.timeout_ms.0 + STORAGE_WAIT, body.frame()).await;
-            let Some(Ok(frame)) = frame.map_err(|_| "the server stopped sending")? else { break };
+            let frame = timeout(limit, body.frame()).await;
+            let Some(Ok(frame)) = frame.map_err(silence)? else { break };
             sink.push(&frame.into_data().unwrap_or_default())?;
         }
         Ok(())

@@ -246,7 +246,8 @@ impl Import {
             output::line(format_args!("skipped {present} that the rooms already had"))?;
         }
         if earlier > 0 {
-            output::line(format_args!("an earlier run imported {}", counted(earlier, "record")))?;
+            let verb = if self.append { "imported or skipped" } else { "imported" };
+            output::line(format_args!("an earlier run {verb} {}", counted(earlier, "record")))?;
             if !self.append {
                 output::line(NOT_REPEATED)?;
             }

@@ -285,7 +285,7 @@ impl Failures {
             (Cause::Unreachable, _) => client::no_server_reachable(urls, &best.text).to_string(),
             (Cause::Lost, _) => format!("no valid response from {}", best.text),
             // The unreachable server may be the only one that would accept the command.
-            (Cause::Denied | Cause::TooOld, Some(error)) => {
+            (Cause::Denied | Cause::TooOld | Cause::Refused, Some(error)) => {
                 format!("{}; also cannot reach {error}", best.text.trim_end_matches('.'))
             }
             _ => best.text,

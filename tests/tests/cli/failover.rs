@@ -203,10 +203,13 @@ async fn errors_name_a_frozen_or_stalled_server() {
     let remote = Mock::start(UNAUTHORIZED).await.url;
     let old = Mock::start(NO_ROUTE).await.url;
     let stalled = Mock::start(STALL).await.url;
+    let refusing = Mock::start(NO_STORAGE).await.url;
     let also = format!("; also cannot reach {frozen}: timed out");
     let lost = format!("error: no valid response from {stalled}: timed out");
     let hint = format!("{lost}; the server or its storage is stalled");
-    let cases: [(&str, &[&str], i32, &str); 7] = [
+    let cases: [(&str, &[&str], i32, &str); 9] = [
+        ("backup file", &[DEAD, &refusing], 1, "; also cannot reach"),
+        ("drain", &[DEAD, &remote], 3, "drain uses only the first server"),
         ("backup file --timeout=3s", &[&frozen, &remote, DEAD], 1, &also),
         ("export --timeout=3s", &[&frozen, &old], 1, &also),
         ("backup file --timeout=3s", &[DEAD, &stalled], 3, &lost),
