@@ -255,7 +255,7 @@ async fn member_command_repeats_a_change_that_got_503() {
             let mut head = String::new();
             while stream.read_line(&mut head).await.unwrap() > 2 {}
             let body =
-                if head.starts_with("GET /v1/status") { status.to_string() } else { String::new() };
+                if head.starts_with("GET /v1/status") { status.to_string() } else { "done".into() };
             let reply = format!("HTTP/1.1 {code} \r\nContent-Length: {}\r\n\r\n{body}", body.len());
             stream.write_all(reply.as_bytes()).await.unwrap();
         }
