@@ -19,6 +19,33 @@ async function until(check) {
   while (!(await check())) await pause(10);
 }
 
+/** The handover's pending timers of 10 s, with their work. */
+const waits = new Map();
+const realTimers = { set: setTimeout, clear: clearTimeout };
+globalThis.setTimeout = (work, ms, ...args) => {
+  if (ms !== 10_000 || !new Error().stack.split("\n")[2].includes("/early_join.js"))
+    return realTimers.set(work, ms, ...args);
+  const fire = () => {
+    clearTimeout(timer);
+    work(...args);
+  };
+  const timer = realTimers.set(fire, ms);
+  waits.set(timer, fire);
+  return timer;
+};
+globalThis.clearTimeout = (timer) => {
+  waits.delete(timer);
+  realTimers.clear(timer);
+};
+
+/** Like `until`, for what the handover does after 10 s. It fires those timers early. */
+function afterWait(check) {
+  return until(() => {
+    for (const fire of waits.values()) fire();
+    return check();
+  });
+}
+
 /** A tab, and an observer of its room, which has one message. */
 class Tab {
   room = randomUUID();
@@ -29,6 +56,7 @@ class Tab {
   static async open(context, server = SERVER) {
     const tab = Object.assign(new Tab(), { context, server });
     if (server === SERVER) tab.token = await tab.sign();
+    for (const timer of waits.keys()) clearTimeout(timer);
     delete globalThis.rollcallEarly;
     globalThis.WebSocket = RealSocket;
     const token = await tab.sign({ subject: "observer", rights: { watch: ["*"], publish: ["*"] } });
@@ -112,7 +140,9 @@ class Tab {
 
   /** Waits for the script's leave on a new socket, which would otherwise appear among the next test's sockets. */
   leftLate() {
-    return until(() => this.sockets.some((it) => it.sent.includes("DisconnectUser") && it.readyState === it.CLOSED));
+    return afterWait(() =>
+      this.sockets.some((it) => it.sent.includes("DisconnectUser") && it.readyState === it.CLOSED),
+    );
   }
 
   assertAdopted(subscriptions = 1) {
@@ -222,7 +252,7 @@ for (const rights of [{ rooms: ["other"] }, { register: [], watch: ["*"] }]) {
     await tab.run();
     const client = await tab.connect({ token: await tab.sign({ rights }) });
     await assert.rejects(client.join(tab.room, { as: "ann", history: 50 }), { code: "forbidden" });
-    await until(() => tab.presence.includes("ann left"));
+    await afterWait(() => tab.presence.includes("ann left"));
   });
 }
 
@@ -351,7 +381,7 @@ inTab("a clock that was set back does not make the client reuse the script's req
 inTab("a client that does not join leaves the room, and can join later", async (tab) => {
   await tab.run();
   const client = await tab.connect();
-  await until(() => tab.presence.includes("ann left"));
+  await afterWait(() => tab.presence.includes("ann left"));
   await tab.join(client);
 });
 
