@@ -79,7 +79,7 @@ impl Test {
         let passed = passed.values().filter(|passed| **passed).count();
         writeln!(
             out,
-            "\n{table}{results}{}{passed} passed, {} failed",
+            "\n{table}{results}{}{passed} steps passed, {} failed",
             errors.concat(),
             errors.len()
         )?;

@@ -76,6 +76,15 @@ fn without_missing_s3(workspace: &Workspace, tests: &Tests) -> Tests {
     tests
 }
 
+/// The error for a selection without tests.
+fn no_match(tests: &Tests, name: Option<&str>) -> String {
+    let advice = match tests.server.store {
+        Some(_) => "only the tests in xtask/src/test/gateways.rs run on gateways",
+        None => "check the spelling, and that the test is not skipped in this build",
+    };
+    format!("no test of this step has `{}` in its name; {advice}", name.unwrap_or_default())
+}
+
 /// Calls `run` while busy threads compete for every core.
 fn under_load(run: impl FnOnce() -> Result) -> Result {
     thread::scope(|scope| {

@@ -24,6 +24,10 @@ impl Results {
         self.0.extend(cases.filter_map(|case| TestResult::parse(case, suites)));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn append(&mut self, other: Self) {
         self.0.extend(other.0);
     }
@@ -38,7 +42,7 @@ impl Results {
 /// Lists the time of each suite, and the slowest tests.
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() {
+        if self.is_empty() {
             return Ok(());
         }
         let mut suites = BTreeMap::<&str, Vec<f64>>::new();

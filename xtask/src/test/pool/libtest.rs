@@ -1,6 +1,6 @@
 //! Runs suites one after another with `cargo test`, for machines without cargo-nextest.
 
-use super::cores;
+use super::{cores, no_match};
 use crate::process::Result;
 use crate::test::suite::{Suite, Tests};
 use crate::workspace::Workspace;
@@ -31,7 +31,7 @@ pub(super) fn run(workspace: &Workspace, tests: &Tests, name: Option<&str>) -> R
         errors.extend(cargo.run(&workspace.root).err().map(|error| error.to_string()));
     }
     if !has_match {
-        errors.push(format!("no tests to run: no name contains `{}`", name.unwrap_or_default()));
+        errors.push(no_match(tests, name));
     }
     if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::{Pool, cores, hunt_factor};
+use super::{Pool, cores, hunt_factor, no_match};
 use crate::process::{Result, Task};
 use crate::test::results::Results;
 use crate::test::suite::{Suite, Tests, UNITS};
@@ -18,7 +18,7 @@ pub(super) fn run(
 ) -> Result {
     let profile = if hunt_factor() > 1 { "hunt" } else { "default" };
     let targets: BTreeSet<_> = tests.suites.iter().flat_map(Suite::targets).collect();
-    let nextest = nextest.args(["nextest", "run", "--profile", profile]);
+    let nextest = nextest.args(["nextest", "run", "--no-tests=warn", "--profile", profile]);
     let nextest = tests.server.tests.select(workspace, nextest, "--cargo-profile");
     let nextest = tests
         .server
@@ -37,6 +37,9 @@ pub(super) fn run(
     // There is no report if the tests did not compile.
     results.add_junit(&fs::read_to_string(junit).unwrap_or_default(), &tests.suites);
     outcome?;
+    if results.is_empty() {
+        return Err(no_match(tests, pool.name.as_deref()).into());
+    }
     // With repetitions, nextest's exit code reflects only the last round.
     if results.failures().is_empty() {
         Ok(())

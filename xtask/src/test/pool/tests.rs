@@ -39,7 +39,9 @@ fn both_runners_select_and_repeat_tests_and_retry_none() {
         rounds.sort();
         assert_eq!(rounds, ["listed 1", "listed 2", "listed 3", "listed 4"]);
         assert!(run("flaky").is_err() && ran.join("flaky 1").exists());
-        assert!(run("misspelled").is_err());
+        assert!(
+            run("misspelled").is_err_and(|error| error.to_string().contains("has `misspelled`"))
+        );
         fs::remove_dir_all(&ran).unwrap();
     }
     fs::remove_dir_all(workspace.root).unwrap();
