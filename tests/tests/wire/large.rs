@@ -87,6 +87,11 @@ async fn large_snapshot_arrives_complete_in_parts() {
         assert_eq!(revision(&first["payload"]), model.newest_revision());
         assert!(received == model, "the parts are not the directory");
     }
+    // A client that stored the first part's revision and lost its connection would never get the other parts.
+    let since = model.newest_revision();
+    assert!(since > u64::from(u32::MAX), "revision {since} fits into 32 bits");
+    let resumed = client.call("Subscribe", json!({ "all": true, "since": since })).await;
+    assert_eq!((&resumed["recovered"], &resumed["users"]), (&json!(true), &json!([])));
 }
 
 #[tokio::test]

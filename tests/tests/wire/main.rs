@@ -65,6 +65,7 @@ mod threads;
 mod tls;
 mod tokens;
 mod top;
+mod transcript;
 mod upgrade;
 mod user_limits;
 mod webhook_failures;

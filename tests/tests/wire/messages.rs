@@ -98,6 +98,25 @@ async fn direct_message_reaches_only_the_names_owner_at_send_time() {
 }
 
 #[tokio::test]
+async fn a_room_subscription_gets_messages_only_with_the_messages_field() {
+    let server = Server::with_long_timeouts();
+    let mut without = Client::new(&server).await;
+    without.call("Subscribe", json!({ "room": "general" })).await;
+    let mut with_zero = Client::new(&server).await;
+    with_zero.call("Subscribe", json!({ "room": "general", "messages": 0 })).await;
+    let mut ann = Client::new(&server).await;
+    ann.register("general/ann", 1).await;
+    send_message(&mut ann, "general/ann", json!("hello")).await;
+    ann.unregister("general/ann").await;
+    for kind in ["UserConnected", "UserDisconnected"] {
+        without.expect_push(kind).await;
+    }
+    for kind in ["UserConnected", "Message", "UserDisconnected"] {
+        with_zero.expect_push(kind).await;
+    }
+}
+
+#[tokio::test]
 async fn new_subscriber_gets_recent_messages_and_resume_gets_missed_ones() {
     let server = Server::with_long_timeouts();
     let mut ann = Client::new(&server).await;

@@ -212,6 +212,31 @@ async fn subscription_belongs_to_its_connection() {
 }
 
 #[tokio::test]
+async fn a_resent_subscribe_subscribes_twice_and_both_end_with_the_connection() {
+    let server = Server::with_long_timeouts();
+    let mut watcher = Client::new(&server).await;
+    let session = watcher.call("Hello", json!({})).await["session"].take();
+    for number in 1..=2 {
+        let subscribed = watcher.call_as(2, "Subscribe", json!({ "all": true })).await;
+        assert_eq!(subscribed["subscription"], number);
+    }
+    let joined = watcher.register("ann", 1).await;
+    for number in 1..=2 {
+        assert_eq!(revision(&watcher.push_of(&json!(number)).await["payload"]), joined);
+    }
+
+    let mut successor = Client::with_id(&server, watcher.id()).await;
+    successor.skip_ids_to(watcher.last_id());
+    watcher.leave(1000).await;
+    assert_eq!(successor.call("Hello", json!({ "session": session })).await["resumed"], true);
+    successor.register("bob", 1).await;
+    let all = successor.call("Subscribe", json!({ "all": true })).await["subscription"].take();
+    let mut actor = Client::new(&server).await;
+    assert!(successor.pushes_until_marker(&all, &mut actor).await.is_empty());
+    assert_eq!(successor.unread().next(), None);
+}
+
+#[tokio::test]
 async fn subscribers_on_every_thread_receive_the_first_changes() {
     // Use more threads than cores, so that some start late.
     for _ in 0..5 {
