@@ -25,15 +25,33 @@ pub(crate) struct Handshakes {
 }
 
 /// Lanes take turns. None has priority, because anyone can claim to be a peer.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Client,
+    /// A client that opens a polling connection. It waits in their lane behind the other clients of its address,
+    /// because a client that gets this response and no WebSocket concludes that WebSockets are blocked.
+    Polling,
     Peer,
     /// Other connections to `listen_inside`.
     Inside,
 }
 
+impl Lane {
+    pub(crate) fn for_polling(self) -> Self {
+        if self == Self::Client { Self::Polling } else { self }
+    }
+}
+
 impl Handshakes {
+    const fn queue(&self, lane: Lane) -> &RefCell<Queue> {
+        let [clients, peers, inside] = &self.lanes;
+        match lane {
+            Lane::Client | Lane::Polling => clients,
+            Lane::Peer => peers,
+            Lane::Inside => inside,
+        }
+    }
+
     pub(crate) fn new(waiting: Gauge<u64, AtomicU64>) -> Self {
         Self { waiting, ..Self::default() }
     }
@@ -41,7 +59,7 @@ impl Handshakes {
     /// Completes when the caller may start its handshake. Dropping the future leaves the queue.
     pub(crate) async fn turn(&self, lane: Lane, from: IpAddr) {
         let (start, started) = oneshot::channel();
-        let key = self.lanes[lane as usize].borrow_mut().push(from, start);
+        let key = self.queue(lane).borrow_mut().push(lane, from, start);
         self.waiting.inc();
         let _queued = Queued { handshakes: self, lane, key };
         self.arrived.notify_one();
@@ -74,6 +92,7 @@ struct Queue {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     address: Option<IpAddr>,
+    is_polling: bool,
     arrival: u64,
 }
 
@@ -83,9 +102,10 @@ struct Waiter {
 }
 
 impl Queue {
-    fn push(&mut self, from: IpAddr, start: oneshot::Sender<()>) -> Key {
+    fn push(&mut self, lane: Lane, from: IpAddr, start: oneshot::Sender<()>) -> Key {
         self.arrivals += 1;
-        let key = Key { address: charged_address(from), arrival: self.arrivals };
+        let is_polling = lane == Lane::Polling;
+        let key = Key { address: charged_address(from), is_polling, arrival: self.arrivals };
         self.waiters.insert(key, Waiter { since: Instant::now(), start });
         key
     }
@@ -93,10 +113,9 @@ impl Queue {
     /// Takes a waiter of the next address: its oldest, or under overload its newest. The oldest would then give up
     /// during its handshake, and so would each one after it.
     fn pop(&mut self) -> Option<Waiter> {
-        let end_of = |address| Key { address, arrival: u64::MAX };
-        let (oldest, waiter) =
-            self.waiters.range(end_of(self.served)..).chain(&self.waiters).next()?;
-        let (newest, _) = self.waiters.range(..end_of(oldest.address)).next_back()?;
+        let served = Key { address: self.served, is_polling: true, arrival: u64::MAX };
+        let (oldest, waiter) = self.waiters.range(served..).chain(&self.waiters).next()?;
+        let (newest, _) = self.waiters.range(..Key { arrival: u64::MAX, ..*oldest }).next_back()?;
         let key = if waiter.since.elapsed() < OVERLOAD_WAIT { *oldest } else { *newest };
         self.served = key.address;
         self.waiters.remove(&key)
@@ -112,7 +131,7 @@ struct Queued<'a> {
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        self.handshakes.lanes[self.lane as usize].borrow_mut().waiters.remove(&self.key);
+        self.handshakes.queue(self.lane).borrow_mut().waiters.remove(&self.key);
         self.handshakes.waiting.dec();
     }
 }
@@ -158,6 +177,14 @@ mod tests {
     async fn peers_and_operators_pass_waiting_clients() {
         let lanes = [Lane::Client, Lane::Client, Lane::Client, Lane::Peer, Lane::Inside];
         assert_eq!(order(&lanes.map(|lane| (lane, 1)), Duration::ZERO).await, [0, 3, 4, 1, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn polling_waits_only_for_the_websockets_of_its_own_address() {
+        let arrivals =
+            [(Lane::Polling, 1), (Lane::Client, 1), (Lane::Client, 1), (Lane::Polling, 2)];
+        assert_eq!(order(&arrivals, Duration::ZERO).await, [1, 3, 2, 0]);
+        assert_eq!(order(&arrivals, OVERLOAD_WAIT).await, [2, 3, 1, 0]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,6 +16,8 @@ pub(crate) struct Remote {
     /// Whether the connection arrived at `listen_inside`, the address for peers and operators.
     pub(crate) is_inside: bool,
     pub(crate) channel: Channel,
+    /// Whether the connection has waited for a handshake's turn before its first request was read.
+    pub(crate) had_turn: bool,
     /// Keeps this connection counted against the limit on HTTP connections.
     pub(crate) slot: Arc<Slot>,
     /// Counts the connection against its address's limit.

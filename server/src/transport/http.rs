@@ -51,6 +51,7 @@ mod who;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -75,21 +76,19 @@ use super::placement::{Connection, FirstShard, Http};
 use crate::config::Tuning;
 use crate::context::Context;
 use crate::limits::connections::{EVICTION_GRACE, Slot};
+use crate::limits::quotas::ConnectionPermit;
 use crate::net::remote::{Channel, Remote};
 use events::Takeover;
 use exchange::Exchange;
 pub(crate) use exchange::Host;
+use handshake::early::{self, Waited};
 use keep_alive::{Phase, Progress};
 
 /// Serves one TCP connection until it closes or is upgraded. An upgraded connection stays on this shard (worker
 /// thread) or moves to the server's first shard.
 pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     let shard = &host.shard;
-    let Connection { stream, peer, is_inside, slot } = connection;
-    let Ok(stream) = TcpStream::from_std(stream) else { return };
-    let Ok(local) = stream.local_addr() else { return };
-    // Disable Nagle's algorithm so that small responses are sent at once.
-    let _ = stream.set_nodelay(true);
+    let peer = connection.peer;
     let config = &shard.context().config;
     // A trusted proxy's connection is counted later, once a request names the client's address.
     let permit = if config.trusts_proxy(peer.ip()) {
@@ -97,17 +96,30 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     } else {
         shard.service.quotas.admit_connection(peer.ip())
     };
-    let Ok(mut permit) = permit else {
+    let Ok(permit) = permit else {
         shard.context().metrics.limited("address_connections");
         // Try once to send the error response, without waiting for a client that is over its connection limit.
-        let _ = stream.try_write(TOO_MANY);
+        let _ = (&connection.stream).write(TOO_MANY);
         return;
     };
+    if let Some(waited) = early::wait(connection, &host).await {
+        // Boxed, so that a connection that only waits has a small task.
+        Box::pin(serve_admitted(waited, permit, &host)).await;
+    }
+}
+
+async fn serve_admitted(waited: Waited, mut permit: Option<ConnectionPermit>, host: &Rc<Host>) {
+    let shard = &host.shard;
+    let Connection { stream, peer, is_inside, slot } = waited.connection;
+    let Ok(stream) = TcpStream::from_std(stream) else { return };
+    let Ok(local) = stream.local_addr() else { return };
+    // Disable Nagle's algorithm so that small responses are sent at once.
+    let _ = stream.set_nodelay(true);
     let slot = Arc::new(slot);
     let opened = Instant::now();
     let entered = tokio::select! {
         biased;
-        entered = handshake::accept(stream, peer, handshake::lane_of(is_inside), &host) => entered,
+        entered = handshake::accept(stream, peer, handshake::lane_of(is_inside), host) => entered,
         () = slot.evicted() => return shard.context().metrics.limited("http_connections"),
     };
     let Some((mut stream, channel)) = entered else { return };
@@ -117,8 +129,10 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
         permit.refund();
     }
     let permit = Arc::new(permit);
-    let remote = Remote { peer, local, is_inside, channel, slot: Arc::clone(&slot), permit };
-    serve_requests(Http { stream, remote, slot, opened, requests: 0 }, &host, host.first.as_ref())
+    let had_turn = waited.had_turn || channel != Channel::Plain;
+    let remote =
+        Remote { peer, local, is_inside, channel, had_turn, slot: Arc::clone(&slot), permit };
+    serve_requests(Http { stream, remote, slot, opened, requests: 0 }, host, host.first.as_ref())
         .await;
 }
 

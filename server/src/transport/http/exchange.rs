@@ -19,7 +19,7 @@ use super::error::ApiError;
 use crate::auth::Grant;
 use crate::limits::handshakes::Handshakes;
 use crate::net::PeerEndpoint;
-use crate::net::remote::{Channel, Remote};
+use crate::net::remote::Remote;
 use crate::net::reply::{Reply, in_json, json_text};
 use crate::service::Service;
 use crate::service::ops::caller::Caller;
@@ -52,13 +52,13 @@ impl Host {
 pub(super) struct Exchange {
     pub(super) remote: Remote,
     pub(super) host: SendWrapper<Rc<Host>>,
-    /// Whether this is the first request after a TLS handshake, which has waited for its turn already.
+    /// Whether this is the first request of a connection that has waited for its turn already.
     pub(super) had_turn: bool,
 }
 
 impl Exchange {
     pub(super) fn new(remote: Remote, host: Rc<Host>, request_number: u64) -> Self {
-        let had_turn = request_number == 1 && remote.channel != Channel::Plain;
+        let had_turn = request_number == 1 && remote.had_turn;
         Self { remote, host: SendWrapper::new(host), had_turn }
     }
 

@@ -1,6 +1,8 @@
 //! The start of a connection: detects plain HTTP, client TLS or peer TLS, waits for a turn, and performs the
 //! handshake.
 
+pub(super) mod early;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -50,7 +50,7 @@ pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
         Ok(Ok(Line::Open)) => {
             let opened = async {
                 charge()?;
-                let lane = handshake::lane_of(exchange.remote.is_inside);
+                let lane = handshake::lane_of(exchange.remote.is_inside).for_polling();
                 handshake::turn(&exchange, lane, &head.headers).await?;
                 open(&exchange, &head.headers, from)
             };
@@ -69,6 +69,11 @@ pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
     };
     let reply = result.unwrap_or_else(|error| charge().err().unwrap_or(error).into_text());
     restore_slot(&exchange.remote, reply)
+}
+
+/// Whether a request with this body opens a connection.
+pub(super) fn is_open(body: &[u8]) -> bool {
+    matches!(line::parse(body), Ok(Line::Open))
 }
 
 /// Serves a request that another server has passed on. It is never passed on again.

@@ -63,7 +63,7 @@ fn cross_origin_routes() -> Routes {
         )
         .stream("/v1/events", get(events::open))
         .handshake("/", post(polling::serve))
-        .handshake("/ws", post(polling::serve))
+        .handshake(CLIENT, post(polling::serve))
         .files("/client/{*file}")
         .with_cors()
 }
@@ -103,7 +103,7 @@ fn routes() -> Routes {
         .public(guards::HEALTH, get(monitoring::health))
         .public(guards::HEALTH_ALIAS, get(monitoring::health))
         .handshake("/", get(upgrade::client_or_console))
-        .handshake("/ws", get(upgrade::client))
+        .handshake(CLIENT, get(upgrade::client))
         .handshake("/app/{key}", any(pusher_socket::open))
         .handshake(PEER, get(upgrade::peer).post(polling::serve_forwarded).put(survey::report))
         .handshake("/apps/{*route}", any(pusher::serve))
@@ -125,8 +125,8 @@ pub(super) async fn route(
         return Ok(handshake::redirect_to_tls(&request));
     }
     if request.headers().contains_key(SEC_WEBSOCKET_KEY) {
-        let is_peer = request.uri().path() == PEER;
-        let lane = if is_peer { Lane::Peer } else { handshake::lane_of(exchange.remote.is_inside) };
+        let lane = handshake::lane_of(exchange.remote.is_inside);
+        let lane = lane_of_upgrade(request.uri().path(), lane);
         if let Err(refusal) = handshake::turn(&exchange, lane, request.headers()).await {
             return Ok(error::ApiError::from(refusal).into_text());
         }
@@ -138,6 +138,11 @@ pub(super) async fn route(
     }
     request.extensions_mut().insert(exchange);
     ROUTER.clone().call(request).await.map(error::format_allow)
+}
+
+/// The lane of a WebSocket handshake on a listener whose clients use `lane`.
+pub(super) fn lane_of_upgrade(path: &str, lane: Lane) -> Lane {
+    if path == PEER { Lane::Peer } else { lane }
 }
 
 /// Whether a request publishes messages or commits room state.
@@ -198,3 +203,4 @@ impl Routes {
 }
 
 const PEER: &str = "/peer";
+pub(super) const CLIENT: &str = "/ws";

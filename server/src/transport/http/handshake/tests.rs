@@ -24,17 +24,25 @@ struct Server {
 }
 
 impl Server {
+    /// Opens a connection whose input has arrived before the server looks at it.
     async fn send(&self, bytes: impl AsRef<[u8]>) -> TcpStream {
         let (mut client, stream) = socket_pair().await;
         client.write_all(bytes.as_ref()).await.unwrap();
+        if !bytes.as_ref().is_empty() {
+            stream.readable().await.unwrap();
+        }
+        self.serve(stream.into_std().unwrap()).await;
+        client
+    }
+
+    async fn serve(&self, stream: std::net::TcpStream) {
         let connection = Connection {
             peer: stream.peer_addr().unwrap(),
-            stream: stream.into_std().unwrap(),
+            stream,
             is_inside: false,
             slot: self.slots.acquire().await,
         };
         spawn_local(serve(connection, Rc::clone(&self.host)));
-        client
     }
 
     async fn until_waiting(&self, count: u64) {
@@ -75,6 +83,7 @@ async fn check(slots: usize, test: impl AsyncFnOnce(Server)) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "0123456789abcdef0123456789abcdef").unwrap();
     let mut config = Config { cluster_secret: Some(file.path().into()), ..Config::default() };
+    config.trust_proxies = vec!["127.0.0.1/32".parse().unwrap()];
     config.tuning.first_message = Duration::from_secs(600);
     let context = Arc::new(Context::new(config, Vec::new()).unwrap());
     let shard =
@@ -110,6 +119,62 @@ async fn a_client_that_gives_up_gets_no_handshake() {
             server.until_waiting(0).await;
             assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_complete_opening_request_waits_unread() {
+    check(9, async |server| {
+        for request in [UPGRADE_REQUEST, OPEN] {
+            let (mut client, stream) = socket_pair().await;
+            client.write_all(request.as_bytes()).await.unwrap();
+            stream.readable().await.unwrap();
+            let stream = stream.into_std().unwrap();
+            let observer = stream.try_clone().unwrap();
+            server.serve(stream).await;
+            server.until_waiting(1).await;
+            assert_eq!(observer.peek(&mut [0; 1024]).unwrap(), request.len());
+            server.give_turns(1);
+            assert!(matches!(status(&mut client).await, 101 | 200));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_later_websocket_passes_a_polling_request_however_they_arrive() {
+    check(9, async |server| {
+        for sent_at_once in [usize::MAX, 9] {
+            let mut clients = Vec::new();
+            for request in [OPEN, UPGRADE_REQUEST] {
+                let (first, rest) = request.split_at(sent_at_once.min(request.len()));
+                let mut client = server.send(first).await;
+                yield_now().await;
+                client.write_all(rest.as_bytes()).await.unwrap();
+                clients.push(client);
+                server.until_waiting(clients.len() as u64).await;
+            }
+            for (client, expected) in clients.iter_mut().rev().zip([101, 200]) {
+                server.give_turns(1);
+                assert_eq!(status(client).await, expected);
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn clients_behind_a_proxy_take_turns_by_their_own_addresses() {
+    check(9, async |server| {
+        let mut clients = Vec::new();
+        for address in ["192.0.2.1", "192.0.2.1", "192.0.2.2"] {
+            let header = format!("X-Forwarded-For: {address}\r\nhost:");
+            clients.push(server.send(UPGRADE_REQUEST.replace("host:", &header)).await);
+            server.until_waiting(clients.len() as u64).await;
+        }
+        server.give_turns(2);
+        assert_eq!(status(&mut clients[2]).await, 101);
     })
     .await;
 }
