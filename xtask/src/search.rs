@@ -21,8 +21,9 @@ pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Tas
 }
 
 /// Runs a fixed set of seeds, and a tenth of them again to check that runs are deterministic.
-pub(crate) fn check_seeds(simulate: &Path) -> Task {
-    tuned(Task::new(simulate.display().to_string()).args(["--seeds", "4000", "--repeat", "400"]))
+pub(crate) fn check_seeds(simulate: &Path, seeds: u32) -> Task {
+    let flags = format!("--seeds {seeds} --repeat {}", seeds / 10);
+    tuned(Task::new(simulate.display().to_string()).args(flags.split(' ')))
 }
 
 /// Makes a `cargo test` command run the simulator's and model checker's test targets with this name.

@@ -12,19 +12,36 @@ use stateright::{Checker, Model};
 
 #[test]
 fn every_run_of_the_short_models_is_safe() {
-    let short = bounds::ALL.into_iter().filter(|bounds| bounds.short);
-    assert!(short.clone().count() >= 8, "the short models cover all cluster sizes");
-    for bounds in short {
+    let quick = bounds::ALL.into_iter().filter(is_quick);
+    assert!(quick.clone().count() >= 8, "the short models cover all cluster sizes");
+    explore(quick);
+}
+
+/// `cargo xtask test --all` skips this test by its name.
+#[test]
+fn every_run_of_the_slowest_short_models_is_safe() {
+    explore(SLOWEST.into_iter().map(|name| Bounds::named(name).expect("is a model")));
+}
+
+/// The short models with over 500,000 states.
+const SLOWEST: [&str; 5] = ["pair-crash", "three", "three-crash", "three-disk", "three-restored"];
+
+fn is_quick(bounds: &Bounds) -> bool {
+    bounds.short && !SLOWEST.contains(&bounds.name)
+}
+
+fn explore(models: impl Iterator<Item = Bounds>) {
+    for bounds in models {
         let checker = Cluster::new(bounds).checker().threads(2).spawn_dfs().join();
         println!("{}: {} states", bounds.name, checker.unique_state_count());
         checker.assert_properties();
     }
 }
 
-/// Covers the models that are too large to explore exhaustively in a test.
+/// Covers the models that are too large to explore exhaustively in every run of the tests.
 #[test]
 fn random_walks_through_the_large_models_are_safe() {
-    for bounds in bounds::ALL.into_iter().filter(|bounds| !bounds.short) {
+    for bounds in bounds::ALL.into_iter().filter(|bounds| !is_quick(bounds)) {
         let model = Cluster::new(bounds);
         let first = model.init_states().remove(0);
         for number in 0..1_500 {

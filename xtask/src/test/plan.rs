@@ -122,7 +122,8 @@ fn installations() -> Vec<Step> {
     ]
 }
 
-/// Unless they share the optimized build, the searches have their own, which omits the server.
+/// Unless they share the optimized build, the searches have their own, which omits the server. With
+/// `--all` they are also shorter, so that it stays within the time limit of CI.
 fn searches(workspace: &Workspace, build: Build) -> [Step; 3] {
     let is_shared = build == Build::Optimized;
     let cargo = |command| match build {
@@ -136,14 +137,16 @@ fn searches(workspace: &Workspace, build: Build) -> [Step; 3] {
         (&[], workspace.target.join("search/simulate"))
     };
     let compile = cargo("build").args(["--bin", "simulate"]);
-    let test = |name, target| task(Search, name, needs, search::test(cargo("test"), target));
+    let test = |target| search::test(cargo("test"), target);
+    let seeds = if is_shared { 1000 } else { 4000 };
+    let checker = test("exhaustive").args(is_shared.then_some("--skip=slowest"));
     [
         call(Search, "simulation", needs, move |workspace| {
             compile.run(&workspace.root)?;
-            search::check_seeds(&simulate).run(&workspace.root)
+            search::check_seeds(&simulate, seeds).run(&workspace.root)
         }),
-        test("checker", "exhaustive"),
-        test("planted faults of simulation and checker", "planted"),
+        task(Search, "checker", needs, checker),
+        task(Search, "planted faults of simulation and checker", needs, test("planted")),
     ]
 }
 

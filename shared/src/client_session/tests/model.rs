@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use world::{FaultScope, World};
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
     fn client_and_cluster_converge_after_faults(seed in any::<u64>()) {

@@ -61,4 +61,4 @@ fn filterset(suite: &Suite) -> String {
 }
 
 /// More than one, because a test mostly waits for its servers.
-const SLOTS_PER_CORE: usize = 4;
+const SLOTS_PER_CORE: usize = 5;

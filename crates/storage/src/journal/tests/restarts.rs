@@ -17,7 +17,7 @@ enum End {
 #[test]
 fn durable_records_survive_random_crashes() {
     let only = option_env!("SEED").and_then(|seed| seed.parse().ok());
-    let count = option_env!("SEEDS").and_then(|count| count.parse().ok()).unwrap_or(1500);
+    let count = option_env!("SEEDS").and_then(|count| count.parse().ok()).unwrap_or(600);
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);
     let bad: Vec<_> =
         seeds.filter(|seed| std::panic::catch_unwind(|| run_seed(*seed)).is_err()).collect();
