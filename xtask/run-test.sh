@@ -1,5 +1,5 @@
 #!/bin/sh
-# `cargo xtask test` starts each test executable through this script, which sets its user and temporary directory.
+# `cargo xtask test` starts each test executable through this script, which sets its user, temporary directory and priority.
 set -eu
 
 case ${1##*/} in
@@ -15,6 +15,12 @@ durability-* | pods-* | prometheus-*)
 *)
     # Builds and browsers can delay a sync for seconds, and a server then rightly refuses requests.
     [ -z "${MEMORY_TMPDIR:-}" ] || export TMPDIR="$MEMORY_TMPDIR"
+    ;;
+esac
+case ${1##*/} in
+rollcall[-_]*)
+    # Unit tests have no real timers to miss, unlike the servers beside them.
+    set -- nice -n 5 "$@"
     ;;
 esac
 exec "$@"

@@ -28,8 +28,8 @@ pub(crate) struct Handshakes {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Client,
-    /// A client that opens a polling connection. It waits in their lane behind the other clients of its address,
-    /// because a client that gets this response and no WebSocket concludes that WebSockets are blocked.
+    /// A client that opens a polling connection. It waits in the clients' lane, behind the others of its
+    /// address, because a client that gets this response and no WebSocket concludes that WebSockets are blocked.
     Polling,
     Peer,
     /// Other connections to `listen_inside`.

@@ -63,7 +63,7 @@ fn cross_origin_routes() -> Routes {
         )
         .stream("/v1/events", get(events::open))
         .handshake("/", post(polling::serve))
-        .handshake(CLIENT, post(polling::serve))
+        .handshake("/ws", post(polling::serve))
         .files("/client/{*file}")
         .with_cors()
 }
@@ -103,7 +103,7 @@ fn routes() -> Routes {
         .public(guards::HEALTH, get(monitoring::health))
         .public(guards::HEALTH_ALIAS, get(monitoring::health))
         .handshake("/", get(upgrade::client_or_console))
-        .handshake(CLIENT, get(upgrade::client))
+        .handshake("/ws", get(upgrade::client))
         .handshake("/app/{key}", any(pusher_socket::open))
         .handshake(PEER, get(upgrade::peer).post(polling::serve_forwarded).put(survey::report))
         .handshake("/apps/{*route}", any(pusher::serve))
@@ -203,4 +203,3 @@ impl Routes {
 }
 
 const PEER: &str = "/peer";
-pub(super) const CLIENT: &str = "/ws";

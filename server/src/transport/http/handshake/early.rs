@@ -3,7 +3,7 @@
 //! In a storm, most clients give up before their turn. To set up and route each of their requests can take all of the
 //! CPU time, and leave none to finish a handshake. A busy server is late, so it finds the request complete.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::IpAddr;
 
 use hyper::HeaderMap;
@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::super::exchange::Host;
 use super::super::{client_address, polling, router};
-use crate::config::Config;
+use crate::context::Context;
 use crate::limits::handshakes::Lane;
 use crate::transport::placement::Connection;
 
@@ -23,25 +23,32 @@ pub(in crate::transport::http) struct Waited {
     pub(in crate::transport::http) had_turn: bool,
 }
 
-/// Waits for a turn if the connection's input is an opening request. Returns `None` if its client gives up.
+/// Waits for a turn if the connection's input is an opening request. Returns `None` if its client gives up, or if
+/// it is evicted. A request that never has its turn does not count toward `address_requests_s`.
 pub(in crate::transport::http) async fn wait(
     connection: Connection,
     host: &Host,
 ) -> Option<Waited> {
-    let Some(Opening { lane, from }) = peek(&connection, &host.shard.context().config) else {
+    let Some(Opening { lane, from }) = peek(&connection, host.shard.context()) else {
         return Some(Waited { connection, had_turn: false });
     };
     let stream = TcpStream::from_std(connection.stream).ok()?;
-    let had_turn = tokio::select! {
+    let is_evicted = tokio::select! {
         biased;
         () = closed(&stream) => return None,
-        // The router refuses an evicted connection.
-        () = connection.slot.evicted() => false,
-        () = host.handshakes.turn(lane, from) => true,
+        () = connection.slot.evicted() => true,
+        () = host.handshakes.turn(lane, from) => false,
     };
     // A new registration reports the unread input again.
-    let connection = Connection { stream: stream.into_std().ok()?, ..connection };
-    Some(Waited { connection, had_turn })
+    let mut stream = stream.into_std().ok()?;
+    if is_evicted {
+        host.shard.context().metrics.limited("http_connections");
+        // Closing with unread input resets the connection, which could destroy the response.
+        let _ = stream.read(&mut [0; PEEKED_BYTES]);
+        let _ = stream.write(EVICTED);
+        return None;
+    }
+    Some(Waited { connection: Connection { stream, ..connection }, had_turn: true })
 }
 
 /// Completes when the client has closed the connection. It clears the readiness of the unread input.
@@ -56,7 +63,8 @@ struct Opening {
     from: IpAddr,
 }
 
-fn peek(connection: &Connection, config: &Config) -> Option<Opening> {
+fn peek(connection: &Connection, context: &Context) -> Option<Opening> {
+    let config = &context.config;
     let mut buffer = [0; PEEKED_BYTES];
     let length = connection.stream.peek(&mut buffer).ok()?;
     let input = &buffer[..length];
@@ -71,11 +79,15 @@ fn peek(connection: &Connection, config: &Config) -> Option<Opening> {
     let lane = super::lane_of(connection.is_inside);
     let lane = if !named(SEC_WEBSOCKET_KEY.as_str()).is_empty() {
         router::lane_of_upgrade(path, lane)
-    } else if path == router::CLIENT && polling::is_open(&input[body_start..]) {
+    } else if matches!(path, "/" | "/ws") && polling::is_open(&input[body_start..]) {
         lane.for_polling()
     } else {
         return None;
     };
+    if lane != Lane::Peer && context.access().tls.is_some() {
+        // The router refuses it at once.
+        return None;
+    }
     let name = HeaderName::try_from(client_address::header(config)).ok()?;
     let mut forwarded = HeaderMap::new();
     for value in named(name.as_str()) {
@@ -86,6 +98,9 @@ fn peek(connection: &Connection, config: &Config) -> Option<Opening> {
     Some(Opening { lane, from })
 }
 
+const EVICTED: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: close\r\n\
+    content-type: text/plain\r\n\r\ntoo many clients are connecting; try again later\n";
 /// Limits that fit a browser's request with a few cookies. A larger request waits in the router.
 const PEEKED_BYTES: usize = 4096;
 const PEEKED_HEADERS: usize = 48;

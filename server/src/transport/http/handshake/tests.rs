@@ -29,7 +29,7 @@ impl Server {
         let (mut client, stream) = socket_pair().await;
         client.write_all(bytes.as_ref()).await.unwrap();
         if !bytes.as_ref().is_empty() {
-            stream.readable().await.unwrap();
+            stream.peek(&mut [0]).await.unwrap();
         }
         self.serve(stream.into_std().unwrap()).await;
         client
@@ -117,7 +117,9 @@ async fn a_client_that_gives_up_gets_no_handshake() {
             server.until_waiting(1).await;
             client.shutdown().await.unwrap();
             server.until_waiting(0).await;
-            assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+            // Closing with unread input resets the connection.
+            let end = client.read(&mut [0]).await.map_err(|error| error.kind());
+            assert!(matches!(end, Ok(0) | Err(io::ErrorKind::ConnectionReset)), "{end:?}");
         }
     })
     .await;
@@ -129,7 +131,7 @@ async fn a_complete_opening_request_waits_unread() {
         for request in [UPGRADE_REQUEST, OPEN] {
             let (mut client, stream) = socket_pair().await;
             client.write_all(request.as_bytes()).await.unwrap();
-            stream.readable().await.unwrap();
+            stream.peek(&mut [0]).await.unwrap();
             let stream = stream.into_std().unwrap();
             let observer = stream.try_clone().unwrap();
             server.serve(stream).await;
@@ -254,20 +256,22 @@ async fn the_turn_of_a_tls_handshake_covers_one_request() {
 
 #[tokio::test]
 async fn waiting_and_slow_clients_give_their_slots_to_new_ones() {
-    check(4, async |server| {
+    check(5, async |server| {
         let mut slow = server.send("GET /ws").await;
         let mut upload = server.send(&OPEN[..OPEN.len() - 1]).await;
         let mut tls = server.send(server.client_hello().await).await;
         let mut plain = server.send(UPGRADE_REQUEST).await;
-        server.until_waiting(2).await;
+        let mut polling = server.send(OPEN).await;
+        server.until_waiting(3).await;
         tokio::time::pause();
         let mut new = Vec::new();
-        while new.len() < 4 {
+        while new.len() < 5 {
             new.push(server.slots.acquire().await);
         }
         tokio::time::resume();
         assert_eq!(upload.read(&mut [0]).await.unwrap(), 0);
         assert_eq!(status(&mut plain).await, 503);
+        assert_eq!(status(&mut polling).await, 503);
         assert_eq!(tls.read(&mut [0]).await.unwrap(), 0);
         assert_eq!(slow.read(&mut [0]).await.unwrap(), 0);
     })
