@@ -4,6 +4,8 @@
 //! assumes valid JSON and does not check the parts that it skips, so servers validate client input with
 //! `serde_json` first.
 
+#[doc(hidden)]
+pub mod exact;
 #[cfg(feature = "server")]
 mod validated;
 
@@ -371,7 +373,11 @@ pub fn text(value: &impl Json) -> String {
 /// # Errors
 /// Any error of the serializer.
 pub fn serialize<T: Json, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
-    RawValue::from_string(text(value)).map_err(ser::Error::custom)?.serialize(to)
+    let text = text(value);
+    if let Some(value) = exact::misread_value(&text) {
+        return value.serialize(to);
+    }
+    RawValue::from_string(text).map_err(ser::Error::custom)?.serialize(to)
 }
 
 /// Deserializes a `Json` value through serde; the inverse of [`serialize`].

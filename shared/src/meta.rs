@@ -103,6 +103,14 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Parses the JSON text into `T`. Unlike `serde_json::from_str`, this keeps the last digits of every float.
+    ///
+    /// # Errors
+    /// The JSON does not match `T`. Other clients can send any JSON, so do not unwrap the result.
+    pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
+        json::exact::parse(&self.0)
+    }
 }
 
 impl Data {

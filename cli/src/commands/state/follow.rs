@@ -82,8 +82,7 @@ impl Watch {
                 if !has_started || !api.args.json {
                     // A server without room state would accept the stream and send nothing. It lacks this route.
                     let response = api::send(operator, Request::builder(), &probe, "").await?;
-                    let page: serde_json::Value =
-                        serde_json::from_str(&api::text(response).await?).unwrap_or_default();
+                    let page = json::exact::value(&api::text(response).await?).unwrap_or_default();
                     replay.until = page["revision"].as_u64().map(Revision);
                 }
                 Stream::open(operator, &path, replay).await

@@ -1,0 +1,251 @@
+//! Reads application JSON for Rust programs. `serde_json` checks the syntax, but its own conversions fail in two ways:
+//! they round the last digits of some floats, and a `Value` treats the key [`RAW_VALUE_KEY`] as an instruction.
+//!
+//! Its `float_roundtrip` feature is no remedy. Cargo would enable it in servers too, which would then refuse stored
+//! metadata with a number that rounds up to infinity.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use serde_json::{Error, Number, Value};
+
+/// Converts JSON text to a `Value`. Of members with the same name, the last one counts, as in JavaScript.
+///
+/// # Errors
+/// None for a value that a server has accepted.
+pub fn value(text: &str) -> Result<Value, Error> {
+    Text::root(text)?.value()
+}
+
+/// Parses JSON text like `serde_json::from_str`, but rounds each float correctly.
+///
+/// # Errors
+/// The text is not JSON, or does not match `T`.
+pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
+    T::deserialize(Text::root(text)?)
+}
+
+/// The value of `text`, if `serde_json::to_value` would misread it as a `RawValue`.
+pub(super) fn misread_value(text: &str) -> Option<Value> {
+    if !text.contains(RAW_VALUE_KEY) && !text.contains("\\u") {
+        return None;
+    }
+    let mut rest = text;
+    while let Some(start) = rest.find('"') {
+        let end = super::end_of_string(rest, start)?;
+        let is_key = rest[end..].trim_start().starts_with(':');
+        if is_key && super::string(&rest[start..end])? == RAW_VALUE_KEY {
+            return value(text).ok();
+        }
+        rest = &rest[end..];
+    }
+    None
+}
+
+/// The text of one well-formed JSON value, without surrounding whitespace.
+#[derive(Clone, Copy)]
+struct Text<'a> {
+    text: &'a str,
+    depth: usize,
+}
+
+impl<'a> Text<'a> {
+    fn root(text: &'a str) -> Result<Self, Error> {
+        Ok(Self { text: serde_json::from_str::<&RawValue>(text)?.get(), depth: 0 })
+    }
+
+    fn child(self, raw: &'a RawValue) -> Result<Self, Error> {
+        if self.depth == MAX_DEPTH {
+            return Err(Error::custom(format_args!("nested deeper than {MAX_DEPTH} levels")));
+        }
+        Ok(Self { text: raw.get(), depth: self.depth + 1 })
+    }
+
+    fn value(self) -> Result<Value, Error> {
+        if self.text.starts_with('{') {
+            let members: BTreeMap<String, &RawValue> = serde_json::from_str(self.text)?;
+            members.into_iter().map(|(key, raw)| Ok((key, self.child(raw)?.value()?))).collect()
+        } else if self.text.starts_with('[') {
+            let items: Vec<&RawValue> = serde_json::from_str(self.text)?;
+            items.into_iter().map(|raw| self.child(raw)?.value()).collect()
+        } else {
+            self.number().map_or_else(|| serde_json::from_str(self.text), |it| Ok(it.into()))
+        }
+    }
+
+    fn number(self) -> Option<Number> {
+        if let Ok(integer) = self.text.parse::<u64>() {
+            return Some(integer.into());
+        }
+        // Only a float can represent `-0`.
+        if let Ok(integer @ ..0) = self.text.parse::<i64>() {
+            return Some(integer.into());
+        }
+        // Servers round differently, and accept a few numbers just beyond the largest float.
+        Number::from_f64(self.text.parse::<f64>().ok()?.clamp(f64::MIN, f64::MAX))
+    }
+
+    fn parser(self) -> serde_json::Deserializer<serde_json::de::StrRead<'a>> {
+        serde_json::Deserializer::from_str(self.text)
+    }
+
+    fn nested<T>(self, inner: T) -> Nested<'a, T> {
+        Nested { parent: self, inner }
+    }
+}
+
+/// Leaves these types to `serde_json`, because they contain no float.
+macro_rules! delegate {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+            self.parser().$method(visitor)
+        }
+    )*};
+}
+
+impl<'a> Deserializer<'a> for Text<'a> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.text.starts_with(['{', '[']) {
+            return self.parser().deserialize_any(self.nested(visitor));
+        }
+        match self.number() {
+            Some(number) => number.deserialize_any(visitor),
+            None => self.parser().deserialize_any(visitor),
+        }
+    }
+
+    /// Going through `f64` would round twice.
+    fn deserialize_f32<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.text.parse::<f32>() {
+            Ok(number) => visitor.visit_f32(number),
+            Err(_) => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.text == "null" { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'a>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if name == RAW_VALUE_KEY {
+            return self.parser().deserialize_newtype_struct(name, visitor);
+        }
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'a>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if self.text.starts_with('{') {
+            return self.deserialize_any(Variant(visitor));
+        }
+        self.parser().deserialize_enum(name, variants, visitor)
+    }
+
+    delegate! {
+        deserialize_i128 deserialize_u128 deserialize_bytes deserialize_byte_buf deserialize_ignored_any
+    }
+
+    serde::forward_to_deserialize_any! {
+        <W: Visitor<'a>>
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f64 char str string unit unit_struct seq tuple tuple_struct map struct
+        identifier
+    }
+}
+
+/// Wraps the visitor or the accessor of an array or object, so that each item or member is read as a [`Text`].
+struct Nested<'a, T> {
+    parent: Text<'a>,
+    inner: T,
+}
+
+impl<'a, T> Nested<'a, T> {
+    fn read<S, E>(&self, seed: S, raw: &'a RawValue) -> Result<S::Value, E>
+    where
+        S: DeserializeSeed<'a>,
+        E: de::Error,
+    {
+        self.parent.child(raw).and_then(|text| seed.deserialize(text)).map_err(|error| {
+            // The parent adds its own position, because this one is relative to the child.
+            let position = format!(" at line {} column {}", error.line(), error.column());
+            E::custom(error.to_string().trim_end_matches(&position))
+        })
+    }
+}
+
+impl<'a, V: Visitor<'a>> Visitor<'a> for Nested<'a, V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.expecting(f)
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, items: A) -> Result<V::Value, A::Error> {
+        self.inner.visit_seq(self.parent.nested(items))
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, members: A) -> Result<V::Value, A::Error> {
+        self.inner.visit_map(self.parent.nested(members))
+    }
+}
+
+impl<'a, A: SeqAccess<'a>> SeqAccess<'a> for Nested<'a, A> {
+    type Error = A::Error;
+
+    fn next_element_seed<S: DeserializeSeed<'a>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, A::Error> {
+        self.inner.next_element()?.map(|raw| self.read(seed, raw)).transpose()
+    }
+}
+
+impl<'a, A: MapAccess<'a>> MapAccess<'a> for Nested<'a, A> {
+    type Error = A::Error;
+
+    fn next_key_seed<S: DeserializeSeed<'a>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, A::Error> {
+        self.inner.next_key_seed(seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'a>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
+        let raw = self.inner.next_value()?;
+        self.read(seed, raw)
+    }
+}
+
+/// Reads an object with one member as a variant of an enum.
+struct Variant<V>(V);
+
+impl<'a, V: Visitor<'a>> Visitor<'a> for Variant<V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.expecting(f)
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, members: A) -> Result<V::Value, A::Error> {
+        self.0.visit_enum(MapAccessDeserializer::new(members))
+    }
+}
+
+/// The name by which `serde_json` recognizes a `RawValue`.
+const RAW_VALUE_KEY: &str = "$serde_json::private::RawValue";
+/// Protects the stack, like the same limit of `serde_json`.
+const MAX_DEPTH: usize = 128;
+const _: () = assert!(MAX_DEPTH > crate::limits::META_DEPTH);
