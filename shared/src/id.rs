@@ -57,7 +57,7 @@ type Text = std::sync::Arc<str>;
 
 /// Defines an immutable, validated string type that is cheap to clone.
 macro_rules! name {
-    ($(#[doc = $about:tt])* $name:ident $(or $stored:ident)? $(via $prepare:ident)?, $check:expr $(, $left_out:expr)?) => {
+    ($(#[doc = $about:tt])* $name:ident $(or $stored:ident)? $(via $prepare:ident)? $(masked by $mask:ident)?, $check:expr $(, $left_out:expr)?) => {
         $(#[doc = $about])*
         #[derive(Clone, PartialEq, Eq, Hash)]
         pub struct $name(Text);
@@ -118,7 +118,9 @@ macro_rules! name {
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Debug::fmt(self.as_str(), f)
+                let text = self.as_str();
+                $(let text = &$mask(text);)?
+                fmt::Debug::fmt(text, f)
             }
         }
 
@@ -220,13 +222,23 @@ name!(
 name!(
     /// A random identifier that the client chooses: 1–64 of `A-Z a-z 0-9 . _ -`. It names the
     /// client's session and is a secret: anyone who knows it can act as that client.
-    ClientId,
+    ClientId masked by redacted,
     |text| {
         bounded(text, limits::CLIENT_ID_BYTES)?;
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         first_bad(text, |c| !allowed(c))
     }
 );
+
+/// A short FNV-1a hash, which tells client ids apart and reveals almost nothing of them.
+pub(crate) fn fingerprint(id: &str) -> u32 {
+    id.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+}
+
+/// What `Debug` prints instead of a client id.
+fn redacted(id: &str) -> String {
+    format!("<secret {:08x}>", fingerprint(id))
+}
 
 name!(
     /// The subject of a token: 1 to 255 bytes without control characters. It need not be a username.

@@ -1,8 +1,9 @@
 //! The options of a session, and the source of its token.
 
+use std::fmt;
 use std::time::Duration;
 
-use crate::id::{ClientId, Device};
+use crate::id::{ClientId, Device, fingerprint};
 use crate::json::Json as _;
 
 /// The options of a session.
@@ -70,7 +71,7 @@ impl WatchOptions {
 }
 
 /// Where the token for `Hello` comes from.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub enum Token {
     /// The session sends no token.
     #[default]
@@ -84,6 +85,18 @@ pub enum Token {
     Ask,
 }
 
+/// Omits the secret.
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "None",
+            Self::Fixed(_) => "Fixed(..)",
+            Self::Key(_) => "Key(..)",
+            Self::Ask => "Ask",
+        })
+    }
+}
+
 impl Token {
     /// The default device name for joining rooms.
     ///
@@ -95,13 +108,8 @@ impl Token {
         if matches!(self, Self::None | Self::Key(_)) {
             return Device::default();
         }
-        // Hash the client id with FNV-1a.
-        let hash = client
-            .as_str()
-            .bytes()
-            .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
         let mut name = String::from("tab-");
-        hash.write(&mut name);
+        fingerprint(client.as_str()).write(&mut name);
         Device::new(&name).unwrap_or_default()
     }
 }
