@@ -1,14 +1,16 @@
 //! The content of a message or state value: JSON, or bytes that travel as a base64 string.
 
+use std::fmt;
 use std::ops::Deref;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rollcall_shared::json::exact;
 use rollcall_shared::limits;
 use rollcall_shared::meta::InvalidMeta;
 use rollcall_shared::wire::Encoding;
-use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::Value;
 
 use crate::registration::json;
 use crate::{Data, Error, lossless};
@@ -70,12 +72,65 @@ pub(crate) fn encode(
     Ok((data, is_bytes.then_some(Encoding::Base64)))
 }
 
+/// Received content in each of the forms that an event or entry offers.
+#[derive(Default)]
+pub(crate) struct Content {
+    pub(crate) value: Value,
+    pub(crate) bytes: Option<Bytes>,
+    pub(crate) original: Original,
+}
+
+impl From<Value> for Content {
+    fn from(value: Value) -> Self {
+        Self { value, ..Self::default() }
+    }
+}
+
 /// Parses received content, and also decodes it if it stands for bytes.
-pub(crate) fn decode(data: &impl Serialize, encoding: Option<Encoding>) -> (Value, Option<Bytes>) {
-    let value = json!(data);
+pub(crate) fn decode(data: &Data, encoding: Option<Encoding>) -> Content {
+    let value = exact::value(data.as_str()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "received invalid JSON; reading it as null");
+        Value::Null
+    });
     let text = value.as_str().filter(|_| encoding == Some(Encoding::Base64));
     let bytes = text.and_then(|text| STANDARD.decode(text).ok()).map(Bytes);
-    (value, bytes)
+    // A string is exact as a `Value`, so a long one is not kept twice.
+    let original = Original((!value.is_string()).then(|| data.clone()));
+    Content { value, bytes, original }
+}
+
+/// The content that a reader would receive for `value`.
+pub(crate) fn as_received(field: &str, value: impl Serialize) -> Result<Content, Error> {
+    encode(field, value).map(|(data, encoding)| decode(&data, encoding))
+}
+
+/// The JSON text of a `Value`, which cannot hold the order of keys or an integer beyond 64 bits.
+#[derive(Clone, Default)]
+pub(crate) struct Original(Option<Data>);
+
+impl Original {
+    /// Parses the text, or `value` if there is none.
+    pub(crate) fn parse<'a, T: Deserialize<'a>>(
+        &'a self,
+        value: &'a Value,
+    ) -> Result<T, serde_json::Error> {
+        self.0.as_ref().map_or_else(|| T::deserialize(value), Data::parse)
+    }
+}
+
+/// Events and entries are compared by their public fields.
+impl PartialEq for Original {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Original {}
+
+impl fmt::Debug for Original {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 /// The name by which [`encode`] recognizes [`Bytes`] among the values that implement `Serialize`.
@@ -89,7 +144,8 @@ mod tests {
     fn only_a_whole_bytes_value_has_an_encoding() {
         let bytes = Bytes::new([0, 255]);
         let (data, encoding) = encode("data", Some(&bytes)).unwrap();
-        assert_eq!(decode(&data, encoding), (json!("AP8="), Some(bytes.clone())));
+        let content = decode(&data, encoding);
+        assert_eq!((content.value, content.bytes), ("AP8=".into(), Some(bytes.clone())));
         assert_eq!(encode("data", "AP8=").unwrap(), (data, None));
         assert_eq!(encode("data", [bytes]).unwrap().1, None);
     }

@@ -33,7 +33,7 @@ pub struct GetCounts {
 }
 
 /// The number of a room's messages after a revision.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct RoomCount {
     /// The room's name.

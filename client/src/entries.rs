@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use rollcall_shared::client_session::{RoomLost, StateUpdate};
 use rollcall_shared::wire::{self, StateChanged, StateOperation};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::content::decode;
+use crate::content::{Content, Original, as_received, decode};
 use crate::{Bytes, Error, Revision};
 
 /// A key of a room's state with its value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StateEntry {
     /// The entry's key.
@@ -23,17 +24,40 @@ pub struct StateEntry {
     pub bytes: Option<Bytes>,
     /// The revision of the entry's last change.
     pub revision: Revision,
+    #[serde(skip)]
+    original: Original,
 }
 
 impl StateEntry {
+    /// Builds an entry for an application's tests.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `too_large` if `value` could not be written.
+    pub fn new(key: &str, value: impl Serialize, revision: Revision) -> Result<Self, Error> {
+        Ok(Self::with_content(key, as_received("value", value)?, revision))
+    }
+
+    /// Parses the value into `T`, from the JSON text that was written. Changing the field `value` does not change that
+    /// text.
+    ///
+    /// # Errors
+    /// The value does not match `T`. Other clients can write any JSON, so do not unwrap the result.
+    pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
+        self.original.parse(&self.value)
+    }
+
+    pub(crate) fn with_content(key: &str, content: Content, revision: Revision) -> Self {
+        let Content { value, bytes, original } = content;
+        Self { key: key.to_owned(), value, bytes, revision, original }
+    }
+
     pub(crate) fn received(entry: &wire::StateEntry) -> Self {
-        let (value, bytes) = decode(&entry.value, entry.encoding);
-        Self { key: entry.key.to_string(), value, bytes, revision: entry.revision }
+        Self::with_content(entry.key.as_str(), decode(&entry.value, entry.encoding), entry.revision)
     }
 }
 
 /// What one commit did to one key. After missed events, the differences to the new state count as one commit.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StateEvent {
     /// The room that has the key.
@@ -53,7 +77,9 @@ pub struct StateEvent {
 }
 
 impl StateEvent {
-    fn new(room: &str, key: &str, revision: Revision) -> Self {
+    /// Builds the deletion of a key, for an application's tests. Set `entry` for a write.
+    #[must_use]
+    pub fn new(room: &str, key: &str, revision: Revision) -> Self {
         let (room, key) = (room.to_owned(), key.to_owned());
         Self { room, key, entry: None, append: None, by: None, revision, more: false }
     }
@@ -134,15 +160,18 @@ impl Entries {
     fn change(&mut self, change: &StateChanged) {
         let entries = self.rooms.entry(change.room.to_string()).or_default();
         let (key, revision) = (change.key.to_string(), change.revision);
-        let (value, bytes) = match (&change.operation, entries.remove(&key)) {
+        let content = match (&change.operation, entries.remove(&key)) {
             (StateOperation::Set(data), _) => decode(data, change.encoding),
             (StateOperation::Append(text), old) => match old.map(Arc::unwrap_or_clone) {
-                Some(StateEntry { value: Value::String(old), .. }) => ((old + text).into(), None),
-                _ => (text.as_str().into(), None),
+                Some(StateEntry { value: Value::String(old), .. }) => {
+                    Value::from(old + text).into()
+                }
+                _ => Value::from(text.as_str()).into(),
             },
             _ => return,
         };
-        entries.insert(key.clone(), Arc::new(StateEntry { key, value, bytes, revision }));
+        let entry = StateEntry::with_content(&key, content, revision);
+        entries.insert(key, Arc::new(entry));
     }
 
     fn replace(&mut self, snapshot: &wire::StateEntries) -> Vec<StateEvent> {

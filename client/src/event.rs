@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use rollcall_shared::id::{Device, Username};
+use serde::{Serialize, Serializer};
 
 use crate::{Error, State};
 
 /// An event about the client's session, for an application to display or log. `Client::events` yields these.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Event {
     /// The connection state changed.
     State {
@@ -16,6 +18,7 @@ pub enum Event {
         /// The previous connection state.
         previous: State,
         /// The time until the next connection attempt, if the client is disconnected.
+        #[serde(rename = "retry_in_ms", serialize_with = "serialize_ms")]
         retry_in: Option<Duration>,
     },
     /// The client switched to another server.
@@ -53,4 +56,8 @@ pub enum Event {
         /// The error with which the server refused the registration.
         error: Error,
     },
+}
+
+fn serialize_ms<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)).serialize(to)
 }

@@ -14,7 +14,7 @@ use crate::registration::parse_name;
 use crate::{Client, Error, Revision, RoomChange};
 
 /// A page of a room's history.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize)]
 #[non_exhaustive]
 pub struct History {
     /// The messages, oldest first.

@@ -197,6 +197,7 @@ impl MessageList {
             self.messages.remove(at);
         } else if message.edit_revision < Some(change.revision) {
             (message.data, message.bytes) = (change.data.clone(), change.bytes.clone());
+            message.original = change.original.clone();
             message.edit_revision = Some(change.revision);
             message.edited_by_author = change.edited_by_author;
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::session_info::SessionInfo;
 use crate::state::{LiveState, Local};
 use crate::{SharedState, StateEntry};
 
@@ -13,7 +14,7 @@ impl SharedState {
     #[must_use]
     pub fn optimistic(&self) -> OptimisticState {
         let (live, room) = (Arc::clone(&self.live), self.room.clone());
-        OptimisticState { changes: live.changes(), live, room }
+        OptimisticState { changes: live.changes(), live, room, driver: self.client.info.clone() }
     }
 }
 
@@ -24,6 +25,8 @@ pub struct OptimisticState {
     live: Arc<LiveState>,
     room: String,
     changes: watch::Receiver<Local>,
+    /// Closes when the driver ends. If its runtime has shut down, no task is left to report that through `changes`.
+    driver: watch::Receiver<SessionInfo>,
 }
 
 impl OptimisticState {
@@ -53,6 +56,13 @@ impl OptimisticState {
     /// Waits until the view may have changed since it was created or this method last returned. Returns `false` if the
     /// handle has ended. Cancel safe.
     pub async fn changed(&mut self) -> bool {
-        !self.live.has_ended() && self.changes.changed().await.is_ok()
+        if self.live.has_ended() {
+            return false;
+        }
+        tokio::select! {
+            biased;
+            changed = self.changes.changed() => changed.is_ok(),
+            _ = self.driver.wait_for(|_| false) => false,
+        }
     }
 }

@@ -166,7 +166,7 @@ impl Queue {
         for StateChanged { operation, encoding, revision, by, .. } in changes {
             let (effect, next) = match operation {
                 StateOperation::Set(data) => {
-                    let next = decode(data, *encoding).0.as_i64();
+                    let next = decode(data, *encoding).value.as_i64();
                     (difference(number, next).map(StateOperation::Increment), next)
                 }
                 StateOperation::Delete => (None, Some(0)),
@@ -209,12 +209,12 @@ fn difference(before: Option<i64>, after: Option<i64>) -> Option<i64> {
 /// A change that the server will refuse because of the value's type changes nothing.
 fn apply(entry: Option<Arc<StateEntry>>, change: &StateChange) -> Option<Arc<StateEntry>> {
     let old = entry.as_deref().map(|it| (&it.value, &it.bytes));
-    let (value, bytes) = match (&change.operation, old) {
+    let content = match (&change.operation, old) {
         (StateOperation::Set(data), _) => decode(data, change.encoding),
         (StateOperation::Delete, _) => return None,
-        (StateOperation::Append(text), None) => (text.as_str().into(), None),
+        (StateOperation::Append(text), None) => Value::from(text.as_str()).into(),
         (StateOperation::Append(text), Some((Value::String(old), None))) => {
-            (format!("{old}{text}").into(), None)
+            Value::from(format!("{old}{text}")).into()
         }
         (StateOperation::Increment(by), _) => {
             let start = old.map_or(Some(0), |(value, _)| value.as_i64());
@@ -222,11 +222,11 @@ fn apply(entry: Option<Arc<StateEntry>>, change: &StateChange) -> Option<Arc<Sta
             let Some(sum) = sum.filter(|it| it.unsigned_abs() <= SAFE_INTEGER) else {
                 return entry;
             };
-            (sum.into(), None)
+            Value::from(sum).into()
         }
         _ => return entry,
     };
-    Some(Arc::new(StateEntry { key: change.key.to_string(), value, bytes, revision: Revision(0) }))
+    Some(Arc::new(StateEntry::with_content(change.key.as_str(), content, Revision(0))))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::{Client, Error, ReactionCount, ReactionSummary, Revision, Speaker};
 pub type Reactions = Vec<(String, Vec<String>)>;
 
 /// A reaction that was added or removed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Reaction {
     /// The revision of the message.
@@ -29,6 +29,19 @@ pub struct Reaction {
 }
 
 impl Reaction {
+    /// Builds an added reaction, for an application's tests.
+    #[must_use]
+    pub fn new(message: Revision, by: &str, key: &str) -> Self {
+        Self {
+            message,
+            by: by.to_owned(),
+            key: key.to_owned(),
+            on: true,
+            count: None,
+            summary: None,
+        }
+    }
+
     /// Repeating this changes nothing, because a page of history may already contain the reaction.
     pub(crate) fn apply(&self, reactions: &mut Reactions, summary: &mut ReactionSummary) {
         if let Some(update) = &self.summary {

@@ -1,17 +1,20 @@
 //! A room event with all its details.
 
 use rollcall_shared::client_session::{RoomLost, WatchChange};
+use rollcall_shared::json::{Members, exact};
 use rollcall_shared::wire::{Message, MessageDeleted, MessageEdited, MessageReacted, Target};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
-use crate::content::decode;
+use crate::content::{Content, Original, as_received, decode};
 use crate::{
     Bytes, Device, Error, Presence, Reaction, ReactionSummary, Reactions, Reason, Revision,
     StateEvent, Username,
 };
 
 /// The type of a [`RoomChange`], for [`Room::on`](crate::Room::on).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum RoomEventKind {
     /// The first device of a member joined.
@@ -38,7 +41,9 @@ pub enum RoomEventKind {
 }
 
 /// An event of a room. Fields that do not apply to its `kind` are empty.
-#[derive(Clone, Debug, PartialEq)]
+///
+/// It serializes with all its fields under their names here, and `kind` in lower case.
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct RoomChange {
     /// The type of the event.
@@ -53,6 +58,7 @@ pub struct RoomChange {
     /// message that was published without joining.
     pub own: bool,
     /// The device's `meta`, `ip` and `port`, if it joined or changed.
+    #[serde(serialize_with = "serialize_presence")]
     pub presence: Presence,
     /// Why the device left, if it did.
     pub reason: Option<Reason>,
@@ -104,10 +110,45 @@ pub struct RoomChange {
     pub reaction_summary: ReactionSummary,
     /// The reaction that was added or removed.
     pub reaction: Option<Reaction>,
+    #[serde(skip)]
+    pub(crate) original: Original,
 }
 
 impl RoomChange {
-    pub(crate) fn empty(kind: RoomEventKind, revision: Revision) -> Self {
+    /// Parses the content of a message or edit into `T`, from the JSON text that was sent. Changing the field `data`
+    /// does not change that text; use [`RoomChange::with_data`].
+    ///
+    /// # Errors
+    /// The content does not match `T`. Other clients can send any JSON, so do not unwrap the result. `serde_json`
+    /// also refuses one object key in a `Value`, whereas the field `data` holds every message.
+    pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
+        self.original.parse(&self.data)
+    }
+
+    /// Replaces the content, as if `data` had been sent.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `too_large` if `data` could not be sent.
+    pub fn with_data(self, data: impl Serialize) -> Result<Self, Error> {
+        Ok(self.with_content(as_received("data", data)?))
+    }
+
+    fn with_content(self, content: Content) -> Self {
+        Self { data: content.value, bytes: content.bytes, original: content.original, ..self }
+    }
+
+    /// Builds an event with empty fields, for an application's tests.
+    ///
+    /// ```
+    /// use rollcall_client::{Revision, RoomChange, RoomEventKind};
+    ///
+    /// let mut message = RoomChange::new(RoomEventKind::Message, Revision(7)).with_data([1, 2])?;
+    /// message.name = "ann".to_owned();
+    /// assert_eq!(message.parse::<(u8, u8)>()?, (1, 2));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn new(kind: RoomEventKind, revision: Revision) -> Self {
         Self {
             kind,
             revision,
@@ -140,6 +181,7 @@ impl RoomChange {
             reactions: Reactions::new(),
             reaction_summary: ReactionSummary::new(),
             reaction: None,
+            original: Original::default(),
         }
     }
 
@@ -151,7 +193,7 @@ impl RoomChange {
         WatchChange { change, history, lost, .. }: WatchChange,
     ) -> Self {
         let (room, own_name) = split(&change.username);
-        let (data, bytes) = decode(&change.data, change.encoding);
+        let content = change.data.map(|data| decode(&data, change.encoding)).unwrap_or_default();
         Self {
             name: prefix
                 .map_or_else(|| own_name.to_owned(), |it| member_name(it, &change.username)),
@@ -162,11 +204,9 @@ impl RoomChange {
                 .filter(|_| change.user.is_none()),
             user: change.user.map(|user| user.to_string()),
             edit_revision: change.edit_revision,
-            bytes,
             device: change.device,
             presence: change.presence,
             reason: change.reason,
-            data,
             event: change.event.map(|event| event.to_string()),
             to: change.to.map(|to| member_name(prefix.unwrap_or_default(), &to)),
             sent_at_ms: change.sent_at_ms.unwrap_or_default(),
@@ -183,21 +223,19 @@ impl RoomChange {
                 .reaction_summary
                 .map(|it| it.as_slice().to_vec())
                 .unwrap_or_default(),
-            ..Self::empty(kind, change.revision)
+            ..Self::new(kind, change.revision).with_content(content)
         }
     }
 
     pub(crate) fn retained(message: Message) -> Self {
         let (room, name) = split(&message.username);
-        let (data, bytes) = decode(&message.data, message.encoding);
+        let content = decode(&message.data, message.encoding);
         Self {
             name: name.to_owned(),
             room: room.filter(|_| message.user.is_none()),
             user: message.user.map(|user| user.to_string()),
             edit_revision: message.edit_revision,
-            bytes,
             device: message.device,
-            data,
             event: message.event.map(|event| event.to_string()),
             sent_at_ms: message.sent_at_ms,
             published: message.published == Some(true),
@@ -209,27 +247,25 @@ impl RoomChange {
                 .reaction_summary
                 .map(|it| it.as_slice().to_vec())
                 .unwrap_or_default(),
-            ..Self::empty(RoomEventKind::Message, message.revision)
+            ..Self::new(RoomEventKind::Message, message.revision).with_content(content)
         }
     }
 
     pub(crate) fn deletion(it: &MessageDeleted) -> Self {
         let user = if let Target::User(user) = &it.target { Some(user.to_string()) } else { None };
         let (room, deleted) = (it.target.room().map(ToString::to_string), Some(it.deleted));
-        Self { room, user, deleted, ..Self::empty(RoomEventKind::Deleted, it.revision) }
+        Self { room, user, deleted, ..Self::new(RoomEventKind::Deleted, it.revision) }
     }
 
     pub(crate) fn edit(it: &MessageEdited) -> Self {
-        let (data, bytes) = decode(&it.data, it.encoding);
+        let content = decode(&it.data, it.encoding);
         let (room, edited) = (Some(it.room.to_string()), Some(it.edited));
         let edited_by_author = it.edited_by_author == Some(true);
         Self {
             room,
             edited,
-            data,
-            bytes,
             edited_by_author,
-            ..Self::empty(RoomEventKind::Edited, it.revision)
+            ..Self::new(RoomEventKind::Edited, it.revision).with_content(content)
         }
     }
 
@@ -241,17 +277,17 @@ impl RoomChange {
     }
 
     pub(crate) fn of_reaction(reaction: Reaction, revision: Revision) -> Self {
-        let empty = Self::empty(RoomEventKind::Reacted, revision);
+        let empty = Self::new(RoomEventKind::Reacted, revision);
         Self { name: reaction.by.clone(), reaction: Some(reaction), ..empty }
     }
 
     pub(crate) fn loss(it: &RoomLost) -> Self {
         let (room, error) = (Some(it.room.to_string()), Some(it.error.clone().into()));
-        Self { room, error, ..Self::empty(RoomEventKind::Lost, it.revision) }
+        Self { room, error, ..Self::new(RoomEventKind::Lost, it.revision) }
     }
 
     pub(crate) fn of_state(event: StateEvent, me: Option<&str>) -> Self {
-        let empty = Self::empty(RoomEventKind::State, event.revision);
+        let empty = Self::new(RoomEventKind::State, event.revision);
         Self {
             room: Some(event.room.clone()),
             name: event.by.clone().unwrap_or_default(),
@@ -266,6 +302,15 @@ impl RoomChange {
         matches!(self.kind, RoomEventKind::Edited | RoomEventKind::Evicted)
             || self.deleted.is_some() && self.user.is_some()
     }
+}
+
+/// `Presence` has no `Serialize` of its own, because the protocol flattens it into other objects.
+fn serialize_presence<S: Serializer>(presence: &Presence, to: S) -> Result<S::Ok, S::Error> {
+    let mut text = String::new();
+    let mut members = Members::new(&mut text);
+    presence.add_members(&mut members);
+    members.end();
+    exact::value(&text).map_err(serde::ser::Error::custom)?.serialize(to)
 }
 
 /// Splits a username at its last slash into its room and the name in that room.

@@ -42,6 +42,12 @@ impl Roots {
         Self(Arc::new(Inner { file: Some(file.to_owned()), config: OnceLock::new() }))
     }
 
+    pub(crate) fn of_config(mut config: ClientConfig) -> Self {
+        // A configuration that is shared with an HTTP client may offer HTTP/2, which the handshake cannot use.
+        config.alpn_protocols.retain(|protocol| protocol == b"http/1.1");
+        Self(Arc::new(Inner { file: None, config: Arc::new(config).into() }))
+    }
+
     /// Connects to the host and port of a URL, with TLS if the scheme is `wss` or `https`.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use crate::inbox::{Feed, Inbox};
 use crate::{Client, Code, Cursor, Error, WatchChange, WatchEvent};
 
 /// A presence event or a message, as a `Watch` yields it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Change {
     /// The type of the event.
     pub kind: ChangeKind,

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use futures::{SinkExt as _, StreamExt as _};
-use rollcall_client::{ChangeKind, Client, Event, Filter, Ip, Registration, State};
+use rollcall_client::{ChangeKind, Client, Event, Filter, Ip, Registration, State, Subscribe};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::WebSocketStream;
@@ -279,4 +279,42 @@ async fn dropping_the_last_handle_closes_the_link() {
     pong.unwrap();
     drop(other);
     assert!(!matches!(with_timeout(link.0.next()).await, Some(Ok(Message::Text(_)))));
+}
+
+#[tokio::test]
+async fn wake_checks_the_connection_and_skips_the_reconnect_delay() {
+    let server = Server::new().await;
+    let (client, mut link) = connected(&server).await;
+    // A connection that has just responded needs no check.
+    tokio::time::advance(Duration::from_secs(2)).await;
+    let start = tokio::time::Instant::now();
+    let mut events = client.events();
+    client.wake();
+    link.request("Ping").await;
+    link.close(4002).await;
+    let event = with_timeout(events.next()).await.unwrap();
+    assert!(matches!(event, Event::State { retry_in: Some(delay), .. } if !delay.is_zero()));
+    client.wake();
+    server.welcome().await;
+    assert_eq!(start.elapsed(), Duration::ZERO, "the stopped clock had to reach a timer");
+}
+
+/// A released server accepts this number. One that is built with the tests refuses it, because their dependencies
+/// enable `float_roundtrip`, which also hides every other float that `serde_json` would misread.
+#[tokio::test]
+async fn a_number_just_beyond_the_largest_float_is_read_as_that_float() {
+    let server = Server::new().await;
+    let (client, mut link) = connected(&server).await;
+    let subscription = Subscribe { messages: Some(0), ..Filter::All.into() };
+    let (watch, ()) = tokio::join!(client.subscribe(subscription), async {
+        let request = link.request("Subscribe").await;
+        let payload = json!({"subscription": 1, "revision": 1, "users": []});
+        link.reply(&request, "Subscribed", payload).await;
+    });
+    let message = r#"{"type":"Message","origin":"server/1","payload":{"subscription":1,"username":"ann",
+        "device":"d","revision":2,"online":true,"sent_at_ms":1,"data":[1.7976931348623159e308]}}"#;
+    link.0.send(Message::text(message)).await.unwrap();
+    let change = with_timeout(watch.unwrap().into_events().next()).await.unwrap();
+    assert_eq!(change.data, json!([f64::MAX]));
+    assert_eq!(change.parse::<[f64; 1]>().unwrap(), [f64::MAX]);
 }

@@ -180,6 +180,7 @@ impl Screen {
         input::lines_of(move || std::iter::from_fn(next))
     }
 
+    #[expect(deprecated, reason = "the command reads the room itself as a stream")]
     fn show_members(&mut self, room: &Room) -> Result<(), Failure> {
         if self.json {
             return Ok(());

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use crate::{Error, Revision, RoomCount};
 
 /// A room's entry in [`Unread::counts`](crate::Unread::counts).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct UnreadCount {
     /// The number of stored messages after the marker, without deleted and direct messages.

@@ -145,7 +145,8 @@ pub enum Event {
 }
 
 /// The connection state of a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum State {
     /// A connection attempt is in progress.
     Connecting,
@@ -187,7 +188,8 @@ pub struct WatchChange {
 }
 
 /// The type of a subscription event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
     /// A device registered.
     Connected,

@@ -4,8 +4,10 @@
 //! together. The `end_to_end` tests add browsers and longer runs.
 
 mod chat;
+mod content;
 mod drain;
 mod failover;
+mod handles;
 mod heartbeats;
 mod herd;
 mod lazy;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use serde::{Serialize, Serializer};
+
 use super::{CallId, ChangeKind, LinkId, State, WatchId};
 use crate::id::{Device, Username};
 use crate::message::{self, Change, ErrorCode};
@@ -134,7 +136,7 @@ pub struct WatchChange {
 }
 
 /// Why a call failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Error {
     /// The machine-readable error code.
     pub code: Code,
@@ -190,6 +192,12 @@ pub enum Code {
     Closed,
     /// No server could be reached in time; the request was not sent.
     Unreachable,
+}
+
+impl Serialize for Code {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
 }
 
 impl Code {
