@@ -11,6 +11,7 @@ mod page;
 mod production;
 mod quotes;
 mod readme;
+mod rust_client;
 mod transcript;
 
 use std::{os::unix::fs::symlink, path::Path};
@@ -83,7 +84,7 @@ fn every_sample_is_run_or_marked_with_a_reason() {
     for (mark, why) in NOT_RUN {
         assert!(samples.iter().any(|sample| sample.mark == mark), "no sample is marked: {why}");
     }
-    // `tests/build.rs` compiles exactly one Rust sample.
+    // `tests/build.rs` compiles exactly one Rust sample of these pages.
     assert_eq!(samples.iter().filter(|sample| sample.language == "rust").count(), 1);
 }
 
