@@ -180,3 +180,8 @@ fn integer(value: &JsValue) -> Option<u32> {
     let integer = number as u32;
     (f64::from(integer) == number).then_some(integer)
 }
+
+// Fails to compile if the build enables the feature `ip-types` of `shared`, which would enlarge the download.
+#[cfg(target_family = "wasm")]
+const _: fn(rollcall_shared::meta::Data) -> rollcall_shared::wire::Ip =
+    rollcall_shared::wire::Ip::Literal;

@@ -1,9 +1,9 @@
 //! Payloads about registrations, lookups and the room list.
 
-#[cfg(not(target_arch = "wasm32"))]
+#[cfg(any(not(target_arch = "wasm32"), feature = "ip-types"))]
 use std::net::IpAddr;
 
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "ip-types")))]
 use super::values::IpAddr;
 use super::{Ip, Presence, Reason, User};
 use crate::id::{Device, Prefix, Revision, RoomName, Username};

@@ -3,7 +3,7 @@
 //! They are exhaustive and frozen by a release, so they cannot grow. A new field belongs in the payload that
 //! contains them.
 
-#[cfg(not(target_arch = "wasm32"))]
+#[cfg(any(not(target_arch = "wasm32"), feature = "ip-types"))]
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 
@@ -11,9 +11,9 @@ use crate::id::{Device, Revision, Username};
 use crate::json::{Fault, Field, Json, Members, Object};
 use crate::meta::Meta;
 
-/// The browser client passes IP addresses through as text, and the server validates them. Parsing them here too
+/// The JavaScript client passes IP addresses through as text, and the server validates them. Parsing them here too
 /// would add three kilobytes to the download.
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "ip-types")))]
 pub(crate) type IpAddr = crate::meta::Data;
 
 fields! {
@@ -31,7 +31,7 @@ fields! {
     }
 }
 
-#[cfg(not(target_arch = "wasm32"))]
+#[cfg(any(not(target_arch = "wasm32"), feature = "ip-types"))]
 impl Presence {
     /// The device's socket address, if it has both an IP address and a port.
     #[must_use]
@@ -41,7 +41,7 @@ impl Presence {
 }
 
 /// Creates a device's presence data from a socket address, leaving the other fields empty.
-#[cfg(not(target_arch = "wasm32"))]
+#[cfg(any(not(target_arch = "wasm32"), feature = "ip-types"))]
 impl From<SocketAddr> for Presence {
     fn from(address: SocketAddr) -> Self {
         Self { ip: Some(address.ip()), port: Some(address.port()), ..Self::default() }
@@ -108,7 +108,7 @@ impl Deref for Address {
 
 /// The IP address in a `ConnectUser` request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(not(target_arch = "wasm32"), derive(Copy))]
+#[cfg_attr(any(not(target_arch = "wasm32"), feature = "ip-types"), derive(Copy))]
 pub enum Ip {
     /// The client's address as seen by the server.
     Observed,
@@ -119,7 +119,7 @@ pub enum Ip {
 /// The wire value of [`Ip::Observed`].
 pub const OBSERVED: &str = "observed";
 
-#[cfg(not(target_family = "wasm"))]
+#[cfg(any(not(target_arch = "wasm32"), feature = "ip-types"))]
 impl serde::Serialize for Ip {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {

@@ -1,13 +1,13 @@
 //! The payloads about registrations, as frozen by a release.
 
-#[cfg(not(target_arch = "wasm32"))]
+#[cfg(any(not(target_arch = "wasm32"), feature = "ip-types"))]
 use std::net::IpAddr;
 use std::ops::Deref;
 
 use super::{Ip, Presence, Reason};
 use crate::id::{Device, Revision, SubscriptionId, Username};
 use crate::meta::{Data, Meta};
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "ip-types")))]
 use crate::wire::values::IpAddr;
 
 objects! {
