@@ -107,6 +107,12 @@ impl Memberships {
         })
     }
 
+    /// The latest request of each registration.
+    #[cfg(target_family = "wasm")]
+    pub(crate) fn joins(&self) -> Vec<ConnectUser> {
+        self.0.values().map(|shared| shared.latest.clone()).collect()
+    }
+
     /// Finds the handle of the joined room whose events go to this buffer.
     pub(crate) fn reader_of(&self, inbox: &Arc<Inbox>) -> Option<Arc<Membership>> {
         let mut handles = self.0.values().flat_map(|shared| &shared.handles);

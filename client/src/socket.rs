@@ -4,13 +4,11 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
-use std::io::Read as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use flate2::bufread::ZlibDecoder;
 use futures::{SinkExt as _, StreamExt as _};
 use rollcall_shared::limits;
 use rollcall_shared::message::SUBPROTOCOL;
@@ -19,10 +17,11 @@ use tokio_tungstenite::tungstenite::client::ClientRequestBuilder;
 use tokio_tungstenite::tungstenite::http::{StatusCode, Uri};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
+use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream};
 
 use crate::Roots;
+use crate::incoming::{NO_CLOSE_FRAME, SocketEvent, inflate};
 
 /// A WebSocket, open or being opened.
 pub(crate) struct Socket {
@@ -39,19 +38,6 @@ enum Stage {
 }
 
 type Stream = WebSocketStream<MaybeTlsStream<TcpStream>>;
-
-/// An event from a WebSocket.
-#[derive(Debug)]
-pub(crate) enum SocketEvent {
-    /// The WebSocket handshake completed.
-    Opened,
-    /// A text message arrived.
-    Text(Utf8Bytes),
-    /// A non-text WebSocket frame, such as a ping, arrived. It shows that the connection is alive.
-    Alive,
-    /// The socket closed or failed to open, with a close code and a reason to log. No further events follow.
-    Closed(u16, String),
-}
 
 impl Socket {
     pub(crate) fn open(url: Arc<str>, roots: Roots) -> Self {
@@ -188,13 +174,6 @@ async fn connect(url: &str, roots: &Roots) -> Result<Stream, String> {
         .map_err(|error| format!("{url}: {error}{}", response_detail(&error)))
 }
 
-/// The text of a compressed message, unless it is damaged or longer than a message may be.
-fn inflate(data: &[u8]) -> Option<String> {
-    let mut text = String::new();
-    ZlibDecoder::new(data).take(limits::MESSAGE_BYTES as u64 + 1).read_to_string(&mut text).ok()?;
-    (text.len() <= limits::MESSAGE_BYTES).then_some(text)
-}
-
 /// The cause of a rejected upgrade, usually the first line of the response body, as a suffix for the error message.
 fn response_detail(error: &Error) -> String {
     let Error::Http(response) = error else { return String::new() };
@@ -207,29 +186,8 @@ fn response_detail(error: &Error) -> String {
     line.map_or_else(String::new, |line| format!(": {}", &line[..line.floor_char_boundary(200)]))
 }
 
-/// The close code of a connection that ended without a close frame.
-const NO_CLOSE_FRAME: u16 = 1006;
 /// The read and write buffer size. It fits a burst of small messages, and is small because a process may have
 /// thousands of clients.
 const BUFFER_BYTES: usize = 4 * 1024;
 /// The timeout of the close handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-#[cfg(test)]
-mod tests {
-    use flate2::{Compression, bufread::ZlibEncoder};
-
-    use super::*;
-
-    #[test]
-    fn a_damaged_or_oversized_message_is_not_inflated() {
-        let packed = |bytes| {
-            let (text, mut packed) = (vec![b'a'; bytes], Vec::new());
-            ZlibEncoder::new(&text[..], Compression::fast()).read_to_end(&mut packed).unwrap();
-            packed
-        };
-        assert_eq!(inflate(&packed(3)).as_deref(), Some("aaa"));
-        assert_eq!(inflate(&packed(limits::MESSAGE_BYTES + 1)), None);
-        assert_eq!(inflate(packed(3).split_last().unwrap().1), None);
-    }
-}

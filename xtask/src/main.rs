@@ -27,6 +27,7 @@ mod types;
 mod upgrade;
 mod web;
 mod workspace;
+mod yew_chat;
 
 use std::process::ExitCode;
 
@@ -53,6 +54,7 @@ enum Command {
     /// Build and run the example application examples/team-app; ARGS go to its run.py
     #[command(disable_help_flag = true)]
     TeamApp(Args),
+    YewChat(yew_chat::YewChat),
     Test(test::Test),
     /// Format the Rust, JavaScript and TypeScript files
     Fmt,
@@ -115,6 +117,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Dev(Args { args }) => dev::run(workspace, args),
         Command::Example { name, args } => name.run(workspace, args.args),
         Command::TeamApp(Args { args }) => Example::TeamApp.run(workspace, args),
+        Command::YewChat(chat) => chat.run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Test(test) => test.run(workspace),
         Command::Fmt => lint::format(workspace).map(|()| ExitCode::SUCCESS),
         Command::CheckMacos => cross::macos(workspace).map(|()| ExitCode::SUCCESS),

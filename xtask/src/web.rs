@@ -293,7 +293,7 @@ fn print_sizes(files: &Files) -> Result {
 }
 
 /// A file's gzipped size, with the same compression as the server uses (`server/build.rs`).
-fn gzip_size(content: &[u8]) -> Result<usize> {
+pub(crate) fn gzip_size(content: &[u8]) -> Result<usize> {
     let mut compressor = Compressor::new(CompressionLvl::best());
     let mut buffer = vec![0; compressor.gzip_compress_bound(content.len())];
     Ok(compressor.gzip_compress(content, &mut buffer)?)

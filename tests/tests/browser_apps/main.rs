@@ -15,6 +15,7 @@ mod push;
 mod react;
 mod team_app;
 mod trigger;
+mod yew_chat;
 mod yjs;
 
 use std::{

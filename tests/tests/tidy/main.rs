@@ -19,7 +19,7 @@ use project::{File, dependencies, manifest, project_files, root};
 const LINES_LIMIT: usize = 600;
 
 /// The workspace crates that each crate may depend on.
-const EDGES: [(&str, &[&str]); 17] = [
+const EDGES: [(&str, &[&str]); 18] = [
     ("shared", &[]),
     ("crates/replica", &["rollcall-shared"]),
     ("client", &["rollcall-shared", "rollcall-config-files"]),
@@ -69,6 +69,7 @@ const EDGES: [(&str, &[&str]); 17] = [
     ("tests/fuzz", &["rollcall-shared", "rollcall-replica", "rollcall-storage", "rollcall-server"]),
     ("bench", &["rollcall-client", "rollcall-loadgen", "rollcall-shared", "rollcall-tests"]),
     ("xtask", &[]),
+    ("examples/yew-chat", &["rollcall-client"]),
 ];
 
 #[test]
@@ -185,6 +186,23 @@ fn the_pure_crates_do_no_io_and_read_no_clock() {
             let code = line.split("//").next().unwrap_or_default();
             banned.iter().any(|name| code.contains(name))
         })
+    });
+}
+
+/// These compile for a browser, and panic there.
+#[test]
+fn the_rust_client_takes_clocks_and_the_process_id_from_its_runtime_module() {
+    check("would panic in a browser; use `crate::rt`", |file| {
+        if !file.within(&["client/src"]) || file.within(&["client/src/rt.rs"]) {
+            return vec![];
+        }
+        let end = file.text.lines().take_while(|line| *line != "mod tests {").count();
+        let mut lines = file.lines_where(|line| {
+            line.replace("std::time::Duration", "").contains("std::time")
+                || line.contains("std::process")
+        });
+        lines.retain(|line| *line <= end);
+        lines
     });
 }
 

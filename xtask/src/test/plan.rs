@@ -9,6 +9,7 @@ use super::step::{Action, Lane, Step, call, task, tests};
 use super::suite::{Server, Suite, UNITS};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
+use crate::yew_chat::YewChat;
 use crate::{
     cross, dev, dist, example, javascript, lint, npm, packaged, python, search, site, smoke, tools,
     types, web,
@@ -177,7 +178,7 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
     ]
 }
 
-fn client_packages() -> [Step; 4] {
+fn client_packages() -> [Step; 5] {
     [
         call(Clients, "npm", &["node", "web"], npm::run)
             .installing("polywasm and esbuild (in target/tools)")
@@ -188,6 +189,7 @@ fn client_packages() -> [Step; 4] {
         call(Browser, "examples", &["node", "npm", "flit"], example::build_all)
             .writing(example::outputs())
             .installing("the dependencies of the examples from npm and PyPI (in target)"),
+        call(Browser, "yew chat", &["wasm target"], |it| YewChat::default().run(it)),
     ]
 }
 
@@ -219,7 +221,16 @@ const SUITES: &[(&str, Group, &[&str])] = &[
     (
         "browser_apps",
         Browser,
-        &["chromium", "javascript", "editors", "examples", "virtualenv", "postgresql", "nginx"],
+        &[
+            "chromium",
+            "javascript",
+            "editors",
+            "examples",
+            "yew chat",
+            "virtualenv",
+            "postgresql",
+            "nginx",
+        ],
     ),
     (
         "http_clients",
