@@ -137,14 +137,15 @@ impl Chat {
 
 /// Joins the room and passes its events to the component, until the room ends.
 async fn read(settings: Settings, chat: Scope<Chat>) -> Result<(), Error> {
-    let room = settings.connect().await?.join(&settings.room, &settings.name).history(50).await?;
-    let mut events = room.events();
-    chat.send_message(Update::Joined(Speaker::clone(&room)));
+    let client = settings.connect().await?;
+    let join = client.join(&settings.room, &settings.name).history(50);
+    let (room, mut events) = join.without_backlog().await?;
+    chat.send_message(Update::Joined(room.speaker()));
     chat.send_message(members(&events));
     while let Some(change) = events.next().await {
         if change.kind != RoomEventKind::Message {
             chat.send_message(members(&events));
-        } else if let Ok(Line { text }) = Line::deserialize(&change.data) {
+        } else if let Ok(Line { text }) = change.parse() {
             chat.send_message(Update::Line(format!("{}: {text}", change.name)));
         }
     }
