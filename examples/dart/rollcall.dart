@@ -1,0 +1,488 @@
+// A Rollcall client for one room, for Dart 3 and servers from 0.5.0 on.
+//
+// This is an example to copy and adapt, not a library. It is tested with the
+// Dart VM on Linux; no phone has run it. It uses dart:io, which excludes
+// Flutter web. It follows docs/reference/websocket-protocol.md.
+//
+//   final room = Room.join(
+//     urls: ['wss://rollcall.example.com/ws'],
+//     name: 'general',
+//     device: storedDeviceId,
+//     fetchToken: backEnd.fetchToken,
+//     onEvent: (event) {
+//       if (event case Message(:final from, :final data)) print('$from: $data');
+//     },
+//   );
+//   await room.send('hello');
+//   await room.close();
+
+import 'dart:async';
+import 'dart:collection';
+import 'dart:convert';
+import 'dart:io';
+import 'dart:math';
+
+typedef Json = Map<String, Object?>;
+
+sealed class RoomEvent {}
+
+/// A message to the room. The sender receives its own too.
+class Message extends RoomEvent {
+  Message(this.from, this.data);
+  final String from;
+  final Object? data;
+}
+
+/// The names of all members, after joining and after each change.
+class Roster extends RoomEvent {
+  Roster(this.names);
+  final Set<String> names;
+}
+
+/// Messages may be missing here. Reload what you derive from them.
+class Gap extends RoomEvent {}
+
+/// A connection or an attempt failed. The client tries again.
+class Reconnecting extends RoomEvent {
+  Reconnecting(this.cause);
+  final Object cause;
+}
+
+/// The client has stopped for good. This is the last event.
+class Closed extends RoomEvent {
+  Closed(this.cause);
+  final RollcallException cause;
+}
+
+class RollcallException implements Exception {
+  RollcallException(this.code, this.message);
+
+  /// An error code of the server, `queue_full` or `closed`.
+  final String code;
+  final String message;
+
+  @override
+  String toString() => '$code: $message';
+}
+
+/// Membership of one room, kept across connections, servers and sessions.
+class Room {
+  /// Joins as the token's subject. Generate [device] once per installation and
+  /// store it. [fetchToken] must return a new token for the same subject.
+  Room.join({
+    required List<String> urls,
+    required this.name,
+    required this.device,
+    required this.fetchToken,
+    required this.onEvent,
+  }) : _seeds = List.of(urls),
+       _servers = List.of(urls) {
+    if (urls.isEmpty) throw ArgumentError('urls is empty');
+    _timer = Timer(Duration.zero, _connect);
+  }
+
+  final String name;
+  final String device;
+  final Future<String> Function() fetchToken;
+
+  /// A callback, because a paused stream would buffer without limit.
+  final void Function(RoomEvent) onEvent;
+
+  final List<String> _seeds;
+  final String _origin = 'client/${_randomId()}';
+  final Queue<_Send> _outbox = Queue();
+  final Set<String> _roster = {};
+  final List<Json> _snapshotParts = [];
+  List<String> _servers;
+  _Connection? _connection;
+  Timer? _timer; // The next attempt or, while connected, the token refresh.
+  String? _token;
+  String? _cluster;
+  String? _username;
+  int? _session;
+  int? _position;
+  int _lastId = 0;
+  int _failures = 0;
+  bool _registered = false;
+  bool _closed = false;
+
+  /// Sends JSON [data] in call order, and completes once it is committed.
+  ///
+  /// Waits while the client is offline. After a [RollcallException] with the
+  /// code `outcome_unknown`, the message may have been delivered, so sending it
+  /// again could double it. After any other code, it was not delivered.
+  Future<void> send(Object? data) async {
+    if (_closed) throw RollcallException('closed', 'the room is closed');
+    if (_outbox.length >= _maxQueuedSends) {
+      throw RollcallException('queue_full', 'await earlier sends first');
+    }
+    // A retry must be identical, even if the caller changes its object.
+    final send = _Send(jsonDecode(jsonEncode(data)));
+    _outbox.add(send);
+    unawaited(_flush());
+    return send.done.future;
+  }
+
+  /// Leaves the room and fails unanswered sends. If the client is offline, the
+  /// others see it leave when its session expires.
+  Future<void> close() async {
+    if (_closed) return;
+    _closed = true;
+    try {
+      if (_registered) await _connection?.request('DisconnectUser', _member);
+    } on Exception {
+      // The registration expires with the session.
+    }
+    _stop(RollcallException('closed', 'closed by the application'));
+  }
+
+  Json get _member => {'username': _username, 'device': device};
+
+  Future<void> _connect() async {
+    final connection = _Connection(_origin, () => ++_lastId, _handleFrame);
+    _connection = connection;
+    try {
+      _token ??= await fetchToken().timeout(_tokenTimeout);
+      await connection.open(_servers.first);
+      final welcome = await _hello(connection);
+      _handleWelcome(welcome);
+      _scheduleRefresh(connection, welcome);
+      if (!_registered && !_closed) {
+        await connection.request('ConnectUser', _member);
+        _registered = true;
+      }
+      _snapshotParts.clear();
+      await connection.request('Subscribe', {
+        'room': name,
+        'messages': 0,
+        if (_position != null) 'since': _position,
+      });
+      _failures = 0;
+      connection.ready = true;
+      unawaited(_flush());
+    } catch (error) {
+      connection.close(error);
+    }
+    _handleFailure(await connection.closed.future);
+  }
+
+  void _handleFailure(Object cause) {
+    _timer?.cancel();
+    if (_closed) return;
+    if (cause is RollcallException) {
+      if (cause.code != 'unauthenticated') return _stop(cause);
+      _token = null;
+    }
+    _servers.add(_servers.removeAt(0));
+    _timer = Timer(_backoff(_failures++), _connect);
+    _emit(Reconnecting(cause));
+  }
+
+  Future<Json> _hello(_Connection connection) => connection.request('Hello', {
+    'versions': [1],
+    'token': _token,
+    if (_session != null) 'session': _session,
+  });
+
+  void _handleWelcome(Json welcome) {
+    final sameCluster = welcome['cluster'] == _cluster;
+    if (!sameCluster || welcome['session'] != _session) {
+      _reviewUnansweredSend(welcome);
+    }
+    if (!sameCluster && _position != null) {
+      _position = null;
+      _emit(Gap());
+    }
+    if (welcome['resumed'] != true) _registered = false;
+    _cluster = welcome['cluster'] as String;
+    _session = welcome['session'] as int;
+    _username = '$name/${welcome['subject']}';
+    final advertised = _list(welcome['members']).map((member) => member['url']);
+    final known = {..._seeds, ...advertised.whereType<String>()};
+    // Keeping the order makes failed servers the last to be tried again.
+    _servers = {..._servers.where(known.contains), ...known}.toList();
+  }
+
+  /// Decides whether a send of an expired session can be repeated safely.
+  void _reviewUnansweredSend(Json welcome) {
+    final send = _outbox.firstOrNull;
+    final attempt = send?.attempt;
+    if (send == null || attempt == null) return;
+    final resultsSince = welcome['results_since'] as int?;
+    if (welcome['cluster'] != _cluster ||
+        resultsSince == null ||
+        resultsSince > attempt.session) {
+      _finish(send, RollcallException('outcome_unknown', 'session expired'));
+    } else if (attempt.id >= (welcome['next_id'] as int)) {
+      send.attempt = null; // It was never applied, and gets a new id.
+    }
+  }
+
+  void _scheduleRefresh(_Connection connection, Json welcome) {
+    connection.heartbeat = _ms(welcome['heartbeat_ms'] as int);
+    final lifetimeMs = welcome['token_expires_in_ms'] as int?;
+    if (lifetimeMs == null || connection.closed.isCompleted) return;
+    _timer = Timer(_ms(max(lifetimeMs * 3 ~/ 4, 1000)), () async {
+      try {
+        _token = await fetchToken().timeout(_tokenTimeout);
+      } on Exception {
+        // The old token still works, and its Welcome schedules another try.
+      }
+      try {
+        final renewed = await _hello(connection);
+        if (renewed['resumed'] != true) throw const _Lost('session expired');
+        _scheduleRefresh(connection, renewed);
+      } catch (error) {
+        connection.close(error);
+      }
+    });
+  }
+
+  /// Sends one message at a time, so that retries cannot reorder them.
+  Future<void> _flush() async {
+    final connection = _connection;
+    if (connection == null || !connection.ready) return;
+    connection.ready = false;
+    while (_outbox.isNotEmpty && !_closed && !connection.closed.isCompleted) {
+      final send = _outbox.first;
+      final attempt = send.attempt ??= _Attempt(++_lastId, _session!);
+      final payload = {..._member, 'data': send.data};
+      try {
+        await connection.request(
+          'SendMessage',
+          payload,
+          id: attempt.id,
+          onTransmit: () => attempt.transmissions++,
+        );
+        _finish(send, null);
+      } on RollcallException catch (error) {
+        // The refusal of a retry says nothing about the earlier transmissions.
+        _finish(send, attempt.transmissions > 1 ? _unknown(error) : error);
+      } on _Lost {
+        return; // The next connection resends it.
+      }
+    }
+    connection.ready = true;
+  }
+
+  void _finish(_Send send, RollcallException? error) {
+    if (!_outbox.remove(send)) return;
+    error == null ? send.done.complete() : send.done.completeError(error);
+  }
+
+  void _handleFrame(String type, Json payload) {
+    switch (type) {
+      case 'Subscribed' || 'Users':
+        _snapshotParts.add(payload);
+        if (payload['more'] != true) _applySnapshot();
+        return;
+      case 'SessionReplaced':
+        return _stop(RollcallException('closed', 'device joined elsewhere'));
+      case 'Message':
+        _emit(Message(_shortName(payload), payload['data']));
+      case 'UserConnected' || 'UserUpdated':
+        if (_roster.add(_shortName(payload))) _emit(Roster({..._roster}));
+      case 'UserDisconnected':
+        if (payload['online'] != true && _roster.remove(_shortName(payload))) {
+          _emit(Roster({..._roster}));
+        }
+      default:
+        return;
+    }
+    if (payload['ordered'] != false) _position = payload['revision'] as int;
+  }
+
+  void _applySnapshot() {
+    final parts = List.of(_snapshotParts);
+    _snapshotParts.clear();
+    _position = parts.first['revision'] as int;
+    if (parts.first['recovered'] == true) return;
+    _roster
+      ..clear()
+      ..addAll(parts.expand((part) => _list(part['users'])).map(_shortName));
+    _emit(Roster({..._roster}));
+    if (parts.any((part) => part['messages_lost'] == true)) _emit(Gap());
+    for (final message in parts.expand((part) => _list(part['messages']))) {
+      _emit(Message(_shortName(message), message['data']));
+    }
+  }
+
+  String _shortName(Json item) =>
+      (item['username'] as String).substring(name.length + 1);
+
+  void _stop(RollcallException cause) {
+    _closed = true;
+    _timer?.cancel();
+    _connection?.close(cause);
+    for (final send in List.of(_outbox)) {
+      _finish(send, send.attempt == null ? cause : _unknown(cause));
+    }
+    _emit(Closed(cause));
+  }
+
+  /// An exception of the application must not interrupt the protocol.
+  void _emit(RoomEvent event) => Zone.current.runUnaryGuarded(onEvent, event);
+}
+
+class _Send {
+  _Send(this.data);
+  final Object? data;
+  final Completer<void> done = Completer();
+  _Attempt? attempt;
+}
+
+/// The identity under which the cluster applies a send at most once.
+class _Attempt {
+  _Attempt(this.id, this.session);
+  final int id;
+  final int session;
+  int transmissions = 0;
+}
+
+/// A failure that another connection can cure.
+class _Lost implements Exception {
+  const _Lost(this.reason);
+  final String reason;
+
+  @override
+  String toString() => reason;
+}
+
+/// One WebSocket: matches responses to requests and detects a silent server.
+class _Connection {
+  _Connection(this._origin, this._nextId, this._onFrame);
+
+  /// Completes with the cause.
+  final Completer<Object> closed = Completer();
+
+  /// Subscribed, with no send in flight.
+  bool ready = false;
+  Duration? heartbeat;
+
+  final String _origin;
+  final int Function() _nextId;
+  final void Function(String type, Json payload) _onFrame;
+  final HttpClient _http = HttpClient();
+  final Map<int, Completer<Json>> _pending = {};
+  WebSocket? _socket;
+  Timer? _idle;
+  Timer? _deadline;
+
+  Future<void> open(String url) async {
+    _checkOpen();
+    final opening = WebSocket.connect(url, customClient: _http);
+    final socket = await opening.timeout(_responseTimeout);
+    _socket = socket;
+    socket.listen(_receive, onError: close, onDone: _handleDone);
+    if (closed.isCompleted) unawaited(socket.close());
+  }
+
+  /// Returns the response's payload. Throws [RollcallException] if the request
+  /// is refused for good, and [_Lost] if the connection ends first.
+  Future<Json> request(
+    String type,
+    Json payload, {
+    int? id,
+    void Function()? onTransmit,
+  }) async {
+    id ??= _nextId();
+    for (var retries = 0; ; retries++) {
+      _checkOpen();
+      onTransmit?.call();
+      final response = await _exchange(type, id, payload);
+      final body = response['payload'] as Json? ?? {};
+      if (response['type'] != 'Error') return body;
+      final error = RollcallException('${body['code']}', '${body['message']}');
+      if (error.code == 'no_quorum') {
+        close(const _Lost('no quorum'));
+      } else if (body['retry'] == true) {
+        final atLeast = _ms(body['retry_after_ms'] as int? ?? 0);
+        await Future<void>.delayed(atLeast + _backoff(retries));
+      } else {
+        throw error;
+      }
+    }
+  }
+
+  void close(Object cause) {
+    if (closed.isCompleted) return;
+    closed.complete(cause);
+    _idle?.cancel();
+    _deadline?.cancel();
+    _http.close(force: true);
+    _socket?.close(WebSocketStatus.normalClosure).ignore();
+    for (final response in _pending.values) {
+      response.completeError(_Lost('$cause'));
+    }
+    _pending.clear();
+  }
+
+  void _checkOpen() {
+    if (closed.isCompleted) throw const _Lost('connection closed');
+  }
+
+  Future<Json> _exchange(String type, int id, Json payload) {
+    final response = _pending[id] = Completer();
+    _transmit(type, id, payload);
+    final slow = Timer(_probeDelay, _probe);
+    final late = Timer(_responseTimeout, () => close(_Lost('$type timed out')));
+    return response.future.whenComplete(() {
+      slow.cancel();
+      late.cancel();
+    });
+  }
+
+  void _transmit(String type, int id, Json payload) => _socket?.add(
+    jsonEncode({'type': type, 'origin': _origin, 'id': id, 'payload': payload}),
+  );
+
+  void _probe() {
+    if (heartbeat == null || _deadline != null) return;
+    _transmit('Ping', _nextId(), {});
+    _deadline = Timer(_probeTimeout, () => close(const _Lost('server silent')));
+  }
+
+  void _receive(Object? text) {
+    if (closed.isCompleted) return;
+    _deadline?.cancel();
+    _deadline = null;
+    _idle?.cancel();
+    _idle = Timer(heartbeat ?? _responseTimeout, _probe);
+    try {
+      final frame = jsonDecode(text as String) as Json;
+      final type = frame['type'] as String;
+      if (type == 'GoingAway') return close(const _Lost('server going away'));
+      _pending.remove(frame['id'])?.complete(frame);
+      _onFrame(type, frame['payload'] as Json? ?? {});
+    } catch (error) {
+      close(error); // Skipping the frame could lose a message silently.
+    }
+  }
+
+  void _handleDone() => close(switch (_socket?.closeCode) {
+    4100 => RollcallException('unauthenticated', 'token expired'),
+    4101 => RollcallException('closed', 'session ended by an operator'),
+    final code => _Lost('connection closed with $code'),
+  });
+}
+
+RollcallException _unknown(RollcallException cause) =>
+    RollcallException('outcome_unknown', 'may have been delivered; $cause');
+
+List<Json> _list(Object? items) => (items as List<Object?>? ?? []).cast();
+
+Duration _ms(int milliseconds) => Duration(milliseconds: milliseconds);
+
+/// A random wait whose limit doubles from 200 ms to 5 s.
+Duration _backoff(int failures) =>
+    _ms(_random.nextInt(min(200 << min(failures, 5), 5000)));
+
+String _randomId() =>
+    base64Url.encode(List.generate(18, (_) => _random.nextInt(256)));
+
+final Random _random = Random.secure();
+const int _maxQueuedSends = 256;
+const Duration _probeDelay = Duration(seconds: 1);
+const Duration _probeTimeout = Duration(seconds: 2);
+const Duration _responseTimeout = Duration(seconds: 5);
+const Duration _tokenTimeout = Duration(seconds: 30);
