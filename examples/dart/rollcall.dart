@@ -116,8 +116,13 @@ class Room {
     if (_outbox.length >= _maxQueuedSends) {
       throw RollcallException('queue_full', 'await earlier sends first');
     }
+    final text = jsonEncode(data);
+    if (utf8.encode(text).length > _maxDataBytes) {
+      // The server might close each connection that carries it.
+      throw RollcallException('too_large', 'data exceeds $_maxDataBytes bytes');
+    }
     // A retry must be identical, even if the caller changes its object.
-    final send = _Send(jsonDecode(jsonEncode(data)));
+    final send = _Send(jsonDecode(text));
     _outbox.add(send);
     unawaited(_flush());
     return send.done.future;
@@ -128,8 +133,12 @@ class Room {
   Future<void> close() async {
     if (_closed) return;
     _closed = true;
+    final connection = _connection;
     try {
-      if (_registered) await _connection?.request('DisconnectUser', _member);
+      if (connection != null && connection.isWelcomed) {
+        final leaving = connection.request('DisconnectUser', _member);
+        await leaving.timeout(_responseTimeout);
+      }
     } on Exception {
       // The registration expires with the session.
     }
@@ -257,7 +266,10 @@ class Room {
         _finish(send, null);
       } on RollcallException catch (error) {
         // The refusal of a retry says nothing about the earlier transmissions.
-        _finish(send, attempt.transmissions > 1 ? _unknown(error) : error);
+        final isUnknown =
+            attempt.transmissions > 1 ||
+            const {'stale_request', 'internal'}.contains(error.code);
+        _finish(send, isUnknown ? _unknown(error) : error);
       } on _Lost {
         return; // The next connection resends it.
       }
@@ -276,7 +288,7 @@ class Room {
         _snapshotParts.add(payload);
         if (payload['more'] != true) _applySnapshot();
         return;
-      case 'SessionReplaced':
+      case 'SessionReplaced' when !_closed:
         return _stop(RollcallException('closed', 'device joined elsewhere'));
       case 'Message':
         _emit(Message(_shortName(payload), payload['data']));
@@ -368,6 +380,8 @@ class _Connection {
   Timer? _idle;
   Timer? _deadline;
 
+  bool get isWelcomed => heartbeat != null;
+
   Future<void> open(String url) async {
     _checkOpen();
     final opening = WebSocket.connect(url, customClient: _http);
@@ -437,7 +451,7 @@ class _Connection {
   );
 
   void _probe() {
-    if (heartbeat == null || _deadline != null) return;
+    if (!isWelcomed || _deadline != null) return;
     _transmit('Ping', _nextId(), {});
     _deadline = Timer(_probeTimeout, () => close(const _Lost('server silent')));
   }
@@ -459,6 +473,7 @@ class _Connection {
     }
   }
 
+  /// dart:io also reports network errors as 1002, so that code is not final.
   void _handleDone() => close(switch (_socket?.closeCode) {
     4100 => RollcallException('unauthenticated', 'token expired'),
     4101 => RollcallException('closed', 'session ended by an operator'),
@@ -481,6 +496,7 @@ String _randomId() =>
     base64Url.encode(List.generate(18, (_) => _random.nextInt(256)));
 
 final Random _random = Random.secure();
+const int _maxDataBytes = 128 * 1024;
 const int _maxQueuedSends = 256;
 const Duration _probeDelay = Duration(seconds: 1);
 const Duration _probeTimeout = Duration(seconds: 2);

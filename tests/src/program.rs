@@ -2,7 +2,10 @@
 //!
 //! [`crate::command`] runs `rollcall` itself.
 
-use std::process::Stdio;
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use serde_json::Value;
 use tokio::{
@@ -77,4 +80,17 @@ impl Program {
         let status = status.expect("the exit status");
         assert!(status.success(), "the program exited with {status}");
     }
+}
+
+/// The executable that `cargo xtask test` installs in `target/tools/DIRECTORY`, or else the one on the `PATH`.
+pub fn optional_tool(directory: &str, program: &str) -> PathBuf {
+    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let own = tools.join(directory).join("bin");
+    let folders = std::iter::once(own).chain(std::env::split_paths(&path));
+    folders.map(|folder| folder.join(program)).find(|file| file.is_file()).unwrap_or_else(|| {
+        panic!(
+            "`{program}` is missing; `cargo xtask test` installs it if micromamba is on the PATH"
+        )
+    })
 }

@@ -2,15 +2,13 @@
 //!
 //! Put tests that use it in a module named `s3`. `cargo xtask test` skips those if it cannot install SeaweedFS.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::process::Command;
 
 use rollcall_archive::Store;
 
 use crate::{
     foreign::Process,
+    program::optional_tool,
     server::{VARIABLE_FLAG, free_port},
     wire::settles,
 };
@@ -30,7 +28,7 @@ impl Seaweed {
     pub async fn start() -> Self {
         let port = free_port();
         let process = Process::start(port, |folder| {
-            let mut command = Command::new(program());
+            let mut command = Command::new(optional_tool("seaweedfs", "weed"));
             // An inherited variable could add a proxy or change any of these settings.
             command.env_clear().env("HOME", folder).envs(CREDENTIALS).args(FLAGS.split(' '));
             // The default of seven volumes takes 15 s to create, and concurrent uploads wait meanwhile.
@@ -79,15 +77,6 @@ impl Seaweed {
         settles("SeaweedFS stores an object", put).await;
         store.delete("ready").await.expect("SeaweedFS deletes an object");
     }
-}
-
-/// The executable that `cargo xtask test` installs, or else the one on the `PATH`.
-fn program() -> PathBuf {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/seaweedfs/bin");
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::iter::once(own).chain(std::env::split_paths(&path));
-    let found = folders.map(|it| it.join("weed")).find(|it| it.is_file());
-    found.expect("`weed` is missing; `cargo xtask test` installs it if micromamba is on the PATH")
 }
 
 const CREDENTIALS: [(&str, &str); 2] =

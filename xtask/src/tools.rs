@@ -3,11 +3,14 @@
 //!
 //! Tools are installed only into the Rust toolchain, as system packages, or into `target/tools`.
 
+mod optional;
+
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
+pub(crate) use optional::OptionalTool;
 
 const WASM: &str = "wasm32-unknown-unknown";
 
@@ -163,25 +166,15 @@ pub(crate) fn actionlint(workspace: &Workspace) -> Result<Task> {
     Ok(Task::new(program.display().to_string()))
 }
 
-/// Installs the S3 server SeaweedFS. Debian has no package, so without micromamba its tests are skipped.
+/// Installs the S3 server SeaweedFS, if possible.
 pub(crate) fn seaweedfs(workspace: &Workspace) -> Result {
-    if has_seaweedfs(workspace) {
-        return Ok(());
-    }
-    if on_path("micromamba") {
-        return from_conda_forge(workspace, "seaweedfs=4.18", &workspace.root.join(SEAWEEDFS));
-    }
-    eprintln!(
-        "note: skipping the tests on S3; put `micromamba` or SeaweedFS's `weed` on the PATH to run them"
-    );
-    Ok(())
+    OptionalTool::SEAWEEDFS.install(workspace)
 }
 
-pub(crate) fn has_seaweedfs(workspace: &Workspace) -> bool {
-    workspace.root.join(SEAWEEDFS).join("bin/weed").is_file() || on_path("weed")
+/// Installs the Dart SDK, if possible.
+pub(crate) fn dart(workspace: &Workspace) -> Result {
+    OptionalTool::DART.install(workspace)
 }
-
-const SEAWEEDFS: &str = "target/tools/seaweedfs";
 
 fn from_conda_forge(workspace: &Workspace, package: &str, prefix: &Path) -> Result {
     Task::words(

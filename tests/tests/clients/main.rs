@@ -5,6 +5,7 @@
 
 mod chat;
 mod content;
+mod dart;
 mod drain;
 mod failover;
 mod handles;

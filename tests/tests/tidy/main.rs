@@ -83,7 +83,7 @@ fn rust_files_start_with_a_module_comment() {
 #[test]
 fn source_files_stay_short() {
     check("has more than 600 lines: split it by concept", |file| {
-        let extensions = ["rs", "js", "mjs", "jsx", "ts", "tsx", "py", "css", "html"];
+        let extensions = ["rs", "js", "mjs", "jsx", "ts", "tsx", "py", "css", "html", "dart"];
         let is_generated = file.within(&["docs/reference/schema"]);
         let source = !is_generated && extensions.iter().any(|extension| file.is(extension));
         let lines = file.text.lines().count();

@@ -12,7 +12,7 @@ use std::thread;
 use super::results::Results;
 use super::suite::{Tests, UNITS};
 use crate::process::{Result, Task};
-use crate::tools;
+use crate::tools::{self, OptionalTool};
 use crate::workspace::Workspace;
 
 /// What the command line adds to a step's tests.
@@ -35,7 +35,8 @@ impl Pool {
         if nextest.is_none() {
             eprintln!("note: `cargo xtask test nextest` installs a runner that times each test");
         }
-        self.run_with(nextest.as_ref(), workspace, &without_missing_s3(workspace, tests), results)
+        let tests = without_missing_tools(workspace, tests);
+        self.run_with(nextest.as_ref(), workspace, &tests, results)
     }
 
     fn run_with(
@@ -66,12 +67,12 @@ impl Pool {
     }
 }
 
-/// Whether SeaweedFS could be installed is not known when the steps are planned.
-fn without_missing_s3(workspace: &Workspace, tests: &Tests) -> Tests {
+/// Whether an optional tool could be installed is not known when the steps are planned.
+fn without_missing_tools(workspace: &Workspace, tests: &Tests) -> Tests {
     let mut tests = tests.clone();
-    if !tools::has_seaweedfs(workspace) {
+    for tool in OptionalTool::ALL.iter().filter(|tool| !tool.is_installed(workspace)) {
         let suites = tests.suites.iter_mut().filter(|suite| suite.name != UNITS);
-        suites.for_each(|suite| suite.skipped.push("s3::"));
+        suites.for_each(|suite| suite.skipped.push(tool.tests));
     }
     tests
 }

@@ -1,0 +1,48 @@
+//! The tools that Debian lacks. They come from conda-forge, and without micromamba their tests are skipped.
+
+use std::path::PathBuf;
+
+use super::from_conda_forge;
+use crate::process::{Result, on_path};
+use crate::workspace::Workspace;
+
+pub(crate) struct OptionalTool {
+    /// The directory in `target/tools`.
+    directory: &'static str,
+    program: &'static str,
+    package: &'static str,
+    /// Text in the name of every integration test that needs the tool.
+    pub(crate) tests: &'static str,
+}
+
+impl OptionalTool {
+    pub(crate) const ALL: [Self; 2] = [Self::SEAWEEDFS, Self::DART];
+
+    pub(super) const SEAWEEDFS: Self =
+        Self { directory: "seaweedfs", program: "weed", package: "seaweedfs=4.18", tests: "s3::" };
+
+    pub(super) const DART: Self =
+        Self { directory: "dart", program: "dart", package: "dart-sdk=3.12.1", tests: "dart::" };
+
+    pub(crate) fn is_installed(&self, workspace: &Workspace) -> bool {
+        self.prefix(workspace).join("bin").join(self.program).is_file() || on_path(self.program)
+    }
+
+    pub(super) fn install(&self, workspace: &Workspace) -> Result {
+        if self.is_installed(workspace) {
+            return Ok(());
+        }
+        if on_path("micromamba") {
+            return from_conda_forge(workspace, self.package, &self.prefix(workspace));
+        }
+        let Self { program, tests, .. } = self;
+        eprintln!(
+            "note: skipping the `{tests}` tests; put `micromamba` or `{program}` on the PATH to run them"
+        );
+        Ok(())
+    }
+
+    fn prefix(&self, workspace: &Workspace) -> PathBuf {
+        workspace.root.join("target/tools").join(self.directory)
+    }
+}
