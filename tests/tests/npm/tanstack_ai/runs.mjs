@@ -1,6 +1,7 @@
 // Runs the recipe of docs/guides/tanstack-ai.md on two web servers, with TanStack AI's own client as the page.
 
 import assert from "node:assert/strict";
+import { randomBytes, randomUUID } from "node:crypto";
 import { EventEmitter, on, once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { serve } from "@hono/node-server";
@@ -8,6 +9,8 @@ import { fakeText } from "@tanstack/ai/testing";
 import { ChatClient, fetchServerSentEvents, localStoragePersistence } from "@tanstack/ai-client";
 import { Rollcall } from "rollcall-client";
 import { signToken } from "rollcall-client/server";
+
+const ROOM_STATE_BYTES = 8 * 1024 * 1024;
 
 const guide = readFileSync("guide.md", "utf8");
 const recipe = [...guide.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code).join("");
@@ -86,6 +89,71 @@ async function askAndReload(threadId) {
   return { ...reloaded, runId };
 }
 
+const adapterOf = (server, runId) => server.rollcallStream(new Request(`${server.url}?runId=${runId}`), "ann");
+const inBatches = (chunks, size) =>
+  Array.from({ length: chunks.length / size }, (_, n) => chunks.slice(size * n, size * (n + 1)));
+
+/** The run's size, as counted against the limits of state. */
+async function storedBytes(runId) {
+  const token = await signToken({ secret: process.env.SECRET, subject: "meter", rights });
+  const path = `/v1/state?room=runs/ann/${runId}&usage=true&limit=1`;
+  const urls = process.env.SERVERS.split(",").map((server) => new URL(path, server.replace("ws", "http")));
+  // One of the servers has been killed.
+  const response = await Promise.any(urls.map((url) => fetch(url, { headers: { Authorization: `Bearer ${token}` } })));
+  return (await response.json()).bytes;
+}
+
+/** Stores a finished run, and returns its chunks with the offsets that the producer would send. */
+async function storeRun(runId, batches) {
+  const producer = adapterOf(first, runId);
+  const entries = [];
+  for (const batch of batches) {
+    const offsets = await producer.append(batch);
+    entries.push(...batch.map((chunk, n) => ({ offset: offsets[n], chunk })));
+  }
+  await producer.close();
+  return entries;
+}
+
+/** With one entry per chunk, this run would exceed the room's limit. */
+async function checkLongRun(chunks) {
+  const entries = await storeRun("long", inBatches(chunks, 32));
+  assert.ok((await storedBytes("long")) < 40 * chunks.length);
+  const rest = await Array.fromAsync(adapterOf(second, "long").read(entries[100].offset));
+  assert.equal(JSON.stringify(rest), JSON.stringify(entries.slice(101)));
+}
+
+/** At 50 tokens a second, a batch has three chunks. */
+async function checkStatedCapacity(chunks) {
+  await storeRun("paced", inBatches(chunks, 3));
+  const stated = Number(guide.match(/([\d,]+) at 50,/)[1].replace(",", ""));
+  const measured = (ROOM_STATE_BYTES / (await storedBytes("paced"))) * chunks.length;
+  assert.ok(Math.abs(measured - stated) < stated / 5, `a run holds ${measured} tokens`);
+}
+
+async function checkEveryOffset(chunks) {
+  // Each result fits into an entry, but both together do not, even compressed.
+  const result = () => ({ type: "TOOL_CALL_RESULT", content: randomBytes(60_000).toString("base64") });
+  const batches = [chunks.slice(0, 3), [result(), chunks[3], result()], [chunks[4]], chunks.slice(5, 8)];
+  const entries = await storeRun("mixed", batches);
+  const reader = adapterOf(second, "mixed");
+  assert.deepEqual(await reader.snapshot(), entries);
+  for (const [position, { offset }] of entries.entries()) {
+    assert.deepEqual(await Array.fromAsync(reader.read(offset)), entries.slice(position + 1));
+  }
+}
+
+/** The recipe of 0.7.0 stored each chunk as JSON text, and its offsets were plain numbers. */
+async function checkReleasedFormat(chunks) {
+  const room = "runs/ann/released";
+  const changes = chunks.map((chunk, n) => ({ room, key: `chunks/${n}`, set: JSON.stringify(chunk) }));
+  await first.rollcall.commit({ changes: [...changes, { room, key: "status", set: "done" }] });
+  for (const offset of [-1, 0, 10, chunks.length - 1]) {
+    const rest = await Array.fromAsync(adapterOf(second, "released").read(`${offset}`), ({ chunk }) => chunk);
+    assert.deepEqual(rest, chunks.slice(offset + 1));
+  }
+}
+
 const first = await webServer("first");
 const second = await webServer("second");
 
@@ -113,6 +181,21 @@ assert.deepEqual(await second.rollcallStream(request, "bob").snapshot(), []);
 await assert.rejects(rival.read("now").next(), /offset is invalid/);
 const otherUser = await fetch(request.url, { headers: { User: "bob" } });
 assert.match(await otherUser.text(), /^data: .*RUN_ERROR.*has expired/);
+
+// Copies of a real chunk cost far less CPU than passing as many tokens through `chat`.
+const { chunk: sample } = snapshot.find(({ chunk }) => chunk.delta === "one");
+const messageId = `${randomUUID()}-text`;
+const deltas = guide.match(/.{4}/gs);
+const textChunks = Array.from({ length: 16_000 }, (_, n) => ({
+  ...sample,
+  messageId,
+  delta: deltas[n % deltas.length],
+  timestamp: sample.timestamp + 20 * n,
+}));
+await checkLongRun(textChunks);
+await checkStatedCapacity(textChunks.slice(0, 90));
+await checkEveryOffset(textChunks);
+await checkReleasedFormat(textChunks.slice(0, 12));
 
 const orphan = await askAndReload("interrupted");
 await first.rollcall.close();
