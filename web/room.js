@@ -123,7 +123,7 @@ export class Room {
     /** @type {(state: boolean, note: string) => Promise<void>} The note explains why there is no state. */
     const subscribe = async (state, note) => {
       const reactions = client.welcome?.features?.includes("reactions") || undefined;
-      const feed = await client.listen(name, { history: HISTORY, presence: true, state, reactions });
+      const feed = await client.listen(name, { history: HISTORY, presence: true, state, reactions, backlog: false });
       if (visit !== this.#visit) return void feed.leave().catch(() => {});
       this.#feed?.leave().catch(() => {});
       this.#feed = feed;

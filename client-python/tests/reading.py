@@ -153,6 +153,35 @@ class Values(Base):
             self.assertEqual((event.data, event.ordered, revision > 0), (data, is_ordered, is_ordered))
         self.assertEqual(self.sync.publish_batch([Publication(5, **options)], at_most_once=True), [0])
 
+    async def test_a_handle_without_backlog_keeps_no_events_and_starts_late_readers_now(self):
+        await self.client.publish("old", room="lean")
+        await self.client.publish("old", user="lea")
+        options = {"history": 1, "backlog": False}
+        room = await self.client.join("lean", as_="ann", **options)
+        queues = [handled(room, "message")]
+        feed = await self.client.listen(["lean"], **options)
+        queues.append(handled(feed, "message"))
+        mine = await self.client.notifications(user="lea", **options)
+        queues.append(handled(mine, "message"))
+        unhandled = await self.client.listen("lean", **options)
+        iterated = await self.client.listen("lean", **options)
+        self.assertEqual((await anext(iterated)).data, "old")
+        usual = await self.client.listen("lean", history=1)
+        unread = await self.client.unread(["lean"], markers="lean-read", as_="bob")
+        await self.client.publish("live", room="lean")
+        await self.client.publish("live", user="lea")
+        for queue in queues:
+            self.assertEqual([it.data for it in await take(queue, 2)], ["old", "live"])
+        for handle in (room, mine, *feed._parts, *unhandled._parts, *unread._feed._parts):
+            self.assertEqual(len(handle._feed.waiting), 0)
+        self.assertTrue(unhandled.message_list().has_older)
+        late = [asyncio.ensure_future(anext(it)) for it in (room, feed)]
+        await room.send("new")
+        self.assertEqual([(await it).data for it in late], ["new", "new"])
+        self.assertEqual([it.data for it in await take(iterated, 2)], ["live", "new"])
+        self.assertEqual([it.data for it in await take(usual, 3)], ["old", "live", "new"])
+        self.assertEqual(await self.error(self.client.listen("lean", backlog=0)), ("invalid_argument", "backlog"))
+
     async def test_a_program_may_keep_its_own_attributes_on_a_room(self):
         room = await self.client.join("own", as_="ann", state=True)
         for name in ("name", "state", "cursor", "recovered", "truncated"):

@@ -180,7 +180,8 @@ class Rollcall(BaseClient):
         name = arguments.name_part("as_", await self._subject("as_") if as_ is None else as_)
         # Without tokens, all of a user's clients would ask for the same device.
         device = f"unread-{secrets.token_hex(4)}" if self._device == "default" else None
-        return await Unread(self, name, max)._start(self.join(markers, as_=name, device=device, state=True), names)
+        joining = self.join(markers, as_=name, device=device, state=True, backlog=False)
+        return await Unread(self, name, max)._start(joining, names)
 
     async def react(self, room: Name, revision: int, key: str, *, by: Name) -> int:
         """Adds a reaction to a message. Returns the revision. Requires `publish`, unless `by` is a joined member."""
@@ -292,6 +293,7 @@ class Rollcall(BaseClient):
         reactions: ReactionForm = ...,
         by: Name | None = ...,
         transient: bool = ...,
+        backlog: bool = ...,
         partial: Literal[True],
     ) -> PartialListener: ...
     @overload
@@ -308,6 +310,7 @@ class Rollcall(BaseClient):
         reactions: ReactionForm = ...,
         by: Name | None = ...,
         transient: bool = ...,
+        backlog: bool = ...,
         partial: bool = ...,
     ) -> RoomsListener: ...
 
@@ -324,6 +327,7 @@ class Rollcall(BaseClient):
         reactions: ReactionForm = False,
         by: Name | None = None,
         transient: bool = True,
+        backlog: bool = True,
         partial: bool = False,
     ) -> RoomsListener:
         """Reads exactly this room, or several rooms as one stream, without joining. The handle can change its rooms.
@@ -331,7 +335,7 @@ class Rollcall(BaseClient):
         `presence` adds the members, which a public room does not allow. `user` adds the notifications of a subject, or
         with `True` those of the token's. `since`, `state` and `state_prefixes` are as in `join`. With `partial`, a
         room that the client may not read yields a `Lost` event instead of ending the feed, unless it is the last one.
-        `reactions` is as in `join`, and `transient=False` leaves out the messages that are not stored.
+        `reactions` and `backlog` are as in `join`, and `transient=False` leaves out the messages that are not stored.
         The reader of a summary is `by`, or the token's subject.
         """
         rooms = room_names("room", room)
@@ -344,20 +348,20 @@ class Rollcall(BaseClient):
         if user is True:
             user = await self._subject("user")
         subject = None if user is False else arguments.optional_name("user", user)
-        listener = (PartialListener if partial else RoomsListener)(self, without_none(wanted), subject)
+        listener = (PartialListener if partial else RoomsListener)(self, without_none(wanted), subject, backlog=backlog)
         await listener._add(rooms, cursor)
         return listener
 
     async def notifications(
-        self, *, history: int = 0, user: Name | None = None, since: str | int | None = None
+        self, *, history: int = 0, user: Name | None = None, since: str | int | None = None, backlog: bool = True
     ) -> Listener:
         """Reads the messages that are published to the token's subject. Without authentication, pass `user`."""
         wanted, cursor = reading(history, False), arguments.cursor(since)
         if "features" not in await self._welcome():
             raise unsupported("subscribe_options")
         wanted["user"] = await self._subject("user") if user is None else arguments.name("user", user)
-        subscription = await self._retry_forbidden(lambda: self._subscribe(wanted, cursor))
-        return Listener(self, Scope(user=wanted["user"]))._start(subscription)
+        listener = Listener(self, Scope(user=wanted["user"]), backlog)
+        return listener._start(await self._retry_forbidden(lambda: self._subscribe(wanted, cursor)))
 
     async def join(
         self,
@@ -375,6 +379,7 @@ class Rollcall(BaseClient):
         meta: dict[str, Any] | None = None,
         reactions: ReactionForm = False,
         presence: bool = True,
+        backlog: bool = True,
     ) -> Room:
         """Joins a room as `as_`, by default the token's subject. Its events start with the last `history` messages.
 
@@ -386,6 +391,8 @@ class Rollcall(BaseClient):
         `reactions` adds them to the messages from the history, and passes their changes to `reacted` handlers.
         With `"summary"`, messages have `reaction_summary` instead of all names.
         With `presence=False`, others see this member, but it receives no `members` and no presence events.
+        With `backlog=False`, the handle does not keep 1,024 events for readers that may start later. Add handlers or
+        iterate before the next `await`: a later reader starts with the events after its call, without `history`.
         """
         room, exact = arguments.name_part("room", room), exact or state or state_prefixes is not None
         wanted = reading(history, state, state_prefixes, reactions)
@@ -398,7 +405,7 @@ class Rollcall(BaseClient):
         if exact and room.endswith("/"):
             raise arguments.invalid("room", "a name without a trailing slash", room)
         wanted.update(arguments.reaction_form(reactions, as_.rpartition("/")[2]))
-        joined = Room(self, room, as_, arguments.optional_name("device", device) or self._device)
+        joined = Room(self, room, as_, arguments.optional_name("device", device) or self._device, backlog)
         try:
             await joined._join(wanted, cursor, ip, port, meta)
         except RollcallError as error:

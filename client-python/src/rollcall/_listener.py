@@ -82,10 +82,12 @@ class Listener:
     If the permission is withdrawn, the iterator raises `forbidden`.
     """
 
-    def __init__(self, client: Driver, scope: Scope) -> None:
+    def __init__(self, client: Driver, scope: Scope, backlog: bool = True) -> None:
         """Use `Rollcall.listen` or `Rollcall.notifications`."""
         self._client = client
         self._scope = scope
+        self._keeps_backlog = arguments.flag("backlog", backlog)
+        self._has_dropped_events = False
         self._feed: Feed
         """The subscription's feed, which keeps its position after `leave`."""
         self._subscription: Subscription | None = None
@@ -189,6 +191,7 @@ class Listener:
             raise RollcallError("invalid_argument", "a message list needs a handle without notifications", "user")
         feed = self._feed
         has_start = self._read is None and "message" not in self._handlers and feed.since is None
+        has_start = has_start and not self._has_dropped_events
         received = sum(isinstance(it, Message) and it.history and it.to is None for it in feed.waiting)
         return MessageList(self, has_older=not has_start or received >= feed.wanted["messages"])
 
@@ -501,6 +504,9 @@ class Listener:
                 self._emit(self._scope.apply(self._live, change, is_new))
         if self._subscription is not None:
             self._live_cursor = (self._fork or self._feed).head
+        if not self._keeps_backlog and self._read is None:
+            while self._client._read(self._feed) is not None:
+                self._has_dropped_events = True
         if self._fork is not None:
             while self._client._read(self._fork) is not None:
                 pass  # Its changes have reached the live view through the tap.

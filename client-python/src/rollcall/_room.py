@@ -34,10 +34,10 @@ class Room(Listener):
 
     _client: BaseClient
 
-    def __init__(self, client: BaseClient, room: str, name: str, device: str) -> None:
+    def __init__(self, client: BaseClient, room: str, name: str, device: str, backlog: bool = True) -> None:
         """Use `Rollcall.join`."""
         self._room, self._prefix, self._username = room, f"{room}/", f"{room}/{name}"
-        super().__init__(client, Scope((room,), username=self._username))
+        super().__init__(client, Scope((room,), username=self._username), backlog)
         self.name = name
         self.device = device
         self._membership = client._memberships.setdefault((self._username, device), Membership())

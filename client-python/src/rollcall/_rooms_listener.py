@@ -26,7 +26,7 @@ class Part(Listener):
     """Up to 256 rooms. It calls its owner's handlers and wakes its owner's iterator."""
 
     def __init__(self, owner: RoomsListener, scope: Scope) -> None:
-        super().__init__(owner._client, scope)
+        super().__init__(owner._client, scope, owner._keeps_backlog)
         self._owner, self._handlers, self._news = owner, owner._handlers, owner._news
 
     def _rooms(self) -> list[str]:
@@ -56,9 +56,16 @@ class RoomsListener(Listener):
     _client: BaseClient
     _is_partial = False
 
-    def __init__(self, client: BaseClient, wanted: dict[str, Any], user: str | None, is_counting: bool = False) -> None:
+    def __init__(
+        self,
+        client: BaseClient,
+        wanted: dict[str, Any],
+        user: str | None,
+        is_counting: bool = False,
+        backlog: bool = True,
+    ) -> None:
         """Use `Rollcall.listen`. A handle for counts outlives its last room, and repairs no message after a gap."""
-        super().__init__(client, Scope(user=user))
+        super().__init__(client, Scope(user=user), backlog)
         self._wanted, self._is_counting = wanted, is_counting
         self._parts: list[Part] = []
         """The first has the notifications, if any. One always stays, to report the end of the client."""

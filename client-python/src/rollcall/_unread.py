@@ -65,7 +65,7 @@ class Unread:
         """Use `Rollcall.unread`."""
         self._client, self._name, self._most = client, name, most
         wanted = {"messages": 0, "presence": False, "transient": False, "deletions": True, "evictions": True}
-        self._feed = PartialListener(client, wanted, None, is_counting=True)
+        self._feed = PartialListener(client, wanted, None, is_counting=True, backlog=False)
         self._room: Room
         self._markers: Markers
         self._cluster: str | None = None

@@ -2,6 +2,7 @@
 // once.
 
 import { TEMPORARY_CODES, failure } from "../common/arguments.js";
+import { withoutBacklog } from "../common/without_backlog.js";
 import { Decoder } from "./decoder.js";
 import { LogReader } from "./log.js";
 import { ANSWER_PREFIXES, LEASE, SUMMARY, isPromptPart, partKey, sideKey } from "./parts.js";
@@ -162,7 +163,7 @@ export class RunFeed extends Waiters {
     try {
       const handle = await this.#client.listen(
         this.room,
-        isWhole ? { state: true } : { statePrefixes: ANSWER_PREFIXES },
+        withoutBacklog(isWhole ? { state: true } : { statePrefixes: ANSWER_PREFIXES }),
       );
       Object.assign(subscription, { handle });
       if (this.error) return this.#leave();

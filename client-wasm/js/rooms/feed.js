@@ -87,6 +87,7 @@ export class Feed {
   #membership;
   #holder;
   #reader;
+  /** It is `#reader` from the drop of a declined backlog until the first `next`. */
   #iterator;
   #backlog = new Backlog();
   #store;
@@ -118,11 +119,17 @@ export class Feed {
   /**
    * @param {Requester} client
    * @param {Target} target
-   * @param {Subscription} subscription
+   * @param {Subscription & { isIterated?: () => boolean }} subscription
    * @param {Membership} [membership] The registration of a joined room, which ends together with the feed.
    * @param {Holder} [holder]
    */
-  constructor(client, target, { watch, live, snapshot, state, filter, skipsRepair }, membership, holder) {
+  constructor(
+    client,
+    target,
+    { watch, live, snapshot, state, filter, backlog, skipsRepair, isIterated },
+    membership,
+    holder,
+  ) {
     this.#client = client;
     this.#target = target;
     this.#membership = membership;
@@ -151,6 +158,8 @@ export class Feed {
       };
     }
     bindHandle(this, ["name", "state", "cursor", "recovered", "truncated"]);
+    // The readers that start in this task still get every event.
+    if (!backlog) setTimeout(() => this.#dropBacklog(this.#isIterated || isIterated?.()));
     this.#follow().catch((error) => this.#fail(error));
   }
 
@@ -266,6 +275,11 @@ export class Feed {
   }
 
   next() {
+    if (this.#iterator === this.#reader) {
+      const watch = this.#reader.watch.fork();
+      this.#iterator = new Reader(watch, new Roster(this.#prefix, this.#membership?.username, watch));
+      this.#error = this.#endedBy;
+    }
     this.#isIterated = true;
     const read = () => this.#read();
     return (this.#reading = this.#reading.then(read, read));
@@ -378,6 +392,14 @@ export class Feed {
     // A resume can replay a deletion or edit of a message from an earlier run before the application has added
     // handlers.
     return this.#backlog.isFull || (this.#reader.watch.recovered !== undefined && !this.#handlers.has(event.type));
+  }
+
+  /** @param {boolean} [isIterated] */
+  #dropBacklog(isIterated) {
+    if (this.#backlog.phase === "waiting") this.#backlog.close();
+    if (isIterated) return;
+    this.#iterator.watch.detach();
+    this.#iterator = this.#reader;
   }
 
   #flushBacklog() {

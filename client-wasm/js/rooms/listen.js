@@ -51,7 +51,11 @@ export async function listen(client, name, options) {
  * @param {unknown} options
  */
 export async function notifications(client, options) {
-  const { history = 0, user, since } = readOptions("notifications", options, ["history", "user", "since"]);
+  const {
+    history = 0,
+    user,
+    ...others
+  } = readOptions("notifications", options, ["history", "user", "since", "backlog"]);
   checkHistory(history);
   if (!client.welcome) await client.ping();
   if (!client.welcome?.features) {
@@ -61,7 +65,7 @@ export async function notifications(client, options) {
   return new Feed(
     client,
     target,
-    await retryForbidden(client, () => subscribe(client, { ...target, since, messages: history })),
+    await retryForbidden(client, () => subscribe(client, { ...target, ...others, messages: history })),
   );
 }
 
@@ -76,4 +80,5 @@ const LISTEN_OPTIONS = [
   "reactions",
   "by",
   "transient",
+  "backlog",
 ];

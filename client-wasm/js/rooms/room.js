@@ -32,6 +32,7 @@ export async function join(client, room, options, internal) {
     keepOnReload,
     reactions,
     presence = true,
+    backlog = true,
     ...registration
   } = readOptions("join", options, JOIN_OPTIONS);
   const following = readStateOptions(state, statePrefixes);
@@ -53,6 +54,7 @@ export async function join(client, room, options, internal) {
   if (exact && name.endsWith("/")) throw invalid("room", "must not end with a slash");
   checkHistory(history);
   checkFlag("presence", presence);
+  checkFlag("backlog", backlog);
   const by = member.split("/").pop();
   const filter = exact ? { room: name } : { prefix: `${name}/` };
   /** @type {Failure | undefined} */
@@ -69,6 +71,7 @@ export async function join(client, room, options, internal) {
         since,
         reactions,
         by,
+        backlog,
         // The default is omitted, because the request must equal that of the early-join scripts that back ends copied.
         ...(!presence && { presence }),
         ...following,
@@ -250,6 +253,7 @@ const JOIN_OPTIONS = [
   "device",
   "reactions",
   "presence",
+  "backlog",
   ...REGISTRATION_OPTIONS,
 ];
 /** The argument of `join` that each wire field comes from. */

@@ -297,7 +297,11 @@ export class RoomsFeed {
    * @param {boolean} hasUser
    */
   #attach(subscription, rooms, hasUser) {
-    const feed = new Feed(this.#client, undefined, { ...subscription, skipsRepair: this.#settings.isCounting });
+    const feed = new Feed(this.#client, undefined, {
+      ...subscription,
+      skipsRepair: this.#settings.isCounting,
+      isIterated: () => this.#isIterated,
+    });
     /** @type {Part} */
     const part = { feed, rooms: new Set(rooms), removed: new Set(), hasUser, stops: new Map() };
     this.#parts.add(part);

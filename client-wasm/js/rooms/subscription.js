@@ -1,5 +1,6 @@
 // Starts the subscription behind a feed. reader.js turns its changes into events.
 
+import { checkFlag } from "../common/arguments.js";
 import { withReactionFields } from "../common/reaction_summary.js";
 import { hopelessRooms, lacksToken } from "../common/token_failures.js";
 
@@ -26,6 +27,7 @@ import { hopelessRooms, lacksToken } from "../common/token_failures.js";
  *   snapshot: Snapshot,
  *   state: StateUpdate | undefined,
  *   filter: Options,
+ *   backlog: unknown,
  *   skipsRepair?: boolean | undefined,
  * }} Subscription
  */
@@ -35,15 +37,15 @@ import { hopelessRooms, lacksToken } from "../common/token_failures.js";
  * @param {Options} filter
  * @returns {Promise<Subscription>}
  */
-export async function subscribe(client, filter, isPartial = false) {
-  const [watch, live] = await client.subscribePair(
-    { ...withReactionFields(filter), deletions: true, edits: true },
-    isPartial,
-  );
+export async function subscribe(client, { backlog = true, ...filter }, isPartial = false) {
+  checkFlag("backlog", backlog);
+  const pair = await client.subscribePair({ ...withReactionFields(filter), deletions: true, edits: true }, isPartial);
+  // Only the second reader can be detached.
+  const [watch, live] = backlog ? pair : [pair[1], pair[0]];
   const { users, revision } = watch;
   // The session queues the state as the first event.
   const state = filter.state === true ? { ...(await live.next()).value, prefixes: filter.state_prefixes } : undefined;
-  return { watch, live, snapshot: { users, revision, isResumed: filter.since !== undefined }, state, filter };
+  return { watch, live, snapshot: { users, revision, isResumed: filter.since !== undefined }, state, filter, backlog };
 }
 
 /**

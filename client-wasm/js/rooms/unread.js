@@ -58,9 +58,9 @@ export async function unread(client, given, options) {
   // Without tokens, all of a user's clients would ask for the same device.
   const device = client.device === "default" ? `unread-${Math.random().toString(36).slice(2)}` : undefined;
   watchPage();
-  const joining = join(client, room, { as: name, device, state: true }, { skipsReplay: true });
+  const joining = join(client, room, { as: name, device, state: true, backlog: false }, { skipsReplay: true });
   const listening = openRooms(client, rooms, {
-    filter: { messages: 0, presence: false, transient: false, evictions: true, skipsReplay: true },
+    filter: { messages: 0, presence: false, transient: false, evictions: true, skipsReplay: true, backlog: false },
     isPartial: true,
     isCounting: true,
   });

@@ -25,6 +25,11 @@ export interface ReadOptions {
   history?: number | undefined;
   /** Resume after this `cursor` or revision. Check `recovered` for a gap. */
   since?: string | number | null | undefined;
+  /**
+   * With `false`, the handle does not keep 1,024 events for readers that may start later. Add handlers or iterate before
+   * the next `await`: a later reader starts with the events after its call, without `history`.
+   */
+  backlog?: boolean | undefined;
 }
 
 export interface StatePrefixOption {
