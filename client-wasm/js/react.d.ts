@@ -42,6 +42,16 @@ export function useRoom<Data = AppMessage, Value = AppValue, Given = PlainObject
 ): RoomState<Data, Value>;
 
 /**
+ * Reads and writes one key of a room's state, and renders only when that entry, `status` or `error` changes. It shares
+ * the subscription of a `useRoom` with `state` and otherwise equal options. Throws for a key outside `statePrefixes`.
+ */
+export function useRoomKey<Value = AppValue, Key extends StateKey<Value> = StateKey<Value>>(
+  room: string | null | undefined,
+  key: Key,
+  options?: KeyOptions,
+): KeyState<ValueAt<Value, Key>>;
+
+/**
  * Like one `useRoom` for each room, with the results by room name. A change of the list keeps the rooms that stay in
  * it.
  */
@@ -96,6 +106,20 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   statePrefixes?: readonly string[] | undefined;
   /** Keep each message's `reactions`, or its `reaction_summary`. */
   reactions?: boolean | "summary" | undefined;
+}
+
+/** `state` is always on. */
+export type KeyOptions = Omit<RoomOptions, "meta" | "onMessage">;
+
+export interface KeyState<Value = AppValue> extends Pick<FeedState, "status" | "error" | "retry"> {
+  /** The entry with this client's pending writes applied. It is `undefined` if absent, and until connected. */
+  value: Value | undefined;
+  /** The revision of the confirmed entry, or 0 if it is absent. Pass it as `ifRevision`. */
+  revision: number;
+  /** Whether `value` shows a write that the server has not confirmed yet. */
+  isPending: boolean;
+  /** Like `setState` for this key. `undefined` deletes the entry. */
+  set<Given = JsonLike>(value: Writable<Value, Given> | undefined, options?: SetOptions): Promise<{ revision: number }>;
 }
 
 export interface MultiRoomOptions<Data = AppMessage> extends Pick<RoomOptions, "history" | "reactions"> {

@@ -8,6 +8,7 @@ export {
   useNotifications,
   useRollcall,
   useRoom,
+  useRoomKey,
   useRooms,
   useUnread,
 } from "./react/hooks.js";

@@ -4,11 +4,14 @@ import { AMENDMENTS, amendList } from "../common/amendments.js";
 import { TEMPORARY_CODES, failure, invalid } from "../common/arguments.js";
 import { TOKEN_TOO_LARGE, TOKEN_UNAVAILABLE, lacksToken } from "../common/token_failures.js";
 import { findLoss } from "../common/values.js";
+import { withoutBacklog } from "../common/without_backlog.js";
 import { LostRooms, lossesOf } from "./lost_rooms.js";
+import { NO_STATE, StateCopy } from "./state_copy.js";
 
 /** @import { MessageList, Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomLoss } from "rollcall-client" */
 /** @import { RoomsFeed, Unread, UnreadCounts } from "rollcall-client" */
 /** @import { RoomMessage, RoomState } from "rollcall-client/react" */
+/** @import { StateSnapshot } from "./state_copy.js" */
 /**
  * Without `room` and `kind`: notifications. With `kind`, `options` are those of the call.
  * @typedef {{
@@ -27,13 +30,15 @@ import { LostRooms, lossesOf } from "./lost_rooms.js";
  * }} Source
  */
 /**
- * `pending` has the optimistic value of each key with pending writes.
  * @typedef {Pick<
  *   RoomState,
- *   "members" | "messages" | "status" | "error" | "state" | "truncated" | "handle" | "hasOlder" | "hasNewer"
- * > & { pending: ReadonlyMap<string, any>, counts: UnreadCounts, lost: Record<string, RollcallError> }} Snapshot
+ *   "members" | "messages" | "status" | "error" | "truncated" | "handle" | "hasOlder" | "hasNewer"
+ * > & { keys: StateSnapshot, counts: UnreadCounts, lost: Record<string, RollcallError> }} Snapshot
  */
-/** @typedef {{ onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber */
+/**
+ * With `key`, `onChange` is called only for that key, `status` and `error`.
+ * @typedef {{ key?: string, onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber
+ */
 /** @typedef {Parameters<Room["update"]>[0]} Registration */
 
 /** @type {Snapshot} */
@@ -42,12 +47,11 @@ export const IDLE = {
   messages: [],
   status: "idle",
   error: null,
-  state: toObject([]),
+  keys: NO_STATE,
   truncated: false,
   handle: null,
   hasOlder: false,
   hasNewer: false,
-  pending: new Map(),
   counts: toObject([]),
   lost: toObject([]),
 };
@@ -59,13 +63,6 @@ export const CONNECTING = { ...IDLE, status: "connecting" };
  * @param {unknown} meta
  */
 export const metaKey = (meta) => findLoss(meta) ?? JSON.stringify(meta);
-
-/**
- * The revision of an entry in a published `state` object, or 0 if it is absent.
- * @param {Snapshot["state"]} state
- * @param {string} key
- */
-export const revisionIn = (state, key) => REVISIONS.get(state)?.get(String(key)) ?? 0;
 
 export class Feed {
   snapshot = CONNECTING;
@@ -103,8 +100,11 @@ export class Feed {
   #waiting = 0;
   #isOpening = false;
   #isClosed = false;
-  #hasStateChanged = false;
-  #hasPendingChanged = false;
+  /** The snapshot of the last notification. */
+  #notified = CONNECTING;
+  #state = new StateCopy();
+  /** @type {"none" | "published" | "deferred"} The writes of this task since React last read the snapshot. */
+  #writes = "none";
   /** @type {Partial<Record<"close" | "retry" | "publish", ReturnType<typeof setTimeout>>>} */
   #timers = {};
 
@@ -129,11 +129,25 @@ export class Feed {
     return this.#handle !== undefined && this.#waiting === 0;
   }
 
+  /** The snapshot to render, which includes the deferred writes. */
+  read() {
+    if (this.#writes === "deferred") this.#takeSnapshot();
+    this.#writes = "none";
+    return this.snapshot;
+  }
+
+  /** @param {string} key */
+  readKey(key) {
+    return { ...this.#state.read(key), status: this.snapshot.status, error: this.snapshot.error };
+  }
+
   /** @param {Subscriber} subscriber */
   subscribe(subscriber) {
     clearTimeout(this.#timers.close);
     this.#subscribers.add(subscriber);
+    const unwatch = subscriber.key === undefined ? undefined : this.#state.watch(subscriber.key, subscriber.onChange);
     return () => {
+      unwatch?.();
       this.#subscribers.delete(subscriber);
       // The delay lets a remounted component take over the feed, or one with other options the registration.
       if (this.#subscribers.size === 0 && !this.#isClosed) this.#timers.close = setTimeout(() => this.close());
@@ -154,6 +168,7 @@ export class Feed {
     this.#detach();
     this.#registration = this.#metaOption ? { meta: this.#metaOption.meta } : {};
     this.#next = CONNECTING;
+    this.#state.clear();
     this.#publish();
     // The client fails a pending attempt if another user made it.
     if (this.#isOpening) return;
@@ -166,6 +181,7 @@ export class Feed {
     if (this.#cause?.code === "unauthenticated") this.#client?.refreshToken().catch(() => {});
     // A hook that could not add a room is still connected.
     if (this.#next.status !== "error") return void this.#syncRooms(this.#lostRooms.names());
+    this.#state.clear();
     this.#set(CONNECTING);
     this.#attempt = this.#start(MIN_RETRY_MS);
   }
@@ -328,11 +344,14 @@ export class Feed {
     copy();
     for (const type of /** @type {const} */ (["joined", "updated", "left"])) handle.on(type, () => this.#set({}));
     handle.on("message", (message) => this.#announce(message));
-    handle.on("state", this.#onStateChanged);
-    this.#hasStateChanged = Boolean(this.#source.state);
-    if (this.#source.state) {
-      handle.state.optimistic.onChange(({ cause }) => handle === this.#handle && this.#onPendingChanged(cause));
-    }
+    if (!this.#source.state) return;
+    this.#state.attach(handle.state);
+    handle.state.optimistic.onChange(({ keys, cause }) => {
+      if (handle !== this.#handle) return;
+      this.#state.outdate(keys);
+      if (cause === "write") this.#publishWrite();
+      else this.#set({});
+    });
   }
 
   /** @param {RoomsFeed<any, any, RoomLoss>} handle */
@@ -410,17 +429,22 @@ export class Feed {
     }
   }
 
-  #onStateChanged = () => {
-    this.#hasStateChanged = true;
-    this.#set({});
-  };
-
-  /** @param {"write" | "server"} cause */
-  #onPendingChanged(cause) {
-    this.#hasPendingChanged = true;
-    // React resets a controlled input, and with it the caret, unless its value changes during the input event.
-    if (cause === "write") this.#publish();
-    else this.#set({});
+  /**
+   * React resets a controlled input, and with it the caret, unless its value changes during the input event. So the
+   * first write is published at once. That schedules a render, whose `read` includes the task's later writes.
+   */
+  #publishWrite() {
+    if (this.#writes === "none") {
+      this.#publish();
+      this.#writes = "published";
+      queueMicrotask(() => {
+        this.read();
+        this.#notify();
+      });
+    } else {
+      this.#writes = "deferred";
+      for (const onChange of this.#state.update()) onChange();
+    }
   }
 
   #readCause = () => {
@@ -457,6 +481,7 @@ export class Feed {
     this.#lostRooms.cancel();
     this.#client?.off("state", this.#onState);
     this.#list?.close();
+    this.#state.detach();
     this.#handle?.leave().catch(() => {}); // The session repeats a leave that failed.
     this.#handle = undefined;
   }
@@ -483,19 +508,15 @@ export class Feed {
   #publish() {
     clearTimeout(this.#timers.publish);
     this.#timers.publish = undefined;
-    if (this.#hasStateChanged && this.#handle) {
-      const { state } = this.#handle;
-      const entries = state.entries();
-      this.#next = { ...this.#next, state: toObject(entries) };
-      REVISIONS.set(this.#next.state, new Map(entries.map(([key]) => [key, state.revision(key)])));
-    }
-    if (this.#hasPendingChanged || !this.#handle) {
-      const view = this.#handle?.state.optimistic;
-      const pending = new Map(view?.pendingKeys.map((key) => [key, view.get(key)]));
-      this.#next = { ...this.#next, pending: pending.size > 0 ? pending : IDLE.pending };
-    }
-    this.#hasStateChanged = this.#hasPendingChanged = false;
     if (this.#handle) this.#lostRooms.schedule();
+    const watchers = this.#state.update();
+    this.#takeSnapshot();
+    this.#writes = "none";
+    this.#notify();
+    for (const onChange of watchers) onChange();
+  }
+
+  #takeSnapshot() {
     const cause = this.#next.status === "error" ? undefined : this.#cause;
     this.snapshot = {
       ...this.#next,
@@ -503,8 +524,16 @@ export class Feed {
       members: this.#handle?.members ?? IDLE.members,
       truncated: this.#handle?.truncated ?? false,
       handle: this.#handle ?? null,
+      keys: this.#state.snapshot(),
     };
-    for (const { onChange } of [...this.#subscribers]) onChange();
+  }
+
+  #notify() {
+    const { status, error } = this.#notified;
+    if (this.#notified === this.snapshot) return;
+    this.#notified = this.snapshot;
+    const concernsKeys = status !== this.snapshot.status || error !== this.snapshot.error;
+    for (const { key, onChange } of [...this.#subscribers]) if (key === undefined || concernsKeys) onChange();
   }
 }
 
@@ -534,19 +563,22 @@ function openHandle(
 ) {
   if (kind) {
     return /** @type {Promise<any>} */ (
-      kind === "unread" ? client.unread(rooms, options) : client.listen(rooms, { ...options, partial: true })
+      kind === "unread"
+        ? client.unread(rooms, options)
+        : client.listen(rooms, withoutBacklog({ ...options, partial: true }))
     );
   }
   if (room !== undefined && as !== undefined) {
-    return client.join(room, { ...following, ...registration, as, history, device, keepOnReload, exact: true });
+    const settings = { ...following, ...registration, as, history, device, keepOnReload, exact: true };
+    return client.join(room, withoutBacklog(settings));
   }
   return /** @type {Promise<Room>} */ (
-    room === undefined ? client.notifications({ history, user }) : client.listen(room, { ...following, history })
+    room === undefined
+      ? client.notifications(withoutBacklog({ history, user }))
+      : client.listen(room, withoutBacklog({ ...following, history }))
   );
 }
 
-/** @type {WeakMap<Snapshot["state"], Map<string, number>>} */
-const REVISIONS = new WeakMap();
 const CAUSE_EVENTS = /** @type {const} */ (["state", "error"]);
 const MIN_RETRY_MS = 500;
 const MAX_RETRY_MS = 5000;

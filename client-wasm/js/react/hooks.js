@@ -12,15 +12,16 @@ import {
   useRef,
   useSyncExternalStore,
 } from "react";
-import { readOptions, requestToken, toNames } from "../common/arguments.js";
+import { readOptions, requestToken, toName, toNames } from "../common/arguments.js";
 import { Connection } from "./connection.js";
 import { Context, toKey, useConnection } from "./context.js";
 import { CONNECTING, IDLE, metaKey, toObject } from "./feed.js";
-import { RoomResults, runOnFeed } from "./room.js";
+import { createKeyStore } from "./key.js";
+import { RoomResults, followedKeys, runOnFeed } from "./room.js";
 
 /** @import { FeedState, MultiRoomOptions, MultiRoomState, NotificationOptions } from "rollcall-client/react" */
 /** @import { RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
-/** @import { UnreadState } from "rollcall-client/react" */
+/** @import { KeyOptions, KeyState, UnreadState } from "rollcall-client/react" */
 /** @import { Unread, UnreadOptions } from "rollcall-client" */
 /** @import { Source } from "./feed.js" */
 /**
@@ -67,6 +68,20 @@ export function useRollcall() {
  */
 export function useRoom(room, options) {
   return useRoomStates([readRoom("useRoom", room, options)])[0];
+}
+
+/**
+ * @param {string | null | undefined} room
+ * @param {string} key
+ * @param {KeyOptions} [options]
+ * @returns {KeyState}
+ */
+export function useRoomKey(room, key, options) {
+  const connection = useConnection();
+  const wanted = readRoom("useRoomKey", room, { ...readOptions("useRoomKey", options, SOURCE_OPTIONS), state: true });
+  const name = followedKeys(wanted.source?.statePrefixes)?.toKey(key) ?? toName("key", key);
+  const store = useMemo(() => createKeyStore(connection, wanted, name), [connection, wanted.key, name]);
+  return useSyncExternalStore(store.subscribe, store.read, store.initial);
 }
 
 /**
@@ -259,7 +274,7 @@ function useFeeds(wanted) {
         return () => stops.forEach((stop) => stop?.());
       },
       read() {
-        const next = wanted.map(({ key }, at) => connection.find(key)?.snapshot ?? initial[at]);
+        const next = wanted.map(({ key }, at) => connection.find(key)?.read() ?? initial[at]);
         if (next.some((snapshot, at) => snapshot !== snapshots[at])) snapshots = next;
         return snapshots;
       },
@@ -281,15 +296,6 @@ function useLatest(value) {
   return ref;
 }
 
-const ROOM_OPTIONS = [
-  "as",
-  "history",
-  "meta",
-  "device",
-  "keepOnReload",
-  "state",
-  "statePrefixes",
-  "reactions",
-  "presence",
-  "onMessage",
-];
+/** The options that decide which hooks share a feed. */
+const SOURCE_OPTIONS = ["as", "history", "device", "keepOnReload", "state", "statePrefixes", "reactions", "presence"];
+const ROOM_OPTIONS = [...SOURCE_OPTIONS, "meta", "onMessage"];

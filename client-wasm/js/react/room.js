@@ -1,7 +1,6 @@
 // What `useRoom` returns for one room: a feed's snapshot, and functions that keep their identity.
 
 import { failure } from "../common/arguments.js";
-import { revisionIn, toObject } from "./feed.js";
 import { FollowedKeys } from "../common/state_prefixes.js";
 
 /** @import { MessageList, Room } from "rollcall-client" */
@@ -11,15 +10,15 @@ import { FollowedKeys } from "../common/state_prefixes.js";
 export class RoomResults {
   #actions;
   #followed;
-  /** @type {{ snapshot: Snapshot, result: RoomState, overlay: () => RoomState["state"] } | undefined} */
+  /** @type {{ snapshot: Snapshot, result: RoomState } | undefined} */
   #last;
 
   /**
    * @param {() => Feed | undefined} find
-   * @param {unknown} prefixes The option `statePrefixes`. The feed reports an invalid one.
+   * @param {unknown} prefixes
    */
   constructor(find, prefixes) {
-    this.#followed = Array.isArray(prefixes) && prefixes.length > 0 ? new FollowedKeys([...prefixes]) : undefined;
+    this.#followed = followedKeys(prefixes);
     this.#actions = createActions(find);
   }
 
@@ -27,18 +26,14 @@ export class RoomResults {
   of(snapshot) {
     const last = this.#last;
     if (last?.snapshot === snapshot) return last.result;
-    const { members, messages, status, error, state, truncated, handle, hasOlder, hasNewer, pending } = snapshot;
+    const { members, messages, status, error, truncated, handle, hasOlder, hasNewer, keys } = snapshot;
+    const { state, pendingKeys, revision, overlay } = keys;
     const shown = { members, messages, status, error, state, truncated, handle, hasOlder, hasNewer };
     /** @type {RoomState["revisionOf"]} */
     const revisionOf =
-      last?.snapshot.state === state
+      last?.result.state === state
         ? last.result.revisionOf
-        : (key) => revisionIn(state, this.#followed?.toKey(key) ?? key);
-    const pendingKeys = last?.snapshot.pending === pending ? last.result.pendingKeys : [...pending.keys()];
-    const overlay =
-      last?.snapshot.pending === pending && last.snapshot.state === state
-        ? last.overlay
-        : createOverlay(state, pending);
+        : (key) => revision(this.#followed?.toKey(key) ?? String(key));
     const result = {
       ...shown,
       ...this.#actions,
@@ -48,23 +43,14 @@ export class RoomResults {
         return overlay();
       },
     };
-    this.#last = { snapshot, result, overlay };
+    this.#last = { snapshot, result };
     return result;
   }
 }
 
-/**
- * Copies the state only if a component reads the result.
- * @param {Snapshot["state"]} state
- * @param {Snapshot["pending"]} pending
- */
-function createOverlay(state, pending) {
-  let merged = pending.size === 0 ? state : undefined;
-  return () =>
-    (merged ??= toObject(
-      [...new Map([...Object.entries(state), ...pending])].filter(([, value]) => value !== undefined),
-    ));
-}
+/** @param {unknown} prefixes The option `statePrefixes`. The feed reports an invalid one. */
+export const followedKeys = (prefixes) =>
+  Array.isArray(prefixes) && prefixes.length > 0 ? new FollowedKeys([...prefixes]) : undefined;
 
 /**
  * @template T
@@ -87,9 +73,9 @@ export async function runOnFeed(find, work) {
 /**
  * All functions reach the handle by the same path, so that the server applies their writes in the order of the calls.
  * @param {() => Feed | undefined} find
- * @returns {Omit<RoomState, keyof Snapshot | "revisionOf" | "optimisticState" | "pendingKeys">}
+ * @returns {Omit<RoomState, keyof Snapshot | "state" | "revisionOf" | "optimisticState" | "pendingKeys">}
  */
-function createActions(find) {
+export function createActions(find) {
   /** @type {(work: (feed: Feed) => Promise<any>) => Promise<any>} */
   const withFeed = (work) => runOnFeed(find, work);
   /** @type {(work: (list: MessageList) => Promise<any>) => Promise<any>} */

@@ -40,6 +40,7 @@ export const INTENDED = [
   ...["send", "history", "editMessage", "setState", "appendState", "incrementState"].map(
     (name) => `react RoomState.${name}(options) reading options is not implemented`,
   ),
+  "react KeyState.set(options) reading options is not implemented",
   "react RoomState.update(registration) reading options is not implemented",
   "react RoomState.commit(commit) reading options is not implemented",
 

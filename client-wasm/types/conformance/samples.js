@@ -4,7 +4,7 @@ import { createElement } from "react";
 import { renderToString } from "react-dom/server";
 import { Rollcall, Watch } from "rollcall-client";
 import { RollcallChatTransport, startRun } from "rollcall-client/ai";
-import { RollcallProvider, useFeed, useNotifications, useRoom, useUnread } from "rollcall-client/react";
+import { RollcallProvider, useFeed, useNotifications, useRoom, useRoomKey, useUnread } from "rollcall-client/react";
 import { useYjs } from "rollcall-client/react-yjs";
 import { RollcallServer } from "rollcall-client/server";
 import { createEmitter } from "rollcall-client/socket.io";
@@ -62,6 +62,7 @@ export async function createSamples() {
       "yjs YjsProvider": provider,
       "yjs Awareness": provider.awareness,
       "react RoomState": render(() => useRoom("a")),
+      "react KeyState": render(() => useRoomKey("a", "a")),
       "react FeedState": render(() => useNotifications()),
       "react MultiRoomState": render(() => useFeed([])),
       "react UnreadState": render(() => useUnread([], { markers: "a" })),
@@ -98,5 +99,6 @@ function emptyWatch() {
     revision: 1,
     next: async () => (events.length > 0 ? { value: events.pop() } : never()),
     return() {},
+    detach() {},
   };
 }

@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout } from "node:timers/promises";
+import { RunFeed } from "../../../target/npm/rollcall-client/ai/feed.js";
 import { Rollcall, initSync } from "../../../target/npm/rollcall-client/node.js";
 import { Connection } from "../../../target/npm/rollcall-client/react/connection.js";
 import { signToken } from "../../../target/npm/rollcall-client/server.js";
@@ -123,6 +124,88 @@ test("the callbacks of a token call are freed", async (context) => {
   await client.refreshToken();
   Promise.prototype.then = then;
   await assertFreed(callbacks);
+});
+
+/** A client whose `buffers` counts the readers that still collect events, beside the one that serves the handlers. */
+async function connectCounting(context) {
+  const client = await Rollcall.connect({ ...options, token });
+  context.after(() => client.close());
+  const { mock } = context.mock.method(client, "subscribePair");
+  async function buffers() {
+    // Timers fire in order, so this follows those of the handles.
+    await setTimeout();
+    const pairs = await Promise.all(mock.calls.map(({ result }) => result));
+    const steps = await Promise.all(pairs.map(([, second]) => Promise.race([second.fork().next(), setImmediate()])));
+    return { of: pairs.length, open: steps.filter((step) => !step?.done).length };
+  }
+  return { client, buffers };
+}
+
+/** Returns a function that resolves to the data of a handle's first messages. */
+function handled(handle) {
+  const received = [];
+  let wake;
+  handle.on("message", ({ data }) => (received.push(data), wake?.()));
+  return async (count) => {
+    while (received.length < count) await new Promise((resolve) => (wake = resolve));
+    return received;
+  };
+}
+
+async function nextMessage(handle) {
+  for (;;) {
+    const { value } = await handle.next();
+    if (value.type === "message") return value.data;
+  }
+}
+
+test("a handle without backlog keeps no events, and starts late readers now", async (context) => {
+  const { client, buffers } = await connectCounting(context);
+  const lean = { history: 1, backlog: false };
+  const sender = await client.join("hall", { backlog: false });
+  await sender.send("old");
+  const room = await client.join("hall", { ...lean, state: true });
+  const early = [handled(room), handled(await client.listen(["hall"], lean))];
+  const unread = [await client.listen("hall", lean), await client.listen(["hall"], lean)];
+  await client.notifications(lean);
+  assert.deepEqual(await buffers(), { of: 6, open: 0 });
+  await sender.send("live");
+  for (const first of early) assert.deepEqual(await first(2), ["old", "live"]);
+  await client.ping();
+  assert.equal(unread[0].messageList().hasOlder, true);
+  const late = [...unread.map((handle) => handled(handle)(1)), ...[room, ...unread].map(nextMessage)];
+  assert.equal(room.members.length, 1);
+  await sender.send("new");
+  assert.deepEqual(await Promise.all(late), [["new"], ["new"], "new", "new", "new"]);
+  await assert.rejects(client.listen("hall", { backlog: 0 }), { code: "invalid_argument", field: "backlog" });
+});
+
+test("a slow iterator that started at once, and a handle with a backlog, lose nothing", async (context) => {
+  const { client } = await connectCounting(context);
+  const [sender, other] = [await client.join("hall"), await client.join("read")];
+  await sender.send(1);
+  await other.send(2);
+  const usual = await client.listen("hall", { history: 1 });
+  const feed = await client.listen(["hall"], { history: 1, backlog: false });
+  assert.equal(await nextMessage(feed), 1);
+  await feed.add("read");
+  await setTimeout();
+  await sender.send(3);
+  assert.deepEqual([await nextMessage(feed), await nextMessage(feed)].sort(), [2, 3]);
+  assert.deepEqual([await handled(usual)(2), await nextMessage(usual), await nextMessage(usual)], [[1, 3], 1, 3]);
+});
+
+test("the hooks, unread counts and AI readers decline the backlog", async (context) => {
+  const { client, buffers } = await connectCounting(context);
+  const connection = new Connection(client, {});
+  context.after(connection.subscribe(() => {}));
+  const sources = [{ room: "hall", as: "ann" }, { room: "hall" }, {}, { kind: "feed", options: {} }];
+  const feeds = sources.map((source, at) => connection.feed(String(at), { ...source, history: 0 }));
+  const handles = await Promise.all(feeds.map((feed) => feed.run(async (handle) => handle)));
+  await handles[3].add("hall");
+  await client.unread(["hall"], { markers: "read" });
+  await RunFeed.open(client, "hall");
+  assert.deepEqual(await buffers(), { of: 7, open: 0 });
 });
 
 test("the module refers to no closure after its clients have closed", async () => {

@@ -1,12 +1,13 @@
 // One <output> per useRoom call. The test changes them with `setRooms`, and edits this file.
 
-import { createElement, useEffect, useLayoutEffect, useState } from "react";
+import { createElement, memo, useEffect, useLayoutEffect, useState } from "react";
 import {
   RollcallProvider,
   useFeed,
   useNotifications,
   useRollcall,
   useRoom,
+  useRoomKey,
   useRooms,
   useUnread,
 } from "rollcall-client/react";
@@ -24,7 +25,7 @@ export function App() {
     <RollcallProvider servers={[import.meta.env.SERVER]} getToken={getToken} maxReconnectDelay={200} {...provider}>
       <h1>version 1</h1>
       {Object.entries(rooms).map(([id, props]) =>
-        createElement(id === "sidebar" ? Sidebar : props.names ? Rooms : id === "title" ? Title : Room, {
+        createElement(COMPONENTS[id] ?? (props.names ? Rooms : Room), {
           key: id,
           id,
           ...props,
@@ -86,6 +87,39 @@ function Title() {
     </>
   );
 }
+
+/** The input writes another key first, so that its own write is not the first of the event. */
+function Field({ id, value = "", set }) {
+  const onChange = ({ target }) => {
+    window.hooks.board.setState("edited", target.value.length);
+    set(target.value);
+  };
+  return <input id={id} value={value} onChange={onChange} />;
+}
+
+const Card = memo(function Card({ name, options }) {
+  const card = useRoomKey("board", name, options);
+  useLayoutEffect(() => {
+    window.hooks[name] = card;
+    window.rendered.push(name);
+  });
+  return <Field id={name} value={card.value} set={card.set} />;
+});
+
+function Board({ options }) {
+  const board = useRoom("board", options);
+  useLayoutEffect(() => void (window.hooks.board = board));
+  return (
+    <>
+      <Field id="note" value={board.optimisticState.note} set={(value) => board.setState("note", value)} />
+      {["c1", "c2", "c3"].map((name) => (
+        <Card key={name} name={name} options={options} />
+      ))}
+    </>
+  );
+}
+
+const COMPONENTS = { sidebar: Sidebar, title: Title, board: Board };
 
 function Notifications() {
   const client = useRollcall();

@@ -1,6 +1,6 @@
 // The hooks in an application that declares its types once. The declaration applies to a whole program.
 
-import { useNotifications, useRoom } from "rollcall-client/react";
+import { useNotifications, useRoom, useRoomKey } from "rollcall-client/react";
 
 declare module "rollcall-client" {
   interface AppTypes {
@@ -8,6 +8,18 @@ declare module "rollcall-client" {
     meta: { color: string };
     state: { title: string; [card: `cards/${string}`]: { done: boolean } };
   }
+}
+
+export function useCard(id: string) {
+  const { value, set } = useRoomKey("board", `cards/${id}`, { as: "ann" });
+  const title: string | undefined = useRoomKey("board", "title").value;
+  // @ts-expect-error: the type of another key
+  void set(title ?? "");
+  // @ts-expect-error: an unknown key
+  useRoomKey("board", "titel");
+  // @ts-expect-error: the entry may be absent
+  void value.done;
+  return set({ done: !value?.done });
 }
 
 export function Board() {

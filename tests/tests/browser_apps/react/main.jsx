@@ -5,7 +5,15 @@ import { hydrateRoot } from "react-dom/client";
 import { Rollcall } from "rollcall-client";
 import { App } from "./App.jsx";
 
-Object.assign(window, { Rollcall, startTransition, sockets: new Set(), requests: [], received: [], hooks: {} });
+Object.assign(window, {
+  Rollcall,
+  startTransition,
+  sockets: new Set(),
+  requests: [],
+  received: [],
+  rendered: [],
+  hooks: {},
+});
 const { send } = WebSocket.prototype;
 WebSocket.prototype.send = function (text) {
   if (this.url.endsWith("/ws")) {

@@ -155,6 +155,88 @@ async function withoutRoster({ hooks, setRooms }) {
   await shows("a", "connected [] [1]");
 }
 
+function expect(what, actual, expected) {
+  const [got, wanted] = [actual, expected].map((value) => JSON.stringify(value));
+  if (got !== wanted) throw new Error(`${what}: expected ${wanted}, got ${got}`);
+}
+
+const BOARD = { as: "ann", device: "default", history: 50, state: true };
+const isSettled = (hooks) => until("the pending keys", () => hooks.board.pendingKeys.length, 0);
+
+async function oneKey({ client, hooks, rendered, requests, setRooms }) {
+  requests.length = 0;
+  setRooms({ board: { options: BOARD }, a: { room: "board", ...BOARD } });
+  await until("the cards", () => hooks.c3?.status, "connected");
+  expect("the subscriptions", sent("Subscribe").length, 1);
+  const { set } = hooks.c1;
+  const brief = ({ value, revision, isPending }) => JSON.stringify([value, revision, isPending]);
+  rendered.length = 0;
+  const writing = set("mine");
+  await undefined;
+  expect("the pending write", brief(hooks.c1), '["mine",0,true]');
+  const { revision } = await writing;
+  await until("the confirmed write", () => brief(hooks.c1), `["mine",${revision},false]`);
+  const refused = set("stale", { ifRevision: 0 }).catch(({ code }) => code);
+  await undefined;
+  expect("the refused write", [hooks.c1.value, await refused], ["stale", "conflict"]);
+  await until("the rollback", () => brief(hooks.c1), `["mine",${revision},false]`);
+  await hooks.board.send(1);
+  await client.commit({ changes: [{ room: "board", key: "c2", set: "theirs" }] });
+  await until("another writer's value", () => hooks.c2.value, "theirs");
+  await set(undefined);
+  await until("the deletion", () => brief(hooks.c1), "[null,0,false]");
+  expect("the rendered cards", [...new Set(rendered)], ["c1", "c2"]);
+  expect("the renders of another writer's card", rendered.filter((name) => name === "c2").length, 1);
+  expect("the function's identity", hooks.c1.set === set, true);
+}
+
+async function sharedSnapshots({ hooks }) {
+  await isSettled(hooks);
+  const before = hooks.board;
+  const { optimistic } = before.handle.state;
+  // A snapshot reads each key that has changed, so the reads count the copying.
+  const { get } = optimistic;
+  let reads = 0;
+  optimistic.get = (key) => (reads++, get(key));
+  const keys = ["\u{1F600}", "z", "\uFF5E", "__proto__", ...Array.from({ length: 30 }, (_, at) => `k${at + 10}`)];
+  const writes = keys.map((key) => before.setState(key, key));
+  expect("the reads of a burst", reads, keys.length);
+  await undefined;
+  const sorted = ["__proto__", ...keys.slice(4), "z", "\uFF5E", "\u{1F600}"];
+  expect("the pending keys", hooks.board.pendingKeys, sorted);
+  expect("one overlay", hooks.a.optimisticState === hooks.board.optimisticState, true);
+  expect("the confirmed state's identity", hooks.board.state === before.state, true);
+  await Promise.all(writes);
+  await isSettled(hooks);
+  expect("the order", Object.keys(hooks.board.state), sorted.toSpliced(1, 0, "c2"));
+  expect("the old snapshot", [before.state, before.revisionOf("z")], [{ c2: "theirs" }, 0]);
+
+  const { state } = before.handle;
+  const touched = [];
+  for (const method of ["entries", "get", "revision"]) {
+    const read = state[method];
+    state[method] = (key) => (touched.push(key), read(key));
+  }
+  const { revision } = await before.setState("z", 1);
+  await until("the revision", () => hooks.board.revisionOf("z"), revision);
+  expect("the keys that one write reads", [...new Set(touched)], ["z"]);
+}
+
+async function caretAfterAnotherWrite({ hooks }) {
+  for (const id of ["note", "c3"]) {
+    const input = document.getElementById(id);
+    input.focus();
+    // All events are in one task, and React restores the input at the end of each.
+    for (const text of ["ad", "b", "c"]) {
+      input.setRangeText(text, input.selectionStart, input.selectionStart, "end");
+      if (text === "ad") input.setSelectionRange(1, 1);
+      input.dispatchEvent(new Event("input", { bubbles: true }));
+    }
+    expect(`the input ${id}`, [input.value, input.selectionStart], ["abcd", 3]);
+    await isSettled(hooks);
+  }
+}
+
 export async function run() {
   for (const test of [
     severalRooms,
@@ -164,6 +246,9 @@ export async function run() {
     sidebar,
     scrollingBack,
     withoutRoster,
+    oneKey,
+    sharedSnapshots,
+    caretAfterAnotherWrite,
   ])
     await test(window);
 }

@@ -1,7 +1,7 @@
 // Compiled against the installed package: correct uses pass and mistakes fail.
 
 import { Rollcall } from "rollcall-client";
-import { RollcallProvider, useRoom, useRooms } from "rollcall-client/react";
+import { RollcallProvider, useRoom, useRoomKey, useRooms } from "rollcall-client/react";
 
 function Chat() {
   const { members, messages, send, status, error } = useRoom<{ text: string }>("general", { as: "ann", history: 50 });
@@ -37,6 +37,13 @@ export function useChannels(names: string[]) {
 
 interface Profile {
   color: string;
+}
+
+export function useProfile(meta: Profile) {
+  const { value, revision, set } = useRoomKey<Profile>("general", "profile");
+  // @ts-expect-error: the wrong value type
+  void set({ color: 1 });
+  return [set({ color: value?.color ?? "red" }, { ifRevision: revision }), useRoomKey("general", "any").set(meta)];
 }
 
 export function useInterfaces(meta: Profile) {

@@ -1,0 +1,44 @@
+// What `useRoomKey` returns: one key of a feed's state, as an external store that ignores the other keys.
+
+import { CONNECTING, IDLE } from "./feed.js";
+import { createActions } from "./room.js";
+
+/** @import { KeyState } from "rollcall-client/react" */
+/** @import { Connection } from "./connection.js" */
+/** @import { Source } from "./feed.js" */
+
+/**
+ * @param {Connection} connection
+ * @param {{ source: Source | null, key: string }} room
+ * @param {string} key
+ */
+export function createKeyStore(connection, { source, key: feedKey }, key) {
+  const find = () => connection.find(feedKey);
+  const { setState, retry } = createActions(find);
+  const { status, error } = source ? CONNECTING : IDLE;
+  /** @type {KeyState} */
+  const initial = {
+    value: undefined,
+    revision: 0,
+    isPending: false,
+    status,
+    error,
+    set: (value, options) => setState(key, value, options),
+    retry,
+  };
+  let result = initial;
+  return {
+    initial: () => initial,
+    subscribe(/** @type {() => void} */ onChange) {
+      if (!source) return () => {};
+      return connection.feed(feedKey, source).subscribe({ key, onChange, onMessage() {} });
+    },
+    read() {
+      const next = find()?.readKey(key) ?? initial;
+      if (FIELDS.some((field) => next[field] !== result[field])) result = { ...initial, ...next };
+      return result;
+    },
+  };
+}
+
+const FIELDS = /** @type {const} */ (["value", "revision", "isPending", "status", "error"]);
