@@ -13,22 +13,26 @@ var host = /** @type {any} */ (globalThis);
   console.log(`import, connect and join: ${Math.round((await cpuMs()) - started)} ms`);
 
   /**
-   * @param {number} bytes
+   * @param {unknown} data
    * @param {number} count
    */
-  async function measure(bytes, count) {
+  async function measure(data, count) {
     const before = await cpuMs();
     for (let sent = 0; sent < count; sent++) {
-      await room.send("x".repeat(bytes));
+      await room.send(data);
       await room.next();
     }
     return ((await cpuMs()) - before) / count;
   }
 
+  const text = "x".repeat(100);
+  // Small objects cost more to scan and parse than one string of the same size.
+  const objects = Array.from({ length: 280 }, (_, id) => ({ id, x: 120, y: 45, c: "red" }));
+
   // Hermes compiles each translated function at its first call.
-  await measure(100, 5);
-  console.log(`100 B: ${(await measure(100, 100)).toFixed(1)} ms`);
-  console.log(`10 kB: ${(await measure(10000, 20)).toFixed(1)} ms`);
+  await measure(text, 5);
+  console.log(`100 B: ${(await measure(text, 100)).toFixed(1)} ms`);
+  console.log(`10 kB of small objects: ${(await measure(objects, 20)).toFixed(1)} ms`);
 })().then(
   () => host.exit(0),
   (error) => {
