@@ -209,10 +209,20 @@ impl Json for u64 {
     }
 
     fn write(&self, out: &mut String) {
-        let (mut digits, mut count, mut rest) = ([0; 20], 0, *self);
+        // React Native emulates 64-bit arithmetic with `BigInt`, so compute nine digits at a time in 32 bits.
+        const GROUP: u64 = 1_000_000_000;
+        let higher = *self / GROUP;
+        if higher > 0 {
+            higher.write(out);
+        }
+        let mut rest = (*self % GROUP) as u32;
+        let mut digits = [0; 9];
+        let mut count = 0;
         for digit in &mut digits {
-            (*digit, count, rest) = (b'0' + (rest % 10) as u8, count + 1, rest / 10);
-            if rest == 0 {
+            *digit = b'0' + (rest % 10) as u8;
+            count += 1;
+            rest /= 10;
+            if rest == 0 && higher == 0 {
                 break;
             }
         }

@@ -86,6 +86,13 @@ proptest! {
 }
 
 #[test]
+fn numbers_keep_their_zeros() {
+    for number in (0..20).map(|power| 10_u64.pow(power)).flat_map(|it| [it - 1, it, it + 1]) {
+        assert_eq!(text(&number), number.to_string());
+    }
+}
+
+#[test]
 fn strings_are_unescaped() {
     let read = |text| String::read(text).ok();
     assert_eq!(read(r#""a\/\"\\\n\u00e9\ud83d\ude00""#).as_deref(), Some("a/\"\\\né😀"));
