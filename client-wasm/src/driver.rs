@@ -26,7 +26,7 @@ use crate::host::{self, Callback, Listener, Settle, Timer};
 use crate::identity::{self, Identity};
 use crate::inbox::Inbox;
 use crate::socket::{Socket, SocketEvent};
-use crate::{Rollcall, types};
+use crate::{Rollcall, parsed, types};
 use page::Page;
 
 /// A handle to the driver of a session.
@@ -330,9 +330,12 @@ impl Core {
         match socket_event {
             SocketEvent::Opened => self.session.handle_opened(now, link),
             SocketEvent::Text(text) => {
-                for text in self.session.expand_all(link, &text).unwrap_or_else(|| vec![text]) {
+                // Only the trace needs the plain form.
+                let is_traced = self.has_listener("message");
+                let plain = if is_traced { self.session.expand_all(link, &text) } else { None };
+                for text in plain.unwrap_or_else(|| vec![text]) {
                     self.trace("in", &text);
-                    self.session.handle_text(now, link, &text);
+                    self.session.handle_text_with(now, link, &text, Some(parsed::parse));
                 }
             }
             SocketEvent::Closed(code) => {
@@ -531,9 +534,13 @@ impl Core {
 
     /// Queues an event for its listeners. The event object is built only if there is a listener.
     fn emit(&mut self, name: &str, make: impl FnOnce() -> JsValue) {
-        if self.listeners.iter().any(|(known, _)| known == name) {
+        if self.has_listener(name) {
             self.queue(name, &make());
         }
+    }
+
+    fn has_listener(&self, name: &str) -> bool {
+        self.listeners.iter().any(|(known, _)| known == name)
     }
 
     /// Queues a call to each listener of the event `name`. Separate from [`Core::emit`] so that it is not

@@ -23,6 +23,19 @@ extern "C" {
     // `globalThis.valueOf()` returns the global object itself.
     #[wasm_bindgen(js_namespace = globalThis, js_name = valueOf)]
     pub(crate) fn global_object() -> JsValue;
+
+    /// An object with setters for the properties that every message gets. [`set`] decodes a name at each call.
+    pub(crate) type Delivery;
+    #[wasm_bindgen(method, setter = type)]
+    pub(crate) fn set_type(this: &Delivery, tag: &str);
+    #[wasm_bindgen(method, setter)]
+    pub(crate) fn set_origin(this: &Delivery, origin: &str);
+    #[wasm_bindgen(method, setter)]
+    pub(crate) fn set_data(this: &Delivery, data: &JsValue);
+    #[wasm_bindgen(method, setter)]
+    pub(crate) fn set_value(this: &Delivery, value: &JsValue);
+    #[wasm_bindgen(method, setter)]
+    pub(crate) fn set_done(this: &Delivery, is_done: bool);
 }
 
 /// The current time on the page's monotonic clock.

@@ -11,7 +11,7 @@ use js_sys::Promise;
 use rollcall_shared::client_session::{Baseline, Code, Error, Source, WatchEvent, WatchQueue};
 use wasm_bindgen::prelude::*;
 
-use crate::host::{self, Callback, Settle};
+use crate::host::{self, Callback, Delivery, Settle};
 use crate::types;
 
 /// A subscription's event buffer. It holds either unread events or the readers that are waiting for the next event.
@@ -104,7 +104,7 @@ impl Inbox {
             && let Some(change) = state.changes.pop()
             && let Some(reader) = state.readers.pop_front()
         {
-            calls.push_back(Callback::Settle(reader.resolve, value(&change)));
+            calls.push_back(Callback::Settle(reader.resolve, value(change)));
         }
         needs_pacing || state.changes.needs_pacing()
     }
@@ -141,7 +141,7 @@ impl Inbox {
         if !matches!(state.end, End::Unsubscribed)
             && let Some(change) = state.changes.pop()
         {
-            return Promise::resolve(&value(&change));
+            return Promise::resolve(&value(change));
         }
         if matches!(state.end, End::NotYet) {
             let (promise, settle) = host::promise();
@@ -167,8 +167,11 @@ impl InboxState {
 }
 
 /// The iterator result `{ value, done: false }` for a change.
-fn value(change: &WatchEvent) -> JsValue {
-    host::object(&[("value", types::change(change)), ("done", JsValue::FALSE)])
+fn value(mut change: WatchEvent) -> JsValue {
+    let result: Delivery = host::object(&[]).unchecked_into();
+    result.set_value(&types::change(&mut change));
+    result.set_done(false);
+    result.into()
 }
 
 pub(crate) fn done() -> JsValue {

@@ -9,6 +9,7 @@ mod driver;
 mod host;
 mod identity;
 mod inbox;
+mod parsed;
 mod socket;
 mod types;
 mod watch;

@@ -4,10 +4,10 @@ use rollcall_shared::client_session::{Code, State, StateUpdate, WatchEvent};
 use rollcall_shared::id::{Device, Username};
 use rollcall_shared::json;
 use rollcall_shared::time::Instant;
-use rollcall_shared::wire::tag;
+use rollcall_shared::wire::{StateChanged, StateOperation, tag};
 use wasm_bindgen::prelude::*;
 
-use crate::host;
+use crate::{host, parsed};
 
 pub(crate) fn state(
     state: State,
@@ -52,9 +52,10 @@ pub(crate) fn traced(direction: &str, text: &str) -> JsValue {
     ])
 }
 
-/// Converts a subscription event to a JavaScript object: its payload plus `type` and `origin`.
+/// Converts a subscription event to a JavaScript object: its payload plus `type` and `origin`. This may take the
+/// data out of the event.
 #[warn(clippy::wildcard_enum_match_arm)]
-pub(crate) fn change(event: &WatchEvent) -> JsValue {
+pub(crate) fn change(event: &mut WatchEvent) -> JsValue {
     let change = match event {
         WatchEvent::Change(change) => change,
         WatchEvent::Deleted(it) => return typed(tag::MESSAGE_DELETED, &json::text(it)),
@@ -67,8 +68,17 @@ pub(crate) fn change(event: &WatchEvent) -> JsValue {
         }
         _ => return JsValue::UNDEFINED,
     };
-    let value = typed(change.kind.tag(), &json::text(&change.change));
-    host::set(&value, "origin", &(&*change.origin).into());
+    let data = change.change.data.as_mut().and_then(parsed::take);
+    let value = host::json(&json::text(&change.change));
+    if value.is_undefined() {
+        return value; // a setter would throw
+    }
+    let delivery: &host::Delivery = value.unchecked_ref();
+    if let Some(data) = data {
+        delivery.set_data(&data);
+    }
+    delivery.set_type(change.kind.tag());
+    delivery.set_origin(&change.origin);
     if change.history {
         host::set(&value, "history", &JsValue::TRUE);
     }
@@ -81,17 +91,25 @@ pub(crate) fn change(event: &WatchEvent) -> JsValue {
 #[warn(clippy::wildcard_enum_match_arm)]
 fn state_update(update: &StateUpdate) -> JsValue {
     let (name, list) = match update {
-        StateUpdate::Snapshot { rooms, .. } => ("rooms", json::text(rooms)),
-        StateUpdate::Commit(changes) => ("changes", json::text(changes)),
-        StateUpdate::Progress(_) => ("changes", "[]".to_owned()),
+        StateUpdate::Snapshot { rooms, .. } => ("rooms", host::json(&json::text(rooms))),
+        StateUpdate::Commit(changes) => ("changes", commit(changes.clone())),
+        StateUpdate::Progress(_) => ("changes", host::json("[]")),
         _ => return JsValue::UNDEFINED,
     };
     let revision = update.revision().0 as f64;
-    host::object(&[
-        ("type", "State".into()),
-        ("revision", revision.into()),
-        (name, host::json(&list)),
-    ])
+    host::object(&[("type", "State".into()), ("revision", revision.into()), (name, list)])
+}
+
+fn commit(mut changes: Vec<StateChanged>) -> JsValue {
+    let value = match &mut changes[..] {
+        [StateChanged { operation: StateOperation::Set(data), .. }] => parsed::take(data),
+        _ => None,
+    };
+    let list = host::json(&json::text(&changes));
+    if let Some(value) = value {
+        host::set(&host::property(&list, "0"), "set", &value);
+    }
+    list
 }
 
 fn typed(tag: &str, payload: &str) -> JsValue {

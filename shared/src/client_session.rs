@@ -386,12 +386,7 @@ impl Session {
 
     /// Reports a text message received on a connection.
     pub fn handle_text(&mut self, now: Instant, link: LinkId, text: &str) {
-        self.advance(now);
-        match self.expand_all(link, text) {
-            Some(messages) => messages.iter().for_each(|plain| self.receive(link, plain)),
-            None => self.receive(link, text),
-        }
-        self.reconcile();
+        self.handle_text_with(now, link, text, None);
     }
 
     /// Reports another frame, such as a WebSocket ping, which shows that the server is alive.

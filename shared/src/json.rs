@@ -130,6 +130,11 @@ impl<'a> Object<'a> {
         Ok(Self(members))
     }
 
+    /// Creates an object from its members' names and JSON texts.
+    pub(crate) fn from_texts(texts: &[(&'a str, &'a str)]) -> Self {
+        Self(texts.iter().map(|&(name, text)| (Cow::Borrowed(name), text)).collect())
+    }
+
     /// The names of the JSON object's members.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| &**name)
@@ -414,6 +419,12 @@ pub(crate) fn items(text: &str) -> Option<Vec<&str>> {
     let mut items = Vec::new();
     parts(text, [b'[', b']'], &mut |reader| reader.raw_value().map(|item| items.push(item)))?;
     Some(items)
+}
+
+/// Returns the JSON value at the start of `text`, and the text after it.
+pub(crate) fn split_value(text: &str) -> Option<(&str, &str)> {
+    let mut reader = Reader { text, at: 0 };
+    Some((reader.raw_value()?, text.get(reader.at..)?))
 }
 
 /// Walks an object or array, calling `part` at the start of each member or item. Returns `None` if the syntax is

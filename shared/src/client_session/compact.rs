@@ -1,6 +1,10 @@
-//! Lets a driver choose the compact envelope, and see the plain form of its messages.
+//! Receives the compact envelope, and lets a driver choose it and see the plain form of its messages.
 
-use super::{LinkId, Session};
+use std::sync::Arc;
+
+use super::{ChangeKind, LinkId, Session};
+use crate::time::Instant;
+use crate::wire::compact::{Event, EventArray, HostParser};
 
 impl Session {
     /// Makes the session ask its servers for the [compact envelope](crate::wire::compact).
@@ -35,4 +39,59 @@ impl Session {
     pub fn expand_all(&mut self, link: LinkId, text: &str) -> Option<Vec<String>> {
         self.links.get_mut(&link)?.decoder.expand_all(text)
     }
+
+    /// Like [`Session::handle_text`], but leaves the data in an event's array to `parser`, if there is one.
+    #[doc(hidden)]
+    pub fn handle_text_with(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        text: &str,
+        parser: Option<HostParser>,
+    ) {
+        self.advance(now);
+        if let Some(array) = EventArray::new(text)
+            && self.ready_mut(link).is_some()
+        {
+            // Skipping an event would leave an undetected gap, so drop the connection.
+            if self.receive_events(link, array, text.len(), parser).is_none() {
+                self.drop_link(link, "unreadable message");
+            }
+        } else if let Some(messages) = self.expand_all(link, text) {
+            messages.iter().for_each(|plain| self.receive(link, plain));
+        } else {
+            self.receive(link, text);
+        }
+        self.reconcile();
+    }
+
+    /// Handles the events of an array with a size of `bytes`. Returns `None` if it cannot be decoded.
+    fn receive_events(
+        &mut self,
+        link: LinkId,
+        array: EventArray<'_>,
+        bytes: usize,
+        parser: Option<HostParser>,
+    ) -> Option<()> {
+        let decoder = &mut self.links.get_mut(&link)?.decoder;
+        let events = decoder.decode(array, parser)?;
+        let origin = Arc::from(decoder.origin());
+        self.note_received(link, bytes + events.len() * OMITTED_BYTES);
+        for event in events {
+            let output = match event {
+                Event::Message(change) => {
+                    self.watches.handle_change(self.now, link, ChangeKind::Message, change, &origin)
+                }
+                Event::State(number, change) => {
+                    self.watches.handle_state_change((link, number), change)
+                }
+            };
+            self.outputs.extend(output);
+        }
+        self.end_stale_download(link);
+        Some(())
+    }
 }
+
+/// About how much of an event's plain payload its array omits. Download times are estimated from plain payloads.
+const OMITTED_BYTES: usize = 96;

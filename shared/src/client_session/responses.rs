@@ -37,10 +37,7 @@ impl Session {
         if is_renewal {
             known.renewal = Renewal::Done;
         }
-        let bytes = message.payload.len();
-        if known.ready_mut().is_some_and(|ready| ready.path.handle_message(self.now, bytes)) {
-            self.ping(link, Concern::None);
-        }
+        self.note_received(link, message.payload.len());
         match message.id {
             Some(_) if is_renewal && self.login.is_switching() => {}
             Some(_) if is_renewal && message.r#type == tag::ERROR => {
@@ -63,6 +60,14 @@ impl Session {
             Some(id) => self.handle_reply(link, id, &message),
             None if is_ready => self.handle_push(link, &message),
             None => {}
+        }
+    }
+
+    /// Counts a received payload towards the connection's download, and sends a probe if one is due.
+    pub(super) fn note_received(&mut self, link: LinkId, bytes: usize) {
+        let now = self.now;
+        if self.ready_mut(link).is_some_and(|ready| ready.path.handle_message(now, bytes)) {
+            self.ping(link, Concern::None);
         }
     }
 

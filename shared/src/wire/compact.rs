@@ -16,14 +16,18 @@
 
 #[cfg(feature = "server")]
 mod encode;
+mod events;
 pub mod state;
 #[cfg(all(test, feature = "server"))]
 mod tests;
 
 #[cfg(feature = "server")]
 pub use encode::{Encoder, Form, Packed, sent};
+#[doc(hidden)]
+pub use events::HostParser;
+pub(crate) use events::{Event, EventArray};
 
-use super::tag;
+use super::{Change, tag};
 use crate::envelope::envelope;
 use crate::id::RequestId;
 use crate::json::{self, Json as _, Members};
@@ -48,12 +52,26 @@ struct Previous {
     /// The members of the `rest` object, without its braces.
     rest: String,
     numbers: [u64; 2],
+    /// The decoded `rest`, once a message has needed it.
+    template: Option<Change>,
+}
+
+/// The JSON texts of the fields that a `Message` never takes from the previous one.
+struct OwnFields<'a> {
+    /// The second part of the username; see [`split_username`].
+    name: &'a str,
+    data: &'a str,
+    device: Option<&'a str>,
 }
 
 impl Decoder {
     /// Sets the `origin` of the expanded messages, which is that of the connection's `Welcome`.
     pub fn set_origin(&mut self, origin: Option<String>) {
         self.origin = origin;
+    }
+
+    pub(crate) fn origin(&self) -> &str {
+        self.origin.as_deref().unwrap_or_default()
     }
 
     /// Returns the `Sent` or `Message` that an array stands for, or `None` if `text` is not a valid array.
@@ -65,14 +83,24 @@ impl Decoder {
         match *items {
             [id, revision] => self.sent(id, revision, "{}"),
             [id, revision, rest] => self.sent(id, revision, rest),
-            [name, data, revision, time, ref device @ ..] if name.starts_with('"') => {
+            _ => {
+                let own = self.advance(items)?;
+                self.message(&own)
+            }
+        }
+    }
+
+    /// Makes the items of a `Message` array the previous message, and returns the fields that only this one has.
+    fn advance<'a>(&mut self, items: &[&'a str]) -> Option<OwnFields<'a>> {
+        match *items {
+            [name, data, revision, time, ref optional @ ..] if name.starts_with('"') => {
                 let previous = self.previous.as_mut()?;
                 for (number, text) in previous.numbers.iter_mut().zip([revision, time]) {
                     let given = u64::read(text).ok()?;
                     let base = if given < BLOCK { *number - *number % BLOCK } else { 0 };
                     *number = base.checked_add(given)?;
                 }
-                self.message(name.get(1..)?, data, device)
+                Some(OwnFields { name: name.get(1..)?, data, device: optional.first().copied() })
             }
             [subscription, username, data, revision, time, ref optional @ ..] => {
                 let (room, name) = split_username(username)?;
@@ -81,8 +109,9 @@ impl Decoder {
                     room: room.to_owned(),
                     rest: members_of(optional.get(1).unwrap_or(&"{}"))?.to_owned(),
                     numbers: [u64::read(revision).ok()?, u64::read(time).ok()?],
+                    template: None,
                 });
-                self.message(name, data, optional)
+                Some(OwnFields { name, data, device: optional.first().copied() })
             }
             _ => None,
         }
@@ -114,16 +143,16 @@ impl Decoder {
         }))
     }
 
-    fn message(&self, name: &str, data: &str, optional: &[&str]) -> Option<String> {
-        let Previous { subscription, room, rest, numbers } = self.previous.as_ref()?;
+    fn message(&self, own: &OwnFields<'_>) -> Option<String> {
+        let Previous { subscription, room, rest, numbers, .. } = self.previous.as_ref()?;
         Some(envelope(tag::MESSAGE, self.origin.as_deref(), None, |out| {
             let mut payload = Members::new(out);
             subscription.write(payload.begin("subscription"));
             let username = payload.begin("username");
             username.push_str(room);
-            username.push_str(name);
-            payload.begin("device").push_str(optional.first().unwrap_or(&DEFAULT_DEVICE));
-            payload.begin("data").push_str(data);
+            username.push_str(own.name);
+            payload.begin("device").push_str(own.device.unwrap_or(DEFAULT_DEVICE));
+            payload.begin("data").push_str(own.data);
             numbers[0].write(payload.begin("revision"));
             numbers[1].write(payload.begin("sent_at_ms"));
             end_with(rest, out);

@@ -217,3 +217,22 @@ fn a_resubscription_survives_a_concurrent_leave_and_rejoin() {
     rig.refuse(2, 8, "not_owner", false);
     rig.expect(&["ended 1 not_owner"]);
 }
+
+#[test]
+fn an_array_that_the_hosts_parser_rejects_is_requested_again() {
+    let mut rig = Rig::connected();
+    let request =
+        Subscribe { messages: Some(0), ..Filter::Prefix(Prefix::new("a").unwrap()).into() };
+    rig.session.subscribe(rig.now(), request, None);
+    rig.reply(1, 2, "Subscribed", r#"{"subscription":9,"revision":5}"#);
+    rig.drain();
+    let is_json = |data: &Data| data.as_str().parse::<serde_json::Value>().is_ok();
+    for text in [r#"[9,"a1",[1,2],6,7,"d"]"#, r#"["a2",null,7,7]"#, r#"["a1",{x},8,7]"#] {
+        rig.session.handle_text_with(rig.now(), LinkId(1), text, Some(is_json));
+    }
+    assert_eq!(rig.drain()[..3], ["\"a1:d@6 [1,2]", "\"a2:default@7 null", "close 1 1000"]);
+    rig.advance(100);
+    rig.open(2);
+    rig.welcome(2, r#","resumed":true"#);
+    assert_eq!(count(&mut rig, [r#""since":7"#]), [1]);
+}

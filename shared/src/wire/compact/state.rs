@@ -14,7 +14,7 @@ pub use encode::{StateEncoder, StateForm, StateRun};
 
 use super::BLOCK;
 use crate::envelope::envelope;
-use crate::json::{Json as _, Members, Object, quote};
+use crate::json::{self, Json as _, Members, Object};
 use crate::wire::tag;
 
 /// The client's copy of a connection's context.
@@ -28,11 +28,28 @@ pub(super) struct Context {
 
 impl Context {
     /// Returns the `StateChanged` messages that the items of an array stand for, or `None` if they are invalid.
-    pub(super) fn expand(
+    pub(super) fn expand(&mut self, origin: Option<&str>, items: [&str; 4]) -> Option<Vec<String>> {
+        let mut messages = Vec::new();
+        self.advance(items, &mut |members| {
+            messages.push(envelope(tag::STATE_CHANGED, origin, None, |out| {
+                let mut payload = Members::new(out);
+                for (name, text) in members {
+                    payload.begin(name).push_str(text);
+                }
+                payload.end();
+            }));
+            Some(())
+        })?;
+        Some(messages)
+    }
+
+    /// Applies the items of an array to the context, and visits the payload of each change. Returns `None` if the
+    /// items are invalid or `visit` fails.
+    pub(super) fn advance(
         &mut self,
-        origin: Option<&str>,
         [changed, names, value, revision]: [&str; 4],
-    ) -> Option<Vec<String>> {
+        visit: &mut dyn FnMut(&Payload<'_>) -> Option<()>,
+    ) -> Option<()> {
         let changed = Object::read(changed).ok()?;
         for (known, name) in self.fields.iter_mut().zip(FIELDS) {
             if let Some(text) = changed.text(name) {
@@ -47,27 +64,29 @@ impl Context {
         let (names, given) = (names.ok()?, u64::read(revision).ok()?);
         let is_abbreviated = given < BLOCK && changed.text(FIELDS[0]).is_none();
         let base = if is_abbreviated { self.revision - self.revision % BLOCK } else { 0 };
-        let mut messages = Vec::new();
         for (at, name) in names.iter().enumerate() {
             self.revision = base.checked_add(given)?.checked_add(at as u64)?;
             let more = if at + 1 < names.len() { "true" } else { more.as_str() };
-            messages.push(envelope(tag::STATE_CHANGED, origin, None, |out| {
-                let mut payload = Members::new(out);
-                let texts: [&str; 5] = [subscription, room, by, encoding, more];
-                for (field, text) in FIELDS.into_iter().zip(texts) {
-                    if !matches!(text, "" | "null") {
-                        payload.begin(field).push_str(text);
-                    }
+            let mut members = Vec::new();
+            let texts: [&str; 5] = [subscription, room, by, encoding, more];
+            for (field, text) in FIELDS.into_iter().zip(texts) {
+                if !matches!(text, "" | "null") {
+                    members.push((field, text));
                 }
-                quote(&[start.as_str(), name, end].concat(), payload.begin("key"));
-                payload.begin(&operation).push_str(value);
-                self.revision.write(payload.begin("revision"));
-                payload.end();
-            }));
+            }
+            let key = json::text(&[start.as_str(), name, end].concat());
+            let revision = json::text(&self.revision);
+            members.push(("key", &key));
+            members.push((&operation, value));
+            members.push(("revision", &revision));
+            visit(&members)?;
         }
-        Some(messages)
+        Some(())
     }
 }
+
+/// The name and JSON text of each member of a payload.
+type Payload<'a> = [(&'a str, &'a str)];
 
 /// The fields of a context. All but the last two are those of the payload, where `null` stands for an absent one.
 const FIELDS: [&str; 7] =
