@@ -158,12 +158,14 @@ fn compact(json: &str) -> (Option<String>, usize) {
     let mut out = None;
     let (mut depth, mut deepest) = (0_usize, 0);
     // Scanning bytes is safe, because JSON delimiters are ASCII and never occur inside a multi-byte UTF-8 sequence.
-    // The text between whitespace characters is copied in whole slices.
+    // The text between whitespace characters is copied in whole slices. Indexing would add the formatting of its
+    // panic to the browser client.
     let (mut at, mut copied) = (0, 0);
     while let Some(byte) = json.as_bytes().get(at) {
         match byte {
             b' ' | b'\t' | b'\n' | b'\r' => {
-                out.get_or_insert_with(String::new).push_str(&json[copied..at]);
+                out.get_or_insert_with(String::new)
+                    .push_str(json.get(copied..at).unwrap_or_default());
                 copied = at + 1;
             }
             b'"' => {
@@ -180,7 +182,7 @@ fn compact(json: &str) -> (Option<String>, usize) {
         at += 1;
     }
     if let Some(out) = &mut out {
-        out.push_str(&json[copied..]);
+        out.push_str(json.get(copied..).unwrap_or_default());
     }
     (out, deepest)
 }
