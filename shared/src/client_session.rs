@@ -121,7 +121,6 @@ use crate::wire::{ErrorCode, Filter, Request, Subscribe};
 /// let mut session = Session::new(config, client, 7, 1_790_000_000_000, now);
 /// assert!(matches!(session.poll(), Some(Output::Open { .. })));
 /// ```
-#[derive(Debug)]
 pub struct Session {
     config: Config,
     client: ClientId,

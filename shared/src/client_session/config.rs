@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::Session;
 use crate::id::{ClientId, Device, fingerprint};
 use crate::json::Json as _;
 
@@ -94,6 +95,19 @@ impl fmt::Debug for Token {
             Self::Key(_) => "Key(..)",
             Self::Ask => "Ask",
         })
+    }
+}
+
+/// Omits the other fields, because many hold a token or the client id as plain text.
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session")
+            .field("config", &self.config)
+            .field("client", &self.client)
+            .field("state", &self.state)
+            .field("lifecycle", &self.lifecycle)
+            .field("primary_server", &self.primary_server)
+            .finish_non_exhaustive()
     }
 }
 

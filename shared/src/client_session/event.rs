@@ -44,7 +44,7 @@ pub enum Output {
     Send {
         /// The connection to send on.
         link: LinkId,
-        /// The message text.
+        /// The message text. It can contain the token and the client id, which `Debug` prints, so do not log it.
         text: String,
     },
     /// Close a WebSocket. The session no longer uses it, and the driver need not report its events.

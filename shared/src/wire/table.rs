@@ -12,11 +12,19 @@ macro_rules! fields {
         }
     ) => {
         $(#[doc = $about])*
-        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[derive(Clone, PartialEq, Eq)]
         $(#[derive($($also),+)])?
         $(#[non_exhaustive $($open)?])?
         pub struct $name {
             $($(#[doc = $what])* pub $field: $type,)*
+        }
+
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct(stringify!($name))
+                    $(.field(stringify!($field), &masked!($field, self.$field)))*
+                    .finish()
+            }
         }
 
         impl $name {
@@ -57,6 +65,16 @@ macro_rules! fields {
                 )*
             }
         } }
+    };
+}
+
+/// What `Debug` prints for a field: its value, unless that is a secret.
+macro_rules! masked {
+    (token, $value:expr) => {
+        $value.as_ref().map(|_| "<secret>")
+    };
+    ($field:ident, $value:expr) => {
+        $value
     };
 }
 

@@ -11,6 +11,8 @@ use rollcall_client::rustls::{ClientConfig, RootCertStore};
 use rollcall_client::{
     Client, Code, Event, Filter, Registration, RoomEventKind, State, StateChange,
 };
+use rollcall_shared::client_session::{Config, Output, Session, Token};
+use rollcall_shared::{message, time::Instant, wire};
 use rollcall_tests::{
     http::Metrics,
     server::Server,
@@ -141,8 +143,33 @@ async fn debug_prints_neither_the_client_id_nor_the_token() {
     let listener = client.listen("hall").await.unwrap();
     let welcome = client.welcome().unwrap();
     assert_eq!(welcome.client.as_str(), "private-id");
-    let printed = format!("{:?}", (builder, with_key, &client, room, view, listener, welcome));
+    let printed = format!("{:?}", (builder, with_key, &client, room, view, listener, &welcome));
+    let printed = printed + &print_shared_types(&rollcall_shared::json::text(&welcome));
     assert!(!printed.contains("private-id") && !printed.contains(TOKEN), "{printed}");
+}
+
+/// Prints both kinds of `Hello`, and a session that has received a token and this `Welcome`.
+fn print_shared_types(welcome: &str) -> String {
+    let now = Instant::from_millis(0);
+    let servers = vec!["ws://127.0.0.1/ws".into()];
+    let config = Config { servers, token: Token::Ask, ..Config::default() };
+    let mut session = Session::new(config, "private-id".parse().unwrap(), 1, 0, now);
+    while let Some(output) = session.poll() {
+        match output {
+            Output::Open { link, .. } => session.handle_opened(now, link),
+            Output::Token { link } => session.handle_token(now, link, Ok(Some(TOKEN.into()))),
+            Output::Send { link, text } if text.contains(TOKEN) => {
+                let id = &serde_json::from_str::<serde_json::Value>(&text).unwrap()["id"];
+                let response = format!(r#"{{"type":"Welcome","id":{id},"payload":{welcome}}}"#);
+                session.handle_text(now, link, &response);
+            }
+            _ => {}
+        }
+    }
+    assert_eq!(session.state(), State::Connected);
+    let hello = wire::Hello::default().token(TOKEN.to_owned());
+    let old_hello = message::Hello { token: hello.token.clone(), ..Default::default() };
+    format!("{session:?} {hello:?} {old_hello:?}")
 }
 
 #[tokio::test]
