@@ -12,7 +12,7 @@ mod validated;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::value::RawValue;
 
 /// A type that can be read from and written as JSON.
@@ -383,16 +383,13 @@ pub fn text(value: &impl Json) -> String {
     text
 }
 
-/// Serializes a `Json` value through serde. Works only with `serde_json`.
+/// Serializes a `Json` value through serde. Works only with `serde_json`, whose `to_value` and `json!` can
+/// change the last digits of a float.
 ///
 /// # Errors
 /// Any error of the serializer.
 pub fn serialize<T: Json, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
-    let text = text(value);
-    if let Some(value) = exact::misread_value(&text) {
-        return value.serialize(to);
-    }
-    RawValue::from_string(text).map_err(ser::Error::custom)?.serialize(to)
+    exact::Verbatim::new(&text(value)).serialize(to)
 }
 
 /// Deserializes a `Json` value through serde; the inverse of [`serialize`].

@@ -105,6 +105,8 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
     }
 
     /// Parses the JSON text into `T`. Unlike `serde_json::from_str`, this keeps the last digits of every float.
+    /// For a `Value` too, use `parse`, not `serde_json::to_value` or `json!`, which can change them, also inside a
+    /// `User` or `Change`.
     ///
     /// # Errors
     /// The JSON does not match `T`. Other clients can send any JSON, so do not unwrap the result.

@@ -9,9 +9,11 @@ use std::fmt;
 
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;
 use serde_json::{Error, Number, Value};
+
+use super::Object;
 
 /// Converts JSON text to a `Value`. Of members with the same name, the last one counts, as in JavaScript.
 ///
@@ -29,21 +31,50 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
     T::deserialize(Text::root(text)?)
 }
 
-/// The value of `text`, if `serde_json::to_value` would misread it as a `RawValue`.
-pub(super) fn misread_value(text: &str) -> Option<Value> {
+/// Serializes JSON text unchanged. `serde_json::to_value` would misread a `RawValue` that contains [`RAW_VALUE_KEY`],
+/// so the arrays and objects around that key are serialized part by part. Only the escapes in their keys can change.
+pub(super) struct Verbatim<'a> {
+    text: &'a str,
+    depth: usize,
+}
+
+impl<'a> Verbatim<'a> {
+    pub(super) const fn new(text: &'a str) -> Self {
+        Self { text, depth: 0 }
+    }
+}
+
+impl Serialize for Verbatim<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let raw: &RawValue = serde_json::from_str(self.text).map_err(ser::Error::custom)?;
+        if self.depth < MAX_DEPTH && has_raw_value_key(self.text) {
+            let child = |text| Self { text, depth: self.depth + 1 };
+            if let Some(items) = super::items(self.text) {
+                return to.collect_seq(items.into_iter().map(child));
+            }
+            if let Ok(Object(members)) = Object::read(self.text) {
+                return to.collect_map(members.into_iter().map(|(key, text)| (key, child(text))));
+            }
+        }
+        raw.serialize(to)
+    }
+}
+
+fn has_raw_value_key(text: &str) -> bool {
     if !text.contains(RAW_VALUE_KEY) && !text.contains("\\u") {
-        return None;
+        return false;
     }
     let mut rest = text;
-    while let Some(start) = rest.find('"') {
-        let end = super::end_of_string(rest, start)?;
+    while let Some(start) = rest.find('"')
+        && let Some(end) = super::end_of_string(rest, start)
+    {
         let is_key = rest[end..].trim_start().starts_with(':');
-        if is_key && super::string(&rest[start..end])? == RAW_VALUE_KEY {
-            return value(text).ok();
+        if is_key && super::string(&rest[start..end]).is_some_and(|key| key == RAW_VALUE_KEY) {
+            return true;
         }
         rest = &rest[end..];
     }
-    None
+    false
 }
 
 /// The text of one well-formed JSON value, without surrounding whitespace.

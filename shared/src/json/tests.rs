@@ -131,3 +131,13 @@ fn entries_are_read_without_a_lookup_by_name() {
     let fault = Reactions::read(r#"{"a":[1]}"#).unwrap_err();
     assert_eq!(fault.into_parts().1, "a[0] is not a string");
 }
+
+/// Without its feature `float_roundtrip`, `serde_json` changes some of these floats. `jsonschema` enables that feature
+/// in builds of the whole workspace, but not in `cargo test -p rollcall-shared`.
+#[test]
+fn floats_keep_their_last_digits() {
+    let floats: Vec<_> = (1..=500).map(|number| f64::from(number).sqrt()).collect();
+    let text = serde_json::to_string(&floats).unwrap();
+    assert_eq!(exact::parse::<Vec<f64>>(&text).unwrap(), floats);
+    assert_eq!(exact::value(&text).unwrap(), Value::from(floats));
+}

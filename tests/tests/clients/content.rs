@@ -132,12 +132,25 @@ fn any_accepted_json_is_read_and_serialized_exactly() {
         let change = change.with_data(sample.raw()).expect(text);
         assert_eq!(&json!(change)["data"], value, "{text}");
         let data = Data::new(text).expect(text);
+        // The floats are exact only because `jsonschema` enables serde_json's `float_roundtrip` in test builds.
         assert_eq!(&json!(data), value, "{text}");
+        // Needless escapes in keys may change.
+        let plain = data.clone().normalized().expect(text);
+        assert_eq!(serde_json::to_string(&plain).expect(text), plain.as_str());
         assert_eq!(data.parse::<&RawValue>().expect(text).get(), data.as_str());
         if !text.contains("RawValue") {
             assert_eq!(&change.parse::<Value>().expect(text), value, "{text}");
         }
     }
+}
+
+#[test]
+fn data_with_the_raw_value_key_keeps_its_text() {
+    let text = r#"[{"z":1.10,"$serde_json::private::RawValue":18446744073709551617,"a":{"\u0062":"\/"},"z":2}]"#;
+    let data = Data::new(text).unwrap();
+    assert_eq!(serde_json::to_string(&data).unwrap(), data.as_str());
+    let sent = RoomChange::new(RoomEventKind::Message, Revision(1)).with_data(&data).unwrap();
+    assert_eq!(sent.parse::<&RawValue>().unwrap().get(), data.normalized().unwrap().as_str());
 }
 
 #[test]
@@ -238,6 +251,7 @@ async fn every_reader_decodes_the_metadata_that_the_server_accepts() {
         let joined = within("a join", events.next()).await.unwrap();
         let meta = &metas[joined.name.parse::<usize>().unwrap()].value;
         assert_eq!(&json!(joined)["presence"]["meta"], meta);
+        // As with `json!(data)`, the floats are exact only with `float_roundtrip`.
         assert_eq!(&json!(events.member(&joined.name))["addresses"][0]["meta"], meta);
     }
     let found = command(&url, &format!("lookup --json {}", names.join(" ")), "").await;
