@@ -113,6 +113,21 @@ impl Memberships {
         self.0.values().map(|shared| shared.latest.clone()).collect()
     }
 
+    /// The handles that share the registration of this request.
+    #[cfg(target_family = "wasm")]
+    pub(crate) fn handles_of(&self, join: &ConnectUser) -> Vec<Arc<Membership>> {
+        let shared = self.0.get(&(join.username.clone(), join.device.clone()));
+        shared.map(|shared| shared.handles.clone()).unwrap_or_default()
+    }
+
+    /// The latest request of a handle's registration, unless the handle has left.
+    #[cfg(target_family = "wasm")]
+    pub(crate) fn join_of(&self, handle: &Arc<Membership>) -> Option<ConnectUser> {
+        let shared = self.0.get(&handle.key())?;
+        let is_member = shared.handles.iter().any(|member| Arc::ptr_eq(member, handle));
+        is_member.then(|| shared.latest.clone())
+    }
+
     /// Finds the handle of the joined room whose events go to this buffer.
     pub(crate) fn reader_of(&self, inbox: &Arc<Inbox>) -> Option<Arc<Membership>> {
         let mut handles = self.0.values().flat_map(|shared| &shared.handles);

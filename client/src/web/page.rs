@@ -4,11 +4,11 @@
 //! A worker has only `online` and `offline`. The driver runs as a microtask after each listener, so its requests leave
 //! before the page unloads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use js_sys::{JSON, Promise, Reflect};
 use rollcall_shared::client_session::LinkId;
-use rollcall_shared::id::{Device, Username};
 use rollcall_shared::limits::ONE_SHOT_BYTES;
 use rollcall_shared::wire::{ConnectUser, DisconnectUser, Request};
 use send_wrapper::SendWrapper;
@@ -20,6 +20,7 @@ use web_sys::EventTarget;
 
 use super::{Command, Driver};
 use crate::incoming::{NO_CLOSE_FRAME, SocketEvent};
+use crate::memberships::Membership;
 use crate::reload::is_temporary;
 use crate::{Code, Error, Event, rt};
 
@@ -42,8 +43,8 @@ pub(crate) enum PageEvent {
     Shown,
     /// The page may have slept, or the network may have changed.
     Woken,
-    /// The attempt to register a room's member again has failed.
-    NotRejoined(Username, Device, Error),
+    /// The attempt to register the member of these room handles again has failed.
+    NotRejoined(Vec<Arc<Membership>>, Error),
 }
 
 impl Page {
@@ -84,9 +85,7 @@ impl Driver {
             PageEvent::Shown if self.page.has_left => self.return_with_page(),
             _ if self.page.has_left => {}
             PageEvent::Shown | PageEvent::Woken => self.session.handle_wake(self.now()),
-            PageEvent::NotRejoined(username, device, error) => {
-                self.handle_failed_rejoin(username, device, error);
-            }
+            PageEvent::NotRejoined(handles, error) => self.handle_failed_rejoin(&handles, error),
             PageEvent::Frozen => {}
         }
     }
@@ -119,8 +118,7 @@ impl Driver {
     }
 
     fn rejoin(&mut self, join: ConnectUser) {
-        let username = join.username.clone();
-        let device = join.device.clone();
+        let handles = self.memberships.handles_of(&join);
         let commands = self.page.commands.clone();
         let (done, result) = oneshot::channel();
         self.handle_command(Command::Call { request: Request::ConnectUser(join), done });
@@ -128,19 +126,20 @@ impl Driver {
             if let Ok(Err(error)) = result.await {
                 // Some failures are immediate, and retrying those in microtasks would block the page.
                 rt::sleep(REJOIN_PAUSE).await;
-                post(&commands, PageEvent::NotRejoined(username, device, error.into()));
+                post(&commands, PageEvent::NotRejoined(handles, error.into()));
             }
         });
     }
 
-    fn handle_failed_rejoin(&mut self, username: Username, device: Device, error: Error) {
-        let mut joins = self.memberships.joins().into_iter();
-        let Some(join) = joins.find(|it| it.username == username && it.device == device) else {
+    fn handle_failed_rejoin(&mut self, handles: &[Arc<Membership>], error: Error) {
+        // If they have all left, the name may belong to a newer join, which this failure must not end.
+        let Some(join) = handles.iter().find_map(|handle| self.memberships.join_of(handle)) else {
             return;
         };
         if is_temporary(&error) {
             self.rejoin(join);
         } else if error.code != Code::Closed {
+            let ConnectUser { username, device, .. } = join;
             self.memberships.end(&username, &device, &error);
             let _ = self.events.send(Ok(Event::RegistrationLost { username, device, error }));
         }
