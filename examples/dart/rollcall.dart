@@ -57,7 +57,7 @@ class Closed extends RoomEvent {
 class RollcallException implements Exception {
   RollcallException(this.code, this.message);
 
-  /// An error code of the server, `queue_full` or `closed`.
+  /// An error code of the server, `queue_full`, `no_name` or `closed`.
   final String code;
   final String message;
 
@@ -67,14 +67,18 @@ class RollcallException implements Exception {
 
 /// Membership of one room, kept across connections, servers and sessions.
 class Room {
-  /// Joins as the token's subject. Generate [device] once per installation and
-  /// store it. [fetchToken] must return a new token for the same subject.
+  /// Joins the room [name] as [memberName], or else as the token's subject.
+  /// A server without authentication, such as `rollcall dev`, needs the former.
+  ///
+  /// Generate [device] once per installation and store it. [fetchToken] must
+  /// return a new token for the same subject.
   Room.join({
     required List<String> urls,
     required this.name,
     required this.device,
     required this.fetchToken,
     required this.onEvent,
+    this.memberName,
   }) : _seeds = List.of(urls),
        _servers = List.of(urls) {
     if (urls.isEmpty) throw ArgumentError('urls is empty');
@@ -82,6 +86,7 @@ class Room {
   }
 
   final String name;
+  final String? memberName;
   final String device;
   final Future<String> Function() fetchToken;
 
@@ -194,6 +199,10 @@ class Room {
   });
 
   void _handleWelcome(Json welcome) {
+    final member = memberName ?? welcome['subject'];
+    if (member == null) {
+      throw RollcallException('no_name', 'no token subject; pass memberName');
+    }
     final sameCluster = welcome['cluster'] == _cluster;
     if (!sameCluster || welcome['session'] != _session) {
       _reviewUnansweredSend(welcome);
@@ -205,7 +214,7 @@ class Room {
     if (welcome['resumed'] != true) _registered = false;
     _cluster = welcome['cluster'] as String;
     _session = welcome['session'] as int;
-    _username = '$name/${welcome['subject']}';
+    _username = '$name/$member';
     final advertised = _list(welcome['members']).map((member) => member['url']);
     final known = {..._seeds, ...advertised.whereType<String>()};
     // Keeping the order makes failed servers the last to be tried again.

@@ -12,7 +12,7 @@ use rollcall_tests::{
     crowd,
     program::{Program, optional_tool},
     proxy::{Network, Proxy},
-    server::new_directory,
+    server::{Server, new_directory},
     tokens::{Issuer, keys, now},
 };
 use serde_json::{Value, json};
@@ -47,6 +47,21 @@ async fn the_example_loses_and_doubles_nothing_through_failures() {
     chat.until("Ann leaves", |chat| chat.is_closed && chat.bobs_roster() == ["bob"]).await;
     assert_eq!(chat.last_leave, json!("left"), "Ann did not wait for her session to expire");
     chat.ann.succeeds().await;
+}
+
+#[tokio::test]
+async fn without_authentication_the_example_needs_a_name() {
+    let server = Server::with_long_timeouts();
+    let url = server.url();
+    let port = server.address().port();
+    let ports = json!({ port.to_string(): port }).to_string();
+    for (name, expected) in
+        [(Some("ann"), json!(["ann"])), (None, json!("no_name: no token subject; pass memberName"))]
+    {
+        let mut ann = Program::start(dart().args(["run", DRIVER, &url, &ports]).args(name));
+        assert_eq!(ann.json().await["type"], "token");
+        assert_eq!(ann.request("token unused").await["value"], expected);
+    }
 }
 
 #[tokio::test]

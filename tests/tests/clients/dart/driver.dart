@@ -1,7 +1,8 @@
 // Runs the example client for dart.rs. It reads one command per line, prints
 // one JSON event per line, and leaves the room when its input ends.
 //
-// Arguments: the first URL, and a JSON map from server ports to proxy ports.
+// Arguments: the first URL, a JSON map from server ports to proxy ports, and
+// optionally the member's name.
 
 import 'dart:async';
 import 'dart:convert';
@@ -15,6 +16,7 @@ Future<void> main(List<String> arguments) async {
   final room = Room.join(
     urls: [arguments[0]],
     name: 'hall',
+    memberName: arguments.elementAtOrNull(2),
     device: 'phone',
     fetchToken: () {
       tokens.add(Completer());
