@@ -25,21 +25,30 @@ impl OptionalTool {
         Self { directory: "dart", program: "dart", package: "dart-sdk=3.12.1", tests: "dart::" };
 
     pub(crate) fn is_installed(&self, workspace: &Workspace) -> bool {
-        self.prefix(workspace).join("bin").join(self.program).is_file() || on_path(self.program)
+        self.is_pinned(workspace) || on_path(self.program)
     }
 
+    /// Installs the pinned version even if another is on the PATH, because results depend on the version. The tests
+    /// look in `target/tools` first.
     pub(super) fn install(&self, workspace: &Workspace) -> Result {
-        if self.is_installed(workspace) {
+        if self.is_pinned(workspace) {
             return Ok(());
         }
         if on_path("micromamba") {
             return from_conda_forge(workspace, self.package, &self.prefix(workspace));
+        }
+        if on_path(self.program) {
+            return Ok(());
         }
         let Self { program, tests, .. } = self;
         eprintln!(
             "note: skipping the `{tests}` tests; put `micromamba` or `{program}` on the PATH to run them"
         );
         Ok(())
+    }
+
+    fn is_pinned(&self, workspace: &Workspace) -> bool {
+        self.prefix(workspace).join("bin").join(self.program).is_file()
     }
 
     fn prefix(&self, workspace: &Workspace) -> PathBuf {
