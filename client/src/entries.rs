@@ -37,8 +37,9 @@ impl StateEntry {
         Ok(Self::with_content(key, as_received("value", value)?, revision))
     }
 
-    /// Parses the value into `T`, from the JSON text that was written. Changing the field `value` does not change that
-    /// text.
+    /// Parses the value into `T`, from the JSON text that was written. To change the value, build a new entry.
+    ///
+    /// A string is not stored twice, so it is parsed from `value`, and fits `Box<RawValue>` but not `&RawValue`.
     ///
     /// # Errors
     /// The value does not match `T`. Other clients can write any JSON, so do not unwrap the result.

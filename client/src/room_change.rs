@@ -115,8 +115,10 @@ pub struct RoomChange {
 }
 
 impl RoomChange {
-    /// Parses the content of a message or edit into `T`, from the JSON text that was sent. Changing the field `data`
-    /// does not change that text; use [`RoomChange::with_data`].
+    /// Parses the content of a message or edit into `T`, from the JSON text that was sent. To change the content,
+    /// use [`RoomChange::with_data`], not the field `data`.
+    ///
+    /// A string is not stored twice, so it is parsed from `data`, and fits `Box<RawValue>` but not `&RawValue`.
     ///
     /// # Errors
     /// The content does not match `T`. Other clients can send any JSON, so do not unwrap the result. `serde_json`
