@@ -164,6 +164,7 @@ class Values(Base):
         mine = await self.client.notifications(user="lea", **options)
         queues.append(handled(mine, "message"))
         unhandled = await self.client.listen("lean", **options)
+        unhandled.on("error", self.fail)
         iterated = await self.client.listen("lean", **options)
         self.assertEqual((await anext(iterated)).data, "old")
         usual = await self.client.listen("lean", history=1)
@@ -172,7 +173,7 @@ class Values(Base):
         await self.client.publish("live", user="lea")
         for queue in queues:
             self.assertEqual([it.data for it in await take(queue, 2)], ["old", "live"])
-        for handle in (room, mine, *feed._parts, *unhandled._parts, *unread._feed._parts):
+        for handle in (room, mine, unread._room, *feed._parts, *unhandled._parts, *unread._feed._parts):
             self.assertEqual(len(handle._feed.waiting), 0)
         self.assertTrue(unhandled.message_list().has_older)
         late = [asyncio.ensure_future(anext(it)) for it in (room, feed)]
@@ -181,6 +182,23 @@ class Values(Base):
         self.assertEqual([it.data for it in await take(iterated, 2)], ["live", "new"])
         self.assertEqual([it.data for it in await take(usual, 3)], ["old", "live", "new"])
         self.assertEqual(await self.error(self.client.listen("lean", backlog=0)), ("invalid_argument", "backlog"))
+
+    async def test_a_declined_backlog_waits_for_the_first_reader(self):
+        before = await self.client.publish("first", room="patient")
+        await self.client.publish("old", room="patient")
+        options = {"history": 1, "backlog": False}
+        *handles, shared = await asyncio.gather(
+            self.client.join("patient", as_="ann", presence=False, **options),
+            self.client.listen("patient", since=before, backlog=False),
+            *(asyncio.wait_for(self.client.listen("patient", **options), 60) for _ in range(3)),
+        )
+        await self.client.publish("live", room="patient")
+        sources = [handled(handles[0], "message"), handled(handles[1], "message"), *handles[2:]]
+        sources += [handled(shared, "message"), shared]
+        readers = [asyncio.create_task(take(it, 1)) for it in sources]
+        await self.client.publish("new", room="patient")
+        self.assertEqual([it.data for (it,) in await asyncio.gather(*readers)], ["old"] * 6)
+        self.assertEqual(len(handles[0]._feed.waiting), 0)
 
     async def test_a_program_may_keep_its_own_attributes_on_a_room(self):
         room = await self.client.join("own", as_="ann", state=True)

@@ -391,8 +391,8 @@ class Rollcall(BaseClient):
         `reactions` adds them to the messages from the history, and passes their changes to `reacted` handlers.
         With `"summary"`, messages have `reaction_summary` instead of all names.
         With `presence=False`, others see this member, but it receives no `members` and no presence events.
-        With `backlog=False`, the handle does not keep 1,024 events for readers that may start later. Add handlers or
-        iterate before the next `await`: a later reader starts with the events after its call, without `history`.
+        With `backlog=False`, the handle keeps up to 1,024 events only until its first reader (any `on` or iteration)
+        starts. Start the others, or create their tasks, before the next `await`: a later one gets no `history`.
         """
         room, exact = arguments.name_part("room", room), exact or state or state_prefixes is not None
         wanted = reading(history, state, state_prefixes, reactions)

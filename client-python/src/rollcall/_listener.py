@@ -87,6 +87,8 @@ class Listener:
         self._client = client
         self._scope = scope
         self._keeps_backlog = arguments.flag("backlog", backlog)
+        self._drops_events = False
+        """Whether a declined backlog has ended."""
         self._has_dropped_events = False
         self._feed: Feed
         """The subscription's feed, which keeps its position after `leave`."""
@@ -419,6 +421,13 @@ class Listener:
         elif is_first and type == "lost":
             self._replay_losses(self._feed)
         self._notify()
+        if not self._keeps_backlog and not self._drops_events:
+            loop = self._client._loop
+            loop.call_soon(loop.call_soon, self._drop_backlog)  # A task that the caller creates next starts first.
+
+    def _drop_backlog(self) -> None:
+        self._drops_events = True
+        self._dispatch()
 
     def _replay_unread(self, feed: Feed) -> None:
         """Gives the first message handler the unread messages. Those beyond the buffer come from the server again."""
@@ -504,7 +513,7 @@ class Listener:
                 self._emit(self._scope.apply(self._live, change, is_new))
         if self._subscription is not None:
             self._live_cursor = (self._fork or self._feed).head
-        if not self._keeps_backlog and self._read is None:
+        if self._drops_events and self._read is None:
             while self._client._read(self._feed) is not None:
                 self._has_dropped_events = True
         if self._fork is not None:

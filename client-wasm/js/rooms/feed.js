@@ -44,6 +44,12 @@ export const EVENT_TYPES = [
 ];
 /** The key of a feed's subscription, for the feed of several rooms that it is a part of. */
 export const WATCH = Symbol("rollcall.watch");
+/** The key of a method like `on`, whose handler does not count as a reader of the application. */
+export const OBSERVE = Symbol("rollcall.observe");
+/** The key of the method that notes a reader of the application. */
+export const START_READER = Symbol("rollcall.startReader");
+/** The key of the method that fixes the iterator's start, without reading an event. */
+export const START_ITERATOR = Symbol("rollcall.startIterator");
 
 /** @type {WeakMap<Requester, Set<(room: string, revision: number) => void>>} */
 const OBSERVERS = new WeakMap();
@@ -90,6 +96,8 @@ export class Feed {
   /** It is `#reader` from the drop of a declined backlog until the first `next`. */
   #iterator;
   #backlog = new Backlog();
+  /** Whether the backlog is declined, and waits for the first reader. */
+  #isDropDue;
   #store;
   #reloader;
   /** The gaps that the reloader knows. */
@@ -119,17 +127,11 @@ export class Feed {
   /**
    * @param {Requester} client
    * @param {Target} target
-   * @param {Subscription & { isIterated?: () => boolean }} subscription
+   * @param {Subscription} subscription
    * @param {Membership} [membership] The registration of a joined room, which ends together with the feed.
    * @param {Holder} [holder]
    */
-  constructor(
-    client,
-    target,
-    { watch, live, snapshot, state, filter, backlog, skipsRepair, isIterated },
-    membership,
-    holder,
-  ) {
+  constructor(client, target, { watch, live, snapshot, state, filter, backlog, skipsRepair }, membership, holder) {
     this.#client = client;
     this.#target = target;
     this.#membership = membership;
@@ -158,8 +160,7 @@ export class Feed {
       };
     }
     bindHandle(this, ["name", "state", "cursor", "recovered", "truncated"]);
-    // The readers that start in this task still get every event.
-    if (!backlog) setTimeout(() => this.#dropBacklog(this.#isIterated || isIterated?.()));
+    this.#isDropDue = !backlog;
     this.#follow().catch((error) => this.#fail(error));
   }
 
@@ -201,7 +202,22 @@ export class Feed {
   on(type, handler) {
     const off = this.#handlers.add(type, handler);
     if (type === "message") queueMicrotask(() => this.#flushBacklog());
+    this[START_READER]();
     return off;
+  }
+
+  /**
+   * @param {string} type
+   * @param {Handler} handler
+   */
+  [OBSERVE](type, handler) {
+    this.#handlers.add(type, handler);
+  }
+
+  [START_READER]() {
+    // The other readers that start in this task still get every event.
+    if (this.#isDropDue) setTimeout(() => this.#dropBacklog());
+    this.#isDropDue = false;
   }
 
   /** @param {unknown} [options] */
@@ -274,13 +290,18 @@ export class Feed {
     };
   }
 
-  next() {
+  [START_ITERATOR]() {
     if (this.#iterator === this.#reader) {
       const watch = this.#reader.watch.fork();
       this.#iterator = new Reader(watch, new Roster(this.#prefix, this.#membership?.username, watch));
       this.#error = this.#endedBy;
     }
     this.#isIterated = true;
+    this[START_READER]();
+  }
+
+  next() {
+    this[START_ITERATOR]();
     const read = () => this.#read();
     return (this.#reading = this.#reading.then(read, read));
   }
@@ -394,10 +415,9 @@ export class Feed {
     return this.#backlog.isFull || (this.#reader.watch.recovered !== undefined && !this.#handlers.has(event.type));
   }
 
-  /** @param {boolean} [isIterated] */
-  #dropBacklog(isIterated) {
+  #dropBacklog() {
     if (this.#backlog.phase === "waiting") this.#backlog.close();
-    if (isIterated) return;
+    if (this.#isIterated) return;
     this.#iterator.watch.detach();
     this.#iterator = this.#reader;
   }

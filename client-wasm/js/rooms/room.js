@@ -1,7 +1,7 @@
 // Joining a room: a feed combined with a shared registration.
 
 import { checkFlag, checkHistory, invalid, readOptions, toName, usernameIn, warnOnce } from "../common/arguments.js";
-import { Feed } from "./feed.js";
+import { Feed, OBSERVE } from "./feed.js";
 import { Membership, leftError } from "./membership.js";
 import { retryForbidden, subjectOf } from "./requests.js";
 import { readStateOptions } from "../common/state_prefixes.js";
@@ -144,8 +144,8 @@ function warnOfLargeRoster(room, size) {
     );
   };
   add(0);
-  room.on("joined", () => add(1));
-  room.on("left", () => add(-1));
+  room[OBSERVE]("joined", () => add(1));
+  room[OBSERVE]("left", () => add(-1));
 }
 
 export class Room extends Feed {
@@ -168,7 +168,7 @@ export class Room extends Feed {
     this.#client = client;
     this.#name = name;
     this.#membership = membership;
-    this.on("error", (error) => {
+    this[OBSERVE]("error", (error) => {
       if ("code" in error) this.#endedBy = error;
     });
     warnOfLargeRoster(this, subscription.snapshot.users.length);

@@ -3,7 +3,7 @@
 
 import { failure, invalid, toName, toNames } from "../common/arguments.js";
 import { inChunks } from "../common/counts.js";
-import { EVENT_TYPES, Feed, WATCH, readPage } from "./feed.js";
+import { EVENT_TYPES, Feed, OBSERVE, START_ITERATOR, START_READER, WATCH, readPage } from "./feed.js";
 import { bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 import { retryForbidden } from "./requests.js";
@@ -66,6 +66,7 @@ export class RoomsFeed {
   #reading = Promise.resolve();
   /** @type {Promise<unknown>} The last change of the rooms. */
   #changing = Promise.resolve();
+  #hasHadHandler = false;
   #isIterated = false;
   #isDispatching = false;
   /** @type {Failure | undefined} Why the rooms can no longer change. */
@@ -165,6 +166,7 @@ export class RoomsFeed {
    */
   on(type, handler) {
     const off = this.#handlers.add(type, handler);
+    this.#hasHadHandler = true;
     for (const part of this.#parts) this.#forward(part);
     if (type === "lost") queueMicrotask(() => this.#flushLosses());
     return () => {
@@ -190,6 +192,8 @@ export class RoomsFeed {
   }
 
   next() {
+    // The first result may be a refused room, for which no part is read.
+    if (!this.#isIterated) for (const feed of this.#feeds) feed[START_ITERATOR]();
     this.#isIterated = true;
     const read = () => this.#read();
     return (this.#reading = this.#reading.then(read, read));
@@ -297,11 +301,8 @@ export class RoomsFeed {
    * @param {boolean} hasUser
    */
   #attach(subscription, rooms, hasUser) {
-    const feed = new Feed(this.#client, undefined, {
-      ...subscription,
-      skipsRepair: this.#settings.isCounting,
-      isIterated: () => this.#isIterated,
-    });
+    const feed = new Feed(this.#client, undefined, { ...subscription, skipsRepair: this.#settings.isCounting });
+    if (this.#isIterated) feed[START_ITERATOR]();
     /** @type {Part} */
     const part = { feed, rooms: new Set(rooms), removed: new Set(), hasUser, stops: new Map() };
     this.#parts.add(part);
@@ -309,13 +310,13 @@ export class RoomsFeed {
       this.#partOf.set(room, part);
       this.#lost.delete(room);
     }
-    feed.on("lost", (event) => {
+    feed[OBSERVE]("lost", (event) => {
       const loss = /** @type {Loss} */ (event);
       if (!part.rooms.has(loss.room)) return;
       this.#forget(part, loss.room);
       this.#lose(loss);
     });
-    feed.on("error", (error) => this.#handleEnd(part, /** @type {Failure} */ (error)));
+    feed[OBSERVE]("error", (error) => this.#handleEnd(part, /** @type {Failure} */ (error)));
     this.#forward(part);
   }
 
@@ -324,6 +325,7 @@ export class RoomsFeed {
    * @param {Part} part
    */
   #forward({ feed, removed, stops }) {
+    if (this.#hasHadHandler) feed[START_READER]();
     for (const type of EVENT_TYPES) {
       if (type === "lost" || type === "error" || this.#handlers.has(type) === stops.has(type)) continue;
       stops.get(type)?.();

@@ -26,8 +26,8 @@ export interface ReadOptions {
   /** Resume after this `cursor` or revision. Check `recovered` for a gap. */
   since?: string | number | null | undefined;
   /**
-   * With `false`, the handle does not keep 1,024 events for readers that may start later. Add handlers or iterate before
-   * the next `await`: a later reader starts with the events after its call, without `history`.
+   * With `false`, the handle keeps up to 1,024 events only until its first reader (any `on` or iteration) starts. Add the
+   * other readers in the same task: a later one starts with the events after its call, without `history`.
    */
   backlog?: boolean | undefined;
 }
