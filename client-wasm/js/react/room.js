@@ -27,7 +27,8 @@ export class RoomResults {
     const last = this.#last;
     if (last?.snapshot === snapshot) return last.result;
     const { members, messages, status, error, truncated, handle, hasOlder, hasNewer, keys } = snapshot;
-    const { state, pendingKeys, revision, overlay } = keys;
+    const { pendingKeys, revision, overlay } = keys;
+    const state = keys.state();
     const shown = { members, messages, status, error, state, truncated, handle, hasOlder, hasNewer };
     /** @type {RoomState["revisionOf"]} */
     const revisionOf =

@@ -1,4 +1,4 @@
-// The room state that React renders. It follows a handle key by key, and copies all keys only for a snapshot.
+// The room state that React renders. It follows a handle key by key, and copies all keys only if they are read.
 
 import { compareCodePoints } from "../common/values.js";
 
@@ -6,8 +6,10 @@ import { compareCodePoints } from "../common/values.js";
 /** @import { RoomState } from "rollcall-client/react" */
 /** @typedef {{ key: string, value: any, revision: number }} Entry */
 /**
- * An immutable state, which all components share. `overlay` adds the pending writes, and copies only at its first call.
- * @typedef {Pick<RoomState, "state" | "pendingKeys"> & {
+ * An immutable state, which all components share. `overlay` adds the pending writes to `state`. Each of the two builds
+ * its object at its first call.
+ * @typedef {Pick<RoomState, "pendingKeys"> & {
+ *   state: () => RoomState["state"],
  *   revision: (key: string) => number,
  *   overlay: () => RoomState["state"],
  * }} StateSnapshot
@@ -118,9 +120,12 @@ export class StateCopy {
 /** @param {Entry[]} current */
 function copyEntries(current) {
   const entries = current.slice();
-  // The object has no prototype, because users choose the keys.
-  const state = Object.create(null);
-  for (const { key, value } of entries) state[key] = value;
+  const state = once(() => {
+    // The object has no prototype, because users choose the keys.
+    const copy = Object.create(null);
+    for (const { key, value } of entries) copy[key] = value;
+    return copy;
+  });
   return { state, revision: (/** @type {string} */ key) => find(entries, key)?.revision ?? 0 };
 }
 
@@ -129,17 +134,24 @@ function copyEntries(current) {
  * @param {ReadonlyMap<string, any>} writes
  */
 function createOverlay(state, writes) {
-  let merged = writes.size === 0 ? state : undefined;
-  const merge = () => {
+  if (writes.size === 0) return state;
+  return once(() => {
+    const confirmed = state();
     const copy = Object.create(null);
-    for (const key of Object.keys(state)) copy[key] = state[key];
+    for (const key of Object.keys(confirmed)) copy[key] = confirmed[key];
     for (const [key, value] of writes) {
       if (value === undefined) delete copy[key];
       else copy[key] = value;
     }
     return copy;
-  };
-  return () => (merged ??= merge());
+  });
+}
+
+/** @param {() => RoomState["state"]} build */
+function once(build) {
+  /** @type {RoomState["state"] | undefined} */
+  let built;
+  return () => (built ??= build());
 }
 
 /**
@@ -169,4 +181,4 @@ function positionOf(entries, key) {
 
 const NO_ENTRIES = copyEntries([]);
 /** @type {StateSnapshot} */
-export const NO_STATE = { ...NO_ENTRIES, pendingKeys: [], overlay: () => NO_ENTRIES.state };
+export const NO_STATE = { ...NO_ENTRIES, pendingKeys: [], overlay: NO_ENTRIES.state };
