@@ -1,4 +1,5 @@
-// What the garbage collector must be able to free. main.rs starts the server, and passes `--expose-gc`.
+// What the garbage collector must be able to free, and what the client must not buffer, copy or parse twice. main.rs
+// starts the server, and passes `--expose-gc`.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -167,7 +168,7 @@ test("a handle without backlog keeps no events, and starts late readers now", as
   const room = await client.join("hall", { ...lean, state: true });
   const early = [handled(room), handled(await client.listen(["hall"], lean))];
   const unread = [await client.listen("hall", lean), await client.listen(["hall"], lean)];
-  await client.notifications(lean);
+  for (const handle of [sender, ...unread, await client.notifications(lean)]) handle.on("error", assert.fail);
   assert.deepEqual(await buffers(), { of: 6, open: 0 });
   await sender.send("live");
   for (const first of early) assert.deepEqual(await first(2), ["old", "live"]);
@@ -178,6 +179,42 @@ test("a handle without backlog keeps no events, and starts late readers now", as
   await sender.send("new");
   assert.deepEqual(await Promise.all(late), [["new"], ["new"], "new", "new", "new"]);
   await assert.rejects(client.listen("hall", { backlog: 0 }), { code: "invalid_argument", field: "backlog" });
+});
+
+test("a declined backlog waits for the first reader", async (context) => {
+  const { client, buffers } = await connectCounting(context);
+  const sender = await client.join("hall");
+  const { revision: since } = await sender.send("first");
+  await sender.send("old");
+  const lean = { history: 1, backlog: false };
+  const open = () => [
+    client.join("hall", lean),
+    client.listen("hall", lean),
+    client.listen(["hall"], lean),
+    client.listen("hall", { since, backlog: false }),
+  ];
+  const handles = await Promise.all([...open(), ...open()]);
+  await setTimeout();
+  const firsts = handles.map((handle) => handled(handle)(1).then(([data]) => data));
+  firsts.push(...handles.slice(4).map(nextMessage));
+  await sender.send("new");
+  assert.deepEqual(await Promise.all(firsts), Array(12).fill("old"));
+  await Promise.all([sender, ...handles.slice(4)].map((handle) => handle.leave()));
+  assert.deepEqual(await buffers(), { of: 9, open: 0 });
+});
+
+test("a late iterator that starts with a refused room misses no later message", async (context) => {
+  const { client } = await connectCounting(context);
+  const sender = await client.join("hall");
+  const feed = await client.listen(["hall", "secret"], { partial: true, backlog: false });
+  const received = handled(feed);
+  await setTimeout();
+  assert.equal((await feed.next()).value.type, "lost");
+  await sender.send("between");
+  await received(1);
+  const reading = nextMessage(feed);
+  await sender.send("after");
+  assert.equal(await reading, "between");
 });
 
 test("a slow iterator that started at once, and a handle with a backlog, lose nothing", async (context) => {
@@ -199,13 +236,83 @@ test("the hooks, unread counts and AI readers decline the backlog", async (conte
   const { client, buffers } = await connectCounting(context);
   const connection = new Connection(client, {});
   context.after(connection.subscribe(() => {}));
-  const sources = [{ room: "hall", as: "ann" }, { room: "hall" }, {}, { kind: "feed", options: {} }];
+  const sources = [{ room: "hall", as: "ann" }, { room: "hall", state: true }, {}, { kind: "feed", options: {} }];
   const feeds = sources.map((source, at) => connection.feed(String(at), { ...source, history: 0 }));
   const handles = await Promise.all(feeds.map((feed) => feed.run(async (handle) => handle)));
   await handles[3].add("hall");
   await client.unread(["hall"], { markers: "read" });
   await RunFeed.open(client, "hall");
   assert.deepEqual(await buffers(), { of: 7, open: 0 });
+});
+
+/** The store behind the hooks of a room with state. */
+async function openBoard(context) {
+  const { client } = await connectCounting(context);
+  const connection = new Connection(client, {});
+  context.after(connection.subscribe(() => {}));
+  const feed = connection.feed("board", { room: "read", as: "ann", history: 0, state: true });
+  await new Promise((onChange) => feed.subscribe({ onChange }));
+  return { feed, state: await feed.run(async ({ state }) => state) };
+}
+
+test("a task's first write is published at once, and its later ones together", async (context) => {
+  const { feed, state } = await openBoard(context);
+  const published = [];
+  feed.subscribe({ onChange: () => published.push(feed.read().keys.pendingKeys.length) });
+  const writes = Array.from({ length: 10 }, (_, at) => state.set(`burst/${at}`, at));
+  assert.deepEqual(published, [1]);
+  await undefined;
+  assert.deepEqual(published, [1, 10]);
+  await Promise.all(writes);
+});
+
+test("the hook for one key builds no object of all keys, and snapshots stay immutable", async (context) => {
+  const { feed, state } = await openBoard(context);
+  async function confirm(key, value) {
+    const confirmed = Promise.withResolvers();
+    const stop = feed.subscribe({ key, onChange: () => feed.readKey(key).isPending || confirmed.resolve() });
+    await Promise.all([state.set(key, value), confirmed.promise]);
+    stop();
+    return feed.read().keys;
+  }
+  await confirm("untouched", 0);
+  const { mock } = context.mock.method(Object, "create");
+  const snapshots = [await confirm("card", 1), await confirm("card", 2)];
+  const copies = () => mock.calls.filter(({ result }) => "untouched" in result).length;
+  assert.equal(copies(), 0);
+  for (const [at, keys] of snapshots.entries())
+    assert.deepEqual([keys.state().card, keys.overlay().card], [at + 1, at + 1]);
+  assert.equal(copies(), 2);
+});
+
+test("the data of a message and of a single set is parsed once", async (context) => {
+  const { client } = await connectCounting(context);
+  const room = await client.join("read", { state: true });
+  const { mock } = context.mock.method(JSON, "parse");
+  const writes = {
+    message: (data) => room.send(data),
+    state: (set) => client.commit({ by: "ann", changes: [{ room: "read", key: "parsed", set }] }),
+  };
+  for (const [type, write] of Object.entries(writes)) {
+    const marker = randomUUID();
+    const arriving = new Promise((resolve) => room.on(type, resolve));
+    const [{ data, value }] = await Promise.all([arriving, write({ marker })]);
+    assert.deepEqual(data ?? value, { marker });
+    assert.equal(mock.calls.filter(({ arguments: [text] }) => text.includes(marker)).length, 1, type);
+  }
+});
+
+test("a handler and a waiting iterator each get their own copy of the data", async (context) => {
+  const { client } = await connectCounting(context);
+  const room = await client.join("hall");
+  const received = handled(room);
+  for (const [at, data] of [{ list: [1] }, null, new Uint8Array([0, 255]), "text"].entries()) {
+    const reading = nextMessage(room);
+    await room.send(data);
+    const copies = [(await received(at + 1))[at], await reading];
+    assert.deepEqual(copies, [data, data]);
+    if (data instanceof Object) assert.notEqual(copies[0], copies[1]);
+  }
 });
 
 test("the module refers to no closure after its clients have closed", async () => {

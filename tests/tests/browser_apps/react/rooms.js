@@ -194,7 +194,7 @@ async function sharedSnapshots({ hooks }) {
   await isSettled(hooks);
   const before = hooks.board;
   const { optimistic } = before.handle.state;
-  // A snapshot reads each key that has changed, so the reads count the copying.
+  // Each write reads only its own key, however many others are pending.
   const { get } = optimistic;
   let reads = 0;
   optimistic.get = (key) => (reads++, get(key));
