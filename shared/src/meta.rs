@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use serde_json::value::RawValue;
 
 use crate::json::{self, Fault, Json};
 use crate::limits;
@@ -88,7 +87,7 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
             return Err(invalid);
         }
         let Some(compact) = compact else { return Ok(self) };
-        serde_json::from_str::<&RawValue>(&compact).map_err(|_| invalid)?;
+        serde_json::from_str::<de::IgnoredAny>(&compact).map_err(|_| invalid)?;
         Ok(Self(Arc::from(compact)))
     }
 

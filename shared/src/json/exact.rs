@@ -1,14 +1,14 @@
 //! Reads application JSON for Rust programs. `serde_json` checks the syntax, but its own conversions fail in two ways:
-//! they round the last digits of some floats, and a `Value` treats the key [`RAW_VALUE_KEY`] as an instruction.
+//! they round the last digits of some floats, and a `Value` treats the key [`RAW_VALUE_KEY`] as an instruction. Its
+//! newer versions also refuse that key in a `RawValue`, so this module splits arrays and objects itself.
 //!
 //! Its `float_roundtrip` feature is no remedy. Cargo would enable it in servers too, which would then refuse stored
 //! metadata with a number that rounds up to infinity.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{self, DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeSeed, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;
 use serde_json::{Error, Number, Value};
@@ -46,8 +46,8 @@ impl<'a> Verbatim<'a> {
 
 impl Serialize for Verbatim<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let raw: &RawValue = serde_json::from_str(self.text).map_err(ser::Error::custom)?;
         if self.depth < MAX_DEPTH && has_raw_value_key(self.text) {
+            Text::root(self.text).map_err(ser::Error::custom)?;
             let child = |text| Self { text, depth: self.depth + 1 };
             if let Some(items) = super::items(self.text) {
                 return to.collect_seq(items.into_iter().map(child));
@@ -56,7 +56,7 @@ impl Serialize for Verbatim<'_> {
                 return to.collect_map(members.into_iter().map(|(key, text)| (key, child(text))));
             }
         }
-        raw.serialize(to)
+        serde_json::from_str::<&RawValue>(self.text).map_err(ser::Error::custom)?.serialize(to)
     }
 }
 
@@ -86,25 +86,37 @@ struct Text<'a> {
 
 impl<'a> Text<'a> {
     fn root(text: &'a str) -> Result<Self, Error> {
-        Ok(Self { text: serde_json::from_str::<&RawValue>(text)?.get(), depth: 0 })
+        serde_json::from_str::<IgnoredAny>(text)?;
+        Ok(Self { text: text.trim(), depth: 0 })
     }
 
-    fn child(self, raw: &'a RawValue) -> Result<Self, Error> {
+    fn child(self, text: &'a str) -> Result<Self, Error> {
         if self.depth == MAX_DEPTH {
             return Err(Error::custom(format_args!("nested deeper than {MAX_DEPTH} levels")));
         }
-        Ok(Self { text: raw.get(), depth: self.depth + 1 })
+        Ok(Self { text, depth: self.depth + 1 })
     }
 
     fn value(self) -> Result<Value, Error> {
         if self.text.starts_with('{') {
-            let members: BTreeMap<String, &RawValue> = serde_json::from_str(self.text)?;
-            members.into_iter().map(|(key, raw)| Ok((key, self.child(raw)?.value()?))).collect()
+            let members = self.members()?.0.into_iter();
+            members.map(|(key, text)| Ok((key.into_owned(), self.child(text)?.value()?))).collect()
         } else if self.text.starts_with('[') {
-            let items: Vec<&RawValue> = serde_json::from_str(self.text)?;
-            items.into_iter().map(|raw| self.child(raw)?.value()).collect()
+            self.children()?.into_iter().map(|text| self.child(text)?.value()).collect()
         } else {
             self.number().map_or_else(|| serde_json::from_str(self.text), |it| Ok(it.into()))
+        }
+    }
+
+    fn members(self) -> Result<Object<'a>, Error> {
+        Object::read(self.text).map_err(|fault| Error::custom(fault.into_parts().1))
+    }
+
+    /// The items of an array, or the values of an object.
+    fn children(self) -> Result<Vec<&'a str>, Error> {
+        match super::items(self.text) {
+            Some(items) => Ok(items),
+            None => Ok(self.members()?.0.into_iter().map(|(_, text)| text).collect()),
         }
     }
 
@@ -123,10 +135,6 @@ impl<'a> Text<'a> {
     fn parser(self) -> serde_json::Deserializer<serde_json::de::StrRead<'a>> {
         serde_json::Deserializer::from_str(self.text)
     }
-
-    fn nested<T>(self, inner: T) -> Nested<'a, T> {
-        Nested { parent: self, inner }
-    }
 }
 
 /// Leaves these types to `serde_json`, because they contain no float.
@@ -143,7 +151,8 @@ impl<'a> Deserializer<'a> for Text<'a> {
 
     fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
         if self.text.starts_with(['{', '[']) {
-            return self.parser().deserialize_any(self.nested(visitor));
+            let children = Children { parent: self, texts: self.children()?.into_iter() };
+            return self.parser().deserialize_any(Nested { children, inner: visitor });
         }
         match self.number() {
             Some(number) => number.deserialize_any(visitor),
@@ -199,17 +208,24 @@ impl<'a> Deserializer<'a> for Text<'a> {
 
 /// Wraps the visitor or the accessor of an array or object, so that each item or member is read as a [`Text`].
 struct Nested<'a, T> {
-    parent: Text<'a>,
+    children: Children<'a>,
     inner: T,
 }
 
-impl<'a, T> Nested<'a, T> {
-    fn read<S, E>(&self, seed: S, raw: &'a RawValue) -> Result<S::Value, E>
+/// The items or values that are still to be read.
+struct Children<'a> {
+    parent: Text<'a>,
+    texts: std::vec::IntoIter<&'a str>,
+}
+
+impl<'a> Children<'a> {
+    fn read_next<S, E>(&mut self, seed: S) -> Result<S::Value, E>
     where
         S: DeserializeSeed<'a>,
         E: de::Error,
     {
-        self.parent.child(raw).and_then(|text| seed.deserialize(text)).map_err(|error| {
+        let text = self.texts.next().ok_or_else(|| E::custom("expected a value"))?;
+        self.parent.child(text).and_then(|text| seed.deserialize(text)).map_err(|error| {
             // The parent adds its own position, because this one is relative to the child.
             let position = format!(" at line {} column {}", error.line(), error.column());
             E::custom(error.to_string().trim_end_matches(&position))
@@ -225,11 +241,11 @@ impl<'a, V: Visitor<'a>> Visitor<'a> for Nested<'a, V> {
     }
 
     fn visit_seq<A: SeqAccess<'a>>(self, items: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_seq(self.parent.nested(items))
+        self.inner.visit_seq(Nested { children: self.children, inner: items })
     }
 
     fn visit_map<A: MapAccess<'a>>(self, members: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_map(self.parent.nested(members))
+        self.inner.visit_map(Nested { children: self.children, inner: members })
     }
 }
 
@@ -240,7 +256,7 @@ impl<'a, A: SeqAccess<'a>> SeqAccess<'a> for Nested<'a, A> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_element()?.map(|raw| self.read(seed, raw)).transpose()
+        self.inner.next_element()?.map(|IgnoredAny| self.children.read_next(seed)).transpose()
     }
 }
 
@@ -255,8 +271,8 @@ impl<'a, A: MapAccess<'a>> MapAccess<'a> for Nested<'a, A> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'a>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        let raw = self.inner.next_value()?;
-        self.read(seed, raw)
+        self.inner.next_value::<IgnoredAny>()?;
+        self.children.read_next(seed)
     }
 }
 
