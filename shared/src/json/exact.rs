@@ -1,5 +1,5 @@
 //! Reads application JSON for Rust programs. `serde_json` checks the syntax, but its own conversions fail in two ways:
-//! they round the last digits of some floats, and a `Value` treats the key [`RAW_VALUE_KEY`] as an instruction. Its
+//! they round the last digits of some floats, and a `Value` treats the key `RAW_VALUE_KEY` as an instruction. Its
 //! newer versions also refuse that key in a `RawValue`, so this module splits arrays and objects itself.
 //!
 //! Its `float_roundtrip` feature is no remedy. Cargo would enable it in servers too, which would then refuse stored
