@@ -198,6 +198,7 @@ class Values(Base):
         readers = [asyncio.create_task(take(it, 1)) for it in sources]
         await self.client.publish("new", room="patient")
         self.assertEqual([it.data for (it,) in await asyncio.gather(*readers)], ["old"] * 6)
+        self.assertEqual([it.data for it in await take(sources[0], 2)], ["live", "new"])
         self.assertEqual(len(handles[0]._feed.waiting), 0)
 
     async def test_a_program_may_keep_its_own_attributes_on_a_room(self):

@@ -395,7 +395,8 @@ pub fn serialize<T: Json, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::E
 /// Deserializes a `Json` value through serde; the inverse of [`serialize`].
 ///
 /// # Errors
-/// Any error of the deserializer, or a [`Fault`] converted to its error type.
+/// Any error of the deserializer, or a [`Fault`] converted to its error type. Newer versions of `serde_json` refuse
+/// the key `$serde_json::private::RawValue` here.
 pub fn deserialize<'de, T: Json, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     let text = Box::<RawValue>::deserialize(from)?;
     T::read(text.get()).map_err(|fault| de::Error::custom(fault.into_parts().1))

@@ -108,7 +108,8 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
     /// `User` or `Change`.
     ///
     /// # Errors
-    /// The JSON does not match `T`. Other clients can send any JSON, so do not unwrap the result.
+    /// The JSON does not match `T`. Other clients can send any JSON, so do not unwrap the result. A `Value` refuses or
+    /// misreads the key `$serde_json::private::RawValue`.
     pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         json::exact::parse(&self.0)
     }

@@ -392,7 +392,8 @@ class Rollcall(BaseClient):
         With `"summary"`, messages have `reaction_summary` instead of all names.
         With `presence=False`, others see this member, but it receives no `members` and no presence events.
         With `backlog=False`, the handle keeps up to 1,024 events only until its first reader (any `on` or iteration)
-        starts. Start the others, or create their tasks, before the next `await`: a later one gets no `history`.
+        starts. Start the others before the next `await`, or in tasks that read the handle directly: a later one gets
+        no `history`.
         """
         room, exact = arguments.name_part("room", room), exact or state or state_prefixes is not None
         wanted = reading(history, state, state_prefixes, reactions)
