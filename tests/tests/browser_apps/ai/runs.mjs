@@ -63,6 +63,7 @@ test("the entry imports neither client", () => {
   assert.deepEqual(names.filter((name) => !name.startsWith("./ai")).sort(), [
     "./common/arguments.js",
     "./common/values.js",
+    "./common/without_backlog.js",
     "ai",
   ]);
 });
