@@ -43,7 +43,8 @@ mod tests {
     #[test]
     fn a_damaged_or_oversized_message_is_not_inflated() {
         let packed = |bytes| {
-            let (text, mut packed) = (vec![b'a'; bytes], Vec::new());
+            let text = vec![b'a'; bytes];
+            let mut packed = Vec::new();
             ZlibEncoder::new(&text[..], Compression::fast()).read_to_end(&mut packed).unwrap();
             packed
         };

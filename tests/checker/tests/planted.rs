@@ -61,7 +61,8 @@ fn explore(fault: Fault, name: &str) -> Option<(usize, String)> {
 fn run_walks(fault: Fault, name: &str, walks: Range<u64>) -> Option<(u64, String)> {
     let model = model(fault, name);
     let first = model.init_states().pop()?;
-    let (next, found) = (AtomicU64::new(walks.start), Mutex::new(None));
+    let next = AtomicU64::new(walks.start);
+    let found = Mutex::new(None);
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
