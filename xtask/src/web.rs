@@ -4,6 +4,7 @@
 //! module builds the npm package.
 
 mod bundle;
+mod names;
 mod released;
 mod syntax;
 

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use tree_sitter::Node;
 
-use super::Files;
 use super::syntax::{Script, children};
+use super::{Files, names};
 use crate::process::Result;
 
 pub(super) struct Bundler<'a> {
@@ -68,6 +68,7 @@ impl<'a> Bundler<'a> {
         self.modules.insert(file.to_owned(), None);
         let source = self.sources.get(file).ok_or_else(|| format!("{file} does not exist"))?;
         let script = Script::parse(file, str::from_utf8(source)?)?.minify()?;
+        let script = Script::parse(file, &names::shorten(&script))?;
         let (mut module, mut bindings, mut copied) = (Module::default(), String::new(), 0);
         for statement in script.statements() {
             if !matches!(statement.kind(), "import_statement" | "export_statement") {
