@@ -10,6 +10,7 @@ from uuid import UUID
 
 import suite
 from rollcall import Publication, Rollcall, RollcallError, SyncRollcall
+from rollcall._feed import MOST_WAITING
 
 
 def handled(handle, *types):
@@ -200,6 +201,21 @@ class Values(Base):
         self.assertEqual([it.data for (it,) in await asyncio.gather(*readers)], ["old"] * 6)
         self.assertEqual([it.data for it in await take(sources[0], 2)], ["live", "new"])
         self.assertEqual(len(handles[0]._feed.waiting), 0)
+
+    async def test_a_declined_backlog_that_has_overflowed_leaves_one_subscription(self):
+        room = await self.client.join("overflow", as_="ann", backlog=False)
+        witness = handled(await self.client.listen("overflow", backlog=False), "message")
+        count = MOST_WAITING + 10
+        for start in range(0, count, 100):
+            batch = range(start, min(start + 100, count))
+            await asyncio.gather(*(self.client.publish(it, room="overflow") for it in batch))
+        sent = [it.data for it in await take(witness, count)]
+        messages = handled(room, "message")
+        self.assertEqual([it.data for it in await take(messages, count)], sent)
+        late = asyncio.ensure_future(anext(room))
+        await room.send("new")
+        self.assertEqual([(await it).data for it in (messages.get(), late)], ["new", "new"])
+        self.assertEqual(len(list(self.client._session._feeds)), 2)
 
     async def test_a_program_may_keep_its_own_attributes_on_a_room(self):
         room = await self.client.join("own", as_="ann", state=True)

@@ -514,6 +514,7 @@ class Listener:
         if self._subscription is not None:
             self._live_cursor = (self._fork or self._feed).head
         if self._drops_events and self._read is None:
+            self._adopt_fork()
             while self._client._read(self._feed) is not None:
                 self._has_dropped_events = True
         if self._fork is not None:
@@ -521,6 +522,18 @@ class Listener:
                 pass  # Its changes have reached the live view through the tap.
         elif self._subscription is not None and self._subscription._feed.is_paused:
             self._fork = self._client._fork(self._subscription._feed, self._notify)
+
+    def _adopt_fork(self) -> None:
+        """Without a backlog, nobody reads the paused subscription, so its fork replaces it."""
+        if self._fork is None or self._subscription is None:
+            return
+        paused, fork = self._feed, self._fork
+        fork.since = paused.since
+        fork.gaps += paused.gaps
+        self._feed = self._subscription._feed = fork
+        self._fork = None
+        self._has_dropped_events = True
+        self._client._end_subscription(paused)
 
     def _announce(self, change: object) -> None:
         if isinstance(change, Message) and change.store and change.to is None and change.user is None:
