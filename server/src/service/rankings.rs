@@ -200,7 +200,10 @@ mod tests {
             assert!(rankings.request(key.to_string(), String::new).is_some());
         }
         assert!(rankings.shared("a".to_owned(), String::new).await.is_err());
-        read(&rankings, "0").await;
+        // A pending scan would stay, so wait for all of them.
+        for key in 0..MAX_SHARED {
+            read(&rankings, &key.to_string()).await;
+        }
         assert_eq!(read(&rankings, "a").await, "quick");
         assert_eq!(count(), MAX_SHARED);
         advance(IN_USE).await;
