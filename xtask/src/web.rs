@@ -184,7 +184,10 @@ fn bindings(module: &Path) -> Result<Files> {
     // WebAssembly module themselves.
     let (types, _loading) = types.ok_or("wasm-bindgen's types do not end in those of loading")?;
     let types = types.into();
-    let edits = GROWTH_CHECKS.into_iter().chain([LONG_STRINGS, DEBUG_STRINGS]).chain(LOADING);
+    let edits = GROWTH_CHECKS
+        .into_iter()
+        .chain([LONG_STRINGS, DEBUG_STRINGS, OPAQUE_EXPORTS])
+        .chain(LOADING);
     let mut edits: Vec<_> = edits.map(|(from, to)| (from.to_owned(), to.to_owned())).collect();
     let mut names = BTreeSet::new();
     for import in output.wasm_mut().imports.iter_mut() {
@@ -223,6 +226,14 @@ const LONG_STRINGS: (&str, &str) = ("offset < len", "offset < len && len < 8192"
 
 /// Only a panic formats a JavaScript value, which does not justify the size of the bindings' formatter.
 const DEBUG_STRINGS: (&str, &str) = ("debugString(arg1)", "String(arg1)");
+
+/// The V8 of Node.js 22 inlines calls into the module, and aborts the process if it has to deoptimize the caller during
+/// one that returns an object. It does not inline through a proxy.
+const OPAQUE_EXPORTS: (&str, &str) = (
+    "instance.exports",
+    "Object.fromEntries(Object.entries(instance.exports).map(([name, it]) => \
+     [name, typeof it === 'function' ? new Proxy(it, {}) : it]))",
+);
 
 /// Creates the text codecs with the module's instance, because Jest's jsdom environment has none during the import.
 /// The loader always passes bytes.

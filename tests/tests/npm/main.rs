@@ -76,6 +76,16 @@ async fn state_bytes_and_errors_work_in_node() {
 }
 
 #[tokio::test]
+async fn node_survives_a_deoptimization_during_a_call_into_the_module() {
+    let server = Server::with(&["--heartbeat-ms", "120000"]);
+    let mut node = Command::new(command("node").as_std().get_program());
+    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/deoptimization.mjs"));
+    let output = node.env("SERVER", server.url()).kill_on_drop(true).output().await;
+    let output = output.expect("node starts");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[tokio::test]
 async fn the_samples_of_the_moderation_guide_are_safe() {
     let guide = include_str!("../../../docs/guides/moderation.md");
     let rule =
