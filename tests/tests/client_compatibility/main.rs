@@ -100,27 +100,39 @@ async fn the_yjs_editor_compiles_and_works() {
     run(project.path(), "f04dab1a", "editor.js", &[]).await;
 }
 
-/// One test has all of these programs, so that the compiler reads the declarations of their libraries once.
 #[tokio::test]
 async fn the_programs_of_bccc726c_work_with_released_packages_and_the_current_one() {
-    let project = project_with_peer_dependencies();
-    let (project, release) = (project.path(), "bccc726c");
-    let files = ["check.ts", "program.ts", "backend.ts", "editor.ts", "chat.ts", "app.tsx"];
-    // The declarations of the AI SDK need those of Node.js, which are not installed.
-    compile(project, release, &files, &["--skipLibCheck"]).await;
-    for package in PACKAGED {
-        install_package(package, project);
-    }
-
-    run(project, release, "render.mjs", &[]).await;
+    let project = project_of_bccc726c(&["program.ts", "backend.ts", "app.tsx"]).await;
+    run(project.path(), "bccc726c", "render.mjs", &[]).await;
     for package in PACKAGED.into_iter().chain([CURRENT]) {
         for program in ["program.js", "backend.js"] {
-            run(project, release, program, &[package]).await;
+            run(project.path(), "bccc726c", program, &[package]).await;
         }
     }
-    for program in ["editor.js", "chat.js"] {
-        run_in_pairs(project, release, program, &PACKAGED).await;
+}
+
+#[tokio::test]
+async fn the_editor_of_bccc726c_works_between_released_packages_and_the_current_one() {
+    let project = project_of_bccc726c(&["editor.ts"]).await;
+    run_in_pairs(project.path(), "bccc726c", "editor.js", &PACKAGED).await;
+}
+
+#[tokio::test]
+async fn the_ai_chat_of_bccc726c_works_between_released_packages_and_the_current_one() {
+    let project = project_of_bccc726c(&["chat.ts"]).await;
+    run_in_pairs(project.path(), "bccc726c", "chat.js", &PACKAGED).await;
+}
+
+/// Compiles these programs, and installs all released packages beside them.
+async fn project_of_bccc726c(programs: &[&str]) -> TempDir {
+    let project = project_with_peer_dependencies();
+    let files = [&["check.ts"], programs].concat();
+    // The declarations of the AI SDK need those of Node.js, which are not installed.
+    compile(project.path(), "bccc726c", &files, &["--skipLibCheck"]).await;
+    for package in PACKAGED {
+        install_package(package, project.path());
     }
+    project
 }
 
 #[tokio::test]
