@@ -204,18 +204,32 @@ class Values(Base):
 
     async def test_a_declined_backlog_that_has_overflowed_leaves_one_subscription(self):
         room = await self.client.join("overflow", as_="ann", backlog=False)
+        early, closed = [await self.client.listen("overflow", backlog=False) for _ in range(2)]
         witness = handled(await self.client.listen("overflow", backlog=False), "message")
         count = MOST_WAITING + 10
         for start in range(0, count, 100):
             batch = range(start, min(start + 100, count))
             await asyncio.gather(*(self.client.publish(it, room="overflow") for it in batch))
         sent = [it.data for it in await take(witness, count)]
+        paused = room._feed
         messages = handled(room, "message")
         self.assertEqual([it.data for it in await take(messages, count)], sent)
         late = asyncio.ensure_future(anext(room))
         await room.send("new")
         self.assertEqual([(await it).data for it in (messages.get(), late)], ["new", "new"])
-        self.assertEqual(len(list(self.client._session._feeds)), 2)
+        self.assertEqual([it in self.client._session._feeds for it in (paused, *room._feeds())], [False, True])
+
+        async def drop_backlog(handle):
+            """Returns before the server can answer the new subscription."""
+            handled(handle, "message")
+            while not handle._parts[0]._drops_events:
+                await asyncio.sleep(0)
+
+        await drop_backlog(early)
+        self.assertRegex(str(early._parts[0]._feed.cursor), r":\d+$")
+        await self.client.close()
+        await drop_backlog(closed)
+        self.assertIsNone(await asyncio.wait_for(anext(closed, None), 60))
 
     async def test_a_program_may_keep_its_own_attributes_on_a_room(self):
         room = await self.client.join("own", as_="ann", state=True)

@@ -313,7 +313,7 @@ class Feed:
         fork.here, fork.tap, source.tap = source.latest(), source.tap, None
         fork.delivered, fork.unordered_ms = self.delivered.copy(), source.unordered_ms
         fork.state, fork.early_state, fork.truncated = source.state.copy(), None, source.truncated
-        fork.repeats_to = max(ahead.revision or 0, ahead.repeats_to) if ahead else 0
+        fork.repeats_to = max(ahead.revision or 0, ahead.repeats_to) if ahead else self.repeats_to
         fork.replays_to = max(fork.repeats_to, source.replays_to or 0)
         return fork
 

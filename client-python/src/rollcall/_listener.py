@@ -524,13 +524,16 @@ class Listener:
             self._fork = self._client._fork(self._subscription._feed, self._notify)
 
     def _adopt_fork(self) -> None:
-        """Without a backlog, nobody reads the paused subscription, so its fork replaces it."""
-        if self._fork is None or self._subscription is None:
+        """Without a backlog, no iterator needs the paused subscription, so its fork replaces it."""
+        fork = self._fork
+        paused = self._feed
+        if fork is None or self._subscription is None or paused.ended is not None:
             return
-        paused, fork = self._feed, self._fork
         fork.since = paused.since
+        fork.cursor = fork.cursor or fork.head
         fork.gaps += paused.gaps
-        self._feed = self._subscription._feed = fork
+        self._feed = fork
+        self._subscription._feed = fork
         self._fork = None
         self._has_dropped_events = True
         self._client._end_subscription(paused)

@@ -200,7 +200,7 @@ mod tests {
             assert!(rankings.request(key.to_string(), String::new).is_some());
         }
         assert!(rankings.shared("a".to_owned(), String::new).await.is_err());
-        // A pending scan would stay, so wait for all of them.
+        // A pending scan cannot be evicted, so wait for all of them.
         for key in 0..MAX_SHARED {
             read(&rankings, &key.to_string()).await;
         }

@@ -1,8 +1,8 @@
-//! Shortens the names of local variables and private fields.
+//! Shortens the names of local variables and private members.
 //!
 //! Within each outermost function, a name is replaced everywhere or nowhere, and never by a name that occurs there.
-//! Every use therefore keeps its declaration, whatever is shadowed. Functions and classes keep their declared names,
-//! so stack traces stay readable.
+//! Every use therefore keeps its declaration, whatever is shadowed. Declared functions, classes and public methods
+//! keep their names for stack traces. A direct `eval` and a variable named `__proto__` are not supported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
