@@ -89,7 +89,8 @@ fn packages(workspace: &Workspace) -> Result<PathBuf> {
     Ok(dir.join("node_modules"))
 }
 
-const SCRIPTS: [(&str, &[&str]); 2] = [
+const SCRIPTS: [(&str, &[&str]); 3] = [
+    ("client", &["main.mjs", "member.mjs"]),
     ("socket_io", &["app.mjs", "main.mjs", "systems.mjs"]),
     ("failover", &["clusters.mjs", "false_alarm.mjs", "main.mjs", "pauses.mjs", "proxies.mjs"]),
 ];

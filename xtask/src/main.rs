@@ -79,6 +79,8 @@ enum Command {
     /// Compare the Socket.IO adapter with the Redis adapter; ROLLCALL_BIN names a server to use instead of building one
     #[command(disable_help_flag = true)]
     BenchAdapter(Args),
+    /// Compare the JavaScript client's CPU time per message with Socket.IO's; ROLLCALL_BIN names a server to use instead of building one
+    BenchClient,
     /// Measure clients' pauses when a server fails; ROLLCALL_BIN names a server to use instead of building one
     #[command(disable_help_flag = true)]
     BenchFailover(Args),
@@ -130,6 +132,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Figures(Args { args }) => figures::run(workspace, args, &[]),
         Command::Bench(Args { args }) => bench::run(workspace, args),
         Command::BenchAdapter(Args { args }) => bench::scripts(workspace, "socket_io", args),
+        Command::BenchClient => bench::scripts(workspace, "client", Vec::new()),
         Command::BenchFailover(Args { args }) => bench::failover(workspace, args),
         Command::BenchOverload(Args { args }) => bench::overload(workspace, args),
         Command::Fuzz(fuzz) => fuzz.run(workspace),

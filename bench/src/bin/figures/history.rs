@@ -1,4 +1,4 @@
-//! The memory that a retained message takes.
+//! The memory of what a server retains: messages, ended sessions and emptied rooms.
 
 use std::{
     env,
@@ -10,6 +10,7 @@ use rollcall_tests::server::binary;
 
 use crate::{
     figure::{Figure, row},
+    link::Link,
     turns::{DATA_BYTES, bytes_per_write, metric, publish, scaled, start},
 };
 
@@ -42,6 +43,27 @@ async fn memory() -> Vec<f64> {
         None => f64::NAN,
     };
     vec![new, share, old, new / old]
+}
+
+pub(crate) const REMEMBERED: Figure = Figure {
+    name: "remembered-memory",
+    description: "100,000 sessions each make ten writes that leave a room of their own empty, and then expire. The \
+           result is the slope of an in-memory server's resident memory per session, times 100,000.",
+    rows: &[row("memory of the ended sessions and emptied rooms", "MiB")],
+    measure: |_| async { remembered() }.boxed_local(),
+};
+
+fn remembered() -> Vec<f64> {
+    let server = start(&binary(), &["SESSION_GRACE_MS=100"]);
+    let sessions = scaled(100_000);
+    let visit = |number| {
+        let commit =
+            |change| format!(r#"{{"changes":[{{"room":"room-{number:06}","key":"k",{change}}}]}}"#);
+        let commits = [r#""set":1"#, r#""delete":true"#].into_iter().cycle().take(10).map(commit);
+        Link::open(&server).call_all("Commit", commits, "Committed");
+    };
+    let bytes = bytes_per_write(&server, sessions, |_, numbers| numbers.for_each(visit));
+    vec![bytes * sessions as f64 / f64::from(1 << 20)]
 }
 
 /// The baseline server binary to compare with. Without one, the result rows that need it have no value.

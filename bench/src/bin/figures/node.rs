@@ -5,6 +5,7 @@ use std::ops::Range;
 use futures::FutureExt as _;
 use rollcall_tests::{
     cluster::Cluster,
+    process::sockets_for,
     server::{Server, StorageMode, binary},
 };
 
@@ -34,6 +35,41 @@ pub(crate) const COSTS: Figure = Figure {
     ],
     measure: |_| costs().boxed_local(),
 };
+
+pub(crate) const LISTENERS: Figure = Figure {
+    name: "capacity-listeners",
+    description: "One connection writes to 500 rooms of 10 listeners on an in-memory server, which takes turns with 4 \
+           and with 32 threads. The rows are the node thread's CPU time per message.",
+    rows: &[row("4 threads", "µs"), row("32 threads", "µs"), row("32 / 4 threads", "")],
+    measure: |_| async { with_listeners() }.boxed_local(),
+};
+
+fn with_listeners() -> Vec<f64> {
+    let sockets = 2 * ROOMS * ROOM_SIZE;
+    assert!(sockets_for(sockets, 1) >= sockets, "too few open files; raise `ulimit -Hn` to 16000");
+    let servers = [THREADS, "THREADS=32"].map(|threads| turns::start(&binary(), &[threads]));
+    let mut senders = servers.each_ref().map(Link::open);
+    let mut listeners = servers.each_ref().map(|server| {
+        (0..ROOMS * ROOM_SIZE).map(|number| listen(server, number % ROOMS)).collect::<Vec<_>>()
+    });
+    let rounds = scaled(10);
+    compare(take_turns(|at| {
+        let read = || thread_micros(servers[at].pid(), "node").expect("the server runs");
+        let before = read();
+        for _ in 0..rounds {
+            publish(&mut senders[at], 0..ROOMS);
+            listeners[at].iter_mut().for_each(|link| link.expect("Message"));
+        }
+        (read() - before) / (rounds * ROOMS) as f64
+    }))
+}
+
+fn listen(server: &Server, room: u64) -> Link {
+    let mut link = Link::open(server);
+    let filter = format!(r#"{{"room":"room-{room:06}","messages":0,"presence":false}}"#);
+    link.call("Subscribe", &filter, "Subscribed");
+    link
+}
 
 async fn costs() -> Vec<f64> {
     let mut values = vec![f64::NAN; 6];
@@ -87,5 +123,6 @@ fn set(link: &mut Link, numbers: Range<u64>) {
 
 const THREADS: &str = "THREADS=4";
 const ROOMS: u64 = 500;
+const ROOM_SIZE: u64 = 10;
 /// More messages than the default budget retains.
 const HISTORY: u64 = 240_000;
