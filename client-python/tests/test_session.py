@@ -257,6 +257,16 @@ class SessionTest(unittest.TestCase):
         play.settle()
         self.assertEqual(play.asked(home, "Subscribe")[0]["payload"]["since"], MOST_WAITING)
 
+    def test_the_fork_of_a_fork_skips_handled_presence_events_until_a_gap(self) -> None:
+        play, [home, *_] = self.served()
+        paused = play.subscribe(home, 10)
+        ahead = paused.fork(2)
+        ahead.revision = 4000
+        adopted = paused.fork(3, ahead)
+        self.assertEqual(adopted.fork(4).repeats_to, 4000)
+        adopted.take_answer("another cluster", {"revision": 5, "users": []}, may_stay=False)
+        self.assertEqual(adopted.fork(5).repeats_to, 0)
+
     def test_who_says_nothing_is_left_once_others_serve(self) -> None:
         play, [home, *others] = self.served()
         play.subscribe(home, 10)

@@ -371,6 +371,7 @@ class Feed:
         for change in went:
             self._tell(change, None)
         self.cluster, self.revision, self.replays_to = cluster, revision, None
+        self.repeats_to = 0
 
     def _tell(self, change: Change | Amendment, cursor: Cursor | None, applies: bool = True) -> None:
         if self.is_lossy and isinstance(change, Message) and change.store:
