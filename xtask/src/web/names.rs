@@ -85,7 +85,9 @@ fn declaration(node: Node<'_>) -> Option<(Node<'_>, Range<usize>)> {
     let field = |name| node.child_by_field_name(name);
     match node.kind() {
         "variable_declarator" => Some((field("name")?, node.parent()?.parent()?.byte_range())),
-        "for_in_statement" => field("kind").and(field("left")).zip(Some(node.byte_range())),
+        "for_in_statement" => {
+            field("left").filter(|_| field("kind").is_some()).zip(Some(node.byte_range()))
+        }
         "catch_clause" => field("parameter").zip(Some(node.byte_range())),
         // A method's computed name precedes the parameters, and does not see them.
         _ => parameters(node).map(|list| (list, list.start_byte()..node.end_byte())),
