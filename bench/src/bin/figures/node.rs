@@ -38,8 +38,9 @@ pub(crate) const COSTS: Figure = Figure {
 
 pub(crate) const LISTENERS: Figure = Figure {
     name: "capacity-listeners",
-    description: "One connection writes to 500 rooms of 10 listeners on an in-memory server, which takes turns with 4 \
-           and with 32 threads. The rows are the node thread's CPU time per message.",
+    description: "In each of 500 rooms, one of 10 listeners publishes as soon as all have its last message, after the \
+           history is full. In-memory servers with 4 and with 32 threads take turns. The rows are the node thread's \
+           CPU time per message.",
     rows: &[row("4 threads", "µs"), row("32 threads", "µs"), row("32 / 4 threads", "")],
     measure: |_| async { with_listeners() }.boxed_local(),
 };
@@ -48,20 +49,36 @@ fn with_listeners() -> Vec<f64> {
     let sockets = 2 * ROOMS * ROOM_SIZE;
     assert!(sockets_for(sockets, 1) >= sockets, "too few open files; raise `ulimit -Hn` to 16000");
     let servers = [THREADS, "THREADS=32"].map(|threads| turns::start(&binary(), &[threads]));
-    let mut senders = servers.each_ref().map(Link::open);
-    let mut listeners = servers.each_ref().map(|server| {
-        (0..ROOMS * ROOM_SIZE).map(|number| listen(server, number % ROOMS)).collect::<Vec<_>>()
+    let mut rooms = servers.each_ref().map(|server| {
+        publish(&mut Link::open(server), 0..scaled(HISTORY));
+        let open = |room| (0..ROOM_SIZE).map(|_| listen(server, room)).collect::<Vec<_>>();
+        (0..ROOMS).map(open).collect::<Vec<_>>()
     });
     let rounds = scaled(10);
     compare(take_turns(|at| {
         let read = || thread_micros(servers[at].pid(), "node").expect("the server runs");
         let before = read();
-        for _ in 0..rounds {
-            publish(&mut senders[at], 0..ROOMS);
-            listeners[at].iter_mut().for_each(|link| link.expect("Message"));
-        }
+        chat(&mut rooms[at], rounds);
         (read() - before) / (rounds * ROOMS) as f64
     }))
+}
+
+/// Has the first listener of each room publish this many messages, one at a time.
+fn chat(rooms: &mut [Vec<Link>], rounds: u64) {
+    let data = data();
+    for round in 0..=rounds {
+        for (room, links) in rooms.iter_mut().enumerate() {
+            if round > 0 {
+                // The sender's response and its message arrive in either order.
+                let is_answered = links[0].receive("Published");
+                links[0].expect(if is_answered { "Message" } else { "Published" });
+                links[1..].iter_mut().for_each(|link| link.expect("Message"));
+            }
+            if round < rounds {
+                links[0].send("Publish", [format!(r#"{{"room":"room-{room:06}","data":{data}}}"#)]);
+            }
+        }
+    }
 }
 
 fn listen(server: &Server, room: u64) -> Link {
