@@ -59,7 +59,7 @@ fn take_binary(args: &mut Vec<String>) -> Result<Option<String>> {
 
 fn build_with_client(workspace: &Workspace, is_release: bool) -> Result<PathBuf> {
     let binary = workspace.binary(if is_release { "release" } else { "debug" });
-    let hint = if binary.is_file() { "" } else { " (the first build takes a few minutes)" };
+    let hint = if binary.is_file() { "" } else { " (the first build takes about ten minutes)" };
     eprintln!("[1/3] building the browser client{hint}");
     web::run(workspace)?;
     eprintln!("[2/3] building the server{hint}");
@@ -125,7 +125,7 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
 }
 
 /// The commit of the latest release.
-pub(crate) const RELEASED: &str = "37bc7243";
+pub(crate) const RELEASED: &str = "1c8ec798";
 
 #[cfg(test)]
 mod tests {
