@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::{process::Command, time::timeout};
 
-use crate::{
+use crate::browser_apps::{
     assert_no_errors,
     example::{Example, check_layout},
     shows, target,

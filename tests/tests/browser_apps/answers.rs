@@ -7,7 +7,7 @@ use rollcall_tests::{browser::Browser, process, server::send_signal, wire::event
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{
+use crate::browser_apps::{
     assert_no_errors,
     example::{Example, assert_quotes, check_layout},
     shows, target,

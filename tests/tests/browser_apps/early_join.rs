@@ -4,7 +4,7 @@ use rollcall_tests::{browser::Browser, server::Server};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::{WebServer, handles::project, shows};
+use crate::browser_apps::{WebServer, handles::project, shows};
 
 #[tokio::test]
 async fn the_served_client_continues_the_early_join() {

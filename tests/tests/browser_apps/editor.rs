@@ -6,7 +6,7 @@ use futures::{future::join_all, join};
 use rollcall_tests::browser::Browser;
 use serde_json::json;
 
-use crate::{
+use crate::browser_apps::{
     assert_no_errors,
     example::{Example, check_layout},
     shows,

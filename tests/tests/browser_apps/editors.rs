@@ -6,7 +6,7 @@ use rollcall_tests::server::{Server, free_port};
 use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
-use crate::target;
+use crate::browser_apps::target;
 
 #[tokio::test]
 async fn five_editors_work_in_chromium() {

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::{WebServer, target};
+use crate::browser_apps::{WebServer, target};
 
 /// An example's back end with its three servers.
 pub(crate) struct Example {

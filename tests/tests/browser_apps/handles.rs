@@ -7,7 +7,7 @@ use rollcall_tests::{browser::Browser, server::Server, tokens::sha256};
 use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
-use crate::{WebServer, shows, target};
+use crate::browser_apps::{WebServer, shows, target};
 
 #[tokio::test]
 async fn handles_work_through_proxies_and_after_losing_a_room() {

@@ -17,7 +17,7 @@ use rollcall_tests::{
 };
 use tokio::process::Command;
 
-use crate::{assert_no_errors, shows, target};
+use crate::browser_apps::{assert_no_errors, shows, target};
 
 #[tokio::test]
 async fn each_sqlite_row_is_shown_once() {

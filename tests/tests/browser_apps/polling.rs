@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::target;
+use crate::browser_apps::target;
 
 #[tokio::test]
 async fn tabs_poll_one_server_and_return_to_websocket() {

@@ -12,7 +12,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::outbox::python;
+use crate::browser_apps::outbox::python;
 
 #[tokio::test]
 async fn only_offline_users_with_unread_messages_are_notified() {

@@ -20,7 +20,7 @@ use tokio::{
     process::Command,
 };
 
-use crate::{WebServer, assert_no_errors, shows, target};
+use crate::browser_apps::{WebServer, assert_no_errors, shows, target};
 
 #[tokio::test]
 async fn components_share_one_join_through_hydration_strict_mode_and_hot_reload() {

@@ -21,7 +21,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::{WebServer, assert_no_errors, example::assert_quotes, shows, target};
+use crate::browser_apps::{WebServer, assert_no_errors, example::assert_quotes, shows, target};
 
 #[tokio::test]
 async fn the_archive_has_each_message_once_after_the_leader_is_killed() {

@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::outbox::python;
+use crate::browser_apps::outbox::python;
 
 #[tokio::test]
 async fn committed_changes_arrive_once_while_the_relay_is_killed() {

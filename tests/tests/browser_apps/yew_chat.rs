@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{assert_no_errors, shows, target};
+use crate::browser_apps::{assert_no_errors, shows, target};
 
 #[tokio::test]
 async fn no_line_is_lost_or_doubled_through_failovers_and_navigation() {

@@ -10,7 +10,7 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
-use crate::target;
+use crate::browser_apps::target;
 
 #[tokio::test]
 async fn the_provider_loses_no_edit_at_its_limits() {

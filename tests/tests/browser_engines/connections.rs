@@ -5,7 +5,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::tab::{LONG_GRACE, Tab, wait_until_left};
+use crate::browser_engines::tab::{LONG_GRACE, Tab, wait_until_left};
 
 pub(crate) async fn the_page_of_the_readme_works(browser: &Browser) {
     let readme = include_str!("../../../README.md");

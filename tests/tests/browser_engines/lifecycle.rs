@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::tab::{LONG_GRACE, Tab, registration, wait_for_entry, wait_until_left};
+use crate::browser_engines::tab::{LONG_GRACE, Tab, registration, wait_for_entry, wait_until_left};
 
 /// Opens a page that has joined the room `a` as ann.
 async fn joined(browser: &Browser) -> (Server, Tab<'_>) {

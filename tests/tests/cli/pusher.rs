@@ -11,7 +11,7 @@ use rollcall_tests::{
     tokens::now,
 };
 
-use crate::webhooks::check_config;
+use crate::cli::webhooks::check_config;
 
 const APP: &str = "[[pusher.apps]]\nid = '1'\nkey = 'shop'\nsecret = 'hunter2'\n";
 

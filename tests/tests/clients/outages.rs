@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::server_urls::{open_proxies, point_proxies, wait_for_connections};
+use crate::clients::server_urls::{open_proxies, point_proxies, wait_for_connections};
 
 #[tokio::test]
 async fn registration_survives_an_outage_shorter_than_the_grace_period() {

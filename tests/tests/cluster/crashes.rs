@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::requests::{LONG_GRACE, Outcome, port, request_with_retries, wait_for_outcome};
+use crate::cluster::requests::{LONG_GRACE, Outcome, port, request_with_retries, wait_for_outcome};
 
 #[tokio::test]
 async fn killed_leader_rejoins_without_state() {

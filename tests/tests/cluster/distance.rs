@@ -6,7 +6,7 @@ use futures::future::join_all;
 use rollcall_tests::{cluster::Cluster, http::Metrics, slow_line::SlowLine, wire::eventually};
 use serde_json::json;
 
-use crate::requests::{LONG_GRACE, port_of, request_with_retries};
+use crate::cluster::requests::{LONG_GRACE, port_of, request_with_retries};
 
 #[tokio::test]
 async fn servers_200_ms_apart_serve_everything() {

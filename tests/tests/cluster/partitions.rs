@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::requests::{assert_unavailable, look_up, wait_until_unavailable};
+use crate::cluster::requests::{assert_unavailable, look_up, wait_until_unavailable};
 
 /// Splits four servers into the leader with one follower, and the other two.
 async fn halves(cluster: &Cluster) -> (Vec<u64>, Vec<u64>) {

@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::requests::{
+use crate::cluster::requests::{
     LONG_GRACE, Outcome, assert_unavailable, port, port_of, request_with_retries, send_request,
     wait_for_outcome, wait_until_unavailable,
 };

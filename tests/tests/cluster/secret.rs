@@ -16,7 +16,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::bad_peers::{PeerHandshake, refusals, wait_for_refusals};
+use crate::cluster::bad_peers::{PeerHandshake, refusals, wait_for_refusals};
 
 const ONE: &str = "5c1d0f7e6a8b49b2a7c3e1d2f4a5b6c7";
 const OTHER: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f0";

@@ -6,7 +6,7 @@ use rollcall_tests::{
     witness::Witness,
 };
 
-use crate::requests::{assert_unavailable, wait_until_unavailable};
+use crate::cluster::requests::{assert_unavailable, wait_until_unavailable};
 
 #[tokio::test]
 async fn single_server_leads_and_survives_a_pause() {

@@ -3,7 +3,7 @@
 use rollcall_tests::{cluster::Cluster, server::Server, wire::Client};
 use serde_json::json;
 
-use crate::crashes::write_all;
+use crate::cluster::crashes::write_all;
 
 /// More entries than servers retain before they compact the log into a snapshot.
 const SNAPSHOT_AFTER: usize = 34_000;

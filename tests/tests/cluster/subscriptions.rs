@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::requests::{LONG_GRACE, Outcome, request_with_retries, wait_for_outcome};
+use crate::cluster::requests::{LONG_GRACE, Outcome, request_with_retries, wait_for_outcome};
 
 #[tokio::test]
 async fn all_servers_send_the_same_events_in_the_same_order() {

@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::crashes::write_all;
+use crate::cluster::crashes::write_all;
 
 /// At this rate, even a TLS record of 16 KiB takes longer than `suspect`.
 const BYTES_PER_S: u32 = 32_000;

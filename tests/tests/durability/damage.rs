@@ -4,7 +4,7 @@
 use rollcall_tests::{cluster::Cluster, roaming::ServerEndpoint, server::Server, wire::Client};
 use serde_json::json;
 
-use crate::{
+use crate::durability::{
     LONG_GRACE, draw,
     frames::{Files, boundaries, pause_at_marker},
     load::Load,

@@ -13,7 +13,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{
+use crate::durability::{
     LONG_GRACE, assert_contains,
     frames::{Files, make_newer},
     newest_journal,

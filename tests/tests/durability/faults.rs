@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{LONG_GRACE, assert_contains, rounds};
+use crate::durability::{LONG_GRACE, assert_contains, rounds};
 
 /// The system calls that fail, the injected error, and the text expected in the server's log.
 const FAULTS: [(&str, &str, &[&str]); 5] = [

@@ -16,7 +16,7 @@ impl Files {
             let bytes = fs::read(folder.join(&name)).expect("the listed file exists");
             (name, bytes)
         };
-        Self(crate::files_of(folder).into_iter().map(read).collect())
+        Self(crate::durability::files_of(folder).into_iter().map(read).collect())
     }
 
     /// Replaces the directory's contents with these files.
@@ -74,7 +74,7 @@ pub(crate) async fn pause_at_marker(server: &Server) {
     let folder = server.data_dir();
     eventually("the journal ends with a marker", async || {
         server.stop().await;
-        let journal = fs::read(folder.join(crate::newest_journal(&folder)));
+        let journal = fs::read(folder.join(crate::durability::newest_journal(&folder)));
         let ends = boundaries(&journal.expect("the listed file exists"));
         if matches!(ends[..], [.., last, end] if end - last == FRAME) {
             return Ok(());

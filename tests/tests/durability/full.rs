@@ -17,7 +17,7 @@ use rollcall_tests::{
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::{
+use crate::durability::{
     LONG_GRACE, assert_contains,
     load::{Load, RunningLoad},
 };

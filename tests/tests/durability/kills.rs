@@ -10,7 +10,7 @@ use rollcall_tests::{
 };
 use tokio::time::sleep;
 
-use crate::{draw, draw_ms, rounds};
+use crate::durability::{draw, draw_ms, rounds};
 
 #[tokio::test]
 async fn single_server_survives_repeated_kills() {

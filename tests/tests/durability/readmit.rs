@@ -13,7 +13,7 @@ use rollcall_tests::{
 };
 use serde_json::Value;
 
-use crate::{
+use crate::durability::{
     LONG_GRACE, assert_contains, files_of,
     frames::{Files, boundaries},
 };

@@ -14,7 +14,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{LONG_GRACE, assert_contains, rounds};
+use crate::durability::{LONG_GRACE, assert_contains, rounds};
 
 #[tokio::test]
 async fn cluster_stays_available_with_one_slow_disk() {

@@ -14,7 +14,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::LONG_GRACE;
+use crate::durability::LONG_GRACE;
 
 /// Writes every kind of room state entry, and returns the client whose session holds the ephemeral one.
 async fn fill(server: &Server) -> Client {

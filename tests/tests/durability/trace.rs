@@ -15,7 +15,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{LONG_GRACE, rounds};
+use crate::durability::{LONG_GRACE, rounds};
 
 #[tokio::test]
 async fn single_server_responds_only_after_syncing_the_write() {

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use rollcall_tests::{browser::Browser, server::Server};
 use serde_json::json;
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn console_is_accessible_in_every_view() {

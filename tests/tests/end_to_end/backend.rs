@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::console::{Console, texts};
+use crate::end_to_end::console::{Console, texts};
 
 #[tokio::test]
 async fn two_people_in_four_rooms_count_as_two() {

@@ -3,7 +3,7 @@
 use futures::join;
 use rollcall_tests::{browser::Browser, server::Server};
 
-use crate::{accessibility::assert_accessible, console::texts, console_chat::overfill};
+use crate::end_to_end::{accessibility::assert_accessible, console::texts, console_chat::overfill};
 
 #[tokio::test]
 async fn members_see_typing_edits_deletions_and_the_connection_status() {

@@ -4,7 +4,7 @@
 use rollcall_tests::{browser::Browser, http, server::Server, site::Site, wire};
 use serde_json::{Value, json};
 
-use crate::types;
+use crate::end_to_end::types;
 
 #[tokio::test]
 async fn every_call_works_in_pages_and_workers_of_other_origins() {

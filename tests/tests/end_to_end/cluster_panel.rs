@@ -5,7 +5,7 @@ use std::time::Instant;
 use rollcall_tests::{TEST_TIMEOUT, server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn panel_matches_the_servers_status() {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use rollcall_tests::{browser::Browser, http::operator_key, server::Server};
 use serde_json::{Value, json};
 
-use crate::people::{self, People};
+use crate::end_to_end::people::{self, People};
 
 /// A console page in its own browser.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::end_to_end::{
     accessibility::assert_accessible,
     console::{Console, texts},
     token::submit_token,

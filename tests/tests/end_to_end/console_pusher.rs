@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{
+use crate::end_to_end::{
     accessibility::assert_accessible,
     console::{Console, texts},
 };

@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{accessibility::assert_accessible, console::texts, token::submit_token};
+use crate::end_to_end::{accessibility::assert_accessible, console::texts, token::submit_token};
 
 #[tokio::test]
 async fn an_operator_logs_in_as_advised_and_finds_a_users_refusal() {

@@ -6,7 +6,7 @@
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;
 
-use crate::{console::Console, people};
+use crate::end_to_end::{console::Console, people};
 
 #[tokio::test]
 async fn rendering_work_in_a_burst_is_bounded_by_the_visible_rows() {

@@ -4,7 +4,7 @@ use futures::join;
 use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::{accessibility::assert_accessible, navigation::Observer};
+use crate::end_to_end::{accessibility::assert_accessible, navigation::Observer};
 
 /// Opens an example in two browsers, served by the followers because the leader will be killed.
 async fn pages(name: &str) -> (Cluster, [Browser; 2]) {

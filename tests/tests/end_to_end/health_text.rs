@@ -4,7 +4,7 @@
 use rollcall_tests::server::Server;
 use serde_json::{Value, json};
 
-use crate::{console::Console, states::digits};
+use crate::end_to_end::{console::Console, states::digits};
 
 #[tokio::test]
 async fn every_cluster_state_has_the_expected_health_text() {

@@ -3,7 +3,7 @@
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn markup_in_names_and_meta_is_escaped_and_lookalikes_are_flagged() {

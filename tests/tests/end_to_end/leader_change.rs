@@ -4,7 +4,7 @@
 use rollcall_tests::{cluster::Cluster, http};
 use serde_json::json;
 
-use crate::{
+use crate::end_to_end::{
     console::Console,
     panel::{Panel, join},
     types,

@@ -10,7 +10,7 @@
 use rollcall_tests::{cluster::Cluster, server::Server};
 use serde_json::json;
 
-use crate::test_page::{LONG_GRACE, TestPage};
+use crate::end_to_end::test_page::{LONG_GRACE, TestPage};
 
 #[tokio::test]
 async fn hidden_page_with_throttled_timers_misses_no_event() {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::{console::Console, crowd::crowd};
+use crate::end_to_end::{console::Console, crowd::crowd};
 
 #[tokio::test]
 async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {

@@ -225,7 +225,7 @@ async fn open(name: &str, server: &Server, query: &str) -> (Site, Browser) {
     let mut files =
         vec![("/tab.html".to_owned(), html.into()), ("/tab.js".to_owned(), script.into())];
     let client = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/web/client");
-    crate::bundled::collect(client.as_ref(), "/client", &mut files);
+    crate::end_to_end::bundled::collect(client.as_ref(), "/client", &mut files);
     let site = Site::serve(files, &["ws://127.0.0.1:*".to_owned()]).await;
     let page =
         Browser::open_with_user_defaults(name, &site.url(&format!("/tab.html{query}"))).await;

@@ -10,7 +10,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::test_page::TestPage;
+use crate::end_to_end::test_page::TestPage;
 
 #[tokio::test]
 async fn page_reconnects_on_the_online_event() {

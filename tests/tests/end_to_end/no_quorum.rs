@@ -5,7 +5,7 @@ use rollcall_client::Client;
 use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server};
 use serde_json::json;
 
-use crate::{
+use crate::end_to_end::{
     accessibility::assert_accessible,
     console::Console,
     panel::{Panel, join},

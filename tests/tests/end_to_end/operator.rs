@@ -3,7 +3,7 @@
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn an_operator_ends_a_session_and_drains_the_server() {

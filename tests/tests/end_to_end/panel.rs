@@ -6,7 +6,7 @@ use rollcall_client::{Client, Ip, Registration};
 use rollcall_tests::{TEST_TIMEOUT, browser::Browser, cluster::Cluster};
 use serde_json::{Value, json};
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 /// The contents of the console's top bar and server cards.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::{
+use crate::end_to_end::{
     console::Console,
     people::{self, People},
 };

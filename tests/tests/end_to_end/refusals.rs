@@ -42,7 +42,7 @@ async fn symlinked_package_gives_an_error_with_install_advice() {
     let mut files =
         vec![("/page.html".to_owned(), page.into()), ("/nothing.js".to_owned(), Vec::new())];
     let package = packaged::folder().join("node_modules/rollcall-client");
-    crate::bundled::collect(&package, "/@fs/client", &mut files);
+    crate::end_to_end::bundled::collect(&package, "/@fs/client", &mut files);
     files.retain(|(path, _)| !path.ends_with(".wasm"));
     let site = Site::serve(files, &[server.url()]).await;
     let page = Browser::open("linked", &site.url("/page.html")).await;

@@ -4,7 +4,7 @@
 use rollcall_client::{Client, Ip, Registration};
 use rollcall_tests::server::Server;
 
-use crate::{console::Console, people};
+use crate::end_to_end::{console::Console, people};
 
 #[tokio::test]
 async fn a_page_recovers_from_a_killed_server() {

@@ -4,7 +4,7 @@
 use rollcall_tests::{command::Running, server::Server, wire::Client};
 use serde_json::json;
 
-use crate::{accessibility::assert_accessible, console::Console};
+use crate::end_to_end::{accessibility::assert_accessible, console::Console};
 
 #[tokio::test]
 async fn empty_console_suggests_a_working_command() {

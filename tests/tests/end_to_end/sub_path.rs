@@ -7,7 +7,7 @@ use rollcall_tests::{
     server::{Server, free_port},
 };
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn the_console_and_the_examples_work_under_a_sub_path() {

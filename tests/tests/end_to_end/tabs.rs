@@ -7,8 +7,8 @@
 use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::recipes;
-use crate::test_page::{LONG_GRACE, TestPage, registered};
+use crate::end_to_end::recipes;
+use crate::end_to_end::test_page::{LONG_GRACE, TestPage, registered};
 
 #[tokio::test]
 async fn duplicated_tab_gets_its_own_session_and_reloads_keep_both() {

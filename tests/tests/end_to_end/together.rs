@@ -24,7 +24,7 @@ use rollcall_tests::{
 use serde_json::{Value, from_value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::panel::assert_only_connection_errors;
+use crate::end_to_end::panel::assert_only_connection_errors;
 
 const PAGES: [&str; 2] = ["page-ann", "page-bob"];
 

@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn the_console_asks_for_a_token() {

@@ -3,7 +3,7 @@
 use rollcall_tests::server::Server;
 use serde_json::json;
 
-use crate::console::Console;
+use crate::end_to_end::console::Console;
 
 #[tokio::test]
 async fn console_shows_the_joins_updates_and_leaves_of_another() {

@@ -22,7 +22,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::support::{self, becomes_positive, call, is_online, register, stop};
+use crate::gateways::support::{self, becomes_positive, call, is_online, register, stop};
 
 #[tokio::test]
 async fn messages_reach_only_gateways_with_a_listener_and_bypass_the_log() {

@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::support::{TRIMS, becomes_positive, call, start};
+use crate::gateways::support::{TRIMS, becomes_positive, call, start};
 
 for_both! {
     a_quiet_directory_erases_deleted_and_transient_messages

@@ -16,7 +16,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::support::{
+use crate::gateways::support::{
     FENCED, SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, call, spawn, start, stop,
     take_numbers, try_resume,
 };
@@ -124,7 +124,7 @@ async fn opens_whole(format: &str, kind: &str, store: &str, flags: &[&str]) {
     recording.assert_state(&first).await;
     recording.assert_archive(&first).await;
     // A recorded gateway that left would delay the switch for an hour (G18).
-    let finished = crate::upgrade::finish_upgrade(&first).await;
+    let finished = crate::gateways::upgrade::finish_upgrade(&first).await;
     assert_eq!(
         finished.stdout,
         format!("the storage format is {}\n", Format::NEWEST),

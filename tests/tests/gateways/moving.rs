@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{
+use crate::gateways::{
     ALL, client_per_gateway, gateways,
     support::{FENCED, becomes_ready, spawn, start},
     wait_until_all_unavailable,

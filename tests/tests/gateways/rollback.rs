@@ -14,7 +14,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::support::{
+use crate::gateways::support::{
     FENCED, becomes_positive, becomes_ready, is_online, register, resume, spawn, start,
     take_numbers, try_resume,
 };

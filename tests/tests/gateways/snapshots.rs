@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::support::{
+use crate::gateways::support::{
     SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, call, open, start, stop, take_numbers,
 };
 

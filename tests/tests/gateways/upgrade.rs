@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use crate::support::{becomes_ready, open, resume, start, stop};
+use crate::gateways::support::{becomes_ready, open, resume, start, stop};
 
 const SWITCHED: &str = "switching to format";
 const DIRECTORY: u64 = 7;

@@ -13,7 +13,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::support::{becomes_ready, call, start};
+use crate::gateways::support::{becomes_ready, call, start};
 
 /// Runs the SQL statement `delay` within each of the gateways' queries that contains `text`.
 fn delay_queries(postgres: &Postgres, text: &str, delay: &str) {

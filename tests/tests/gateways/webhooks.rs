@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::support::{SNAPSHOT_WRITTEN, call, resume, start, stop};
+use crate::gateways::support::{SNAPSHOT_WRITTEN, call, resume, start, stop};
 
 for_both! {
     pending_events_keep_their_cluster_through_restore_rescue_and_resume

@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::proxies::Program;
+use crate::http_clients::proxies::Program;
 
 #[tokio::test]
 async fn the_documented_proxies_leave_only_a_frozen_server() {

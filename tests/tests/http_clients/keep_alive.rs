@@ -11,7 +11,7 @@ use rollcall_tests::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::proxies::Program;
+use crate::http_clients::proxies::Program;
 
 #[tokio::test]
 async fn caddy_loses_no_publish() {

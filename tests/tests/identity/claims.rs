@@ -8,7 +8,7 @@ use rollcall_tests::server::{CONFIG, Server, new_directory, parse_ready_line};
 use rollcall_tests::tokens::{Issuer, now};
 use serde_json::{Value, json};
 
-use crate::{command, explain, log_in, refusal};
+use crate::identity::{command, explain, log_in, refusal};
 
 const AUTH: &str = "[auth]\nsecret_file = 'key'\nissuer = 'app'\naudience = ['web', 'ios']\n";
 const SECRET: &str = "0123456789abcdef0123456789abcdef";

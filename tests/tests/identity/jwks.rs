@@ -8,7 +8,7 @@ use rollcall_tests::tokens::{Issuer, keys};
 use rollcall_tests::wire::Client;
 use serde_json::json;
 
-use crate::{explain, key_server::KeyServer, log_in, refusal};
+use crate::identity::{explain, key_server::KeyServer, log_in, refusal};
 
 #[tokio::test]
 async fn an_unknown_key_id_fetches_the_rotated_keys() {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::{explain, key_server::KeyServer, log_in};
+use crate::identity::{explain, key_server::KeyServer, log_in};
 
 #[tokio::test]
 async fn pyjwt_tokens_are_accepted_with_every_key_format() {

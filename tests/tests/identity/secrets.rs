@@ -7,7 +7,7 @@ use rollcall_tests::server::{CONFIG, Server, new_directory};
 use rollcall_tests::tokens::{Issuer, now};
 use serde_json::json;
 
-use crate::{command, explain, log_in, refusal};
+use crate::identity::{command, explain, log_in, refusal};
 
 const AUTH: &str = "[auth]\nsecret_file = 'key'\ndefault_rights = 'permissive'\n";
 const OLD: &str = "hush-old-0123456789abcdef0123456789abcdef";

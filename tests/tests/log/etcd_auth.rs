@@ -15,7 +15,7 @@ use rollcall_tests::{
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::{
+use crate::log::{
     gateway::Gateway,
     opening::{PASSWORD, enable_authentication},
 };

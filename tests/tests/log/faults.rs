@@ -6,7 +6,7 @@ use std::{cell::Cell, collections::BTreeMap};
 use rollcall_log_store::{Entry, Event, Request, Settings};
 use rollcall_tests::{etcd::Etcd, postgres::Postgres, rounds, wire::eventually};
 
-use crate::{
+use crate::log::{
     gateway::{Gateway, is_batch},
     order::settings,
 };

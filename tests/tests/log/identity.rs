@@ -5,7 +5,7 @@ use rollcall_log_store::{Entry, Event, Evidence, Log, Request, Settings, open};
 use rollcall_tests::{etcd::Etcd, for_both, log_store::LogStore, postgres::Postgres, wire::within};
 use serde_json::json;
 
-use crate::{
+use crate::log::{
     gateway::{Gateway, is_batch},
     order::settings,
 };

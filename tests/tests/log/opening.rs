@@ -12,7 +12,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{etcd_auth::FAST_LOGINS, gateway::Gateway, order::settings};
+use crate::log::{etcd_auth::FAST_LOGINS, gateway::Gateway, order::settings};
 
 async fn refused(settings: Settings) -> (OpenError, String) {
     let why = open(settings, vec![]).await.expect_err("opening the log fails");

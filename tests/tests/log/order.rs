@@ -10,7 +10,7 @@ use rollcall_shared::id::NodeId;
 use rollcall_tests::{for_both, log_store::LogStore, server::new_directory, wire::eventually};
 use tokio::sync::mpsc::channel;
 
-use crate::gateway::{Gateway, is_batch};
+use crate::log::gateway::{Gateway, is_batch};
 
 pub(crate) fn settings(log_store: &impl LogStore, name: &str) -> Settings {
     let address = log_store.address(name).parse().expect("the address is valid");

@@ -10,7 +10,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{
+use crate::log::{
     gateway::{Gateway, is_batch},
     order::settings,
 };

@@ -11,7 +11,7 @@ use rollcall_tests::{
     wire::Client,
 };
 
-use crate::{
+use crate::log::{
     database::{Database, PASSWORD},
     gateway::{Gateway, is_batch},
     order::settings,
@@ -106,7 +106,7 @@ async fn a_rotated_password_file_is_picked_up_with_backoff() {
     gateway.wait_for_log("store password file has several lines").await;
     gateway.wait_for_log("retry_ms=400").await;
     fs::write(&file, "\u{feff}# Rotated monthly\r\nhunter3\r\n\r\n").unwrap();
-    crate::etcd_auth::accepts_writes(&gateway).await;
+    crate::log::etcd_auth::accepts_writes(&gateway).await;
     assert!(!gateway.log().contains("hunter"), "{}", gateway.log());
 }
 

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 
 use rollcall_tests::postgres::{give_to_nobody, program};
 
-use crate::database::Database;
+use crate::log::database::Database;
 
 const REJECTED: Result<(), &str> = Err("pg_hba.conf");
 const UNTRUSTED: Result<(), &str> = Err("not trusted");

@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
 };
 
-use crate::database::{CREDENTIALS, Database, PASSWORD};
+use crate::log::database::{CREDENTIALS, Database, PASSWORD};
 
 #[tokio::test]
 async fn url_credentials_and_parameters_are_applied_or_refused() {

@@ -23,7 +23,7 @@ pub(crate) fn application(scripts: &str, packages: &[&str], guide: &str) -> Temp
 }
 
 pub(crate) fn node(project: &TempDir) -> Command {
-    let mut node = Command::new(crate::command("node").as_std().get_program());
+    let mut node = Command::new(crate::npm::command("node").as_std().get_program());
     node.current_dir(project).kill_on_drop(true);
     node
 }

@@ -1,5 +1,5 @@
 // Chat tests that the scenarios cannot run: calls within one tick, invalid types, token callbacks that compute their
-// result, the hooks' feed and the back end's calls. main.rs starts the server, which has the default rate limits.
+// result, the hooks' feed and the back end's calls. mod.rs starts the server, which has the default rate limits.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

@@ -1,5 +1,5 @@
 // V8 discards optimized code that is waiting for the WebAssembly module, and must then resume with the module's result.
-// main.rs starts the server.
+// mod.rs starts the server.
 
 import assert from "node:assert/strict";
 import { setFlagsFromString } from "node:v8";

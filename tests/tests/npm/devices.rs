@@ -7,7 +7,7 @@ use tokio::process::Command;
 async fn counts_and_lists_equal_those_of_a_fresh_client() {
     let flags = [LONG_TIMEOUT_FLAGS, &["--history-changes", HISTORY_CHANGES]].concat();
     let server = Server::with_auth(CONFIG, &[("secret", SECRET)], &flags);
-    let mut node = Command::new(crate::command("node").as_std().get_program());
+    let mut node = Command::new(crate::npm::command("node").as_std().get_program());
     node.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/npm/devices"));
     node.args(["--test", "repair.mjs", "model.mjs"]);
     node.env("SERVER", server.url());

@@ -1,4 +1,4 @@
-// The inline script and its handover, with stand-ins for a tab's storage and locks. main.rs starts the server.
+// The inline script and its handover, with stand-ins for a tab's storage and locks. mod.rs starts the server.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";

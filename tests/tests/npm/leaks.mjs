@@ -1,4 +1,4 @@
-// What the garbage collector must be able to free, and what the client must not buffer, copy or parse twice. main.rs
+// What the garbage collector must be able to free, and what the client must not buffer, copy or parse twice. mod.rs
 // starts the server, and passes `--expose-gc`.
 
 import assert from "node:assert/strict";

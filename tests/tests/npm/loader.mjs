@@ -1,4 +1,4 @@
-// Failed downloads and starts of the WebAssembly module. Only the last test loads it. main.rs starts the server.
+// Failed downloads and starts of the WebAssembly module. Only the last test loads it. mod.rs starts the server.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -1,4 +1,4 @@
-// Read markers at the end of a page or a client, and across a reconnect. main.rs starts the server.
+// Read markers at the end of a page or a client, and across a reconnect. mod.rs starts the server.
 
 import assert from "node:assert/strict";
 import process from "node:process";

@@ -6,7 +6,7 @@ use rollcall_tests::{TEST_TIMEOUT, program::Program, server::Server};
 use serde_json::{Value, json};
 use tokio::{process::Command, time::timeout};
 
-use crate::{command, evaluate};
+use crate::npm::{command, evaluate};
 
 #[tokio::test]
 async fn native_webassembly_needs_no_polyfill() {

@@ -1,5 +1,5 @@
 // Tests of state, bytes and errors that depend on JavaScript's types.
-// main.rs starts the server, which keeps 16 changes.
+// mod.rs starts the server, which keeps 16 changes.
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";

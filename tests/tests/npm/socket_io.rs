@@ -12,7 +12,7 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::application::{application, node};
+use crate::npm::application::{application, node};
 
 #[tokio::test]
 async fn the_adapter_connects_processes() {

@@ -5,7 +5,7 @@ use std::fs;
 use rollcall_tests::{TEST_TIMEOUT, cluster::Cluster, program::Program};
 use tokio::time::timeout;
 
-use crate::application::{application, node};
+use crate::npm::application::{application, node};
 
 #[tokio::test]
 async fn a_run_continues_through_a_reload_and_a_killed_leader() {

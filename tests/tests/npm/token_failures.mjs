@@ -1,4 +1,4 @@
-// The store behind `useUnread` and `useFeed`, with a token route like the guide's. main.rs starts the server.
+// The store behind `useUnread` and `useFeed`, with a token route like the guide's. mod.rs starts the server.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";

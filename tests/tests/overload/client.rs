@@ -8,7 +8,7 @@ use rollcall_shared::id::RequestId;
 use rollcall_shared::limits::WINDOW;
 use rollcall_shared::meta::Data;
 
-use crate::world::Tally;
+use crate::overload::world::Tally;
 
 /// What a client does with a call that is still unsent shortly before its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

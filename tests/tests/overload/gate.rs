@@ -9,7 +9,7 @@ use rollcall_replica::{ClientInput, ClientOutput, LinkId, Refused};
 use rollcall_shared::id::RequestId;
 use rollcall_shared::time::Instant;
 
-use crate::client::{publication, publish};
+use crate::overload::client::{publication, publish};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Id {

@@ -8,8 +8,8 @@ use rollcall_replica::{ClientInput, ClientOutput, Format, Input, LinkId, Output}
 use rollcall_shared::id::{ClientId, NodeId, RequestId};
 use rollcall_shared::time::Instant;
 
-use crate::client::{Client, LateCalls};
-use crate::server::{Admission, Server, TICK_MS};
+use crate::overload::client::{Client, LateCalls};
+use crate::overload::server::{Admission, Server, TICK_MS};
 
 pub(crate) struct World {
     now_ms: u64,

@@ -11,7 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
-use crate::{Group, INSTALL_TIMEOUT, User, VERSION, package, platform_package, root, succeed};
+use crate::packages::{
+    Group, INSTALL_TIMEOUT, User, VERSION, package, platform_package, root, succeed,
+};
 
 #[tokio::test]
 async fn npm_installs_the_client_and_the_server() {

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use rollcall_tests::server::new_directory;
 use tokio::process::Command;
 
-use crate::{VERSION, package, platform_package, root, succeed};
+use crate::packages::{VERSION, package, platform_package, root, succeed};
 
 pub(crate) const FILE: &str = "THIRD-PARTY-NOTICES.txt";
 

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use rollcall_tests::server::new_directory;
 use tokio::process::Command;
 
-use crate::{package, root, succeed};
+use crate::packages::{package, root, succeed};
 
 #[tokio::test]
 async fn the_npm_package_contains_its_pages() {

@@ -6,7 +6,7 @@ use rollcall_tests::program::Program;
 use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
-use crate::{INSTALL_TIMEOUT, User, VERSION, managers::tool, packages, root, succeed};
+use crate::packages::{INSTALL_TIMEOUT, User, VERSION, managers::tool, packages, root, succeed};
 
 #[tokio::test]
 async fn npx_runs_the_published_server() {

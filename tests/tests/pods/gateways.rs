@@ -10,7 +10,7 @@ use rollcall_tests::{
 };
 use tokio::process::Child;
 
-use crate::{
+use crate::pods::{
     compose_environment,
     network::{Container, Network},
 };

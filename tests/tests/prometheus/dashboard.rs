@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs};
 use rollcall_tests::prometheus::Prometheus;
 use serde_json::Value;
 
-use crate::shipped;
+use crate::prometheus::shipped;
 
 /// Asserts that each dashboard query parses and returns data, and that each metric in the dashboard and the rules
 /// has series.

@@ -14,7 +14,7 @@ use rollcall_tests::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{apps, script::Script};
+use crate::pusher::{apps, script::Script};
 
 #[tokio::test]
 async fn sockets_survive_the_loss_of_the_leader() {

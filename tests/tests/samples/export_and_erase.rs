@@ -1,6 +1,6 @@
 //! Runs the page "Export and erase data" on a cluster with TLS and tokens.
 
-use crate::production::Production;
+use crate::samples::production::Production;
 
 #[tokio::test]
 async fn the_page_exports_and_erases_a_user_and_brings_a_room_back() {

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_tungstenite::{WebSocketStream, client_async, tungstenite::Message};
 
-use crate::production::{Figures, Production};
+use crate::samples::production::{Figures, Production};
 
 #[tokio::test]
 async fn each_question_gets_the_documented_answer() {

@@ -2,7 +2,7 @@
 
 use rollcall_tests::prometheus::Prometheus;
 
-use crate::{
+use crate::samples::{
     page,
     production::{Production, SERVE},
 };

@@ -19,8 +19,8 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-pub(crate) use crate::transcript::Figures;
-use crate::{output, page, transcript};
+pub(crate) use crate::samples::transcript::Figures;
+use crate::samples::{output, page, transcript};
 
 /// Three servers with TLS, private rooms and the manual's `ops` token.
 pub(crate) struct Production {

@@ -3,8 +3,8 @@
 use rollcall_tests::{cluster::Cluster, program::Program, server::binary};
 use tokio::process::Command;
 
-use crate::page;
-use crate::transcript::{Figures, matches};
+use crate::samples::page;
+use crate::samples::transcript::{Figures, matches};
 
 #[tokio::test]
 async fn messages_continue_after_the_leader_is_killed() {

@@ -16,7 +16,7 @@ use tower_service::Service as _;
 /// Records the output of the samples.
 macro_rules! println {
     ($($argument:tt)*) => {
-        crate::rust_client::PRINTED.send_modify(|lines| lines.push(format!($($argument)*)))
+        crate::samples::rust_client::PRINTED.send_modify(|lines| lines.push(format!($($argument)*)))
     };
 }
 

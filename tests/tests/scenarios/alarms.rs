@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{driver::Driver, launch::Language};
+use crate::scenarios::{driver::Driver, launch::Language};
 
 scenarios!(
     direct = listener_moves(Entry::Server),

@@ -12,7 +12,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{driver::Driver, launch::Language};
+use crate::scenarios::{driver::Driver, launch::Language};
 
 /// A cluster with private rooms, and the application that issues its tokens.
 pub(crate) struct App {

@@ -4,7 +4,7 @@
 use rollcall_tests::server::Server;
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, ann, assert_no_event, bob, observer},
     launch::Language,
 };

@@ -7,7 +7,7 @@ use rollcall_tests::{
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{
+use crate::scenarios::{
     app::App,
     backend::{NO_REPLAY, ProxiedServer, set},
     driver::{Driver, observer, send_as_bob},

@@ -6,7 +6,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::Driver,
     launch::Language,
     relay::{self, Frame},

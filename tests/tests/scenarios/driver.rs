@@ -58,7 +58,7 @@ use rollcall_tests::{program::Program, server::Server, wire::Client};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::launch::{Language, output_timeout};
+use crate::scenarios::launch::{Language, output_timeout};
 
 /// A running driver program, which runs one client on the test's commands. Dropping it kills the process.
 pub(crate) struct Driver {

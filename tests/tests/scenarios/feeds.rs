@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     app::App,
     backend::{OVERFLOW, fill, publish, set},
     driver::Driver,

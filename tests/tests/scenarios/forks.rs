@@ -3,7 +3,7 @@
 use rollcall_tests::server::Server;
 use serde_json::json;
 
-use crate::{driver::Driver, launch::Language};
+use crate::scenarios::{driver::Driver, launch::Language};
 
 scenarios!(on [python, rust]: child_gets_an_error_and_the_parent_continues);
 

@@ -3,7 +3,7 @@
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     backend::{NO_REPLAY, OVERFLOW, ProxiedServer, delete, edit, fill, publish, set},
     driver::{Driver, assert_fields},
     feeds::members,

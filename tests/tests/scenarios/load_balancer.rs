@@ -12,7 +12,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 use self::Advertise::{Balancer, Unreachable};
-use crate::{driver::Driver, launch::Language};
+use crate::scenarios::{driver::Driver, launch::Language};
 
 scenarios!(with hermes:
     drain = survives_drain(Balancer),

@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     backend::{NO_REPLAY, ProxiedServer, delete, edit, fill, publish},
     driver::{Driver, assert_fields, has_fields},
     launch::Language,

@@ -3,7 +3,7 @@
 use rollcall_tests::server::Server;
 use serde_json::json;
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, ann},
     launch::Language,
     relay::{self, Frame},

@@ -12,7 +12,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, assert_no_event, observer},
     launch::Language,
 };

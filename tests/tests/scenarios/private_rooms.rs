@@ -5,7 +5,7 @@ use std::fs;
 use rollcall_tests::{tokens, wire::Client};
 use serde_json::json;
 
-use crate::{
+use crate::scenarios::{
     app::App,
     driver::{Driver, ann, assert_fields},
     launch::Language,

@@ -4,7 +4,7 @@
 use rollcall_tests::{cluster::Cluster, server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, ann, assert_fields, assert_no_event, bob, observer},
     launch::Language,
     reading::position,

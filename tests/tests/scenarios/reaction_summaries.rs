@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     backend::{NO_REPLAY, ProxiedServer, publish},
     driver::Driver,
     launch::Language,

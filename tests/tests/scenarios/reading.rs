@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     backend::{NO_REPLAY, ProxiedServer, delete, edit, fill, publish},
     driver::{Driver, assert_fields},
     launch::Language,

@@ -9,7 +9,7 @@ use tokio_tungstenite::tungstenite::{
     handshake::server::{Request, Response},
 };
 
-use crate::{driver::Driver, launch::Language};
+use crate::scenarios::{driver::Driver, launch::Language};
 
 /// A message and its direction.
 pub(crate) enum Frame {

@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, assert_fields, bob, send_as_bob},
     launch::Language,
 };

@@ -6,7 +6,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, ann, assert_no_event, bob, observer, send_as_bob},
     launch::Language,
 };

@@ -16,7 +16,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, assert_fields, bob, observer, send_as_bob},
     launch::Language,
 };

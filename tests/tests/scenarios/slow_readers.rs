@@ -3,7 +3,7 @@
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;
 
-use crate::{
+use crate::scenarios::{
     backend::{OVERFLOW, delete, edit, fill, publish},
     driver::Driver,
     launch::Language,

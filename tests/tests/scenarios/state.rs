@@ -8,7 +8,7 @@ use rollcall_tests::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, observer},
     launch::Language,
 };

@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::{Driver, ann},
     launch::Language,
     relay::{self, Frame},

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     app::App,
     driver::{Driver, assert_fields},
     launch::Language,

@@ -9,7 +9,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{driver::Driver, launch::Language};
+use crate::scenarios::{driver::Driver, launch::Language};
 
 scenarios!(with hermes:
     fixed_token_is_checked,

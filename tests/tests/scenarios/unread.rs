@@ -14,7 +14,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::{
+use crate::scenarios::{
     app::App,
     backend::{NO_REPLAY, ProxiedServer, delete, fill, set},
     chat::{publish, rooms},

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::scenarios::{
     driver::{bob, send_as_bob},
     launch::Language,
     relay::{Frame, connect},

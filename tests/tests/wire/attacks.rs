@@ -10,7 +10,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::quotas::{link, send_request};
+use crate::wire::quotas::{link, send_request};
 
 const TRUST: &str = "--trust-proxy=127.0.0.0/8";
 /// A fake remote IP address. Tests send it in `X-Forwarded-For`, so that per-address limits apply to a loopback

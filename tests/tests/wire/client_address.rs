@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::quotas::send_request;
+use crate::wire::quotas::send_request;
 
 const TRUST: &str = "--trust-proxy=127.0.0.0/8";
 const NAMED: &str = "--client-address-header=X-Real-IP";

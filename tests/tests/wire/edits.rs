@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 async fn patch(server: &Server, target: &str, body: &Value) -> Response {
     api::send(server, &format!("PATCH /v1/messages/{target}"), JSON, &body.to_string()).await

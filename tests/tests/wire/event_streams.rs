@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 #[tokio::test]
 async fn a_stream_resumes_from_any_event_id() {

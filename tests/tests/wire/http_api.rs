@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::publishing::{column, with_publishers};
+use crate::wire::publishing::{column, with_publishers};
 
 const SHOP: &str = "Authorization: Bearer shop\r\n";
 

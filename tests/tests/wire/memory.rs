@@ -15,7 +15,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
-use crate::tls::Certificate;
+use crate::wire::tls::Certificate;
 
 const FLAGS: [&str; 4] = ["--heartbeat-ms", "600000", "--threads", "1"];
 const LIMITED: [&str; 3] = ["--threads=1", "--trust-proxy=127.0.0.0/8", "--buffer-bytes=8388608"];

@@ -271,7 +271,7 @@ async fn who_shows_a_polling_connection_without_its_id() {
     let server = Server::with_long_timeouts();
     let mut link = Polled::open(&server, "").await;
     link.call("ConnectUser", json!({ "username": "a/ann" })).await;
-    let report = crate::who::who(&server, "ann").await;
+    let report = crate::wire::who::who(&server, "ann").await;
     assert_eq!(report["connections"][0]["transport"], "polling");
     assert!(!report.to_string().contains(&link.id[2..]), "{report}");
 }

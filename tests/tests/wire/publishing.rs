@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::quotas::{link, send_request};
+use crate::wire::quotas::{link, send_request};
 
 /// Starts a server with four tokens, for two back ends, a user and an admin. Each token's text is its token subject
 /// (`sub`).

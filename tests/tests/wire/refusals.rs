@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::who::rows;
+use crate::wire::who::rows;
 
 fn start() -> (Server, Issuer) {
     let issuer = Issuer::new("k1");

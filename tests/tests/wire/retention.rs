@@ -10,7 +10,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::publishing::{column, with_publishers};
+use crate::wire::publishing::{column, with_publishers};
 
 async fn start(config: &str) -> (Server, Client) {
     let server = Server::with_auth(config, &[], &["--heartbeat-ms", "120000"]);

@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 async fn publish(client: &mut Client, (field, name): (&str, &str), data: u64) -> u64 {
     revision(&client.call("Publish", json!({ field: name, "data": data })).await)

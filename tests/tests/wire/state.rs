@@ -16,7 +16,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 fn set(room: &str, key: &str, value: impl Into<Value>) -> Value {
     json!({ "room": room, "key": key, "set": value.into() })

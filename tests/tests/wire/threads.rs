@@ -10,7 +10,7 @@ use rollcall_tests::tls;
 use rollcall_tests::wire::Client;
 use serde_json::json;
 
-use crate::tls::Certificate;
+use crate::wire::tls::Certificate;
 
 #[tokio::test]
 async fn server_works_with_a_single_thread() {

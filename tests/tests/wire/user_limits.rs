@@ -16,7 +16,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::quotas::{link, send_request};
+use crate::wire::quotas::{link, send_request};
 
 const NAT: &str = "203.0.113.7";
 const ELSEWHERE: &str = "203.0.113.8";

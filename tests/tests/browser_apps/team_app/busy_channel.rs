@@ -10,7 +10,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 use super::{BADGES, MEMBERS, MESSAGES, Node, REACTIONS, act, call, submit};
-use crate::{shows, target};
+use crate::browser_apps::{shows, target};
 
 /// Ann creates the channel and invites Bob, who has only "Notes" open.
 pub(super) async fn check(ann: &Browser, bob: &Browser, data: &Path, server: &Node) {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::revocation::cluster;
 use super::{backend, bearer, http, log_in, member, revoke, strict_server};
-use crate::who::{rows, who};
+use crate::wire::who::{rows, who};
 
 async fn assert_refused(server: &Server, token: &str, reason: &str) {
     let mut client = Client::new(server).await;

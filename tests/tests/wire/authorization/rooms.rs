@@ -166,7 +166,7 @@ async fn a_denial_is_logged_and_listed_only_if_no_new_token_resolves_it() {
     server.wait_for_log("permission denied for eve at 127.0.0.1: Subscribe").await;
     assert!(!server.log().contains("permission denied for ann"), "{}", server.log());
     let list = rollcall_tests::http::get_as_operator(&server, "/refusals").await.expect(200);
-    let mut listed = crate::who::rows(&list["refusals"], "subject room");
+    let mut listed = crate::wire::who::rows(&list["refusals"], "subject room");
     listed.dedup();
     assert_eq!(listed, ["bob team", "eve team"]);
 }

@@ -5,7 +5,7 @@ use rollcall_tests::pusher::{Socket, closed};
 use serde_json::{Value, json};
 
 use super::{ADDED, REMOVED, SUCCEEDED, log_in, publish, revision, start, user};
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 #[tokio::test]
 async fn every_kind_of_channel_delivers_once_and_only_within_its_app() {

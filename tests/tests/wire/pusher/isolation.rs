@@ -12,7 +12,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 use super::{PATIENT, config, log_in, publish, revision, start, user};
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 const ROOM: &str = "$pusher/1/presence-a";
 const ANN: &str = "$pusher/1/presence-a/ann";

@@ -4,7 +4,7 @@ use rollcall_tests::{api::Events, http::get, server::Server, wire::Client};
 use serde_json::{Value, json};
 
 use super::{change, set, with_rules};
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 /// Subscribes to the state of `room` on a new connection, and returns whether the subscription resumed.
 async fn resume(server: &Server, room: &str, since: u64) -> (Client, Value) {

@@ -11,7 +11,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 use super::{change, post, set};
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 const MAX: i64 = (1 << 53) - 1;
 

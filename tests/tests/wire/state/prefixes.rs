@@ -4,7 +4,7 @@ use rollcall_tests::{api::Events, cluster::Cluster, http::get, server::Server, w
 use serde_json::{Value, json};
 
 use super::{change, set};
-use crate::publishing::column;
+use crate::wire::publishing::column;
 
 /// Subscribes to the keys `m/…` and `title` of the rooms `a` and `b`. Returns the connection and its `Subscribed`.
 async fn follow(server: &Server, since: Option<u64>) -> (Client, Value) {

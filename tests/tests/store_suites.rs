@@ -1,0 +1,4 @@
+//! The suites of gateways and their log stores.
+
+mod gateways;
+mod log;
