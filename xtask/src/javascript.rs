@@ -1,7 +1,7 @@
 //! Installs the tools that test the npm package outside browsers: the TypeScript compiler, a bundler, Node.js, Deno
 //! and Bun.
 //!
-//! `xtask/package.json` pins the versions. The TypeScript version is the last one written in JavaScript, so it runs
+//! A lock file pins every version. The TypeScript version is the last one written in JavaScript, so it runs
 //! wherever Node.js does. The Node.js version is the first with a reliable built-in WebSocket.
 
 use std::fs;
@@ -50,44 +50,54 @@ impl Runtime {
 
 /// Installs the tools in `xtask/package.json` from this machine's configured npm registry.
 pub(crate) fn install(workspace: &Workspace) -> Result {
-    install_into(&install_dir(workspace), include_str!("../package.json"), &[])
+    install_locked(workspace, TOOLS, &install_dir(workspace), &[])
 }
 
-/// Installs the editors that the Yjs provider is tested with. They are large, and only one test needs them.
+/// Installs the editors that the Yjs provider is tested with. They are large, and only one suite needs them.
 pub(crate) fn install_editors(workspace: &Workspace) -> Result {
-    let manifest = include_str!("../../tests/tests/browser_apps/editors/package.json");
     // npm cannot resolve BlockNote's optional peers, which are prereleases of Yjs 14.
-    install_into(&workspace.root.join("target/tools/editors"), manifest, &["--legacy-peer-deps"])
+    let flags = ["--legacy-peer-deps"];
+    install_locked(workspace, EDITORS, &workspace.root.join("target/tools/editors"), &flags)
 }
 
 /// Installs the Azure Storage emulator for the archive's tests.
 pub(crate) fn install_azurite(workspace: &Workspace) -> Result {
-    let manifest = include_str!("../../tests/tests/archive/azurite/package.json");
-    install_into(&workspace.root.join("target/tools/azurite"), manifest, &[])
+    install_locked(workspace, AZURITE, &workspace.root.join("target/tools/azurite"), &[])
 }
 
-/// Installs the tools of `xtask/translate` unless they are current, and returns their directory.
+/// Installs the tools of `xtask/translate`, and returns their directory.
 pub(crate) fn install_translator(workspace: &Workspace) -> Result<PathBuf> {
-    // The steps `npm` and `dist` can run at the same time.
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _guard = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    let manifest = include_str!("../translate/package.json");
     let dir = workspace.root.join("target/tools/translate");
-    let stamp = dir.join("node_modules/.installed");
-    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == manifest) {
-        install_into(&dir, manifest, &[])?;
-        fs::write(stamp, manifest)?;
-    }
+    install_locked(workspace, TRANSLATOR, &dir, &[])?;
     Ok(dir)
 }
 
-fn install_into(dir: &Path, manifest: &str, flags: &[&str]) -> Result {
+/// Installs the packages of the lock file in `source`, unless `dir` has them already.
+fn install_locked(workspace: &Workspace, source: &str, dir: &Path, flags: &[&str]) -> Result {
+    // The steps `npm` and `dist` can run at the same time.
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _guard = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+
     fs::create_dir_all(dir)?;
-    fs::write(dir.join("package.json"), manifest)?;
+    let mut wanted = Vec::new();
+    for name in ["package.json", "package-lock.json"] {
+        let content = fs::read(workspace.root.join(source).join(name))?;
+        fs::write(dir.join(name), &content)?;
+        wanted.extend(content);
+    }
+
+    let stamp = dir.join("node_modules/.installed");
+    if fs::read(&stamp).is_ok_and(|installed| installed == wanted) {
+        return Ok(());
+    }
+
     // The packages include their executables, so install scripts are not needed.
-    Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund")
-        .args(flags.iter().copied())
-        .run(dir)
+    let npm = |line| Task::words(line).args(flags.iter().copied());
+    npm("npm ci --ignore-scripts --no-audit --no-fund").run(dir).map_err(|error| {
+        let update = npm("npm install --package-lock-only --omit-lockfile-registry-resolved");
+        format!("{error}\n   after a change to {source}/package.json, run there: {update}")
+    })?;
+    Ok(fs::write(stamp, wanted)?)
 }
 
 /// The path of a file in an installed package, such as `vite/bin/vite.js`.
@@ -106,4 +116,44 @@ pub(crate) fn without_websocket(workspace: &Workspace) -> [String; 2] {
 
 fn install_dir(workspace: &Workspace) -> PathBuf {
     workspace.root.join("target/tools/javascript")
+}
+
+// The directories with a manifest and its lock file.
+const TOOLS: &str = "xtask";
+const TRANSLATOR: &str = "xtask/translate";
+const EDITORS: &str = "tests/tests/browser_apps/editors";
+const AZURITE: &str = "tests/tests/archive/azurite";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    fn read(source: &str, name: &str) -> Value {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(source).join(name);
+        serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn lock_files_match_their_manifests_and_name_no_registry() {
+        for source in [TOOLS, TRANSLATOR, EDITORS, AZURITE] {
+            let packages = &read(source, "package-lock.json")["packages"];
+            assert_eq!(packages[""]["dependencies"], read(source, "package.json")["dependencies"]);
+            for (name, package) in packages.as_object().unwrap() {
+                assert_eq!(package.get("resolved"), None, "{source}: {name}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_tools_have_the_versions_of_the_ai_example() {
+        let tools = &read(TOOLS, "package.json")["dependencies"];
+        let example = read("examples/ai-chat", "package.json");
+        for section in ["dependencies", "devDependencies"] {
+            for (name, version) in example[section].as_object().unwrap() {
+                assert!(name == "rollcall-client" || tools[name] == *version, "{name}");
+            }
+        }
+    }
 }
