@@ -11,6 +11,10 @@ case " $* " in
     # integration tests.
     [ -n "${CARGO_TARGET_TMPDIR:-}" ] || set -- "$@" -Copt-level=0
     ;;
+*/examples/*".rs "*)
+    # Examples are compiled only to be linted.
+    set -- "$@" -Copt-level=0
+    ;;
 *" --crate-name rollcall "*)
     set -- "$@" -Cpanic=abort ${SERVER_LINKAGE:+"$SERVER_LINKAGE"}
     ;;

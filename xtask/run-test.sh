@@ -3,7 +3,7 @@
 set -eu
 
 case ${1##*/} in
-durability-* | pods-* | prometheus-*)
+root_suites-*)
     # These suites mount file systems, create networks and trace processes, and they test the real disk. Without sudo,
     # run them anyway: the system may permit what they need, and otherwise the tests report it.
     if [ "$(id -u)" != 0 ] && sudo -n true 2>/dev/null; then

@@ -13,6 +13,8 @@ jobs:
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    env:
+      ALL_CASES: 1
     strategy:
       fail-fast: false
       matrix:
@@ -25,7 +27,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: target/tools
-          key: tools-${{ matrix.group }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/cross.rs', 'xtask/package.json') }}
+          key: tools-${{ matrix.group }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/cross.rs', '**/package-lock.json') }}
       - run: cargo xtask test nextest
       - run: cargo xtask test --shipped --group ${{ matrix.group }}
   macos:

@@ -1,4 +1,4 @@
-//! The location and expected output of the sample application that `cargo xtask test packaged` builds with the npm
+//! The location and expected output of the sample application that `cargo xtask test bundles` builds with the npm
 //! package.
 
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ pub fn folder() -> PathBuf {
 
 /// Panics with instructions for building a missing file of the packaged application.
 pub fn missing(path: &Path, error: &std::io::Error) -> ! {
-    panic!("{}: {error}; run `cargo xtask test packaged`", path.display())
+    panic!("{}: {error}; run `cargo xtask test bundles`", path.display())
 }
 
 /// The result that the npm package's test script, `work.js`, is expected to report.

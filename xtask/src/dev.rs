@@ -59,10 +59,14 @@ fn take_binary(args: &mut Vec<String>) -> Result<Option<String>> {
 
 fn build_with_client(workspace: &Workspace, is_release: bool) -> Result<PathBuf> {
     let binary = workspace.binary(if is_release { "release" } else { "debug" });
-    let hint = if binary.is_file() { "" } else { " (the first build takes about ten minutes)" };
-    eprintln!("[1/3] building the browser client{hint}");
+    if !binary.is_file() {
+        let duration = if is_release { "well over" } else { "about" };
+        eprintln!("note: the first build takes {duration} ten minutes on two cores");
+    }
+
+    eprintln!("[1/3] building the browser client");
     web::run(workspace)?;
-    eprintln!("[2/3] building the server{hint}");
+    eprintln!("[2/3] building the server");
     if is_release {
         build_release(workspace)?;
     } else {
@@ -141,7 +145,8 @@ mod tests {
 
     #[test]
     fn help_needs_no_build() {
-        let nowhere = Workspace { root: "missing".into(), target: "missing".into(), tests: vec![] };
+        let nowhere =
+            Workspace { root: "missing".into(), target: "missing".into(), tests: [].into() };
         assert_eq!(run(&nowhere, vec!["--help".into()]).unwrap(), ExitCode::SUCCESS);
     }
 

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
-use crate::{dev, npm, python, tools, web};
+use crate::{dev, javascript, npm, python, tools, web};
 
 /// An application in `examples`, with a `package.json` and a `run.py`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -95,6 +95,28 @@ impl Example {
 pub(crate) fn build_all(workspace: &Workspace) -> Result {
     Example::value_variants().iter().try_for_each(|example| example.build(workspace))
 }
+
+/// Type-checks the AI example against the packed client. Its other dependencies are among the locked tools.
+pub(crate) fn check_ai_chat(workspace: &Workspace) -> Result {
+    let project = workspace.root.join(AI_PROJECT);
+    let files = [
+        ("package.json", r#"{ "private": true, "type": "module" }"#),
+        ("next-env.d.ts", r#"/// <reference types="next" />"#),
+    ];
+    web::sync_dir(&project, &files.map(|(name, text)| (name.to_owned(), text.into())).into())?;
+    Task::words("cp -R examples/ai-chat/src examples/ai-chat/tsconfig.json")
+        .arg(AI_PROJECT)
+        .run(&workspace.root)?;
+    npm::install(workspace, &project)?;
+
+    Task::new(javascript::NODE.program(workspace)?)
+        .arg(javascript::package(workspace, "typescript/bin/tsc").display().to_string())
+        .args(["--pretty", "false", "--incremental", "false", "--types", "node"])
+        .run(&project)
+}
+
+/// The directory that [`check_ai_chat`] fills, relative to the repository.
+pub(crate) const AI_PROJECT: &str = "target/tools/javascript/ai-chat";
 
 /// The directories that [`build_all`] fills, relative to the repository.
 pub(crate) fn outputs() -> impl Iterator<Item = String> {

@@ -130,11 +130,11 @@ pub(crate) fn javascript(workspace: &Workspace) -> Result {
     fs::write(&config, project.to_string())?;
     let tsc = node.args([&tool("typescript/bin/tsc"), "--pretty", "false", "--project", &config]);
     eprintln!("$ {tsc}");
-    let output = tsc.command(&workspace.root).output()?;
-    if !output.status.success() && output.stdout.is_empty() {
-        return Err(format!("tsc failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    let (status, report) = tsc.status_and_output(&workspace.root)?;
+    if !status.success() && report.is_empty() {
+        return Err(format!("tsc failed ({status})").into());
     }
-    let errors = without_exempt(&String::from_utf8_lossy(&output.stdout));
+    let errors = without_exempt(&report);
     if errors.is_empty() { Ok(()) } else { Err(errors.into()) }
 }
 

@@ -3,6 +3,7 @@
 //! This file defines only the command line. Each command is implemented in its own module.
 
 mod bench;
+mod cpu;
 mod cross;
 mod dev;
 mod dist;
@@ -97,6 +98,9 @@ enum Command {
     Notices,
     /// Write the manual, the contributors' book and llms.txt to target/site, and check their links
     Site,
+    #[cfg(target_os = "linux")]
+    #[command(hide = true)]
+    Reap(Args),
 }
 
 /// Arguments for another program, which has its own --help.
@@ -140,6 +144,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Dist(dist) => dist.run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Notices => notices::run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Site => site::run(workspace).map(|()| ExitCode::SUCCESS),
+        #[cfg(target_os = "linux")]
+        Command::Reap(Args { args }) => cpu::reap(&args),
         Command::Npm => npm::run(workspace).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -1,5 +1,5 @@
 //! The `packaged` step of `cargo xtask test`: installs the npm package into a test application in
-//! `target/packaged`, and bundles it into `target/packaged/dist`.
+//! `target/packaged`. Further steps bundle it.
 //!
 //! The application's sources are in `client-wasm/packaged`. The `npm` and `end_to_end` tests run them.
 
@@ -30,7 +30,12 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     let mut files = sources(&workspace.root.join("client-wasm/packaged"))?;
     files.insert("runtimes.json".to_owned(), runtimes(workspace)?.to_string().into_bytes());
     web::sync_dir(&project, &files)?;
-    npm::install(workspace, &project)?;
+    npm::install(workspace, &project)
+}
+
+/// The `bundles` step: bundles the installed application with esbuild, webpack and Vite.
+pub(crate) fn bundles(workspace: &Workspace) -> Result {
+    let project = workspace.root.join("target/packaged");
     for bundler in ["esbuild", "webpack"] {
         Task::new(javascript::NODE.program(workspace)?)
             .arg(format!("{bundler}.js"))

@@ -11,6 +11,8 @@ use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
+use crate::cpu;
+
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 thread_local! {
@@ -103,7 +105,7 @@ impl Task {
         let mut command = self.command(dir);
         let is_foreground = BACKGROUND.with_borrow(Option::is_none);
         let (status, last) = if io::stderr().is_terminal() && is_foreground {
-            (command.status(), String::new())
+            (run_measured(&mut command), String::new())
         } else {
             run_capturing(&mut command)
                 .map_or_else(|e| (Err(e), String::new()), |(s, l)| (Ok(s), l))
@@ -125,25 +127,27 @@ impl Task {
 
     /// Runs the task to completion and returns its standard output.
     pub(crate) fn output(&self, dir: &Path) -> Result<String> {
-        let output = self
-            .command(dir)
-            .stderr(Stdio::inherit())
-            .output()
-            .map_err(|error| self.not_started(&error))?;
-        if !output.status.success() {
-            return Err(format!("failed ({}): {self}", output.status).into());
+        let (status, output) = self.status_and_output(dir)?;
+        if !status.success() {
+            return Err(format!("failed ({status}): {self}").into());
         }
-        Ok(String::from_utf8(output.stdout)?)
+        Ok(output)
+    }
+
+    /// Like [`Self::output`], but also returns the output of a task that fails.
+    pub(crate) fn status_and_output(&self, dir: &Path) -> Result<(ExitStatus, String)> {
+        let child = self.command(dir).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+        let mut child = child.map_err(|error| self.not_started(&error))?;
+
+        let output = io::read_to_string(child.stdout.take().expect("the output is piped"));
+        Ok((cpu::wait(&mut child)?, output?))
     }
 
     /// Runs the task silently and returns whether it succeeded.
     pub(crate) fn succeeds(&self, dir: &Path) -> bool {
-        self.command(dir)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success())
+        let mut command = self.command(dir);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        run_measured(&mut command).is_ok_and(|status| status.success())
     }
 
     fn not_started(&self, error: &std::io::Error) -> String {
@@ -191,6 +195,10 @@ fn output() -> io::Result<Box<dyn io::Write + Send>> {
     })
 }
 
+fn run_measured(command: &mut Command) -> io::Result<ExitStatus> {
+    cpu::wait(&mut command.spawn()?)
+}
+
 /// Runs a command to completion and forwards its output. Returns its status and the excerpt to repeat on failure.
 fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -208,7 +216,7 @@ fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
             let _ = done.send(());
         });
     }
-    let status = child.wait()?;
+    let status = cpu::wait(&mut child)?;
     for _ in 0..2 {
         // Use a timeout, because a leftover child process of the command may keep the pipes open.
         let _ = all_read.recv_timeout(DRAIN_TIMEOUT);

@@ -1,6 +1,7 @@
 //! `cargo xtask test`: selects steps, has them run and prints a report.
 
 mod build;
+mod ci;
 mod gateways;
 mod plan;
 mod pool;
@@ -18,16 +19,16 @@ use std::process::ExitCode;
 use crate::process::Result;
 use crate::tools;
 use crate::workspace::{OPTIMIZED, Workspace};
-use build::Build;
+use build::Scope;
 use pool::Pool;
 use run::{Report, Run};
 use step::{ALL_SUITES, Group, Step};
 
-/// Run the quick tests, one suite or test, or every check with --all
+/// Run the quick tests, one suite or test, CI's subset with --ci, or every check with --all
 #[derive(clap::Args, Default)]
 pub(crate) struct Test {
     /// Run one suite: `units`, or a directory of tests/tests such as `wire`. `suites` runs them all. Any other text
-    /// selects the steps whose name contains it. Uses the build of `dev`, or with --all the optimized one
+    /// selects the steps whose name contains it. Uses the build of `dev`, or with --ci or --all the optimized one
     #[arg(value_name = "SUITE")]
     filter: Option<String>,
     /// Run only the suite's tests whose name contains NAME
@@ -35,11 +36,14 @@ pub(crate) struct Test {
     /// Run the selected tests N times, and N more times while busy threads compete for every core
     #[arg(long, value_name = "N", requires = "filter")]
     repeat: Option<NonZeroU32>,
-    /// Also run linters, browsers, databases, disk faults, long simulations and packaging; needs root or sudo
+    /// Run what CI runs: also linters, clients, Chromium, databases and disk faults; needs root or sudo
+    #[arg(long, conflicts_with = "all")]
+    ci: bool,
+    /// Run the release check: also examples, other browsers, long searches and packaging; needs root or sudo
     #[arg(long)]
     all: bool,
-    /// Run one group of steps
-    #[arg(long, conflicts_with_all = ["all", "filter"])]
+    /// Run one group of steps; with --ci or --all, that part of their run
+    #[arg(long, conflicts_with = "filter")]
     group: Option<Group>,
     /// Build the tested packages exactly as `dist` does, with link-time optimization; takes several minutes longer
     #[arg(long)]
@@ -75,11 +79,12 @@ impl Test {
         } else {
             run.in_order(&steps);
         }
-        let Report { table, results, errors, passed } = &*run.report();
+        let Report { table, cpu, results, errors, passed } = &*run.report();
         let passed = passed.values().filter(|passed| **passed).count();
+        writeln!(out, "\n{table}{:.1} minutes of CPU time in all", cpu.as_secs_f64() / 60.0)?;
         writeln!(
             out,
-            "\n{table}{results}{}{passed} steps passed, {} failed",
+            "{results}{}{passed} steps passed, {} failed",
             errors.concat(),
             errors.len()
         )?;
@@ -89,15 +94,29 @@ impl Test {
     /// The command that runs a single step in the same build.
     fn command(&self) -> String {
         let flag = |is_set, flag| if is_set { flag } else { "" };
-        format!("cargo xtask test{}{}", flag(self.all, " --all"), flag(self.shipped, " --shipped"))
+        let flags =
+            [flag(self.ci, " --ci"), flag(self.all, " --all"), flag(self.shipped, " --shipped")];
+        format!("cargo xtask test{}", flags.concat())
+    }
+
+    const fn scope(&self) -> Scope {
+        match (self.all, self.ci) {
+            (true, _) => Scope::All,
+            (false, true) => Scope::Ci,
+            (false, false) => Scope::Development,
+        }
     }
 
     /// The requested steps and their prerequisites, in order.
     fn select(&self, workspace: &Workspace) -> Result<Vec<Step>> {
         let profile = if self.shipped { "release" } else { OPTIMIZED };
-        let build = if self.all { Build::Optimized } else { Build::Development };
-        let steps = plan::plan(workspace, profile, build);
+        let steps = plan::plan(workspace, profile, self.scope());
         let requested = self.requested(&steps);
+        if requested.is_empty() && self.ci {
+            return Err(
+                "--ci has no such suite, step or group; check the spelling, or use --all".into()
+            );
+        }
         if requested.is_empty() {
             return Err(format!(
                 "no suite or step matches `{}`\n\
@@ -105,7 +124,7 @@ impl Test {
                  the suites are: units, {}\n\
                  `cargo xtask test --all --list` prints the other steps",
                 self.filter.as_deref().unwrap_or_default(),
-                workspace.tests.join(", ")
+                Vec::from_iter(workspace.tests.keys().cloned()).join(", ")
             )
             .into());
         }
@@ -118,7 +137,7 @@ impl Test {
                 selected.insert(0, step);
             }
         }
-        plan::build_for(&mut selected, build);
+        plan::build_for(&mut selected, self.scope().build());
         Ok(selected)
     }
 
@@ -134,7 +153,12 @@ impl Test {
                 step.name == suite::UNITS || step.name.starts_with("test ")
             }
             Some(filter) => step.name.contains(filter),
-            None => self.all || step.group == self.group.or(Some(Group::Quick)),
+            None if self.group.is_some() => step.group == self.group,
+            None => match self.scope() {
+                Scope::Development => step.group == Some(Group::Quick),
+                Scope::Ci => step.group.is_some(),
+                Scope::All => true,
+            },
         };
         steps.iter().filter(is_requested).map(|step| step.name.clone()).collect()
     }
@@ -161,158 +185,4 @@ fn names(steps: &[Step]) -> Vec<&str> {
 const DISK_MB: u64 = 10_000;
 
 #[cfg(test)]
-mod tests {
-    use clap::ValueEnum as _;
-
-    use super::step::Lane;
-    use super::*;
-
-    fn workspace() -> Workspace {
-        Workspace::load().unwrap()
-    }
-
-    fn all() -> Vec<Step> {
-        Test { all: true, ..Test::default() }.select(&workspace()).unwrap()
-    }
-
-    /// Otherwise lanes could wait for each other forever. A merged suite is not reported under its own name, and a
-    /// step that uses spare time has no timeout while a suite waits.
-    #[test]
-    fn prerequisites_are_earlier_steps_and_no_suites() {
-        let steps = all();
-        for (index, step) in steps.iter().enumerate() {
-            for need in &step.needs {
-                let found = steps[..index].iter().find(|earlier| earlier.name == *need);
-                assert!(
-                    found.is_some_and(|it| it.lane != Lane::Suites && !it.lane.uses_spare_time()),
-                    "{}: {need}",
-                    step.name
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn every_integration_test_has_one_step() {
-        let steps = all();
-        let mut tests: Vec<_> =
-            names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
-        tests.sort_unstable();
-        assert_eq!(tests, workspace().tests);
-    }
-
-    #[test]
-    fn all_suites_share_one_lane_and_one_run_per_backend() {
-        let mut steps = all();
-        assert!(steps.iter().all(|step| step.tests().is_none() || step.lane == Lane::Suites));
-        steps.retain(|step| step.lane == Lane::Suites);
-        let runs = steps.chunk_by(Step::can_merge_with).filter_map(|run| run[0].tests());
-        let stores: Vec<_> = runs.map(|tests| tests.server.store).collect();
-        assert_eq!(stores, [Some("postgres"), Some("etcd"), None]);
-    }
-
-    /// A renamed test would otherwise leave its list unnoticed.
-    #[test]
-    fn listed_tests_exist() {
-        let workspace = workspace();
-        let steps = plan::plan(&workspace, OPTIMIZED, Build::Development);
-        for suite in steps.iter().flat_map(Step::suites) {
-            let directory = match &*suite.name {
-                suite::UNITS => workspace.root.join("server/src"),
-                name => workspace.root.join("tests/tests").join(name),
-            };
-            for name in suite.prefixes.iter().chain(&suite.skipped) {
-                let (module, test) = name.rsplit_once("::").expect("the name has a module");
-                let file = directory.join(module.replace("::", "/") + ".rs");
-                let text = std::fs::read_to_string(file).unwrap_or_default();
-                assert!(text.contains(&format!("fn {test}")), "unknown test {name}");
-            }
-        }
-    }
-
-    #[test]
-    fn the_quick_tests_compile_only_the_suites_that_they_run() {
-        let steps = Test::default().select(&workspace()).unwrap();
-        let targets: Vec<_> =
-            steps.iter().flat_map(Step::suites).flat_map(suite::Suite::targets).collect();
-        let compiled: Vec<_> =
-            targets.iter().filter_map(|flag| flag.strip_prefix("--test=")).collect();
-        let run: Vec<_> =
-            names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
-        assert_eq!(compiled, run);
-    }
-
-    #[test]
-    fn a_filter_selects_from_all_steps_and_adds_prerequisites() {
-        let select = |filter: &str| {
-            Test { filter: Some(filter.into()), ..Test::default() }.select(&workspace())
-        };
-        assert_eq!(names(&select("fmt").unwrap()), ["fmt"]);
-        let durability = ["make", "wasm target", "strace", "web", "build", "test durability"];
-        assert_eq!(names(&select("dura").unwrap()), durability);
-        assert!(select("wrie").is_err_and(|error| error.to_string().contains(", wire\n")));
-
-        let rerun = Test { all: true, filter: Some("dura".into()), ..Test::default() };
-        assert!(names(&rerun.select(&workspace()).unwrap()).contains(&"optimized build"));
-        assert_eq!(rerun.command(), "cargo xtask test --all");
-    }
-
-    #[test]
-    fn a_suite_runs_alone_on_the_development_build() {
-        let workspace = workspace();
-        let select = |suite: &str| {
-            Test { filter: Some(suite.into()), name: Some("a::b".into()), ..Test::default() }
-                .select(&workspace)
-        };
-        for (suite, step) in [("wire", "test wire"), ("units", "units")] {
-            let steps = select(suite).unwrap();
-            assert_eq!(names(&steps), ["make", "wasm target", "web", "build", step]);
-            assert_eq!(steps[4].arguments(Some("a::b")), format!("'{step}' 'a::b'"));
-        }
-        for suite in &workspace.tests {
-            let steps = select(suite).unwrap();
-            assert_eq!(steps.iter().filter(|it| it.lane == Lane::Suites).count(), 1, "{suite}");
-            assert_eq!(names(&steps).contains(&"optimized build"), suite == "packages", "{suite}");
-        }
-        assert!(select("fmt").is_err());
-    }
-
-    #[test]
-    fn only_prerequisites_are_reused() {
-        assert!(all().iter().all(|step| step.outputs.is_empty()));
-        let metro = Test { filter: Some("metro".into()), ..Test::default() };
-        let mut steps = metro.select(&workspace()).unwrap();
-        steps.retain(|step| !step.outputs.is_empty());
-        assert_eq!(names(&steps), ["javascript", "web", "npm", "packaged"]);
-    }
-
-    #[test]
-    fn suites_wait_for_the_optimized_build_only_with_all() {
-        let waits = |steps: &[Step], name: &str| {
-            let step = steps.iter().find(|step| step.name == format!("test {name}")).unwrap();
-            step.needs.contains(&"optimized build")
-        };
-        let (all, workspace) = (all(), workspace());
-        for name in ["archive", "end_to_end", "scenarios", "wire"] {
-            let alone = Test { filter: Some(format!("test {name}")), ..Test::default() };
-            assert!(waits(&all, name) && !waits(&alone.select(&workspace).unwrap(), name));
-        }
-    }
-
-    #[test]
-    fn the_quick_tests_need_only_compilers() {
-        let mut steps = Test::default().select(&workspace()).unwrap();
-        assert!(names(&steps).contains(&"test wire"));
-        steps.retain(|step| step.installs.is_some());
-        assert_eq!(names(&steps), ["make", "wasm target"]);
-    }
-
-    #[test]
-    fn continuous_integration_runs_every_step() {
-        assert_eq!(all().len(), plan::plan(&workspace(), "release", Build::Optimized).len());
-        assert!(["macos", "xtask on Windows"].iter().all(|it| names(&all()).contains(it)));
-        assert!(include_str!("../../.ci/run").contains("cargo xtask test --all\n"));
-        let groups = format!("group: {:?}", Group::value_variants()).to_lowercase();
-        assert!(include_str!("../../.github/workflows/test.yml").contains(&groups), "{groups}");
-    }
-}
+mod tests;

@@ -1,5 +1,6 @@
 //! The workspace's directories and test targets, from `cargo metadata`.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -16,9 +17,9 @@ pub(crate) struct Workspace {
     pub root: PathBuf,
     /// Cargo's build directory: `target`, unless `CARGO_TARGET_DIR` is set.
     pub target: PathBuf,
-    /// The sorted names of the integration tests, except those of xtask, the benchmarks, the simulator and the
-    /// model checker.
-    pub tests: Vec<String>,
+    /// The integration suites, each with the test program that contains it. Those of xtask, the benchmarks, the
+    /// simulator and the model checker are omitted.
+    pub tests: BTreeMap<String, String>,
 }
 
 impl Workspace {
@@ -31,7 +32,13 @@ impl Workspace {
             Task::words("cargo metadata --locked --no-deps --format-version 1").output(&root)?;
         let metadata: Value = serde_json::from_str(&json)?;
         let target = metadata["target_directory"].as_str().ok_or("no target_directory")?.into();
-        Ok(Self { root, target, tests: integration_tests(&metadata) })
+
+        let mut tests = BTreeMap::new();
+        for program in integration_tests(&metadata) {
+            tests
+                .extend(suites(&root, &program)?.into_iter().map(|suite| (suite, program.clone())));
+        }
+        Ok(Self { root, target, tests })
     }
 
     /// The browser client's output directory. It ignores `CARGO_TARGET_DIR`, because the server's build script
@@ -65,6 +72,17 @@ fn integration_tests(metadata: &Value) -> Vec<String> {
     names
 }
 
+/// The suites of a test program. One whose name ends in `_suites` has a module for each; any other is one suite.
+fn suites(root: &Path, program: &str) -> Result<Vec<String>> {
+    if !program.ends_with("_suites") {
+        return Ok(vec![program.to_owned()]);
+    }
+
+    let source = std::fs::read_to_string(root.join(format!("tests/tests/{program}.rs")))?;
+    let modules = source.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+    Ok(modules.map(str::to_owned).collect())
+}
+
 /// Whether a package is the simulator or the model checker, whose tests run as separate steps.
 fn is_search_package(package: &Value) -> bool {
     search::PACKAGES.iter().any(|name| package["name"] == *name)
@@ -73,6 +91,15 @@ fn is_search_package(package: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_directory_of_tests_belongs_to_a_program() {
+        let workspace = Workspace::load().unwrap();
+        for entry in std::fs::read_dir(workspace.root.join("tests/tests")).unwrap().flatten() {
+            let name = entry.file_name().into_string().unwrap();
+            assert!(entry.path().is_file() || workspace.tests.contains_key(&name), "{name}");
+        }
+    }
 
     #[test]
     fn integration_tests_are_read_from_cargo_metadata() {

@@ -1,6 +1,4 @@
 //! `cargo xtask yew-chat`: builds `examples/yew-chat` into a static site, without wasm-pack.
-//!
-//! Only this build compiles the Rust client for browsers, so it also lints that code.
 
 use std::fs;
 
@@ -23,11 +21,7 @@ impl YewChat {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result {
         tools::wasm_target(workspace)?;
         let (profile, directory) = if self.release { ("wasm", "wasm") } else { ("dev", "debug") };
-        // Yew enables other features in the dependencies, so a shared directory would only share its lock.
-        let cargo = Task::words(&format!(
-            "cargo build --locked --package yew-chat --target {TARGET} --target-dir {BUILD} --profile {profile}"
-        ));
-        lint::with_clippy(cargo).run(&workspace.root)?;
+        lint::with_clippy(cargo("build").args(["--profile", profile])).run(&workspace.root)?;
 
         let describe = |error| format!("wasm-bindgen: {error:#}");
         let mut output = Bindgen::new()
@@ -59,6 +53,18 @@ impl YewChat {
         }
         Ok(())
     }
+}
+
+/// Lints the example and the Rust client's code for browsers, which no other crate compiles.
+pub(crate) fn lint(workspace: &Workspace) -> Result {
+    lint::with_clippy(cargo("check")).run(&workspace.root)
+}
+
+/// Yew enables other features in the dependencies, so a shared directory would only share its lock.
+fn cargo(command: &str) -> Task {
+    Task::words(&format!(
+        "cargo {command} --locked --package yew-chat --target {TARGET} --target-dir {BUILD}"
+    ))
 }
 
 const TARGET: &str = "wasm32-unknown-unknown";

@@ -17,7 +17,7 @@ fn every_run_of_the_short_models_is_safe() {
     explore(quick);
 }
 
-/// `cargo xtask test --all` skips this test by its name.
+/// `cargo xtask test --ci` skips this test by its name.
 #[test]
 fn every_run_of_the_slowest_short_models_is_safe() {
     explore(SLOWEST.into_iter().map(|name| Bounds::named(name).expect("is a model")));

@@ -37,9 +37,13 @@ async fn a_hono_route_can_return_a_fetched_response_and_the_library_gets_gzip() 
     run("compression.mjs").await;
 }
 
-#[tokio::test]
-async fn browser_bundles_fail_and_server_bundles_work() {
-    run("bundlers.mjs").await;
+mod bundlers {
+    use super::*;
+
+    #[tokio::test]
+    async fn browser_bundles_fail_and_server_bundles_work() {
+        run("bundlers.mjs").await;
+    }
 }
 
 #[tokio::test]

@@ -8,10 +8,14 @@ use tokio::{process::Command, time::timeout};
 
 use crate::browser_apps::target;
 
-#[tokio::test]
-async fn five_editors_work_in_chromium() {
-    let server = start("");
-    run(&["browser.mjs", &server.url(), SECRET]).await;
+mod third_party {
+    use super::*;
+
+    #[tokio::test]
+    async fn five_editors_work_in_chromium() {
+        let server = start("");
+        run(&["browser.mjs", &server.url(), SECRET]).await;
+    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 //! `cargo xtask test browser_apps` builds what they need.
 
 mod ai;
+mod ai_chat;
 mod answers;
 mod early_join;
 mod editor;

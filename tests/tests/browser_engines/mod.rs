@@ -13,14 +13,18 @@ async fn chromium() {
     run_scenarios(Engine::Chromium).await;
 }
 
-#[tokio::test]
-async fn firefox() {
-    run_scenarios(Engine::Firefox).await;
-}
+mod other_engines {
+    use super::*;
 
-#[tokio::test]
-async fn webkit() {
-    run_scenarios(Engine::WebKit).await;
+    #[tokio::test]
+    async fn firefox() {
+        run_scenarios(Engine::Firefox).await;
+    }
+
+    #[tokio::test]
+    async fn webkit() {
+        run_scenarios(Engine::WebKit).await;
+    }
 }
 
 async fn run_scenarios(engine: Engine) {

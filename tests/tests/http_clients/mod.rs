@@ -186,31 +186,35 @@ async fn without_a_quorum_requests_and_streams_are_asked_to_retry() {
     assert!(stream.status == 200 && stream.text().starts_with("retry: "), "{stream:?}");
 }
 
-#[tokio::test]
-async fn responses_conform_to_the_openapi_document() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    // Take the only connection slot, so that the event streams that schemathesis opens end at once.
-    let server = Server::with(&["--max-connections", "1"]);
-    let _taken = rollcall_tests::api::Events::open(&server, "user=nobody", "").await;
-    let checks = "not_a_server_error,status_code_conformance,content_type_conformance,\
+mod fuzzer {
+    use super::*;
+
+    #[tokio::test]
+    async fn responses_conform_to_the_openapi_document() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        // Take the only connection slot, so that the event streams that schemathesis opens end at once.
+        let server = Server::with(&["--max-connections", "1"]);
+        let _taken = rollcall_tests::api::Events::open(&server, "user=nobody", "").await;
+        let checks = "not_a_server_error,status_code_conformance,content_type_conformance,\
                   response_schema_conformance,unsupported_method";
-    let directory = new_directory();
-    let output = Command::new(root.join("target/tools/schemathesis/bin/schemathesis"))
-        .arg("run")
-        .arg(root.join("docs/reference/schema/openapi.json"))
-        .args(["--url", &server.http(), "--checks", checks, "--phases", "coverage,fuzzing"])
-        .args("--seed 1 --max-examples 20 --suppress-health-check all --no-color".split(' '))
-        .env("no_proxy", "*")
-        .current_dir(directory.path())
-        .kill_on_drop(true)
-        .output()
-        .await
-        .expect("`cargo xtask test` installs schemathesis");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
-    );
-    let published = r#"rollcall_requests_total{type="Publish",outcome="ok"}"#;
-    assert!(Metrics::of(&server).await.has(published), "no generated request was valid");
+        let directory = new_directory();
+        let output = Command::new(root.join("target/tools/schemathesis/bin/schemathesis"))
+            .arg("run")
+            .arg(root.join("docs/reference/schema/openapi.json"))
+            .args(["--url", &server.http(), "--checks", checks, "--phases", "coverage,fuzzing"])
+            .args("--seed 1 --max-examples 20 --suppress-health-check all --no-color".split(' '))
+            .env("no_proxy", "*")
+            .current_dir(directory.path())
+            .kill_on_drop(true)
+            .output()
+            .await
+            .expect("`cargo xtask test` installs schemathesis");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        );
+        let published = r#"rollcall_requests_total{type="Publish",outcome="ok"}"#;
+        assert!(Metrics::of(&server).await.has(published), "no generated request was valid");
+    }
 }

@@ -1,7 +1,7 @@
 //! The npm package outside browsers: a program that depends on it runs in Node.js, Deno and Bun against a cluster
 //! that loses a server.
 //!
-//! `cargo xtask test packaged` builds the program from the sources in `client-wasm/packaged`.
+//! `cargo xtask test bundles` builds the program from the sources in `client-wasm/packaged`.
 
 mod application;
 mod devices;
@@ -40,12 +40,17 @@ async fn package_works_in_older_node_with_a_websocket_polyfill() {
     works_in("node with ws").await;
 }
 
-#[tokio::test]
-async fn server_side_bundles_need_no_configuration() {
-    let server = Server::start();
-    for bundler in ["esbuild", "webpack"] {
-        let script = format!("require('./{bundler}/node.cjs'); return work(['{}'])", server.url());
-        assert_eq!(evaluate(&script).await, packaged::expected_result(), "{bundler}");
+mod bundlers {
+    use super::*;
+
+    #[tokio::test]
+    async fn server_side_bundles_need_no_configuration() {
+        let server = Server::start();
+        for bundler in ["esbuild", "webpack"] {
+            let script =
+                format!("require('./{bundler}/node.cjs'); return work(['{}'])", server.url());
+            assert_eq!(evaluate(&script).await, packaged::expected_result(), "{bundler}");
+        }
     }
 }
 

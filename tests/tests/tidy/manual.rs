@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use crate::project::{File, project_files};
 
 // Limits on whitespace-separated words in hand-written pages.
-const BOOKS_WORDS: usize = 124_000;
-const MANUAL_WORDS: usize = 73_500;
+const BOOKS_WORDS: usize = 126_500;
+const MANUAL_WORDS: usize = 75_500;
 const README_WORDS: usize = 750;
 
 /// The tables of contents and the generated pages.

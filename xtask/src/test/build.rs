@@ -6,11 +6,31 @@ use crate::process::{Result, Task};
 use crate::workspace::{OPTIMIZED, Workspace};
 use crate::{cross, dev, lint};
 
+/// How thorough a run is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// A run without `--ci` or `--all`.
+    Development,
+    /// The [subset](super::ci) that every change must pass.
+    Ci,
+    /// The release check.
+    All,
+}
+
+impl Scope {
+    pub(super) const fn build(self) -> Build {
+        match self {
+            Self::Development => Build::Development,
+            Self::Ci | Self::All => Build::Optimized,
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Build {
     /// The build of `cargo xtask dev`. It is the quickest way to run a few suites.
     Development,
-    /// One build for all suites, the packages and the searches, so that `--all` compiles the dependencies only once.
+    /// One build for all suites, the packages and the searches, so that a run compiles the dependencies only once.
     Optimized,
 }
 

@@ -2,31 +2,34 @@
 
 use std::collections::BTreeSet;
 
-use super::build::Build;
+use super::build::{Build, Scope};
+use super::ci;
 use super::gateways::{self, ETCD, POSTGRES};
 use super::step::Group::{self, Browser, Clients, Lint, Package, Quick, Search, Storage};
 use super::step::{Action, Lane, Step, call, task, tests};
 use super::suite::{Server, Suite, UNITS};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::yew_chat::YewChat;
+use crate::yew_chat::{self, YewChat};
 use crate::{
     cross, dev, dist, example, javascript, lint, npm, packaged, python, search, site, smoke, tools,
     types, web,
 };
 
-/// The steps that only a group or a filter selects. With `--all`, `simulation` includes the seeds of the short one,
+/// The steps that only a group or a filter selects. In the optimized build, `simulation` includes the seeds of the short one,
 /// and `test wire` runs on the optimized server.
-const NOT_IN_ALL: [&str; 3] = ["build simulator", "short simulation", "wire on release"];
+const DEVELOPMENT_ONLY: [&str; 3] = ["build simulator", "short simulation", "wire on release"];
 
 /// All steps of `cargo xtask test`, in order. `profile` is the cargo profile of the packages.
-pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -> Vec<Step> {
-    let is_all = build == Build::Optimized;
-    let optimized = Server::optimized(profile, build);
-    let server = if is_all { optimized } else { Server::UNOPTIMIZED };
+pub(super) fn plan(workspace: &Workspace, profile: &'static str, scope: Scope) -> Vec<Step> {
+    let build = scope.build();
+    let is_optimized = build == Build::Optimized;
+    let optimized = Server::optimized(profile, scope);
+    let server = if is_optimized { optimized } else { Server::UNOPTIMIZED };
+
     let mut steps = installations();
     steps.extend(builds(profile, build).map(|step| step.on(Lane::Build)));
-    steps.extend(searches(workspace, build).map(|step| step.on(Lane::Search)));
+    steps.extend(searches(workspace, scope).map(|step| step.on(Lane::Search)));
     steps.extend(client_packages().map(|step| step.on(Lane::Tools)));
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
     let needs = [optimized.step, "node", "systemd", "flit", "cargo-deb", "cargo-bundle-licenses"];
@@ -35,7 +38,11 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, build: Build) -
     steps.extend(checks(workspace));
     steps
         .extend(suites(workspace, optimized, server).into_iter().map(|step| step.on(Lane::Suites)));
-    steps.retain(|step| !(is_all && NOT_IN_ALL.contains(&&*step.name)));
+
+    steps.retain(|step| !(is_optimized && DEVELOPMENT_ONLY.contains(&&*step.name)));
+    if scope == Scope::Ci {
+        ci::restrict(&mut steps);
+    }
     steps
 }
 
@@ -124,24 +131,23 @@ fn installations() -> Vec<Step> {
     ]
 }
 
-/// Unless they share the optimized build, the searches have their own, which omits the server. With
-/// `--all` they are also shorter, so that it stays within the time limit of CI.
-fn searches(workspace: &Workspace, build: Build) -> [Step; 3] {
-    let is_shared = build == Build::Optimized;
+/// Unless they share the optimized build, the searches have their own, which omits the server.
+fn searches(workspace: &Workspace, scope: Scope) -> [Step; 3] {
+    let build = scope.build();
     let cargo = |command| match build {
         Build::Optimized => build.cargo(workspace, command),
         // `cargo run` selects only one package, so it would recompile `replica` instead of reusing the tests' build.
         Build::Development => search::cargo(command, &search::PACKAGES),
     };
-    let (needs, simulate): (&[_], _) = if is_shared {
-        (&["build"], build.program(workspace, "simulate"))
+    let (needs, simulate): (&[_], _) = if build == Build::Optimized {
+        (&["web", "build"], build.program(workspace, "simulate"))
     } else {
         (&[], workspace.target.join("search/simulate"))
     };
     let compile = cargo("build").args(["--bin", "simulate"]);
     let test = |target| search::test(cargo("test"), target);
-    let seeds = if is_shared { 1000 } else { 4000 };
-    let checker = test("exhaustive").args(is_shared.then_some("--skip=slowest"));
+    let seeds = if scope == Scope::Ci { 1000 } else { 4000 };
+    let checker = test("exhaustive").args((scope == Scope::Ci).then_some("--skip=slowest"));
     [
         call(Search, "simulation", needs, move |workspace| {
             compile.run(&workspace.root)?;
@@ -171,7 +177,8 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
         call(Lint, "docs", &["make"], move |workspace| build.document(workspace)),
         call(Quick, "build simulator", &[], cargo("build --bin simulate")),
-        Step { group: None, ..call(Quick, "build", &["make", "web"], dev::build).slow() },
+        // Unit tests do not need `web`. If another step does, it runs first in this lane.
+        Step { group: None, ..call(Quick, "build", &["make"], dev::build).slow() },
         call(Package, "optimized build", &["make", "web"], optimized).slow(),
         call(Lint, "clippy", &["make", "web"], move |workspace| build.lint(workspace)),
         call(Clients, "doc tests", &["make", "web"], cargo("test --doc")),
@@ -179,14 +186,18 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
     ]
 }
 
-fn client_packages() -> [Step; 5] {
+fn client_packages() -> [Step; 7] {
     [
         call(Clients, "npm", &["node", "web"], npm::run)
             .installing("polywasm and esbuild (in target/tools)")
             .writing(["target/npm/rollcall-client/package.json"]),
         call(Clients, "packaged", &["javascript", "npm"], packaged::run)
+            .writing(["target/packaged/node_modules"]),
+        call(Clients, "bundles", &["packaged"], packaged::bundles)
             .writing(["target/packaged/dist"]),
         call(Clients, "metro", &["packaged"], packaged::metro).writing(["target/packaged/hermes"]),
+        call(Lint, "ai example types", &["javascript", "npm"], example::check_ai_chat)
+            .writing([example::AI_PROJECT]),
         call(Browser, "examples", &["node", "npm", "flit"], example::build_all)
             .writing(example::outputs())
             .installing("the dependencies of the examples from npm and PyPI (in target)"),
@@ -194,7 +205,7 @@ fn client_packages() -> [Step; 5] {
     ]
 }
 
-fn checks(workspace: &Workspace) -> [Step; 12] {
+fn checks(workspace: &Workspace) -> [Step; 13] {
     let wasm = |command| lint::with_clippy(web::cargo(command));
     let simulate = workspace.binary("debug").with_file_name("simulate").display().to_string();
     let simulate = Task::new(simulate).args(["--seeds", "100"]);
@@ -210,6 +221,7 @@ fn checks(workspace: &Workspace) -> [Step; 12] {
         call(Lint, "lint javascript", &["javascript", "web", "npm"], lint::javascript),
         call(Lint, "browser versions", &["javascript", "web"], lint::browser_versions),
         task(Quick, "short simulation", &["build simulator"], simulate),
+        call(Lint, "clippy yew", &["wasm target"], yew_chat::lint),
         // These two lock the browser client's build directory, so they follow the steps that read it.
         task(Lint, "clippy wasm", &["wasm target"], wasm("check --package rollcall-shared")),
         task(Lint, "docs wasm", &["wasm target"], lint::docs(wasm("doc"))),
@@ -218,7 +230,7 @@ fn checks(workspace: &Workspace) -> [Step; 12] {
 
 /// The integration tests with their groups and prerequisites. One that is not listed is a quick one.
 const SUITES: &[(&str, Group, &[&str])] = &[
-    ("end_to_end", Browser, &["chromium", "packaged", "nginx"]),
+    ("end_to_end", Browser, &["chromium", "packaged", "bundles", "nginx"]),
     (
         "browser_apps",
         Browser,
@@ -226,6 +238,8 @@ const SUITES: &[(&str, Group, &[&str])] = &[
             "chromium",
             "javascript",
             "editors",
+            "npm",
+            "ai example types",
             "examples",
             "yew chat",
             "virtualenv",
@@ -246,10 +260,10 @@ const SUITES: &[(&str, Group, &[&str])] = &[
         &["chromium", "javascript", "virtualenv", "nginx", "php", "etcd", "postgresql"],
     ),
     ("backend", Clients, &["javascript", "npm", "virtualenv", "go", "php"]),
-    ("npm", Clients, &["metro"]),
+    ("npm", Clients, &["packaged", "bundles", "metro"]),
     ("client_compatibility", Clients, &["virtualenv", "packaged"]),
     ("short", Clients, &[]),
-    ("scenarios", Clients, &["virtualenv", "metro", "nginx"]),
+    ("scenarios", Clients, &["virtualenv", "packaged", "metro", "nginx"]),
     ("identity", Clients, &["virtualenv", "javascript"]),
     ("python", Clients, &["virtualenv", "tinyproxy"]),
     ("clients", Clients, &["dart"]),
@@ -264,16 +278,17 @@ const SUITES: &[(&str, Group, &[&str])] = &[
 
 /// The steps that run in real time. Those with the most prerequisites come last.
 fn suites(workspace: &Workspace, optimized: Server, server: Server) -> Vec<Step> {
-    let binary = (server.tests == Build::Optimized).then(|| workspace.binary(server.directory));
+    let binary =
+        (server.scope.build() == Build::Optimized).then(|| workspace.binary(server.directory));
     let smoke = move |workspace: &Workspace| smoke::run(workspace, binary.as_deref());
     let mut steps = vec![
         call(Clients, "python units", &["virtualenv"], python::run),
-        call(Clients, "dev smoke", &[server.step], smoke),
-        tests(Package, "wire on release", &[], optimized, Suite::all("wire")),
+        call(Clients, "dev smoke", &["web", server.step], smoke),
+        tests(Package, "wire on release", &[], optimized, suite(workspace, "wire", optimized)),
     ];
-    steps.extend(on_gateways(server));
+    steps.extend(on_gateways(workspace, server));
     steps.extend(units(server));
-    steps.extend(workspace.tests.iter().map(|name| integration(name, server)));
+    steps.extend(workspace.tests.keys().map(|name| integration(workspace, name, server)));
     steps
 }
 
@@ -287,14 +302,18 @@ fn units(server: Server) -> [Step; 2] {
     ]
 }
 
-fn integration(name: &str, server: Server) -> Step {
+fn integration(workspace: &Workspace, name: &str, server: Server) -> Step {
     let listed = SUITES.iter().find(|(suite, ..)| *suite == name);
     let &(_, group, needs) = listed.unwrap_or(&("", Quick, &[]));
-    let mut suite = Suite::all(name);
-    if name == "wire" && server.tests == Build::Development {
+    tests(group, &format!("test {name}"), needs, server, suite(workspace, name, server))
+}
+
+fn suite(workspace: &Workspace, name: &str, server: Server) -> Suite {
+    let mut suite = Suite::integration(workspace, name);
+    if name == "wire" && server == Server::UNOPTIMIZED {
         suite.skipped.extend(ON_RELEASE_ONLY);
     }
-    tests(group, &format!("test {name}"), needs, server, suite)
+    suite
 }
 
 /// The `wire` tests that measure a server's memory. That depends on the allocator, so only the optimized build runs them.
@@ -305,22 +324,17 @@ const ON_RELEASE_ONLY: [&str; 4] = [
     "memory::tls_adds_only",
 ];
 
-fn on_gateways(server: Server) -> [Step; 5] {
-    let step = |group, suite, store, needs: &[&'static str]| {
+fn on_gateways(workspace: &Workspace, server: Server) -> [Step; 5] {
+    let step = |group, name, store, needs: &[&'static str]| {
+        let suite = gateways::restrict(suite(workspace, name, server));
         let server = Server { store: Some(store), ..server };
-        tests(
-            group,
-            &format!("{suite} on gateways to {store}"),
-            needs,
-            server,
-            gateways::suite(suite, store),
-        )
+        tests(group, &format!("{name} on gateways to {store}"), needs, server, suite)
     };
     [
         step(Storage, "wire", POSTGRES, &["postgresql"]),
-        step(Storage, "clients", POSTGRES, &["postgresql"]),
+        step(Storage, "clients", POSTGRES, &["postgresql", "dart"]),
         step(Storage, "wire", ETCD, &["etcd"]),
-        step(Storage, "clients", ETCD, &["etcd"]),
+        step(Storage, "clients", ETCD, &["etcd", "dart"]),
         step(Browser, "end_to_end", ETCD, &["etcd", "chromium", "packaged"]),
     ]
 }

@@ -11,6 +11,7 @@ use std::thread;
 
 use super::results::Results;
 use super::suite::{Tests, UNITS};
+use crate::cpu;
 use crate::process::{Result, Task};
 use crate::tools::{self, OptionalTool};
 use crate::workspace::Workspace;
@@ -31,7 +32,7 @@ impl Pool {
         tests: &Tests,
         results: &mut Results,
     ) -> Result {
-        let nextest = tools::find_nextest(workspace);
+        let nextest = tools::find_nextest(workspace).map(cpu::with_orphans);
         if nextest.is_none() {
             eprintln!("note: `cargo xtask test nextest` installs a runner that times each test");
         }
@@ -80,8 +81,8 @@ fn without_missing_tools(workspace: &Workspace, tests: &Tests) -> Tests {
 /// The error for a selection without tests.
 fn no_match(tests: &Tests, name: Option<&str>) -> String {
     let advice = match tests.server.store {
-        Some(_) => "only the tests in xtask/src/test/gateways.rs run on gateways",
-        None => "check the spelling, and that the test is not skipped in this build",
+        Some(_) => "gateways.rs and ci.rs in xtask/src/test list what is skipped on gateways",
+        None => "check the spelling, and that the test is not skipped in this build or by --ci",
     };
     format!("no test of this step has `{}` in its name; {advice}", name.unwrap_or_default())
 }

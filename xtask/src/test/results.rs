@@ -76,10 +76,11 @@ impl TestResult {
             Some(_) | None => UNITS,
         };
         let name = attribute("name")?;
-        let suite = suites.iter().find(|suite| suite.name == target && suite.contains(name));
+        let suite = suites.iter().find(|suite| suite.program == target && suite.contains(name));
+        let module = suite.map(Suite::module).unwrap_or_default();
         Some(Self {
             suite: suite.map_or(target, |suite| &suite.step).to_owned(),
-            name: name.to_owned(),
+            name: name.strip_prefix(&module)?.to_owned(),
             seconds: attribute("time")?.parse().ok()?,
             has_failed: case.contains("<failure") || case.contains("<error"),
         })

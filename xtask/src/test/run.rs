@@ -13,6 +13,7 @@ use super::pool::Pool;
 use super::processes;
 use super::results::Results;
 use super::step::{Action, Lane, Step};
+use crate::cpu;
 use crate::process::{BACKGROUND, Background, MARK, Result};
 use crate::workspace::Workspace;
 
@@ -31,6 +32,8 @@ pub(super) struct Run<'a> {
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) table: String,
+    /// The CPU time of all steps.
+    pub(super) cpu: Duration,
     pub(super) results: Results,
     pub(super) errors: Vec<String>,
     /// Whether each step that has ended passed.
@@ -93,7 +96,7 @@ impl<'a> Run<'a> {
         let is_ready = step.needs.iter().all(|need| report.passed[*need]);
         drop(report);
         if !is_ready {
-            self.record(step, Instant::now(), "not run");
+            self.record(step, Instant::now(), Duration::ZERO, "not run");
         }
         is_ready
     }
@@ -103,6 +106,7 @@ impl<'a> Run<'a> {
         let log = logs.map(|logs| logs.join(format!("{}.log", step.name.replace(' ', "-"))));
         BACKGROUND.set(log.clone().map(|log| Background { nice: step.lane.nice(), log }));
         let start = Instant::now();
+        let cpu_before = cpu::used();
         let mut results = Results::default();
         let outcome =
             self.with_timeout(step, || step.run(self.workspace, &self.pool, &mut results));
@@ -111,7 +115,12 @@ impl<'a> Run<'a> {
             self.report().errors.push(format!("\n== {} failed: {error}\n{advice}", step.name));
         }
         self.report().results.append(results);
-        self.record(step, start, if outcome.is_ok() { "ok" } else { "FAILED" });
+        self.record(
+            step,
+            start,
+            cpu::used() - cpu_before,
+            if outcome.is_ok() { "ok" } else { "FAILED" },
+        );
     }
 
     fn with_timeout(&self, step: &Step, run: impl FnOnce() -> Result) -> Result {
@@ -173,13 +182,18 @@ impl<'a> Run<'a> {
         log.into_iter().chain(reruns.iter().map(rerun)).collect()
     }
 
-    fn record(&self, step: &Step, start: Instant, outcome: &str) {
+    fn record(&self, step: &Step, start: Instant, cpu: Duration, outcome: &str) {
         let name = &step.name;
         let from = (start - self.begun).as_secs();
         let seconds = start.elapsed().as_secs_f64();
-        eprintln!("== {name}: {outcome} in {seconds:.1} s");
+        let cpu_seconds = cpu.as_secs_f64();
+        eprintln!("== {name}: {outcome} in {seconds:.1} s, with {cpu_seconds:.1} s of CPU time");
+
         let mut report = self.report();
-        report.table += &format!("{outcome:<8}{name:<42}{seconds:>7.1} s, from {from:>4} s\n");
+        report.table += &format!(
+            "{outcome:<8}{name:<42}{cpu_seconds:>7.1} s CPU,{seconds:>7.1} s, from {from:>4} s\n"
+        );
+        report.cpu += cpu;
         report.passed.insert(name.clone(), outcome == "ok");
         self.step_ended.notify_all();
     }

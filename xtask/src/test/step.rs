@@ -6,7 +6,7 @@ use super::build::Build;
 use super::pool::Pool;
 use super::results::Results;
 use super::reuse;
-use super::suite::{Server, Suite, Tests};
+use super::suite::{Server, Suite, Tests, UNITS};
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 
@@ -177,9 +177,13 @@ pub(super) fn tests(
     suite: Suite,
 ) -> Step {
     let mut needs = [&["build", server.step], needs].concat();
-    if server.tests == Build::Optimized {
+    if server.scope.build() == Build::Optimized {
         needs.push("nextest");
     }
+    if suite.name != UNITS {
+        needs.push("web");
+    }
+
     let suite = Suite { step: name.strip_prefix("test ").unwrap_or(name).to_owned(), ..suite };
     step(group, name, &needs, Action::Tests(Tests { server, suites: vec![suite] }))
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use super::build::Build;
+use super::build::Scope;
 use crate::process::Task;
 use crate::workspace::Workspace;
 use crate::{dist, tools};
@@ -14,24 +14,24 @@ pub(super) struct Tests {
     pub(super) suites: Vec<Suite>,
 }
 
-/// The server that tests run against, and the build of those tests.
+/// The server that tests run against, and the scope of those tests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Server {
     /// The directory of the binary within the target directory.
     pub(super) directory: &'static str,
     /// The step that builds the binary.
     pub(super) step: &'static str,
-    pub(super) tests: Build,
+    pub(super) scope: Scope,
     /// The log store, if the servers run as gateways.
     pub(super) store: Option<&'static str>,
 }
 
 impl Server {
     pub(super) const UNOPTIMIZED: Self =
-        Self { directory: "debug", step: "build", tests: Build::Development, store: None };
+        Self { directory: "debug", step: "build", scope: Scope::Development, store: None };
 
-    pub(super) const fn optimized(profile: &'static str, tests: Build) -> Self {
-        Self { directory: profile, step: "optimized build", tests, store: None }
+    pub(super) const fn optimized(profile: &'static str, scope: Scope) -> Self {
+        Self { directory: profile, step: "optimized build", scope, store: None }
     }
 
     /// Completes a command such as `cargo test` with the build and the environment of the tests.
@@ -45,8 +45,12 @@ impl Server {
         if has_memory_directory() {
             task = task.env("MEMORY_TMPDIR", MEMORY_DIRECTORY);
         }
+        if self.scope == Scope::All {
+            task = task.env("ALL_CASES", "1");
+        }
+
         let Some(store) = self.store else { return task };
-        let with_log = text(&self.tests.program(workspace, "with_log"));
+        let with_log = text(&self.scope.build().program(workspace, "with_log"));
         task.wrapped_in(Task::new(&runner[0]).args([&with_log, store]))
     }
 }
@@ -54,13 +58,15 @@ impl Server {
 /// Some or all tests of one suite.
 #[derive(Clone)]
 pub(super) struct Suite {
-    /// [`UNITS`], or the name of an integration test target.
+    /// [`UNITS`], or the name of an integration suite.
     pub(super) name: String,
+    /// The test program. If it has another name than the suite, the suite is one of its modules.
+    pub(super) program: String,
     /// The name by which `cargo xtask test` selects these tests.
     pub(super) step: String,
-    /// If there are any, a test's name must start with one of these.
+    /// If there are any, a test's name within the suite must start with one of these.
     pub(super) prefixes: Vec<&'static str>,
-    /// A test's name must contain none of these.
+    /// That name must start with none of these. An entry that starts with `::` matches below any module.
     pub(super) skipped: Vec<&'static str>,
 }
 
@@ -68,16 +74,31 @@ impl Suite {
     pub(super) fn all(name: &str) -> Self {
         Self {
             name: name.to_owned(),
+            program: name.to_owned(),
             step: name.to_owned(),
             prefixes: Vec::new(),
             skipped: Vec::new(),
         }
     }
 
+    pub(super) fn integration(workspace: &Workspace, name: &str) -> Self {
+        Self { program: workspace.tests[name].clone(), ..Self::all(name) }
+    }
+
+    /// The text that the test program puts before the names of the suite's tests.
+    pub(super) fn module(&self) -> String {
+        if self.program == self.name { String::new() } else { format!("{}::", self.name) }
+    }
+
+    /// Whether the test that has this name in the test program is selected.
     pub(super) fn contains(&self, test: &str) -> bool {
-        let has_prefix = self.prefixes.iter().any(|prefix| test.starts_with(prefix));
-        let is_skipped = self.skipped.iter().any(|text| test.contains(text));
-        (has_prefix || self.prefixes.is_empty()) && !is_skipped
+        let Some(test) = test.strip_prefix(&self.module()) else { return false };
+        let matches = |entry: &&str| {
+            if entry.starts_with("::") { test.contains(entry) } else { test.starts_with(entry) }
+        };
+
+        let is_listed = self.prefixes.is_empty() || self.prefixes.iter().any(matches);
+        is_listed && !self.skipped.iter().any(matches)
     }
 
     /// The cargo flags that select the suite's test targets.
@@ -85,7 +106,7 @@ impl Suite {
         if self.name == UNITS {
             return vec!["--lib".to_owned(), "--bin=rollcall".to_owned()];
         }
-        vec![format!("--test={}", self.name)]
+        vec![format!("--test={}", self.program)]
     }
 }
 

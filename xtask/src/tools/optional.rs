@@ -11,15 +11,19 @@ pub(crate) struct OptionalTool {
     directory: &'static str,
     program: &'static str,
     package: &'static str,
-    /// Text in the name of every integration test that needs the tool.
+    /// The module of the integration tests that need the tool. With a leading `::`, it can have any parent.
     pub(crate) tests: &'static str,
 }
 
 impl OptionalTool {
     pub(crate) const ALL: [Self; 2] = [Self::SEAWEEDFS, Self::DART];
 
-    pub(super) const SEAWEEDFS: Self =
-        Self { directory: "seaweedfs", program: "weed", package: "seaweedfs=4.18", tests: "s3::" };
+    pub(super) const SEAWEEDFS: Self = Self {
+        directory: "seaweedfs",
+        program: "weed",
+        package: "seaweedfs=4.18",
+        tests: "::s3::",
+    };
 
     pub(super) const DART: Self =
         Self { directory: "dart", program: "dart", package: "dart-sdk=3.12.1", tests: "dart::" };

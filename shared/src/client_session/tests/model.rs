@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use world::{FaultScope, World};
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("ALL_CASES").map_or(60, |_| 150)))]
 
     #[test]
     fn client_and_cluster_converge_after_faults(seed in any::<u64>()) {

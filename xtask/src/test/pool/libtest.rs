@@ -9,24 +9,31 @@ pub(super) fn run(workspace: &Workspace, tests: &Tests, name: Option<&str>) -> R
     let mut errors = Vec::new();
     let mut has_match = false;
     for suite in &tests.suites {
-        let cargo = tests.server.tests.cargo(workspace, "test --no-fail-fast");
-        let mut cargo = tests
+        let cargo = tests.server.scope.build().cargo(workspace, "test --no-fail-fast");
+        let cargo = tests
             .server
             .command(workspace, cargo)
             .args(suite.targets())
-            .args(["--".to_owned(), format!("--test-threads={}", threads(suite))])
-            .args(suite.skipped.iter().flat_map(|text| ["--skip", text]));
+            .args(["--".to_owned(), format!("--test-threads={}", threads(suite))]);
+
         // The harness cannot match a prefix, and reports success if a name matches nothing.
-        if name.is_some() || !suite.prefixes.is_empty() {
-            let list = cargo.clone().arg("--list").args(name).env("CARGO_TERM_QUIET", "true");
-            let list = list.output(&workspace.root)?;
-            let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
-            let names: Vec<_> = names.filter(|name| suite.contains(name)).collect();
-            if names.is_empty() {
-                continue;
-            }
-            cargo = cargo.arg("--exact").args(names);
+        let list = cargo.clone().arg("--list").env("CARGO_TERM_QUIET", "true");
+        let list = list.output(&workspace.root)?;
+        let filter = name.map_or_else(|| suite.module(), str::to_owned);
+        let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
+        let (selected, others): (Vec<_>, Vec<_>) =
+            names.filter(|test| test.contains(&filter)).partition(|test| suite.contains(test));
+        if selected.is_empty() {
+            continue;
         }
+
+        // Skipping keeps the command short, but matches any part of a name.
+        let skips_selected = |other: &&str| selected.iter().any(|test| test.contains(other));
+        let cargo = if others.len() > selected.len() || others.iter().any(skips_selected) {
+            cargo.arg("--exact").args(selected)
+        } else {
+            cargo.arg(filter).args(others.into_iter().flat_map(|test| ["--skip", test]))
+        };
         has_match = true;
         errors.extend(cargo.run(&workspace.root).err().map(|error| error.to_string()));
     }

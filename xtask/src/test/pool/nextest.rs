@@ -19,7 +19,7 @@ pub(super) fn run(
     let profile = if hunt_factor() > 1 { "hunt" } else { "default" };
     let targets: BTreeSet<_> = tests.suites.iter().flat_map(Suite::targets).collect();
     let nextest = nextest.args(["nextest", "run", "--no-tests=warn", "--profile", profile]);
-    let nextest = tests.server.tests.select(workspace, nextest, "--cargo-profile");
+    let nextest = tests.server.scope.build().select(workspace, nextest, "--cargo-profile");
     let nextest = tests
         .server
         .command(workspace, nextest)
@@ -49,14 +49,23 @@ pub(super) fn run(
 }
 
 fn filterset(suite: &Suite) -> String {
-    let mut terms = vec![match &*suite.name {
+    let module = suite.module();
+    let any_of = |entries: &[&str]| {
+        let pattern = |entry: &&str| {
+            let parents = if entry.starts_with("::") { ".*" } else { "" };
+            format!("{parents}{entry}")
+        };
+        format!("test(/^{module}({})/)", Vec::from_iter(entries.iter().map(pattern)).join("|"))
+    };
+
+    let program = match &*suite.program {
         UNITS => "not kind(test)".to_owned(),
         name => format!("binary(={name})"),
-    }];
-    if !suite.prefixes.is_empty() {
-        terms.push(format!("test(/^({})/)", suite.prefixes.join("|")));
+    };
+    let mut terms = vec![program, any_of(&suite.prefixes)];
+    if !suite.skipped.is_empty() {
+        terms.push(format!("not {}", any_of(&suite.skipped)));
     }
-    terms.extend(suite.skipped.iter().map(|text| format!("not test({text})")));
     terms.join(" & ")
 }
 

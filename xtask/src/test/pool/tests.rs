@@ -10,10 +10,15 @@ fn record(name: &str) -> usize {
     std::fs::create_dir_all("ran").unwrap();
     (1..).find(|round| std::fs::File::create_new(format!("ran/{name} {round}")).is_ok()).unwrap()
 }
+mod other { #[test] fn listed() { super::record("other suite"); } }
+mod suite {
+use super::record;
+mod listed_module { #[test] fn engine() { super::record("nested"); } }
 #[test] fn listed() { record("listed"); }
 #[test] fn listed_but_skipped() { record("skipped"); }
 #[test] fn not_listed() { record("other"); }
 #[test] fn flaky() { assert!(record("flaky") > 1); }
+}
 "#;
 
 #[test]
@@ -24,8 +29,9 @@ fn both_runners_select_and_repeat_tests_and_retry_none() {
     let ran = workspace.root.join("ran");
     let suite = Suite {
         prefixes: vec!["listed", "flaky"],
-        skipped: vec!["skipped"],
-        ..Suite::all("sample")
+        skipped: vec!["listed_but", "::engine"],
+        program: "sample".into(),
+        ..Suite::all("suite")
     };
     let tests = Tests { server: Server::UNOPTIMIZED, suites: vec![suite] };
     for nextest in [Some(tools::find_nextest(&own).unwrap()), None] {
@@ -64,5 +70,5 @@ fn sample_crate(own: &Workspace) -> Workspace {
         .unwrap();
     std::os::unix::fs::symlink(own.root.join("xtask"), root.join("xtask")).unwrap();
     Task::words("cargo generate-lockfile --offline").run(&root).unwrap();
-    Workspace { target: root.join("target"), root, tests: Vec::new() }
+    Workspace { target: root.join("target"), root, tests: [].into() }
 }

@@ -65,13 +65,24 @@ fn every_other_lane_yields_to_the_suites() {
     assert!(report.passed["compile"]);
 }
 
+#[test]
+fn a_step_reports_the_cpu_time_of_its_own_descendants() {
+    // The kernel kills the inner shell after a second of CPU time.
+    let busy = script("busy", "sh -c 'ulimit -t 1; while :; do :; done'; true").on(Lane::Build);
+    let report = run("cpu", &[busy, script("idle", "true").on(Lane::Build)]);
+
+    let seconds = |line: &str| line.split_whitespace().nth(2).unwrap().parse::<f64>().unwrap();
+    let times: Vec<_> = report.table.lines().map(seconds).collect();
+    assert!(times[0] > 0.5 && times[1] < 0.5, "{}", report.table);
+}
+
 fn script(name: &str, text: &str) -> Step {
     task(Quick, name, &[], Task::words("sh -c").arg(text))
 }
 
 fn run(name: &str, steps: &[Step]) -> Report {
     let logs = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
-    let workspace = Workspace { root: ".".into(), target: "target".into(), tests: Vec::new() };
+    let workspace = Workspace { root: ".".into(), target: "target".into(), tests: [].into() };
     let run = Run::new(&workspace, "test", Pool::default());
     run.side_by_side(steps, &logs).unwrap();
     fs::remove_dir_all(logs).unwrap();

@@ -115,7 +115,7 @@ fn every_kind_of_message_of_the_core_was_recorded() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(120))]
+    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("ALL_CASES").map_or(120, |_| 400)))]
 
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {

@@ -17,7 +17,8 @@ enum End {
 #[test]
 fn durable_records_survive_random_crashes() {
     let only = option_env!("SEED").and_then(|seed| seed.parse().ok());
-    let count = option_env!("SEEDS").and_then(|count| count.parse().ok()).unwrap_or(600);
+    let usual = std::env::var_os("ALL_CASES").map_or(600, |_| 1500);
+    let count = option_env!("SEEDS").and_then(|count| count.parse().ok()).unwrap_or(usual);
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);
     let bad: Vec<_> =
         seeds.filter(|seed| std::panic::catch_unwind(|| run_seed(*seed)).is_err()).collect();

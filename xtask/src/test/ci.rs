@@ -1,0 +1,80 @@
+//! What `cargo xtask test --ci` leaves to `--all`. A new step, suite or module runs in CI unless it is listed here.
+
+use super::step::{Action, Step};
+
+/// Reduces the steps of `--all` to those of `--ci`.
+pub(super) fn restrict(steps: &mut Vec<Step>) {
+    steps.retain(|step| !STEPS.contains(&&*step.name));
+
+    for step in steps {
+        step.needs.retain(|need| !STEPS.contains(need));
+        let Action::Tests(tests) = &mut step.action else { continue };
+        for suite in &mut tests.suites {
+            suite.skipped.extend(modules(MODULES, &suite.name));
+            suite.prefixes.extend(modules(ON_GATEWAYS, &step.name));
+        }
+    }
+}
+
+fn modules(table: Modules, name: &str) -> impl Iterator<Item = &'static str> {
+    let rows = table.iter().filter(move |(key, _)| *key == name);
+    rows.flat_map(|(_, modules)| modules.split_whitespace())
+}
+
+/// Rows with the name of a suite or step, and some of its modules.
+type Modules = &'static [(&'static str, &'static str)];
+
+/// The steps that CI omits.
+pub(super) const STEPS: &[&str] = &[
+    "crates",
+    "dist",
+    "docs",
+    "docs wasm",
+    "test packages",
+    "test pods",
+    "xtask on Windows",
+    // Only the omitted modules need these.
+    "azurite",
+    "bundles",
+    "examples",
+    "firefox and webkit",
+    "generator",
+    "metro",
+    "schemathesis",
+    "yew chat",
+];
+
+/// The modules that CI omits.
+pub(super) const MODULES: Modules = &[
+    // Example applications and pages
+    ("browser_apps", "ai_chat:: answers:: editor:: outbox:: push:: team_app:: trigger::"),
+    ("browser_apps", "yew_chat::"),
+    ("end_to_end", "chat_example:: examples::"),
+    // The console's views
+    ("end_to_end", "accessibility:: backend:: cluster_panel:: crowd:: health_text::"),
+    ("end_to_end", "console_on_call:: console_pusher:: console_refusals:: console_repair::"),
+    ("end_to_end", "many_people:: real_input:: two_pages::"),
+    // Bundlers and other engines
+    ("backend", "bundlers::"),
+    ("browser_engines", "other_engines::"),
+    ("end_to_end", "bundled::"),
+    ("npm", "bundlers:: react_native::"),
+    ("scenarios", "::hermes"),
+    // Other products
+    ("archive", "azure::"),
+    ("browser_apps", "editors::third_party::"),
+    ("http_clients", "fuzzer:: generated::"),
+    // Older releases
+    ("client_compatibility", "older_typescript::"),
+];
+
+/// The only modules that CI repeats on gateways: those whose path differs most by backend or by log store.
+pub(super) const ON_GATEWAYS: Modules = &[
+    ("wire on gateways to etcd", "authorization::blocks:: authorization::revocation::"),
+    ("wire on gateways to etcd", "batching:: erased_rooms:: expiry:: history:: lookup::"),
+    ("wire on gateways to etcd", "messages:: ownership:: polling::forwarding:: reload::"),
+    ("wire on gateways to etcd", "retries:: sessions:: shutdown:: subscriptions:: webhooks::"),
+    ("wire on gateways to postgres", "latency:: lookup:: sequence:: sessions:: subscriptions::"),
+    ("clients on gateways to etcd", "drain:: failover:: outages:: rooms:: subscriptions::"),
+    ("clients on gateways to postgres", "failover::"),
+];

@@ -1,0 +1,214 @@
+//! Which steps and tests the arguments select.
+
+use clap::ValueEnum as _;
+
+use super::step::Lane;
+use super::*;
+
+fn workspace() -> Workspace {
+    Workspace::load().unwrap()
+}
+
+fn all() -> Vec<Step> {
+    Test { all: true, ..Test::default() }.select(&workspace()).unwrap()
+}
+
+/// Otherwise lanes could wait for each other forever. A merged suite is not reported under its own name, and a
+/// step that uses spare time has no timeout while a suite waits.
+#[test]
+fn prerequisites_are_earlier_steps_and_no_suites() {
+    let steps = all();
+    for (index, step) in steps.iter().enumerate() {
+        for need in &step.needs {
+            let found = steps[..index].iter().find(|earlier| earlier.name == *need);
+            assert!(
+                found.is_some_and(|it| it.lane != Lane::Suites && !it.lane.uses_spare_time()),
+                "{}: {need}",
+                step.name
+            );
+        }
+    }
+}
+
+#[test]
+fn every_integration_test_has_one_step() {
+    let steps = all();
+    let mut tests: Vec<_> =
+        names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
+    tests.sort_unstable();
+    assert_eq!(tests, Vec::from_iter(workspace().tests.into_keys()));
+}
+
+#[test]
+fn all_suites_share_one_lane_and_one_run_per_backend() {
+    let mut steps = all();
+    assert!(steps.iter().all(|step| step.tests().is_none() || step.lane == Lane::Suites));
+    steps.retain(|step| step.lane == Lane::Suites);
+    let runs = steps.chunk_by(Step::can_merge_with).filter_map(|run| run[0].tests());
+    let stores: Vec<_> = runs.map(|tests| tests.server.store).collect();
+    assert_eq!(stores, [Some("postgres"), Some("etcd"), None]);
+}
+
+/// A renamed test would otherwise leave its list unnoticed.
+#[test]
+fn listed_tests_exist() {
+    let workspace = workspace();
+    let steps = plan::plan(&workspace, OPTIMIZED, Scope::Development);
+    for suite in steps.iter().flat_map(Step::suites) {
+        let directory = match &*suite.name {
+            suite::UNITS => workspace.root.join("server/src"),
+            name => workspace.root.join("tests/tests").join(name),
+        };
+        for name in suite.prefixes.iter().chain(&suite.skipped) {
+            let (module, test) = name.rsplit_once("::").expect("the name has a module");
+            let file = directory.join(module.replace("::", "/") + ".rs");
+            let text = std::fs::read_to_string(file).unwrap_or_default();
+            assert!(text.contains(&format!("fn {test}")), "unknown test {name}");
+        }
+    }
+}
+
+#[test]
+fn the_quick_tests_compile_only_the_suites_that_they_run() {
+    let steps = Test::default().select(&workspace()).unwrap();
+    let targets: Vec<_> =
+        steps.iter().flat_map(Step::suites).flat_map(suite::Suite::targets).collect();
+    let mut compiled = workspace().tests;
+    compiled.retain(|_, program| targets.contains(&format!("--test={program}")));
+    let run: Vec<_> = names(&steps).into_iter().filter_map(|it| it.strip_prefix("test ")).collect();
+    assert_eq!(Vec::from_iter(compiled.into_keys()), run);
+}
+
+#[test]
+fn a_filter_selects_from_all_steps_and_adds_prerequisites() {
+    let select =
+        |filter: &str| Test { filter: Some(filter.into()), ..Test::default() }.select(&workspace());
+    assert_eq!(names(&select("fmt").unwrap()), ["fmt"]);
+    let durability = ["make", "wasm target", "strace", "web", "build", "test durability"];
+    assert_eq!(names(&select("dura").unwrap()), durability);
+    assert!(select("wrie").is_err_and(|error| error.to_string().contains(", wire\n")));
+
+    let rerun = Test { all: true, filter: Some("dura".into()), ..Test::default() };
+    assert!(names(&rerun.select(&workspace()).unwrap()).contains(&"optimized build"));
+    assert_eq!(rerun.command(), "cargo xtask test --all");
+}
+
+#[test]
+fn a_suite_runs_alone_on_the_development_build() {
+    let workspace = workspace();
+    let select = |suite: &str| {
+        Test { filter: Some(suite.into()), name: Some("a::b".into()), ..Test::default() }
+            .select(&workspace)
+    };
+    let wire = select("wire").unwrap();
+    assert_eq!(names(&wire), ["make", "wasm target", "web", "build", "test wire"]);
+    assert_eq!(wire[4].arguments(Some("a::b")), "'test wire' 'a::b'");
+    assert_eq!(names(&select("units").unwrap()), ["make", "build", "units"]);
+
+    for suite in workspace.tests.keys() {
+        let steps = select(suite).unwrap();
+        assert_eq!(steps.iter().filter(|it| it.lane == Lane::Suites).count(), 1, "{suite}");
+        assert_eq!(names(&steps).contains(&"optimized build"), suite == "packages", "{suite}");
+    }
+    assert!(select("fmt").is_err());
+}
+
+#[test]
+fn only_prerequisites_are_reused() {
+    assert!(all().iter().all(|step| step.outputs.is_empty()));
+    let metro = Test { filter: Some("metro".into()), ..Test::default() };
+    let mut steps = metro.select(&workspace()).unwrap();
+    steps.retain(|step| !step.outputs.is_empty());
+    assert_eq!(names(&steps), ["javascript", "web", "npm", "packaged"]);
+}
+
+#[test]
+fn suites_wait_for_the_optimized_build_only_with_all() {
+    let waits = |steps: &[Step], name: &str| {
+        let step = steps.iter().find(|step| step.name == format!("test {name}")).unwrap();
+        step.needs.contains(&"optimized build")
+    };
+    let (all, workspace) = (all(), workspace());
+    for name in ["archive", "end_to_end", "scenarios", "wire"] {
+        let alone = Test { filter: Some(format!("test {name}")), ..Test::default() };
+        assert!(waits(&all, name) && !waits(&alone.select(&workspace).unwrap(), name));
+    }
+}
+
+#[test]
+fn the_quick_tests_need_only_compilers() {
+    let mut steps = Test::default().select(&workspace()).unwrap();
+    assert!(names(&steps).contains(&"test wire"));
+    steps.retain(|step| step.installs.is_some());
+    assert_eq!(names(&steps), ["make", "wasm target"]);
+}
+
+#[test]
+fn ci_keeps_the_linters_and_the_product_tests_without_the_slow_tools() {
+    assert!(include_str!("../../../.ci/run").contains("cargo xtask test --ci\n"));
+    assert!(include_str!("../../../README.md").contains("`cargo xtask test --ci`"));
+
+    let steps = Test { ci: true, ..Test::default() }.select(&workspace()).unwrap();
+    let kept =
+        ["clippy", "clippy yew", "macos", "ai example types", "dart", "seaweedfs", "proxies"];
+    for name in kept {
+        assert!(names(&steps).contains(&name), "{name}");
+    }
+    for name in ["cargo-deb", "examples", "metro", "test packages"] {
+        assert!(!names(&steps).contains(&name), "{name}");
+    }
+
+    let runs = |test: &str| {
+        let mut suites = steps.iter().flat_map(Step::suites);
+        suites.any(|suite| suite.program == "client_suites" && suite.contains(test))
+    };
+    assert!(runs("scenarios::chat::a::served") && !runs("scenarios::chat::a::hermes"));
+    assert!(runs("browser_apps::ai::a") && !runs("browser_apps::ai_chat::a"));
+    assert!(runs("browser_apps::editors::a") && runs("end_to_end::new_module::a"));
+}
+
+#[test]
+fn ci_lists_only_existing_steps_and_modules() {
+    let steps = all();
+    for name in ci::STEPS.iter().chain(ci::ON_GATEWAYS.iter().map(|(step, _)| step)) {
+        assert!(names(&steps).contains(name), "unknown step {name}");
+    }
+
+    let root = workspace().root.join("tests/tests");
+    for (step, modules) in ci::MODULES.iter().chain(ci::ON_GATEWAYS) {
+        let suite = root.join(step.split(' ').next().unwrap());
+        for path in modules.split(' ').filter(|path| !path.starts_with("::")) {
+            let path = path.strip_suffix("::").expect("the entry is a module");
+            let (parent, name) = path.split_once("::").unwrap_or(("mod", path));
+            let text = std::fs::read_to_string(suite.join(format!("{parent}.rs")));
+            let text = text.or_else(|_| std::fs::read_to_string(suite.join("main.rs"))).unwrap();
+            let declarations = [format!("mod {name};"), format!("mod {name} {{")];
+            assert!(declarations.iter().any(|line| text.contains(line)), "{step} {path}");
+        }
+    }
+}
+
+#[test]
+fn the_release_check_runs_new_tests_on_both_gateways() {
+    for test in ["wire::new_module::a", "clients::new_module::a"] {
+        let mut steps = all();
+        steps.retain(|step| step.name.contains(" on gateways") && step.suites()[0].contains(test));
+        assert_eq!(steps.len(), 2, "{test}");
+    }
+}
+
+#[test]
+fn the_groups_together_are_the_release_check() {
+    let workspace = workspace();
+    let mut remaining = all();
+    for &group in Group::value_variants() {
+        let test = Test { all: true, group: Some(group), ..Test::default() };
+        let steps = test.select(&workspace).unwrap();
+        assert_eq!(names(&steps).contains(&"test wire"), group == Group::Quick);
+        remaining.retain(|step| !names(&steps).contains(&&*step.name));
+    }
+    assert_eq!(names(&remaining), [""; 0]);
+
+    let groups = format!("group: {:?}", Group::value_variants()).to_lowercase();
+    assert!(include_str!("../../../.github/workflows/test.yml").contains(&groups), "{groups}");
+}
