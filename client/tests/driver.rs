@@ -105,10 +105,22 @@ async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Connects a client, and returns it with the server's end of the connection.
+/// Connects a client, and returns it with the server's end of the connection. Nothing is in flight then, so a test may
+/// advance the clock: the client would date an unread message after the jump.
 async fn connected(server: &Server) -> (Client, Link) {
-    let (client, link) = tokio::join!(Client::connect([server.url()]), server.welcome());
-    (client.unwrap(), link)
+    let (client, mut link) = tokio::join!(Client::connect([server.url()]), server.welcome());
+    let client = client.unwrap();
+    round_trip(&client, &mut link).await;
+    (client, link)
+}
+
+/// Completes a ping, which proves that the client has read all earlier messages.
+async fn round_trip(client: &Client, link: &mut Link) {
+    let (pong, ()) = tokio::join!(client.ping(), async {
+        let request = link.request("Ping").await;
+        link.reply(&request, "Pong", json!({})).await;
+    });
+    pong.unwrap();
 }
 
 fn registered(name: &str) -> Value {
@@ -175,11 +187,7 @@ async fn lost_connection_reconnects_and_emits_state_events() {
     // Tokio rounds a timer up to a whole millisecond.
     tokio::time::advance(retry_in + Duration::from_millis(1)).await;
     let mut link = server.welcome().await;
-    let (pong, ()) = tokio::join!(client.ping(), async {
-        let request = link.request("Ping").await;
-        link.reply(&request, "Pong", json!({})).await;
-    });
-    pong.unwrap();
+    round_trip(&client, &mut link).await;
     expect_state(State::Connecting).await;
     expect_state(State::Connected).await;
 }
@@ -235,11 +243,7 @@ async fn a_slow_reader_gets_every_change_by_resuming() {
         let (tag, payload) = event(1, at);
         link.push(tag, payload).await;
     }
-    let (pong, ()) = tokio::join!(client.ping(), async {
-        let request = link.request("Ping").await;
-        link.reply(&request, "Pong", json!({})).await;
-    });
-    pong.unwrap();
+    round_trip(&client, &mut link).await;
     let read = async {
         for at in 0..CHANGES {
             let change = with_timeout(watch.next()).await.unwrap();
@@ -272,11 +276,7 @@ async fn dropping_the_last_handle_closes_the_link() {
     let (client, mut link) = connected(&server).await;
     let other = client.clone();
     drop(client);
-    let (pong, ()) = tokio::join!(other.ping(), async {
-        let request = link.request("Ping").await;
-        link.reply(&request, "Pong", json!({})).await;
-    });
-    pong.unwrap();
+    round_trip(&other, &mut link).await;
     drop(other);
     assert!(!matches!(with_timeout(link.0.next()).await, Some(Ok(Message::Text(_)))));
 }
