@@ -23,11 +23,11 @@ pub(super) const POSTGRES: &str = "postgres";
 const EXCEPTIONS: &[&str] = &[
     // Gateways have no quorum, leader, peer connections or journal.
     "wire authorization::revocation::without_a_quorum",
-    "wire drain::drain_transfers_leadership",
     "wire first_release::storage_metrics_are_exported",
     "wire http::http_lookup_without_a_leader_returns_503",
     "wire operators::listen_inside_serves_peers_and_metrics_on_a_separate_address",
     "wire reasons::a_server_without_a_leader",
+    "clients drain::drain_transfers_leadership",
     "clients failover::no_request_fails_while_each_server_is_partitioned",
     // The store assigns a gateway's id, and outlives the gateway.
     "wire sessions::server_reports_its_configured_id",
