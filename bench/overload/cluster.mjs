@@ -1,4 +1,4 @@
-// Three Rollcall servers that require tokens, and clients of a packed JavaScript package.
+// Rollcall servers that require tokens, and clients of a packed JavaScript package.
 
 import { directory, freePorts, run, sleep, untilSucceeds } from "../socket_io/systems.mjs";
 import { fs, load, loadPackage, once, path, url } from "./modules.mjs";
@@ -7,8 +7,16 @@ import { applyQuota, liftQuotas } from "./quota.mjs";
 /** @import { Options } from "./main.mjs" */
 /** @typedef {Awaited<ReturnType<typeof startCluster>>} Cluster */
 /** @typedef {Record<string, number>} Metrics */
+/**
+ * @typedef {object} Deployment What a scenario changes about the three servers.
+ * @property {number} [servers]
+ * @property {boolean} [disk]
+ * @property {string} [store] Makes them gateways of the store at this URL.
+ * @property {string[]} [flags]
+ * @property {string[]} [wrapper] The command that runs each server.
+ * @property {(ports: number[]) => Promise<number[]>} [proxy] Returns the ports at which they reach each other.
+ */
 
-const SERVERS = [0, 1, 2];
 const SECRET = crypto.randomUUID();
 const RIGHTS = { register: ["*/{sub}"], watch: ["*"] };
 /** All users share one address, and stand for many more. */
@@ -32,40 +40,54 @@ globalThis.WebSocket = /** @type {any} */ (
   }
 );
 
-/** @param {Options} options */
-export async function startCluster(options) {
+/**
+ * @param {Options} options
+ * @param {Deployment} [deployment]
+ */
+export async function startCluster(options, deployment = {}) {
+  const { servers = 3, disk = options.disk, store, flags = [], wrapper = [], proxy } = deployment;
   const [{ Rollcall }, { signToken }] = await loadClient(options.client);
-  const [proxyPort, ...ports] = await freePorts(4);
+  const [proxyPort, ...ports] = await freePorts(1 + servers);
+  const peerPorts = proxy ? await proxy(ports) : ports;
   const scheme = options.tls && !options.nginx ? "wss" : "ws";
   const ownUrls = ports.map((port) => `${scheme}://127.0.0.1:${port}/ws`);
   const urls = options.nginx ? [`${options.tls ? "wss" : "ws"}://127.0.0.1:${proxyPort}/ws`] : ownUrls;
+
   const home = fs.mkdtempSync(`${directory}/cluster-`);
   fs.writeFileSync(`${home}/secret`, SECRET, { mode: 0o600 });
   fs.writeFileSync(`${home}/cluster-secret`, crypto.randomUUID(), { mode: 0o600 });
   fs.writeFileSync(`${home}/auth.toml`, "[auth]\nsecret_file = 'secret'\ndefault_rights = 'none'\n");
+
+  const members = peerPorts.map((port, at) => `--member=${at + 1}=${scheme}://127.0.0.1:${port}/peer`);
+  const role = (/** @type {number} */ at) =>
+    store ? ["gateway", `--store=${store}`] : ["serve", `--id=${at + 1}`, ...members.toSpliced(at, 1)];
+  const storage = (/** @type {number} */ at) => (disk ? `--data-dir=data-${at + 1}` : "--in-memory");
   const common = [
-    ...["serve", "--auth=auth.toml", "--cluster-secret=cluster-secret", "--user-bytes-s=1GiB", ...LIFTED],
-    ...ports.map((port, at) => `--member=${at + 1}=${scheme}://127.0.0.1:${port}/peer`),
+    ...["--auth=auth.toml", "--cluster-secret=cluster-secret", "--user-bytes-s=1GiB", ...LIFTED],
     ...(scheme === "wss" ? [`--tls-cert=${options.tls}/cert.pem`, `--tls-key=${options.tls}/key.pem`] : []),
     ...(options.nginx ? [`--advertise=${urls[0]}`, "--trust-proxy=127.0.0.1/32"] : []),
-    ...(options.disk ? [] : ["--in-memory"]),
+    ...(options.isControl ? ["--admission-control=false"] : []),
+    ...flags,
   ];
+  const command = [...wrapper, options.server];
   const logFile = (/** @type {number} */ at) => `${options.logs ?? home}/server-${at + 1}.log`;
   const start = (/** @type {number} */ at) =>
-    run(options.server, [...common, `--id=${at + 1}`, `--listen=127.0.0.1:${ports[at]}`], {
+    run(command[0], [...command.slice(1), ...role(at), storage(at), ...common, `--listen=127.0.0.1:${ports[at]}`], {
       cwd: home,
       stdio: ["ignore", "ignore", fs.openSync(logFile(at), "a")],
     });
   /** @type {(subject: string, rights?: object) => Promise<string>} */
   const sign = (subject, rights = RIGHTS) => signToken({ secret: SECRET, subject, rights });
   const operator = await sign("operator", { admin: true });
-  const processes = SERVERS.map(start);
-  for (const at of SERVERS) {
+
+  const processes = ports.map((_, at) => start(at));
+  for (const at of ports.keys()) {
     await untilSucceeds(options.server, ["status", "--server", ownUrls[at], "--token", operator]).catch((cause) => {
       throw new Error(`server ${at + 1} did not start:\n${fs.readFileSync(logFile(at))}`, { cause });
     });
   }
   if (options.nginx) await startNginx(options, proxyPort, ports);
+
   return {
     processes,
     urls,
@@ -77,7 +99,7 @@ export async function startCluster(options) {
       liftQuotas();
       await Promise.all(processes.map((server) => server.kill("SIGKILL") && once(server, "exit")));
       await sleep(outageMs);
-      for (const at of SERVERS) processes[at] = start(at);
+      for (const at of ports.keys()) processes[at] = start(at);
       applyQuota(processes, options.quota);
     },
   };

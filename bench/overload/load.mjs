@@ -6,7 +6,6 @@ import { sleep } from "../socket_io/systems.mjs";
 
 /** The default timeout of Rollcall's client. */
 export const DEADLINE_MS = 5000;
-const TEXT = "x".repeat(200);
 
 export class Load {
   /** @type {Record<string, number>} Sends by outcome: `ok`, `late`, or an error code. */
@@ -25,10 +24,19 @@ export class Load {
   #scheduledMs = 0;
   #sent = 0;
   #users;
+  #text;
 
-  /** @param {Send[]} users They take turns. */
-  constructor(users) {
+  /**
+   * @param {Send[]} users They take turns.
+   * @param {number} [bytes] The size of each message.
+   */
+  constructor(users, bytes = 200) {
     this.#users = users;
+    this.#text = "x".repeat(bytes);
+  }
+
+  async sendOnceEach() {
+    await Promise.all(this.#users.map(() => this.#send(this.#elapsedMs())));
   }
 
   /**
@@ -85,7 +93,7 @@ export class Load {
 
   /** @param {number} dueMs */
   async #send(dueMs) {
-    const outcome = await this.#users[this.#sent++ % this.#users.length](TEXT).then(
+    const outcome = await this.#users[this.#sent++ % this.#users.length](this.#text).then(
       () => (this.#elapsedMs() - dueMs <= DEADLINE_MS ? "ok" : "late"),
       (error) => error.code ?? error.message,
     );

@@ -15,6 +15,8 @@ const [{ fork }, { parseArgs }] = await Promise.all(["node:child_process", "node
  * @property {number} quota
  * @property {number} capacity
  * @property {number} factor
+ * @property {boolean} [isControl] Turns admission control off.
+ * @property {number} [servers]
  * @property {number} [users]
  * @property {number} [seconds]
  * @property {boolean} [disk]
@@ -35,6 +37,15 @@ Scenarios, each on three new servers:
   restart-simple  The same with clients that make one attempt at a time
   tokens          300 lazy clients share a route that serves 15 tokens a second, for up to 60 s without a quota
 
+Scenarios with spare capacity and no quota, each with admission control on and then off:
+  stall           One server's syncs take 5 to 100 ms, and once 2 s; 100 users send 300 messages of 8 kB a second.
+                  Counts for 30 s, from 10 s after the stall
+  uneven          \`rollcall bench\` runs on that disk for 20 s, without a stall
+  distant         Three servers with round trips of 40 to 80 ms and 0.5% loss get 3,000 publishes a second for 20 s
+  triggers        One of three gateways gets 200 Pusher triggers of 5 kB at once; PostgreSQL's syncs take 200 ms
+  joins           100 users of those gateways join 2,000 rooms at once
+  pipeline        100 users keep 4,000 publishes pending for 10 s, on one server with the real disk
+
 Options:
   --server FILE     Run this binary [default: ROLLCALL_BIN, or target/release/rollcall]
   --client PATH     Use this npm tarball or unpacked package [default: target/npm/rollcall-client]
@@ -44,15 +55,18 @@ Options:
   --factors LIST    Offer these multiples of the capacity, such as 2,3
   --users COUNT     Change the number of users, or of the flood's connections
   --seconds COUNT   Change the duration
+  --servers COUNT   Change the number of servers in the scenarios with spare capacity
+  --no-control      Skip their run with --admission-control=false, which servers up to 0.8.0 lack
   --disk            Store on disk, as the restarts always do
   --nginx           Connect through the manual's nginx configuration
   --tls             Use TLS with RSA-4096, which nginx terminates if present
-  --generator FILE  Run the flood with this binary's \`bench\` [default: the server]
+  --generator FILE  Run flood and uneven with this binary's \`bench\` [default: the server]
   --logs DIR        Append the servers' logs and metrics to files in this directory
   --chart STEM      Update this system's goodput in STEM.json and STEM.svg`;
 
 const COMPARED = ["capacity", "goodput", "spike"];
-const SCENARIOS = [...COMPARED, "flood", "restart", "restart-simple", "tokens"];
+const CONTROLLED = ["stall", "uneven", "distant", "triggers", "joins", "pipeline"];
+const SCENARIOS = [...COMPARED, ...CONTROLLED, "flood", "restart", "restart-simple", "tokens"];
 /** @type {Record<string, number[]>} */
 const FACTORS = { goodput: [0.7, 1, 2, 4], spike: [2] };
 
@@ -68,6 +82,7 @@ const options = {
   logs: resolve(values.logs),
   quota: wholeNumber("quota", 0) ?? 4,
   capacity: wholeNumber("capacity", 1),
+  servers: wholeNumber("servers", 1),
   users: wholeNumber("users", 1),
   seconds: wholeNumber("seconds", 1),
   tls: values.tls && (await createCertificate()),
@@ -77,16 +92,21 @@ const factors = values.factors?.split(",").map(Number);
 if (factors?.some((factor) => !(factor > 0 && factor < 1000))) fail(`invalid --factors ${values.factors}`);
 if (!(options.system in SYSTEMS)) fail(`unknown system ${options.system}`);
 if (options.system !== "rollcall" && (values.tls || values.nginx)) fail("--tls and --nginx need --system rollcall");
+if (values.nginx && options.servers !== 3 && CONTROLLED.some((name) => positionals.includes(name))) {
+  fail("--nginx needs --servers 3 in the scenarios with spare capacity");
+}
 if (positionals.length === 0) fail("name a scenario");
 for (const name of positionals) {
   if (!(options.system === "rollcall" ? SCENARIOS : COMPARED).includes(name)) {
     fail(`${options.system} has no scenario ${name}`);
   }
+  if (options.servers && !CONTROLLED.includes(name)) fail(`${name} always runs three servers; remove --servers`);
 }
 if (options.logs) fs.mkdirSync(options.logs, { recursive: true });
 
 for (const name of positionals) {
   if (name in FACTORS) await measureFactors(name);
+  else if (CONTROLLED.includes(name)) await measureWithControl(name);
   else options.capacity = (await measure(name)).capacity ?? options.capacity;
 }
 
@@ -108,6 +128,16 @@ async function measureFactors(name) {
   writeChart(values.chart, system, { method, capacity, points });
 }
 
+/** @param {string} name */
+async function measureWithControl(name) {
+  const on = await measure(name);
+  if (values["no-control"]) return;
+
+  const off = await measure(name, { isControl: true });
+  const [key] = Object.keys(on);
+  console.log(`${name}: ${key} ${on[key]} on, ${off[key]} off, ratio ${(on[key] / off[key]).toFixed(2)}`);
+}
+
 /**
  * Runs a scenario, and prints its results.
  * @param {string} name
@@ -115,7 +145,7 @@ async function measureFactors(name) {
  * @returns {Promise<Record<string, number>>}
  */
 async function measure(name, changes) {
-  console.log(`${name} (${options.system})`);
+  console.log(`${name} (${options.system}${changes?.isControl ? ", admission control off" : ""})`);
   const child = fork(new URL("scenario.mjs", import.meta.url), [name, JSON.stringify({ ...options, ...changes })]);
   const message = once(child, "message");
   const [status] = await once(child, "close");
@@ -138,7 +168,7 @@ async function createCertificate() {
 }
 
 function parseArguments() {
-  const flags = [...USAGE.matchAll(/^ {2}--(\w+) (\w)?/gm)];
+  const flags = [...USAGE.matchAll(/^ {2}--([\w-]+) (\w)?/gm)];
   const types = Object.fromEntries(flags.map(([, name, value]) => [name, { type: value ? "string" : "boolean" }]));
   try {
     const parsed = parseArgs({ options: { ...types, help: { type: "boolean", short: "h" } }, allowPositionals: true });

@@ -5,7 +5,7 @@ import { retry, startCluster, startUsers } from "./cluster.mjs";
 import { DEADLINE_MS } from "./load.mjs";
 import { PACKAGES, fs, loadPackage, once, process } from "./modules.mjs";
 
-/** @import { Cluster } from "./cluster.mjs" */
+/** @import { Cluster, Deployment } from "./cluster.mjs" */
 /** @import { Send } from "./load.mjs" */
 /** @import { Options } from "./main.mjs" */
 /** @typedef {{ processes: { pid: number }[], users: Send[], cluster?: Cluster }} System */
@@ -20,9 +20,10 @@ export const SYSTEMS = {
 /**
  * @param {Options} options
  * @param {number} count
+ * @param {Deployment} [deployment]
  */
-export async function startRollcall(options, count) {
-  const cluster = await startCluster(options);
+export async function startRollcall(options, count, deployment) {
+  const cluster = await startCluster(options, deployment);
   const users = await startUsers(count, async (at) => {
     const client = await cluster.connect({ token: await cluster.sign(`user${at}`) });
     const room = await client.join(`room${at}`, { as: `user${at}` });
