@@ -393,9 +393,10 @@ async fn the_clients_of_every_release_use_a_room_in_segments() {
     wait_for_rule(&server).await;
     let (mut node, project) = script("segments.mjs").await;
     let released = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../client-wasm/released");
-    for release in
-        ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"]
-    {
+    for release in [
+        "4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243",
+        "1c8ec798",
+    ] {
         let package = project.path().join(release);
         lay_out(&released.join(release), &package);
         fs::copy(project.path().join("released/index.js"), package.join("index.js")).unwrap();

@@ -12,6 +12,9 @@ mod program;
 #[path = "../../releases/022eca23/program.rs"]
 mod program_022eca23;
 #[allow(deprecated)]
+#[path = "../../releases/1c8ec798/program.rs"]
+mod program_1c8ec798;
+#[allow(deprecated)]
 #[path = "../../releases/37bc7243/program.rs"]
 mod program_37bc7243;
 #[allow(deprecated)]
@@ -32,6 +35,9 @@ mod types;
 #[allow(warnings, clippy::all, reason = "only compiled")]
 #[path = "../../releases/022eca23/types.rs"]
 mod types_022eca23;
+#[allow(warnings, clippy::all, reason = "only compiled")]
+#[path = "../../releases/1c8ec798/types.rs"]
+mod types_1c8ec798;
 #[allow(warnings, clippy::all, reason = "only compiled")]
 #[path = "../../releases/37bc7243/types.rs"]
 mod types_37bc7243;
@@ -104,6 +110,14 @@ async fn the_rust_program_without_presence_works() {
     let secret_file = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/37bc7243/secret.txt");
     let program = program_37bc7243::run(server.url(), &secret_file);
     within("the program", program).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_with_typed_content_works() {
+    let secret = ("secret.txt", include_str!("../../releases/1c8ec798/secret.txt"));
+    let config = include_str!("../../releases/1c8ec798/rollcall.toml");
+    let server = Server::with_auth(config, &[secret], &[]);
+    within("the program", program_1c8ec798::run(server.url())).await.expect("the program succeeds");
 }
 
 #[test]
