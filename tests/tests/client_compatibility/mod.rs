@@ -1,6 +1,8 @@
 //! The frozen TypeScript, React, Yjs, AI, Socket.IO, Python and HTTP programs of `tests/releases` work with the current
 //! code, and so do the frozen clients.
 
+mod older_typescript;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -15,10 +17,10 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const RELEASES: [&str; 7] =
-    ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"];
+const RELEASES: [&str; 8] =
+    ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"];
 /// The releases whose Python and npm packages are frozen.
-const PACKAGED: [&str; 4] = ["bccc726c", "022eca23", "c6b93d70", "37bc7243"];
+const PACKAGED: [&str; 5] = ["bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"];
 const MODULE: &str = r#"{ "type": "module", "exports": "./index.js" }"#;
 
 /// The name under which a project has the current npm package. A release's package is named after its commit.
@@ -27,7 +29,7 @@ const CURRENT: &str = "rollcall-client";
 #[tokio::test]
 async fn the_python_programs_work() {
     let programs = RELEASES.map(|release| (release, "program.py"));
-    let workers = ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"]
+    let workers = ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"]
         .map(|release| (release, "worker.py"));
     for (release, file) in programs.into_iter().chain(workers) {
         let (server, mut python) = (server_for(release), python(&format!("{release}/{file}")));
@@ -52,14 +54,16 @@ async fn the_released_python_packages_work() {
 
 #[tokio::test]
 async fn the_python_package_keeps_its_names_and_parameters() {
-    for release in ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"] {
+    for release in ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"] {
         assert_eq!(output(&mut python(&format!("{release}/signatures.py"))).await, "ok\n");
     }
 }
 
 #[tokio::test]
 async fn the_http_back_ends_work() {
-    for release in ["6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243"] {
+    for release in
+        ["6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"]
+    {
         // Set no timeout here. The Python script has its own, so that it always stops the server that it starts.
         let mut python = python(&format!("{release}/backend.py"));
         let directory = new_directory();
@@ -67,112 +71,51 @@ async fn the_http_back_ends_work() {
     }
 }
 
+/// One run of `tsc` compiles the files of all releases, because it spends most of its time on shared declarations.
 #[tokio::test]
-async fn the_typescript_programs_compile_and_work() {
-    for release in ["4d150c8", "6aee268", "f04dab1a"] {
-        // Create the test project inside the directory where the npm package is installed, so that it can import the
-        // package.
-        let project =
-            tempfile::tempdir_in(packaged::folder()).expect("the step `packaged` has run");
-        compile(project.path(), release, &["program.ts"], &[]).await;
-        run(project.path(), release, "program.js", &[]).await;
-        if release == "f04dab1a" {
-            // The same program as a tab that has stayed open during an upgrade.
-            install_bundle(release, &project.path().join("node_modules").join(CURRENT));
-            run(project.path(), release, "program.js", &[]).await;
+async fn the_react_applications_work_and_the_types_compile() {
+    let project = project_with_peer_dependencies();
+    // The first release had no hooks.
+    let releases = &RELEASES[1..];
+    let mut sources = Vec::new();
+    for release in releases {
+        fs::create_dir(project.path().join(release)).expect("writable");
+        for file in ["app.tsx", "check.ts", "types.ts"].map(|name| format!("{release}/{name}")) {
+            let frozen = path("tests/releases").join(&file);
+            if frozen.exists() {
+                fs::copy(frozen, project.path().join(&file)).expect("writable");
+                sources.push(file);
+            }
         }
     }
-}
+    output(tsc(project.path()).args(sources)).await;
 
-#[tokio::test]
-async fn the_react_applications_compile_and_work() {
-    for release in ["6aee268", "f04dab1a"] {
-        let project = project_with_peer_dependencies();
-        compile(project.path(), release, &["app.tsx"], &[]).await;
-        run(project.path(), release, "render.mjs", &[]).await;
+    for release in releases {
+        let directory = project.path().join(release);
+        fs::write(directory.join("render.mjs"), include_str!("render.mjs")).expect("writable");
+        run(&directory, release, "render.mjs", &[]).await;
     }
 }
 
 #[tokio::test]
-async fn the_yjs_editor_compiles_and_works() {
-    let project = project_with_peer_dependencies();
-    compile(project.path(), "f04dab1a", &["editor.ts"], &[]).await;
-    run(project.path(), "f04dab1a", "editor.js", &[]).await;
-}
-
-#[tokio::test]
-async fn the_programs_of_bccc726c_work_with_released_packages_and_the_current_one() {
-    let project = project_of_bccc726c(&["program.ts", "backend.ts", "app.tsx"]).await;
-    run(project.path(), "bccc726c", "render.mjs", &[]).await;
-    for package in PACKAGED.into_iter().chain([CURRENT]) {
-        for program in ["program.js", "backend.js"] {
-            run(project.path(), "bccc726c", program, &[package]).await;
-        }
-    }
-}
-
-#[tokio::test]
-async fn the_editor_of_bccc726c_works_between_released_packages_and_the_current_one() {
-    let project = project_of_bccc726c(&["editor.ts"]).await;
-    run_in_pairs(project.path(), "bccc726c", "editor.js", &PACKAGED).await;
-}
-
-#[tokio::test]
-async fn the_ai_chat_of_bccc726c_works_between_released_packages_and_the_current_one() {
-    let project = project_of_bccc726c(&["chat.ts"]).await;
-    run_in_pairs(project.path(), "bccc726c", "chat.js", &PACKAGED).await;
-}
-
-/// Compiles these programs, and installs all released packages beside them.
-async fn project_of_bccc726c(programs: &[&str]) -> TempDir {
-    let project = project_with_peer_dependencies();
-    let files = [&["check.ts"], programs].concat();
-    // The declarations of the AI SDK need those of Node.js, which are not installed.
-    compile(project.path(), "bccc726c", &files, &["--skipLibCheck"]).await;
-    for package in PACKAGED {
-        install_package(package, project.path());
-    }
-    project
-}
-
-#[tokio::test]
-async fn the_programs_of_022eca23_work_with_its_package_and_the_current_one() {
-    check_chat_programs("022eca23", &[]).await;
-}
-
-#[tokio::test]
-async fn the_programs_of_c6b93d70_work_with_its_package_and_the_current_one() {
-    check_chat_programs("c6b93d70", &[]).await;
-}
-
-#[tokio::test]
-async fn the_programs_of_37bc7243_work_with_its_package_and_the_current_one() {
-    check_chat_programs("37bc7243", &["types.ts"]).await;
+async fn the_programs_of_1c8ec798_work_with_its_package_and_the_current_one() {
+    check_chat_programs("1c8ec798").await;
 }
 
 /// Runs the TypeScript programs of a release from 022eca23 on.
-async fn check_chat_programs(release: &str, only_compiled: &[&str]) {
+async fn check_chat_programs(release: &str) {
     let directory = project_with_peer_dependencies();
     let project = directory.path();
-    let files = ["check.ts", "program.ts", "backend.ts", "adapter.ts", "app.tsx"];
-    compile(project, release, &[&files[..], only_compiled].concat(), &["--skipLibCheck"]).await;
+    let files = ["check.ts", "program.ts", "backend.ts", "adapter.ts"];
+    compile(project, release, &files, &["--skipLibCheck"]).await;
     install_package(release, project);
 
-    run(project, release, "render.mjs", &[]).await;
     for package in [CURRENT, release] {
         for program in ["program.js", "backend.js"] {
             run(project, release, program, &[package]).await;
         }
     }
     run_in_pairs(project, release, "adapter.js", &[release]).await;
-}
-
-/// This program declares `AppTypes`, which would apply to any other program in its project.
-#[tokio::test]
-async fn the_react_native_program_compiles_and_works() {
-    let project = project_with_peer_dependencies();
-    compile(project.path(), "bccc726c", &["check.ts", "native.ts"], &[]).await;
-    run(project.path(), "bccc726c", "native.js", &[]).await;
 }
 
 /// Creates a project inside the directory where React, Yjs and the AI SDK are installed, so that both the project and
@@ -182,7 +125,6 @@ fn project_with_peer_dependencies() -> TempDir {
         .expect("the step `javascript` has run");
     copy(&path("target/npm/rollcall-client"), &project.path().join("node_modules").join(CURRENT));
     fs::write(project.path().join("package.json"), MODULE).expect("writable");
-    fs::write(project.path().join("render.mjs"), include_str!("render.mjs")).expect("writable");
     project
 }
 
@@ -269,11 +211,16 @@ async fn compile(project: &Path, release: &str, files: &[&str], flags: &[&str]) 
         fs::copy(path(&format!("tests/releases/{release}/{file}")), project.join(file))
             .expect("writable");
     }
-    let tsc = path("target/tools/javascript/node_modules/typescript/bin/tsc");
+    output(tsc(project).args(flags).args(files)).await;
+}
+
+fn tsc(project: &Path) -> Command {
     let options =
-        "--strict --skipDefaultLibCheck --target es2022 --module nodenext --jsx react-jsx"
-            .split(' ');
-    output(node(project).arg(tsc).args(options).args(flags).args(files)).await;
+        "--strict --skipDefaultLibCheck --target es2022 --module nodenext --jsx react-jsx";
+    let mut tsc = node(project);
+    tsc.arg(path("target/tools/javascript/node_modules/typescript/bin/tsc"));
+    tsc.args(options.split(' '));
+    tsc
 }
 
 async fn run(project: &Path, release: &str, file: &str, packages: &[&str]) {
