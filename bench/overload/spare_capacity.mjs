@@ -103,9 +103,9 @@ async function startGateways(options) {
   const store = await startPostgres(STORE_SYNC_MS);
   const cluster = await startCluster(options, { servers: options.servers, store, flags: [createPusherApp()] });
 
-  // Each gateway learns the store's usual delay.
+  // Each gateway learns the delay of a write that waits for no other.
   const users = await startUsers(cluster.urls.length, (at) => connectPublisher(cluster, at));
-  await offer(new Load(users), 10, WARM_UP_S);
+  await new Load(users).keepPending(1, WARM_UP_S);
   return cluster;
 }
 
