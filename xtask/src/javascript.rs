@@ -6,7 +6,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
@@ -74,11 +73,11 @@ pub(crate) fn install_translator(workspace: &Workspace) -> Result<PathBuf> {
 
 /// Installs the packages of the lock file in `source`, unless `dir` has them already.
 fn install_locked(workspace: &Workspace, source: &str, dir: &Path, flags: &[&str]) -> Result {
-    // The steps `npm` and `dist` can run at the same time.
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _guard = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-
+    // Other steps, or another run, may install at the same time, and `npm ci` first deletes all packages.
     fs::create_dir_all(dir)?;
+    let lock = fs::File::create(dir.join(".installing"))?;
+    lock.lock()?;
+
     let mut wanted = Vec::new();
     for name in ["package.json", "package-lock.json"] {
         let content = fs::read(workspace.root.join(source).join(name))?;
