@@ -5,8 +5,6 @@ use std::io;
 use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
-use crate::process::Task;
-
 thread_local! {
     /// The CPU time of the commands that this thread has waited for, in clock ticks.
     static COMMAND_TICKS: Cell<u32> = const { Cell::new(0) };
@@ -30,33 +28,6 @@ pub(crate) fn wait(child: &mut Child) -> io::Result<ExitStatus> {
     let total: u32 = ticks(&child.id().to_string()).iter().sum();
     COMMAND_TICKS.set(COMMAND_TICKS.get() + total);
     child.wait()
-}
-
-/// Makes a command's CPU time include the processes that outlive their parents, as those of a killed browser do.
-pub(crate) fn with_orphans(task: Task) -> Task {
-    if !cfg!(target_os = "linux") {
-        return task;
-    }
-    // This path stays valid if cargo replaces the executable.
-    task.wrapped_in(Task::new(format!("/proc/{}/exe", std::process::id())).args(["reap", "--"]))
-}
-
-/// `xtask reap`: runs a command, and adopts and waits for its orphans until it exits.
-#[cfg(target_os = "linux")]
-pub(crate) fn reap(line: &[String]) -> crate::process::Result<std::process::ExitCode> {
-    use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, wait};
-
-    let (program, args) = line.split_first().ok_or("`reap` needs a command")?;
-    set_child_subreaper(Some(getpid()))?;
-    let command = Pid::from_child(&std::process::Command::new(program).args(args).spawn()?);
-
-    loop {
-        if let Some((pid, status)) = wait(WaitOptions::empty())?
-            && pid == command
-        {
-            return Ok(u8::try_from(status.exit_status().unwrap_or(1))?.into());
-        }
-    }
 }
 
 /// The user and system time of an entry of `/proc`, and those of the children that it has waited for.

@@ -14,6 +14,7 @@ mod javascript;
 mod lint;
 mod notices;
 mod npm;
+mod orphans;
 mod packaged;
 mod pages;
 mod process;
@@ -145,7 +146,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Notices => notices::run(workspace).map(|()| ExitCode::SUCCESS),
         Command::Site => site::run(workspace).map(|()| ExitCode::SUCCESS),
         #[cfg(target_os = "linux")]
-        Command::Reap(Args { args }) => cpu::reap(&args),
+        Command::Reap(Args { args }) => orphans::reap(&args),
         Command::Npm => npm::run(workspace).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -11,7 +11,7 @@ use std::thread;
 
 use super::results::Results;
 use super::suite::{Tests, UNITS};
-use crate::cpu;
+use crate::orphans;
 use crate::process::{Result, Task};
 use crate::tools::{self, OptionalTool};
 use crate::workspace::Workspace;
@@ -32,7 +32,7 @@ impl Pool {
         tests: &Tests,
         results: &mut Results,
     ) -> Result {
-        let nextest = tools::find_nextest(workspace).map(cpu::with_orphans);
+        let nextest = tools::find_nextest(workspace).map(orphans::adopt);
         if nextest.is_none() {
             eprintln!("note: `cargo xtask test nextest` installs a runner that times each test");
         }
