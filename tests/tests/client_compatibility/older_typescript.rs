@@ -60,7 +60,7 @@ async fn the_ai_chat_of_bccc726c_works_between_released_packages_and_the_current
 async fn project_of_bccc726c(programs: &[&str]) -> TempDir {
     let project = project_with_peer_dependencies();
     let files = [&["check.ts"], programs].concat();
-    // The declarations of the AI SDK need those of Node.js, which are not installed.
+    // The declarations of the AI SDK are not under test.
     compile(project.path(), "bccc726c", &files, &["--skipLibCheck"]).await;
     for package in PACKAGED {
         install_package(package, project.path());

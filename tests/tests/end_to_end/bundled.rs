@@ -1,7 +1,7 @@
 //! An application bundled from the npm package without a plugin finds the WebAssembly module, both in the page and
 //! in a worker.
 //!
-//! `cargo xtask test packaged` builds it from the sources in `client-wasm/packaged`.
+//! `cargo xtask test bundles` builds it from the sources in `client-wasm/packaged`.
 
 use std::{fs, path::Path};
 

@@ -52,7 +52,7 @@ pub(super) const MODULES: Modules = &[
     ("end_to_end", "chat_example:: examples::"),
     // The console's views
     ("end_to_end", "accessibility:: backend:: cluster_panel:: crowd:: health_text::"),
-    ("end_to_end", "console_on_call:: console_pusher:: console_refusals:: console_repair::"),
+    ("end_to_end", "console_on_call:: console_pusher:: console_refusals::"),
     ("end_to_end", "many_people:: real_input:: two_pages::"),
     // Bundlers and other engines
     ("backend", "bundlers::"),
@@ -70,7 +70,8 @@ pub(super) const MODULES: Modules = &[
 
 /// The only modules that CI repeats on gateways: those whose path differs most by backend or by log store.
 pub(super) const ON_GATEWAYS: Modules = &[
-    ("wire on gateways to etcd", "authorization::blocks:: authorization::revocation::"),
+    ("wire on gateways to etcd", "authorization:: import:: operators:: signed_tokens::"),
+    ("wire on gateways to etcd", "retention:: state::"),
     ("wire on gateways to etcd", "batching:: erased_rooms:: expiry:: history:: lookup::"),
     ("wire on gateways to etcd", "messages:: ownership:: polling::forwarding:: reload::"),
     ("wire on gateways to etcd", "retries:: sessions:: shutdown:: subscriptions:: webhooks::"),

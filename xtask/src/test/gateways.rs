@@ -27,20 +27,26 @@ const EXCEPTIONS: &[&str] = &[
     "wire http::http_lookup_without_a_leader_returns_503",
     "wire operators::listen_inside_serves_peers_and_metrics_on_a_separate_address",
     "wire reasons::a_server_without_a_leader",
+    "wire tls::reports_cover_servers",
+    "wire upgrade::the_consoles_of_the_other_members",
     "clients drain::drain_transfers_leadership",
     "clients failover::no_request_fails_while_each_server_is_partitioned",
     // The store assigns a gateway's id, and outlives the gateway.
     "wire sessions::server_reports_its_configured_id",
+    "clients dart::the_example_loses_and_doubles_nothing",
     "clients outages::registration_is_renewed_after_an_in_memory",
     // An exposed gateway needs a cluster secret and a URL.
     "wire first_release::status_counts_are_redacted_on_exposed_or_authenticated_servers",
     "wire operators::open_server_still_protects_operator_endpoints",
     "wire quotas::direct_client_in_a_trusted_proxy_network_is_limited",
+    "wire upgrade::public_server_accepts_only",
     // The tests' gateways have a data directory, and get an empty log when they restart.
     "wire metrics::metrics_report_limits_and_process_resources",
     "wire pusher::refusals::user_info_follows_its_setting",
     "wire state::increments::a_crash_keeps_the_result",
     "wire state::state_survives_a_crash",
+    // The test sets `--log`, with which the harness names the store.
+    "wire tls::rust_client_connects_only",
     // Gateways without a broker have no unordered messages.
     "clients older_clients::",
 ];

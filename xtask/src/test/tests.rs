@@ -4,6 +4,7 @@ use clap::ValueEnum as _;
 
 use super::step::Lane;
 use super::*;
+use crate::process::Task;
 
 fn workspace() -> Workspace {
     Workspace::load().unwrap()
@@ -211,4 +212,21 @@ fn the_groups_together_are_the_release_check() {
 
     let groups = format!("group: {:?}", Group::value_variants()).to_lowercase();
     assert!(include_str!("../../../.github/workflows/test.yml").contains(&groups), "{groups}");
+}
+
+#[test]
+fn only_the_release_check_runs_all_randomized_cases() {
+    let workspace = workspace();
+    for scope in [Scope::Ci, Scope::All] {
+        let server = suite::Server::optimized(OPTIMIZED, scope);
+        let command = server.command(&workspace, Task::new("cargo")).to_string();
+        assert_eq!(command.contains("ALL_CASES=1"), scope == Scope::All);
+    }
+}
+
+#[test]
+fn a_checkout_that_converts_line_endings_keeps_those_of_scripts() {
+    let script =
+        Task::words("git -c core.autocrlf=true cat-file --filters HEAD:packaging/npm/publish.sh");
+    assert!(!script.output(&workspace().root).unwrap().contains('\r'));
 }
