@@ -1,5 +1,5 @@
-//! Access settings that can be reloaded at run time: authentication, the TLS certificate, allowed origins and room
-//! rules.
+//! Access settings that can be reloaded at run time: authentication, the TLS certificate, allowed origins, room
+//! rules and admission control.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,6 +43,7 @@ struct Source {
     tokens: Option<PathBuf>,
     tls: Option<(PathBuf, PathBuf)>,
     allow_origins: Vec<String>,
+    admission_control: bool,
 }
 
 impl Access {
@@ -54,7 +55,8 @@ impl Access {
         let tls = config.tls_cert.clone().zip(config.tls_key.clone());
         let (auth, allow_origins) = (config.auth.clone(), config.allow_origins.clone());
         let (requires_token, tokens) = (config.requires_token(), config.tuning.tokens.clone());
-        let source = Source { requires_token, auth, tokens, tls, allow_origins };
+        let admission_control = config.tuning.admission_control;
+        let source = Source { requires_token, auth, tokens, tls, allow_origins, admission_control };
         let access = Self::read(source, Apps::default(), ConfiguredRules::default());
         let rooms = rooms::load(&config.tuning).and_then(|rules| {
             let checked = archive::check_rules(config, &rules);
@@ -68,6 +70,11 @@ impl Access {
                 .flatten()
                 .collect()),
         }
+    }
+
+    /// Whether writes wait for a place before the log (decision 0063).
+    pub(crate) const fn controls_admission(&self) -> bool {
+        self.source.admission_control
     }
 
     /// Valid settings that are probably unintended.

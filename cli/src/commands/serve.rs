@@ -233,7 +233,7 @@ async fn reload_on_sighup(
             Ok(filter) => {
                 logging::set_filter(&filter);
                 tracing::info!(target: TARGET, "configuration reloaded (tokens, keys, certificates, origins, webhooks, \
-                    Pusher apps, room rules, AWS profile, log level); other settings require a restart");
+                    Pusher apps, room rules, admission control, AWS profile, log level); other settings require a restart");
             }
             Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
         }

@@ -19,6 +19,7 @@ use crate::operation::Order;
 use crate::{ClientInput, ClientOutput, Config, LinkId, Refused};
 use in_flight::{InFlight, Key, Progress};
 use lanes::{LaneId, Lanes};
+use limit::Limit;
 
 /// One server's admission of writes. `C` is the driver's handle for a call (a write outside a session).
 ///
@@ -103,7 +104,7 @@ impl<C> Gate<C> {
     pub fn new(timeout: Duration) -> Self {
         Self {
             timeout,
-            in_flight: InFlight::default(),
+            in_flight: InFlight::new(Limit::new(timeout)),
             lanes: Lanes::default(),
             refused: BTreeMap::new(),
             retry_at: Instant::default(),
@@ -131,6 +132,12 @@ impl<C> Gate<C> {
     {
         let bytes = REQUEST_BYTES + call.as_ref().bytes();
         self.arrive(now, Waiting { request: Request::Call(call), share, bytes, arrived: now });
+    }
+
+    /// Takes the age of a replica's last [contact with a leader](crate::consensus::Consensus::confirmed), before its
+    /// outputs. A gateway has no heartbeats, and never calls this.
+    pub const fn set_echo_age(&mut self, age: Duration) {
+        self.in_flight.limit.set_echo_age(age);
     }
 
     /// Observes an output of the replica or gateway.

@@ -9,6 +9,7 @@ use rollcall_shared::time::Instant;
 
 use super::RoundOutput;
 use super::calls::{CallPort, StartedCall, WaitingCall};
+use crate::context::Context;
 use crate::runtime::clock;
 use crate::telemetry::metrics::Metrics;
 
@@ -48,17 +49,22 @@ impl Intake {
     pub(super) fn feed(
         &mut self,
         now: Instant,
-        metrics: &Metrics,
+        context: &Context,
         offers: impl IntoIterator<Item = Offer>,
         mut submit: impl FnMut(Passed),
     ) {
-        self.calls.feed(|call, share| self.gate.handle_call(now, call, share));
+        let metrics = &context.metrics;
+        let is_on = context.access().controls_admission();
+        let effective = |share| if is_on { share } else { Share::Exempt };
+
+        self.calls.feed(|call, share| self.gate.handle_call(now, call, effective(share)));
         // A round passes on as much as it takes, and a bounded part of what has waited.
         let mut count = WAITING_PER_ROUND;
         for Offer { input, share } in offers {
-            self.gate.handle_input(now, input, share);
+            self.gate.handle_input(now, input, effective(share));
             count += 1;
         }
+
         for _ in 0..count {
             match self.gate.poll(now) {
                 Some(Verdict::Submit(input)) => submit(Passed::Input(input)),

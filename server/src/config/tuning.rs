@@ -68,6 +68,9 @@ pub struct Tuning {
     /// Accept JavaScript clients over HTTP long polling if their network blocks WebSocket
     #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
     pub(crate) http_fallback: bool,
+    /// Delay and refuse writes beyond the cluster's capacity. If false, an overload can outlast its cause
+    #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
+    pub(crate) admission_control: bool,
     /// Retain this many changes for subscribers that resume with `since`
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,
           value_parser = count(0..=100_000_000))]

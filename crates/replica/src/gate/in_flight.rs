@@ -11,7 +11,7 @@ use rollcall_shared::time::Instant;
 use super::limit::Limit;
 use crate::{LinkId, Refused};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) limit: Limit,
     awaited: BTreeMap<Key, Admitted>,
@@ -45,6 +45,17 @@ struct Admitted {
 }
 
 impl InFlight {
+    pub(super) fn new(limit: Limit) -> Self {
+        Self {
+            limit,
+            awaited: BTreeMap::new(),
+            abandoned: BTreeMap::new(),
+            places: 0,
+            last_position: 0,
+            progress: Progress::default(),
+        }
+    }
+
     /// If abandoned writes hold all places, one more is admitted, since only its result can free them.
     pub(super) fn has_place(&self) -> bool {
         self.places < self.limit.places() || self.awaited.is_empty()
@@ -53,6 +64,8 @@ impl InFlight {
     pub(super) fn start(&mut self, now: Instant, key: Key, places: usize) {
         self.last_position += 1;
         self.places += places;
+        self.limit.handle_used(self.places);
+
         let admitted = Admitted { position: self.last_position, places, at: now };
         if let Some(earlier) = self.awaited.insert(key, admitted) {
             self.abandon(earlier);
@@ -65,8 +78,10 @@ impl InFlight {
             self.progress = Progress::TimedOut;
         }
         if result == Err(Refused::OutcomeUnknown) {
+            self.limit.handle_timeout(now, admitted.at);
             return self.abandon(admitted);
         }
+
         self.places -= admitted.places;
         if result.is_ok() {
             self.progress = Progress::Applied;

@@ -1,7 +1,7 @@
-//! Adapts the number of places to the delay of admitted writes.
+//! Adapts the number of places to the load (decision 0063).
 //!
-//! As in CoDel, only a delay that lasts for a round trip counts as a queue. It is compared with the recent minimum,
-//! which includes the disks and the network.
+//! Disks and networks vary widely without any queue, so a slow round alone proves nothing. The limit shrinks only if
+//! the delay also approaches the timeout, or if heartbeats, which wait for no disk, are late as well.
 
 use std::time::Duration;
 
@@ -12,15 +12,22 @@ use crate::Config;
 
 #[derive(Debug)]
 pub(super) struct Limit {
+    /// The longest time that a write may take behind the gate.
+    timeout: Duration,
     places: usize,
     round: Round,
     /// The mean delay of the last round.
     delay: Duration,
-    /// The least such delay in this period, and in the previous one.
-    least: Duration,
-    least_before: Duration,
+    base_delay: Baseline,
+    echo_age: Duration,
+    base_echo_age: Baseline,
     period_end: Instant,
+    /// The most places that were in use in this period.
+    peak: usize,
     overloaded_until: Instant,
+    /// Since when every round was saturated even with the fewest places.
+    stuck_since: Option<Instant>,
+    timed_out_at: Option<Instant>,
 }
 
 /// The writes applied since the last adjustment.
@@ -28,39 +35,57 @@ pub(super) struct Limit {
 struct Round {
     /// The number of writes that were in flight at its start. It ends after one more.
     earlier: usize,
-    /// The limit at which those were admitted.
-    admitted_under: usize,
     total_delay: Duration,
+    least_echo_age: Duration,
     count: u32,
     has_reached_limit: bool,
 }
 
-impl Default for Limit {
-    fn default() -> Self {
-        Self {
-            places: RESTING_PLACES,
-            round: Round::default(),
-            delay: Duration::ZERO,
-            least: Duration::MAX,
-            least_before: Duration::MAX,
-            period_end: Instant::default(),
-            overloaded_until: Instant::default(),
-        }
-    }
+/// The least value of this period and the previous one.
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    current: Duration,
+    previous: Duration,
 }
 
 impl Limit {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            places: RESTING_PLACES,
+            round: Round::after(0),
+            delay: Duration::ZERO,
+            base_delay: Baseline::at(Duration::MAX),
+            echo_age: Duration::ZERO,
+            base_echo_age: Baseline::at(Duration::MAX),
+            period_end: Instant::default(),
+            peak: 0,
+            overloaded_until: Instant::default(),
+            stuck_since: None,
+            timed_out_at: None,
+        }
+    }
+
     pub(super) const fn places(&self) -> usize {
         self.places
     }
 
     pub(super) fn least_delay(&self) -> Duration {
-        self.least.min(self.least_before).min(self.delay)
+        self.base_delay.get().min(self.delay)
     }
 
     /// How long it takes until this many places become free, while all are in use.
     pub(super) fn time_for(&self, places: usize) -> Duration {
         self.delay.mul_f64(places as f64 / self.places as f64)
+    }
+
+    pub(super) const fn set_echo_age(&mut self, age: Duration) {
+        self.echo_age = age;
+    }
+
+    /// Notes how many places are in use.
+    pub(super) fn handle_used(&mut self, places: usize) {
+        self.peak = self.peak.max(places);
     }
 
     /// Notes that a write waits for a place.
@@ -77,66 +102,128 @@ impl Limit {
         now < self.overloaded_until
     }
 
+    /// Halves the limit, once for all writes in flight. Otherwise only the quickest writes would be measured.
+    pub(super) fn handle_timeout(&mut self, now: Instant, admitted_at: Instant) {
+        if self.timed_out_at.is_some_and(|last| admitted_at <= last) {
+            return;
+        }
+
+        self.timed_out_at = Some(now);
+        self.halve(MIN_PLACES);
+        self.round = Round::after(0);
+    }
+
     /// Takes the delay of an applied write. `others` is the number of writes that are still in flight.
     pub(super) fn handle_applied(&mut self, now: Instant, delay: Duration, others: usize) {
         self.round.total_delay += delay;
+        self.round.least_echo_age = self.round.least_echo_age.min(self.echo_age);
         self.round.count += 1;
         if self.round.count as usize <= self.round.earlier {
             return;
         }
-        let next = Round { earlier: others, admitted_under: self.places, ..Round::default() };
-        let round = std::mem::replace(&mut self.round, next);
+
+        let round = std::mem::replace(&mut self.round, Round::after(others));
         // The mean, because a write is answered early if its copy from another server is applied first.
         self.delay = round.total_delay / round.count;
-        let is_pressed = round.has_reached_limit || self.is_overloaded(now);
-        // Otherwise the delay may come from a queue that this limit permits, and the minimum would creep up.
-        if !is_pressed {
-            self.age(now);
+
+        self.update_baselines(now, &round);
+        self.resize(now, &round);
+    }
+
+    fn update_baselines(&mut self, now: Instant, round: &Round) {
+        // While writes wait, the delay may come from a queue that this limit permits, and a baseline would creep up.
+        let starts_period = now >= self.period_end && !self.is_pressed(now, round);
+        if starts_period {
+            self.base_delay.start_period();
+            self.base_echo_age.start_period();
         }
-        self.least = self.least.min(self.delay);
-        if self.is_queueing() && round.admitted_under.max(self.places) == MIN_PLACES {
+        self.base_delay.add(self.delay);
+        self.base_echo_age.add(round.least_echo_age);
+
+        if starts_period {
+            self.period_end = now + PERIOD;
+            // The next burst may consist of costlier writes.
+            self.halve(self.resting().max(2 * self.peak));
+            self.peak = 0;
+        }
+
+        if self.places > MIN_PLACES || !self.is_saturated(round) {
+            self.stuck_since = None;
+        } else if now.since(*self.stuck_since.get_or_insert(now)) >= PERIOD {
             // The fewest places did not help, so the disks or the network have become slower.
-            self.least = self.delay;
-            self.least_before = self.delay;
-        }
-        if self.is_queueing() {
-            let fewest = if is_pressed { MIN_PLACES } else { RESTING_PLACES };
-            self.halve(fewest);
-        } else {
-            let most = if round.has_reached_limit { MAX_PLACES } else { RESTING_PLACES };
-            // A burst needs its places quickly. In an overload, they would only lengthen the queue.
-            let step = if self.is_overloaded(now) { self.places / 8 } else { self.places };
-            self.places = (self.places + step).min(most).max(self.places);
+            self.base_delay = Baseline::at(self.delay);
+            self.base_echo_age = Baseline::at(round.least_echo_age);
         }
     }
 
-    fn is_queueing(&self) -> bool {
-        self.delay > self.least_delay() * 3 / 2 + TOLERANCE
+    fn resize(&mut self, now: Instant, round: &Round) {
+        if self.is_saturated(round) {
+            let fewest = if self.is_pressed(now, round) { MIN_PLACES } else { self.resting() };
+            return self.halve(fewest);
+        }
+
+        let most = if round.has_reached_limit { MAX_PLACES } else { self.resting() };
+        // A burst needs its places quickly. In an overload, they would only lengthen the queue.
+        let step = if self.is_overloaded(now) { self.places / 8 } else { self.places };
+        self.places = (self.places + step).min(most).max(self.places);
+    }
+
+    fn is_pressed(&self, now: Instant, round: &Round) -> bool {
+        round.has_reached_limit || self.is_overloaded(now)
+    }
+
+    fn is_saturated(&self, round: &Round) -> bool {
+        let base = self.least_delay();
+        let is_slow = self.delay > base * 3 / 2 + TOLERANCE;
+        let is_very_slow = self.delay > (2 * base + JITTER).min(self.timeout * 3 / 5);
+        let is_echo_late = round.least_echo_age > 2 * self.base_echo_age.get() + TOLERANCE;
+        is_slow && (is_very_slow || is_echo_late)
+    }
+
+    /// The limit while no write waits.
+    fn resting(&self) -> usize {
+        let scale = self.least_delay().div_duration_f64(RESTING_DELAY);
+        ((RESTING_PLACES as f64 * scale) as usize).clamp(RESTING_PLACES, MAX_PLACES)
     }
 
     fn halve(&mut self, fewest: usize) {
         self.places = (self.places / 2).max(fewest).min(self.places);
     }
+}
 
-    /// Forgets what was measured before the previous period.
-    fn age(&mut self, now: Instant) {
-        if now >= self.period_end {
-            self.least_before = self.least;
-            self.least = self.delay;
-            self.period_end = now + PERIOD;
-            // The next burst may consist of costlier writes.
-            self.halve(RESTING_PLACES);
-        }
+impl Round {
+    fn after(earlier: usize) -> Self {
+        Self { earlier, least_echo_age: Duration::MAX, ..Self::default() }
     }
 }
 
-/// The limit moves away from this only while writes wait. A light load on a slow disk stays below it, and a spike
-/// fills it before any delay shows.
+impl Baseline {
+    const fn at(value: Duration) -> Self {
+        Self { current: value, previous: value }
+    }
+
+    fn get(self) -> Duration {
+        self.current.min(self.previous)
+    }
+
+    fn add(&mut self, value: Duration) {
+        self.current = self.current.min(value);
+    }
+
+    const fn start_period(&mut self) {
+        *self = Self { current: Duration::MAX, previous: self.current };
+    }
+}
+
+/// The limit at rest, for each [`RESTING_DELAY`] of the baseline. A spike fills it before any delay shows.
 const RESTING_PLACES: usize = WINDOW;
+const RESTING_DELAY: Duration = Duration::from_millis(100);
 /// Fewer would make the batches so small that a server under a CPU quota applies only half as much.
-const MIN_PLACES: usize = 32;
+const MIN_PLACES: usize = 16;
 const MAX_PLACES: usize = 8_192;
-/// The further delay that is no sign of a queue: a quarter of the leader's lease.
+/// The further delay that is no sign of a queue: one heartbeat interval.
 const TOLERANCE: Duration = Duration::from_millis(25);
-/// The least delay is remembered for one to two of these.
+/// The further delay that an uneven disk or link can cause without a queue.
+const JITTER: Duration = Duration::from_millis(400);
+/// A baseline is remembered for one to two of these.
 const PERIOD: Duration = Duration::from_secs(2);

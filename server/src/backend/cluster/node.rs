@@ -283,8 +283,8 @@ impl Node {
         }
         let now = clock::now();
         let count = self.waiting.len().min(CLIENT_INPUTS_PER_ROUND);
-        let metrics = &self.published.context.metrics;
-        self.intake.feed(now, metrics, self.waiting.drain(..count), |passed| match passed {
+        let context = &self.published.context;
+        self.intake.feed(now, context, self.waiting.drain(..count), |passed| match passed {
             Passed::Input(input) => self.replica.handle(now, Input::Client(input)),
             Passed::Call(started) => {
                 self.replica.call(now, started.id, started.call, started.token)
@@ -392,6 +392,7 @@ impl Node {
         let sessions = self.replica.live_sessions();
         self.published.context.metrics.applied(inputs, sessions);
         self.send(std::mem::take(&mut round.to_peers));
+        self.intake.gate.set_echo_age(now.since(self.replica.consensus().confirmed(now)));
         self.intake.finish_round(&mut round.to_shards);
         self.deliver(round);
         crate::archive::rules::log_lowered(self.replica.take_lowered());

@@ -249,9 +249,9 @@ impl Node {
     }
 
     fn feed_clients(&mut self, batches: Vec<Batch>) {
-        let metrics = &self.published.context.metrics;
+        let context = &self.published.context;
         let offers = batches.into_iter().flatten();
-        self.intake.feed(clock::now(), metrics, offers, |passed| match passed {
+        self.intake.feed(clock::now(), context, offers, |passed| match passed {
             Passed::Input(input) => self.gateway.handle(clock::now(), Input::Client(input)),
             Passed::Call(started) => {
                 self.gateway.call(clock::now(), started.id, started.call, started.token)
