@@ -15,6 +15,7 @@ mod crowd;
 mod disk;
 mod gateways;
 mod incarnations;
+mod intake;
 mod links;
 mod network;
 mod outputs;
@@ -47,6 +48,7 @@ pub use client::{Operation, Request, Response};
 use cluster::{Cluster, Next};
 pub use counts::{Count, Counts};
 use gateways::Gateways;
+use intake::WaitingCall;
 pub use plan::{FaultIntervals, Kind, LogSettings, Plan};
 use trace::Trace;
 pub use trial::{Cut, Trial};
@@ -134,16 +136,21 @@ pub(crate) trait World: Sized {
     /// Passes a client input to a server, but leaves its outputs to be polled with its next event.
     fn submit_deferred(sim: &mut Sim<Self>, node: u32, input: ClientInput);
 
-    /// Starts a call (a write without a session) on a server that is not paused.
+    /// Passes a call (a write without a session) to the gate of a server that is not paused.
+    fn offer_call(sim: &mut Sim<Self>, node: u32, call: WaitingCall) -> Outcome;
+
+    /// Like [`Self::offer_call`], for a call without ballast.
     fn call(
         sim: &mut Sim<Self>,
         node: u32,
-        number: u64,
+        ticket: u64,
         call: Call,
         token: Option<Token>,
-    ) -> Outcome;
+    ) -> Outcome {
+        Self::offer_call(sim, node, WaitingCall { ticket, call, token, ballast: None })
+    }
 
-    /// Takes the result of a server's next completed HTTP call (a write without a session).
+    /// Takes the result of a server's next completed call. The number in its id is the caller's ticket.
     fn poll_called(&mut self, node: u32) -> Option<(CallId, Result<Called, Refused>)>;
 
     /// Whether a server believes that it is the webhook sender.

@@ -195,12 +195,20 @@ fn every_fault_is_assigned_to_a_test() {
 fn runs_without_planted_faults_pass() {
     let mut counts = Counts::default();
     for (name, kind) in Kind::ALL {
+        let mut of_kind = Counts::default();
         for seed in 0..40 {
             match run(Plan::directed(kind, seed, None), false).end {
-                Ok(report) => counts.merge(&report.counts),
+                Ok(report) => of_kind.merge(&report.counts),
                 Err(failure) => panic!("{name} {seed}: {failure:?}"),
             }
         }
+
+        if matches!(kind, General | Gateways) {
+            for count in [Count::GateWait, Count::GateRefusedWrite, Count::GateRefusedCall] {
+                assert!(of_kind.of(count) > 0, "{count:?} never happens in {name} runs");
+            }
+        }
+        counts.merge(&of_kind);
     }
     println!("{counts}");
     let others = [Count::StoreSnapshot, Count::GatewaysReplaced, Count::Commit, Count::Uncommitted];

@@ -1,10 +1,13 @@
 //! An application's back end: it publishes and edits through any server, revokes tokens and receives webhooks.
 
+use std::sync::LazyLock;
+
 use rollcall_replica::command::{Call, Edit, Idempotency, MessageOptions, Publication, Token};
 use rollcall_replica::webhooks::{Endpoint, EventType};
 use rollcall_shared::id::{Revision, RoomName, Subject};
 use rollcall_shared::meta::Data;
 
+use super::intake::WaitingCall;
 use super::{Count, Outcome, Sim, World};
 use crate::invariants::Event;
 
@@ -18,7 +21,6 @@ impl<W: World> Sim<W> {
             while let Some((id, result)) = self.world.poll_called(node) {
                 self.note(|| format!("{node} completes {id:?}: {result:?}"));
                 self.counts.add(if result.is_ok() { Count::Call } else { Count::FailedCall });
-                self.observe(&Event::Called { id, result: &result })?;
             }
             if self.injecting_faults && self.world.sends_webhooks(node) && self.random.one_in(4) {
                 self.send_webhook(node)?;
@@ -27,6 +29,12 @@ impl<W: World> Sim<W> {
         let Some(node) = self.any_running().filter(|_| self.injecting_faults) else {
             return Ok(());
         };
+        // Calls that fail as unsupported tell the gate nothing about the log, so its waits would have no bound.
+        let may_flood = self.plan.has_floods() && self.world.supports_all_requests();
+        if may_flood && self.random.one_in(STEPS_PER_FLOOD) {
+            return self.flood(node);
+        }
+
         let call = match self.random.below(8) {
             0 => {
                 let subject = user(self.random.below(USERS));
@@ -48,6 +56,21 @@ impl<W: World> Sim<W> {
             _ => publish(self.last_call / 8 + self.random.below(2), true),
         };
         self.start_call(node, call)
+    }
+
+    /// Fills a server's gate with large calls from many connections, so that other writes wait or are refused.
+    fn flood(&mut self, node: u32) -> Outcome {
+        let ballast = self.random.pick(&BALLAST[..]);
+        let count = self.random.between(4, 24);
+        self.note(|| format!("{node} is flooded with {count} calls"));
+
+        for _ in 0..count {
+            self.last_call += 1;
+            let ticket = self.last_call;
+            let call = publish(ticket, false);
+            W::offer_call(self, node, WaitingCall { ticket, call, token: None, ballast })?;
+        }
+        Ok(())
     }
 
     /// Builds an edit of one of the newest messages on server `node`, if that message was published to a room.
@@ -120,8 +143,23 @@ fn publish(request: u64, is_keyed: bool) -> Call {
     }
 }
 
+/// A call with a message of this size.
+fn ballast(bytes: usize) -> Call {
+    let message = Publication {
+        username: "hal0/server".parse().expect("a username"),
+        user: None,
+        data: Data::trusted(&format!("\"{}\"", "x".repeat(bytes))),
+        options: MessageOptions::default(),
+    };
+    Call::Publish { messages: vec![message], key: None }
+}
+
 fn idempotency(number: u64) -> Idempotency {
     Idempotency { subject: None, key: number.to_be_bytes().to_vec(), digest: [0; 32] }
 }
 
+/// The sizes differ widely, so that floods fill the gate at any limit. The largest also fills its queue.
+static BALLAST: LazyLock<[Call; 3]> = LazyLock::new(|| [32 << 10, 512 << 10, 4 << 20].map(ballast));
+/// About one flood per second.
+const STEPS_PER_FLOOD: u64 = 25;
 const USERS: u64 = 4;

@@ -33,6 +33,8 @@ pub(super) struct ClientLink {
     pub(super) answered: Option<u64>,
     /// The session number that the server reported.
     pub(super) session: Option<SessionNumber>,
+    /// Whether the gate has refused the pending write, whose retry then uses this connection.
+    pub(super) is_backlogged: bool,
 }
 
 /// A client request that awaits its response.

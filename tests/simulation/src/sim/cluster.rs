@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_replica::Refused;
-use rollcall_replica::command::{Call, CallId, Called, Token};
+use rollcall_replica::command::{CallId, Called};
 use rollcall_replica::consensus::ids::{Epoch, PeerLink};
 use rollcall_replica::{ClientInput, Directory, Format, Input};
 use rollcall_shared::id::NodeId;
@@ -13,6 +13,7 @@ use rollcall_shared::id::NodeId;
 use super::availability::Customer;
 use super::chaos::FaultKind;
 use super::incarnations::Incarnations;
+use super::intake::WaitingCall;
 use super::network::Network;
 use super::server::Server;
 use super::sickness::Sickness;
@@ -150,27 +151,20 @@ impl World for Cluster {
         sim.submit(node, Input::Client(input))
     }
 
-    fn call(
-        sim: &mut Sim<Self>,
-        node: u32,
-        number: u64,
-        call: Call,
-        token: Option<Token>,
-    ) -> Outcome {
-        let awake = sim.world.servers.get_mut(&node).filter(|it| it.paused_until.is_none());
-        let Some(server) = awake else { return Ok(()) };
-        let Some(replica) = &mut server.replica else { return Ok(()) };
-        replica.call(
-            server.clock.local(sim.now),
-            CallId { origin: server.process, number },
-            call,
-            token,
-        );
+    fn offer_call(sim: &mut Sim<Self>, node: u32, call: WaitingCall) -> Outcome {
+        let Some(server) = sim.world.servers.get_mut(&node) else { return Ok(()) };
+        if server.replica.is_none() || server.paused_until.is_some() {
+            return Ok(());
+        }
+
+        let now = server.clock.local(sim.now);
+        server.intake.handle_call(now, call);
+        server.admit(now, &mut sim.counts);
         sim.drain(node)
     }
 
     fn poll_called(&mut self, node: u32) -> Option<(CallId, Result<Called, Refused>)> {
-        self.servers.get_mut(&node)?.replica.as_mut()?.poll_called()
+        self.servers.get_mut(&node)?.intake.poll_called()
     }
 
     fn sends_webhooks(&self, node: u32) -> bool {
@@ -181,9 +175,7 @@ impl World for Cluster {
         let now = sim.now;
         let Some(server) = sim.world.servers.get_mut(&node) else { return };
         let local = server.clock.local(now);
-        if let Some(replica) = &mut server.replica {
-            replica.handle(local, Input::Client(input));
-        }
+        server.handle(local, Input::Client(input), &mut sim.counts);
     }
 
     /// Returns only the running servers that are cluster members, because clients do not know the other servers.
@@ -296,6 +288,7 @@ impl Sim {
         if replica.poll_timeout().is_some_and(|at| at <= now) {
             replica.handle_timeout(now);
         }
+        server.admit(now, &mut self.counts);
         self.drain(node)
     }
 
@@ -308,7 +301,7 @@ impl Sim {
         let now = server.clock.local(self.now);
         let Some(replica) = &mut server.replica else { return Ok(()) };
         replica.set_date(now, now.as_micros() / 1000);
-        replica.handle(now, input);
+        server.handle(now, input, &mut self.counts);
         // Sometimes let more input arrive before the outputs are polled.
         if self.random.one_in(8) {
             self.at(self.now, Next::Wake { node });

@@ -32,6 +32,14 @@ counted! {
     Call: "calls",
     /// An HTTP call (a write without a session) was refused or timed out.
     FailedCall: "failed calls",
+    /// A session's write waited at the gate, and was then admitted.
+    GateWait: "writes delayed at the gate",
+    /// The gate refused a session's write for lack of a place.
+    GateRefusedWrite: "writes refused at the gate",
+    /// The gate refused a call for lack of a place.
+    GateRefusedCall: "calls refused at the gate",
+    /// The gate failed a waiting write or call, because admitted ones had timed out.
+    GateNoQuorum: "timeouts at the gate",
     /// A webhook request was sent without a notice of dropped events.
     Webhook: "webhooks",
     /// A webhook request started with a gap: a notice that events were dropped.

@@ -2,7 +2,7 @@
 
 use rollcall_replica::command::{Principal, Write, Written};
 use rollcall_replica::consensus::ids::ReadId;
-use rollcall_replica::{ClientInput, ClientOutput, LinkId};
+use rollcall_replica::{ClientInput, ClientOutput, LinkId, Refused};
 use rollcall_shared::id::{ClientId, Device, RequestId};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::Presence;
@@ -123,11 +123,11 @@ impl<W: World> Sim<W> {
         self.send_request(operation)
     }
 
-    /// Retries a timed-out request on a new connection, with the same request id.
+    /// Retries a request with the same id, on a new connection unless the gate has asked for the retry.
     fn retry_request(&mut self, client: usize, operation: Operation) -> Outcome {
         let now = self.now;
         if let Some(known) = self.clients.get_mut(client)
-            && let Some(link) = known.link.take()
+            && let Some(link) = known.link.take_if(|link| !link.is_backlogged)
         {
             known.unlinked_at = now;
             W::submit(self, link.node, ClientInput::Unlinked { link: link.link })?;
@@ -141,6 +141,7 @@ impl<W: World> Sim<W> {
         operation.retry_at = self.now + late + 8 * self.plan.distance;
         if let Some(known) = self.clients.get_mut(client) {
             known.open = Some(operation.clone());
+            known.link = known.link.map(|link| ClientLink { is_backlogged: false, ..link });
         }
         let Some(ClientLink { node, link, .. }) = self.link_of(client)? else { return Ok(()) };
         match operation.body {
@@ -193,7 +194,13 @@ impl<W: World> Sim<W> {
             let Some(ClientLink { node, link, .. }) = known.link else { break };
             let request = RequestId(known.next_request);
             known.next_request += 1;
-            self.write(client, (node, link), request, Write::Sequence { count: 1 })?;
+            // The gate refuses a write whose predecessor it has refused.
+            let write = if self.plan.has_floods() && self.world.supports_all_requests() {
+                dependent_message(&known.id, request)
+            } else {
+                Write::Sequence { count: 1 }
+            };
+            self.write(client, (node, link), request, write)?;
         }
         Ok(())
     }
@@ -207,7 +214,7 @@ impl<W: World> Sim<W> {
         self.last_client_link += 1;
         let link = LinkId(self.last_client_link);
         let Some(known) = self.clients.get_mut(client) else { return Ok(None) };
-        let made = ClientLink { node, link, answered: None, session: None };
+        let made = ClientLink { node, link, answered: None, session: None, is_backlogged: false };
         known.link = Some(made);
         let id = known.id.clone();
         let principal = self.principal(client, &id);
@@ -273,15 +280,8 @@ impl<W: World> Sim<W> {
                     return self.handle_response(&open, &Response::Written(written.clone()));
                 }
             }
-            ClientOutput::Refused { link, request, .. } => {
-                for client in &mut self.clients {
-                    if client.link.is_some_and(|l| l.link == *link)
-                        && let Some(open) = &mut client.open
-                        && open.request == *request
-                    {
-                        open.retry_at = self.now;
-                    }
-                }
+            &ClientOutput::Refused { link, request, why } => {
+                self.handle_refusal(link, request, why)
             }
             ClientOutput::Readable { read } if Self::is_of_watcher(*read) => {
                 self.watcher_may_begin(node, *read);
@@ -301,6 +301,23 @@ impl<W: World> Sim<W> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Schedules the retry of a client's pending request.
+    fn handle_refusal(&mut self, link: LinkId, request: RequestId, why: Refused) {
+        for client in &mut self.clients {
+            if let Some(known) = &mut client.link
+                && known.link == link
+                && let Some(open) = &mut client.open
+                && open.request == request
+            {
+                open.retry_at = self.now;
+                if let Refused::Backlog(delay) = why {
+                    open.retry_at += u64::try_from(delay.as_micros()).expect("the delay is short");
+                    known.is_backlogged = true;
+                }
+            }
+        }
     }
 
     fn answered_link(&mut self, node: u32, link: LinkId) {
@@ -371,6 +388,19 @@ impl<W: World> Sim<W> {
         let again = Operation { repeats: true, retry_at: self.now, ..again.clone() };
         known.open = Some(again.clone());
         self.observe(&Event::Requested { operation: &again })
+    }
+}
+
+/// A message that must follow the client's previous request.
+fn dependent_message(client: &ClientId, request: RequestId) -> Write {
+    Write::SendMessage {
+        username: NAMES[0].parse().expect("names are valid"),
+        device: client.as_str().parse().expect("client ids are devices"),
+        to: None,
+        data: Data::trusted(&request.0.to_string()),
+        sent_at_ms: 0,
+        after: Some(RequestId(request.0 - 1)),
+        options: Default::default(),
     }
 }
 

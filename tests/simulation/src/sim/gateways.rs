@@ -15,10 +15,11 @@ mod snapshots;
 use std::collections::BTreeMap;
 
 use rollcall_replica::Refused;
-use rollcall_replica::command::{Call, CallId, Called, Token};
+use rollcall_replica::command::{CallId, Called};
 use rollcall_replica::consensus::ids::Position;
 use rollcall_replica::{ClientInput, Directory};
 
+use super::intake::WaitingCall;
 use super::plan::LogSettings;
 use super::server::Clock;
 use super::{Count, Outcome, Plan, Sim, World};
@@ -165,27 +166,20 @@ impl World for Gateways {
         sim.drain(node)
     }
 
-    fn call(
-        sim: &mut Sim<Self>,
-        node: u32,
-        number: u64,
-        call: Call,
-        token: Option<Token>,
-    ) -> Outcome {
-        let awake = sim.world.machines.get_mut(&node).filter(|it| it.paused_until.is_none());
-        let Some(machine) = awake else { return Ok(()) };
-        let Some(gateway) = &mut machine.gateway else { return Ok(()) };
-        gateway.call(
-            machine.clock.local(sim.now),
-            CallId { origin: machine.process, number },
-            call,
-            token,
-        );
+    fn offer_call(sim: &mut Sim<Self>, node: u32, call: WaitingCall) -> Outcome {
+        let Some(machine) = sim.world.machines.get_mut(&node) else { return Ok(()) };
+        if machine.gateway.is_none() || machine.paused_until.is_some() {
+            return Ok(());
+        }
+
+        let now = machine.clock.local(sim.now);
+        machine.intake.handle_call(now, call);
+        sim.admit(node);
         sim.drain(node)
     }
 
     fn poll_called(&mut self, node: u32) -> Option<(CallId, Result<Called, Refused>)> {
-        self.machines.get_mut(&node)?.gateway.as_mut()?.poll_called()
+        self.machines.get_mut(&node)?.intake.poll_called()
     }
 
     fn sends_webhooks(&self, node: u32) -> bool {

@@ -18,13 +18,14 @@ impl Sim {
     pub(super) fn drain(&mut self, node: u32) -> Outcome {
         // Stop answering reads from this server's published state while the replica's outputs are processed. Those
         // outputs may reflect a newer state than the published one.
-        if let Some(server) = self.world.servers.get_mut(&node) {
-            server.readable = None;
-        }
+        let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
+        server.readable = None;
+        let local = server.clock.local(self.now);
+
         loop {
             let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
-            let Some(replica) = &mut server.replica else { return Ok(()) };
-            let output = replica.poll_output();
+            let output = server.poll_output(local);
+            let Some(replica) = &server.replica else { return Ok(()) };
             let commit = replica.consensus().commit();
             if let Some(Output::Store(record)) = &output {
                 server.track_record(record);
@@ -47,6 +48,13 @@ impl Sim {
             }
             self.do_output(node, output)?;
         }
+
+        while let Some(server) = self.world.servers.get_mut(&node)
+            && let Some((id, result)) = server.complete_call(local)
+        {
+            self.observe(&Event::Called { id, result: &result })?;
+        }
+
         self.begin_subscriptions(node)?;
         self.note_leader(node);
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
@@ -64,13 +72,14 @@ impl Sim {
         self.counts.add_all(Count::GoneOn, resumed - before);
         observe(&mut self.invariants, &self.truth, &Event::Step { node, process, replica })
             .map_err(|(property, what)| failure(property, what))?;
-        let local = server.clock.local(self.now);
         if let Some(point) = replica.consensus().read_point(local) {
             observe(&mut self.invariants, &self.truth, &Event::ReadPoint { node, point })
                 .map_err(|(property, what)| failure(property, what))?;
         }
         server.readable = replica.readable_until(local).map(|until| (until, replica.applied()));
-        if let Some(at) = replica.poll_timeout() {
+
+        let deadlines = [replica.poll_timeout(), server.intake.poll_timeout(local)];
+        if let Some(at) = deadlines.into_iter().flatten().min() {
             let at = server.clock.global(at).max(self.now);
             if server.wake_at.is_none_or(|before| at < before) {
                 server.wake_at = Some(at);

@@ -371,6 +371,11 @@ impl Plan {
             && self.seed.is_multiple_of(3)
     }
 
+    /// Whether the back end also floods the servers' gates, as in half of its runs, with and without room state.
+    pub(super) const fn has_floods(&self) -> bool {
+        self.has_backend() && self.seed % 4 >= 2
+    }
+
     /// Whether the run's clients and back end also write room state.
     pub(super) const fn has_state(&self) -> bool {
         matches!(self.kind, Kind::General | Kind::Gateways | Kind::Members) && self.seed % 2 == 1

@@ -21,7 +21,9 @@ impl Sim {
     pub(super) fn bound(&self) -> u64 {
         // A connection that a sick server has begun to open still takes a slow round trip.
         let sick = self.world.sickness.map_or(0, |sickness| 2 * sickness.delay);
-        3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync + sick
+        // A client that the gate refuses waits up to 2 s.
+        let refused = if self.plan.has_floods() { 2_000_000 } else { 0 };
+        3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync + sick + refused
     }
 
     /// Whether the cluster has converged: all servers have applied the same entries, a leader has committed the log
@@ -35,6 +37,7 @@ impl Sim {
         first.is_some()
             && applied.all(|other| other == first)
             && self.world.servers.values().any(led)
+            && !self.world.servers.values().any(|server| server.intake.has_waiting())
             && self.clients.iter().all(|client| client.open.is_none())
             && self.all_watchers_are_current()
     }
@@ -115,6 +118,11 @@ impl Sim {
         let servers: Vec<_> = self.world.servers.iter().map(state).collect();
         let waiting = self.clients.iter().filter(|client| client.open.is_some()).count();
         let current = self.all_watchers_are_current();
-        format!("{waiting} clients wait; all subscribers told: {current}; {}", servers.join("; "))
+        let gates =
+            self.world.servers.values().filter(|server| server.intake.has_waiting()).count();
+        format!(
+            "{waiting} clients and {gates} gates wait; all subscribers told: {current}; {}",
+            servers.join("; ")
+        )
     }
 }

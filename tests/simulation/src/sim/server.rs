@@ -3,27 +3,30 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rollcall_replica::command::{CallId, Called};
 use rollcall_replica::consensus::config::{Config as ConsensusConfig, Genesis, Members};
 use rollcall_replica::consensus::entry::Entry;
 use rollcall_replica::consensus::ids::{Boot, ClusterId, Index, PeerLink, ProcessId};
 use rollcall_replica::consensus::journal::{Base, Record};
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::fault::{Fault, planted};
-use rollcall_replica::{Config, Format, Replica};
+use rollcall_replica::{Config, Format, Input, Output, Refused, Replica};
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::time::Instant;
 
 use super::disk::Disk;
 use super::incarnations;
+use super::intake::{Intake, Passed};
 use super::plan::{Kind, Plan};
 use super::storing::DiskOutcome;
-use super::{Count, Next, Outcome, Sim};
+use super::{Count, Counts, Next, Outcome, Sim};
 use crate::invariants::Event;
 use crate::random::Random;
 
 pub(super) struct Server {
     /// The running replica, or `None` while the server is down.
     pub(super) replica: Option<Replica>,
+    pub(super) intake: Intake,
     /// Whether the server joins an existing cluster instead of being an initial member.
     pub(super) joins: bool,
     /// An id that distinguishes the server's current process from those before a restart.
@@ -100,6 +103,7 @@ impl Server {
         }
         Self {
             replica: None,
+            intake: Intake::default(),
             joins: id > plan.initial_members,
             process: 0,
             resumed_transfers: 0,
@@ -114,6 +118,55 @@ impl Server {
             commit: Index(0),
             readable: None,
         }
+    }
+
+    /// Passes an input to the replica. A client's input goes through the gate.
+    pub(super) fn handle(&mut self, now: Instant, input: Input, counts: &mut Counts) {
+        let Some(replica) = &mut self.replica else { return };
+        let Input::Client(input) = input else { return replica.handle(now, input) };
+
+        self.intake.handle_input(now, input, replica.directory());
+        self.admit(now, counts);
+    }
+
+    /// Gives the replica the requests that pass the gate.
+    pub(super) fn admit(&mut self, now: Instant, counts: &mut Counts) {
+        let Some(replica) = &mut self.replica else { return };
+        while let Some(passed) = self.intake.poll(now, counts) {
+            match passed {
+                Passed::Input(input) => replica.handle(now, Input::Client(input)),
+                Passed::Call(id, waiting) => replica.call(now, id, waiting.call, waiting.token),
+            }
+        }
+    }
+
+    /// The next output of the replica, which the gate observes, or else the gate's next refusal.
+    pub(super) fn poll_output(&mut self, now: Instant) -> Option<Output> {
+        let Some(output) = self.replica.as_mut()?.poll_output() else {
+            return self.intake.poll_refusal().map(Output::Client);
+        };
+
+        if let Output::Client(output) = &output {
+            self.update_echo_age(now);
+            self.intake.gate.handle_output(now, output);
+        }
+        Some(output)
+    }
+
+    /// Passes the replica's next result of a call to the intake, and returns it with the id that the log has.
+    pub(super) fn complete_call(
+        &mut self,
+        now: Instant,
+    ) -> Option<(CallId, Result<Called, Refused>)> {
+        let (id, result) = self.replica.as_mut()?.poll_called()?;
+        self.update_echo_age(now);
+        self.intake.handle_called(now, id, &result);
+        Some((id, result))
+    }
+
+    fn update_echo_age(&mut self, now: Instant) {
+        let Some(replica) = &self.replica else { return };
+        self.intake.gate.set_echo_age(now.since(replica.consensus().confirmed(now)));
     }
 
     /// Applies a journal record to the simulator's copy of this server's log.
@@ -200,6 +253,7 @@ impl Sim {
             index = index.next();
         }
         (server.process, server.resumed_transfers) = (process, 0);
+        server.intake = Intake::new(process, timeout);
         server.wake_at = None;
         let started = Event::Started { node, stored: &stored, replica: &replica };
         self.observe(&started)?;
@@ -224,6 +278,7 @@ impl Sim {
             return Ok(());
         }
         self.counts.add(Count::Crash);
+        server.intake = Intake::default();
         server.readable = None;
         server.paused_until = None;
         let links = std::mem::take(&mut server.links);

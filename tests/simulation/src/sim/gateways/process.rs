@@ -14,11 +14,14 @@ use super::log::INITIAL_POSITION;
 use super::reference::first_state;
 use super::requests::RequestKind;
 use super::{Count, Gateways, Next, Outcome, Sim};
+use crate::invariants::Event;
+use crate::sim::intake::{Intake, Passed};
 use crate::sim::server::Clock;
 
 /// A simulated machine that runs one gateway.
 pub(super) struct Machine {
     pub(super) gateway: Option<Gateway>,
+    pub(super) intake: Intake,
     /// An id that distinguishes the current process from earlier ones on this simulated machine.
     pub(super) process: u64,
     pub(super) clock: Clock,
@@ -60,6 +63,7 @@ impl Machine {
         let (inbox, batches) = Default::default();
         Self {
             gateway,
+            intake: Intake::default(),
             process: 0,
             clock,
             paused_until,
@@ -129,6 +133,7 @@ impl Sim<Gateways> {
         *machine = Machine {
             saved_at,
             gateway: Some(gateway),
+            intake: Intake::new(process, settings.cutoff),
             process,
             snapshot: machine.snapshot.take(),
             follows: Some(position),
@@ -150,6 +155,7 @@ impl Sim<Gateways> {
             return;
         }
         (machine.paused_until, machine.saving) = (None, None);
+        machine.intake = Intake::default();
         let process = machine.process;
         self.counts.add(Count::Crash);
         self.note(|| format!("{node} crashes"));
@@ -184,7 +190,7 @@ impl Sim<Gateways> {
         Ok(false)
     }
 
-    /// Passes a client input to a gateway, or queues it while the process is paused.
+    /// Passes a client input to a gateway's gate, or queues it while the process is paused.
     pub(super) fn handle_client_input(&mut self, node: u32, input: ClientInput) {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
@@ -192,12 +198,30 @@ impl Sim<Gateways> {
             machine.inbox.push_back(input);
             return;
         }
-        let local = machine.clock.local(now);
+
+        let Some(gateway) = &machine.gateway else { return };
+        machine.intake.handle_input(machine.clock.local(now), input, &gateway.state().directory);
+        self.admit(node);
+    }
+
+    /// Gives a gateway the requests that pass its gate. Its obligations begin only then.
+    pub(super) fn admit(&mut self, node: u32) {
+        let Gateways { machines, log, duties, .. } = &mut self.world;
+        let Some(machine) = machines.get_mut(&node) else { return };
         let Some(gateway) = &mut machine.gateway else { return };
-        let lease = self.world.log.leases.get(&machine.process);
-        self.world.duties.record_input((node, machine.process), now, lease, &input);
-        gateway.set_date(local, local.as_micros() / 1_000);
-        gateway.handle(local, Input::Client(input));
+        let local = machine.clock.local(self.now);
+
+        while let Some(passed) = machine.intake.poll(local, &mut self.counts) {
+            match passed {
+                Passed::Input(input) => {
+                    let lease = log.leases.get(&machine.process);
+                    duties.record_input((node, machine.process), self.now, lease, &input);
+                    gateway.set_date(local, local.as_micros() / 1_000);
+                    gateway.handle(local, Input::Client(input));
+                }
+                Passed::Call(id, waiting) => gateway.call(local, id, waiting.call, waiting.token),
+            }
+        }
     }
 
     /// Passes an input from the log store or disk to a gateway.
@@ -288,6 +312,7 @@ impl Sim<Gateways> {
         if gateway.poll_timeout().is_some_and(|at| at <= now) {
             gateway.handle_timeout(now);
         }
+        self.admit(node);
         self.drain(node)
     }
 
@@ -300,6 +325,9 @@ impl Sim<Gateways> {
             let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
             let Some(gateway) = &mut machine.gateway else { return Ok(()) };
             let Some(output) = gateway.poll_output() else { break };
+            if let Output::Client(output) = &output {
+                machine.intake.gate.handle_output(machine.clock.local(self.now), output);
+            }
             if self.injecting_faults && self.random.one_in(self.plan.crash_within) {
                 self.crash(node);
                 return Ok(());
@@ -307,15 +335,21 @@ impl Sim<Gateways> {
             self.trace.debug(&(self.now, node, &output));
             self.do_output(node, output)?;
         }
+
+        self.finish_round(node)?;
         self.begin_subscriptions(node)?;
         self.check_state(node)?;
         self.check_answers(node)?;
         self.save_snapshot(node);
         self.maintain(node);
+
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
         let Some(gateway) = &machine.gateway else { return Ok(()) };
-        let Some(at) = gateway.poll_timeout() else { return Ok(()) };
+        let of_gate = machine.intake.poll_timeout(machine.clock.local(now));
+        let Some(at) = gateway.poll_timeout().into_iter().chain(of_gate).min() else {
+            return Ok(());
+        };
         let mut at = machine.clock.global(at).max(now);
         if gateway.backlog() > 0 || !gateway.is_between_entries() {
             // Applying a backlog of log entries takes simulated time.
@@ -328,6 +362,25 @@ impl Sim<Gateways> {
         if machine.wake_at.is_none_or(|before| at < before) {
             machine.wake_at = Some(at);
             self.at(at, Next::Wake { node });
+        }
+        Ok(())
+    }
+
+    /// Delivers the gate's refusals and the results of calls.
+    fn finish_round(&mut self, node: u32) -> Outcome {
+        while let Some(machine) = self.world.machines.get_mut(&node)
+            && let Some(refusal) = machine.intake.poll_refusal()
+        {
+            self.trace.debug(&(self.now, node, &refusal));
+            self.note(|| format!("the gate of {node} returns {refusal:?}"));
+            self.handle_client_output(node, &refusal)?;
+        }
+
+        while let Some(machine) = self.world.machines.get_mut(&node)
+            && let Some((id, result)) = machine.gateway.as_mut().and_then(Gateway::poll_called)
+        {
+            machine.intake.handle_called(machine.clock.local(self.now), id, &result);
+            self.observe(&Event::Called { id, result: &result })?;
         }
         Ok(())
     }

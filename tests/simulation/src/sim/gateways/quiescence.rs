@@ -86,6 +86,7 @@ impl Sim<Gateways> {
         // A dead gateway keeps its lease in the log store for a while, and may even be the coordinator.
         self.world.log.leases.len() == self.world.machines.len()
             && self.world.machines.values().all(is_done)
+            && !self.world.machines.values().any(|machine| machine.intake.has_waiting())
             && self.clients.iter().all(|client| client.open.is_none())
             && self.all_watchers_are_current()
     }
@@ -94,11 +95,12 @@ impl Sim<Gateways> {
         let state = |(node, machine): (&u32, &Machine)| match &machine.gateway {
             None => format!("{node} is down"),
             Some(gateway) => format!(
-                "{node} at {}, follows {:?}, joined {:?}, {} batches to give",
+                "{node} at {}, follows {:?}, joined {:?}, {} batches to give, gate waits: {}",
                 gateway.state().position,
                 machine.follows,
                 gateway.joined(),
                 machine.batches.len(),
+                machine.intake.has_waiting(),
             ),
         };
         let machines: Vec<_> = self.world.machines.iter().map(state).collect();
