@@ -18,6 +18,8 @@ use super::{Consensus, Role};
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a leader serves without a lease before it hands over.
 const WITHOUT_LEASE: Duration = Duration::from_secs(2);
+/// How long a lease must last to end the pause between attempts.
+const UNBROKEN_LEASE: Duration = Duration::from_secs(2);
 /// The shortest and the longest pause between one server's attempts to hand over for lack of a lease.
 const PAUSE: RangeInclusive<Duration> = Duration::from_secs(4)..=Duration::from_hours(1);
 
@@ -41,11 +43,18 @@ impl Consensus {
     /// Transfers leadership if this leader has been without a lease for a while, because another server may be closer
     /// to a quorum. If all are equally slow, the growing pause makes the transfers rare.
     pub(super) fn hand_over_without_lease(&mut self) {
-        // A lease with half of its time left shows that the links are fast again, and not merely at the limit.
-        if self.lease_end(self.now) > Some(self.now + self.config.timings.hold / 2) {
+        let holds_lease = self.holds_lease(self.now);
+        if !holds_lease {
+            self.leases.lapsed = self.now;
+        }
+
+        // A lease with half of its time left shows that the links are fast again, and not merely at the limit. It must
+        // also have lasted, because a busy leader regains its lease for moments.
+        let has_margin = self.lease_end(self.now) > Some(self.now + self.config.timings.hold / 2);
+        if has_margin && self.now.since(self.leases.lapsed) >= UNBROKEN_LEASE {
             self.leases.hand_over_pause = None;
         }
-        let holds_lease = self.holds_lease(self.now);
+
         // A new cluster's leader gets its first lease only once all servers have joined (R26).
         if let Role::Leader(leader) = &mut self.role
             && (holds_lease || !leader.complete)

@@ -125,10 +125,16 @@ fn a_leader_without_a_lease_hands_over_with_a_doubling_pause() {
         leader.sent();
     }
     assert_eq!(attempts_s, [2, 6, 14, 30, 62]);
-    let now = leader.now;
-    acknowledge(&mut leader, &[1, 2], now);
-    run(&mut leader, &[1, 2], 2_200);
-    assert!(leader.core.is_handing_over(), "a fast round trip ends the pause");
+
+    for (lease_ms, ends_pause) in [(1_500, false), (2_100, true)] {
+        for _ in 0..lease_ms / 25 {
+            leader.advance(25);
+            let now = leader.now;
+            acknowledge(&mut leader, &[1, 2], now);
+        }
+        run(&mut leader, &[1, 2], 2_200);
+        assert_eq!(leader.core.is_handing_over(), ends_pause, "after a lease of {lease_ms} ms");
+    }
 }
 
 #[test]
