@@ -253,6 +253,9 @@ impl<C> Gate<C> {
     fn sweep(&mut self, now: Instant) {
         self.next_sweep = now + SWEEP_INTERVAL;
         let progress = self.in_flight.progress;
+        let may_be_partitioned =
+            progress == Progress::TimedOut && !self.in_flight.has_applied_recently(now);
+
         for lane in self.lanes.ids() {
             let longest = self.longest_wait(now, lane);
             let is_over = |gate: &Self, first: &Waiting<C>| {
@@ -265,32 +268,33 @@ impl<C> Gate<C> {
             {
                 if first.share == Share::Exempt {
                     self.admit(now, first);
-                } else if progress == Progress::TimedOut {
+                } else if may_be_partitioned {
                     self.fail(first.request, Refused::NoQuorum);
                 } else {
                     self.refuse(now, first);
                 }
             }
         }
+
         self.lanes.remove_empty();
-        if progress == Progress::Applied {
+        if progress == Progress::Answered {
             self.in_flight.progress = Progress::Unknown;
         }
     }
 
     fn longest_wait(&self, now: Instant, lane: LaneId) -> Duration {
-        let round_trip = self.in_flight.limit.least_delay();
+        let limit = &self.in_flight.limit;
         match self.in_flight.progress {
             // The writes in flight will tell a busy server from a partitioned one, whose clients should try another.
             Progress::Unknown => Duration::MAX,
             Progress::TimedOut => lane.timeout(),
-            Progress::Applied if self.in_flight.limit.is_overloaded(now) => {
-                lane.brief_wait().max(round_trip)
+            Progress::Answered if limit.is_overloaded(now) => {
+                lane.brief_wait().max(limit.least_delay())
             }
-            // No burst is refused that the log could apply in time.
-            Progress::Applied => {
-                (GROWTH_ROUNDS * round_trip).max(self.timeout).clamp(lane.timeout(), MAX_WAIT)
+            Progress::Answered if limit.is_at_capacity() => {
+                self.timeout.clamp(lane.timeout(), MAX_WAIT)
             }
+            Progress::Answered => MAX_WAIT,
         }
     }
 
@@ -376,8 +380,6 @@ impl LaneId {
 const PLACE_BYTES: usize = 1024;
 /// The size of a request without its payload.
 const REQUEST_BYTES: usize = 256;
-/// The round trips in which the limit grows to its maximum.
-const GROWTH_ROUNDS: u32 = 8;
 /// A refusal must arrive well within the 5 s for which clients and protocol adapters wait.
 const MAX_WAIT: Duration = crate::caller::TIMEOUT;
 const SWEEP_INTERVAL: Duration = Duration::from_millis(25);

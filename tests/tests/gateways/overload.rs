@@ -9,7 +9,7 @@ use rollcall_tests::{
     http::{self, Metrics},
     postgres::Postgres,
     pusher::{self, Socket},
-    server::Server,
+    server::{CONFIG, Server},
     wire::{Client, eventually, failed},
 };
 use serde_json::{Value, json};
@@ -70,11 +70,23 @@ async fn pusher_loses_nothing(sender: &mut Socket, receiver: &mut Socket) {
     }
 }
 
+/// Sends the bursts that were refused before. The store cannot apply them in time, but the gate passes them all.
+async fn a_reload_turns_it_off(gateway: &Server, config: &str, clients: &mut [Client]) {
+    gateway.rewrite(CONFIG, &format!("admission_control = false\n{config}"));
+    let log = gateway.reload().await;
+    assert!(log.contains("configuration reloaded"), "{log}");
+
+    for response in join_all(clients.iter_mut().map(burst)).await {
+        assert_ne!(response["payload"]["reason"], "write_backlog");
+    }
+}
+
 #[tokio::test]
 async fn each_door_pushes_back_in_its_own_way() {
     let postgres = Postgres::start().await;
     let store = format!("--log={}", postgres.address("it"));
-    let gateway = Server::with_auth(&pusher::app(1, "client_events = true"), &[], &[&store]);
+    let config = pusher::app(1, "client_events = true");
+    let gateway = Server::with_auth(&config, &[], &[&store]);
     let mut sender = Socket::open(&gateway).await;
     let mut receiver = Socket::open(&gateway).await;
     sender.join("private-a", None).await;
@@ -103,4 +115,7 @@ async fn each_door_pushes_back_in_its_own_way() {
         () = doors => {}
         () = flood => unreachable!("the loop has no end"),
     }
+
+    let mut clients = join_all((0..4).map(|_| Client::new(&gateway))).await;
+    a_reload_turns_it_off(&gateway, &config, &mut clients).await;
 }

@@ -25,12 +25,15 @@ pub(crate) struct Client {
     queued: VecDeque<u64>,
     pending: BTreeMap<u64, Pending>,
     last_id: u64,
+    /// A decaying maximum of the response times since the first refusal.
+    longest_response_ms: Option<u64>,
     pub(crate) acknowledged: Vec<u64>,
 }
 
 struct Pending {
     deadline_ms: u64,
     due_ms: u64,
+    sent_ms: u64,
     awaited_on: Vec<u32>,
     was_refused: bool,
 }
@@ -43,6 +46,7 @@ impl Client {
             queued: VecDeque::new(),
             pending: BTreeMap::new(),
             last_id: 0,
+            longest_response_ms: None,
             acknowledged: Vec::new(),
         }
     }
@@ -56,11 +60,16 @@ impl Client {
         &mut self,
         now_ms: u64,
         servers: &[u32],
+        data: &Data,
         tally: &mut Tally,
     ) -> Vec<(u32, ClientInput)> {
         let calls = self.pending.len() + self.queued.len();
         self.pending.retain(|_, pending| now_ms < pending.deadline_ms);
-        let margin_ms = if self.late_calls == LateCalls::Dropped { LAST_ATTEMPT_MS } else { 0 };
+        let margin_ms = match self.late_calls {
+            LateCalls::Dropped => (self.longest_response_ms.unwrap_or(0) + BACKOFF_MS)
+                .clamp(LAST_ATTEMPT_MS, TIMEOUT_MS / 2),
+            LateCalls::Sent => 0,
+        };
         while self.queued.pop_front_if(|deadline_ms| *deadline_ms <= now_ms + margin_ms).is_some() {
         }
         tally.failed += (calls - self.pending.len() - self.queued.len()) as u64;
@@ -71,8 +80,13 @@ impl Client {
             && let Some(deadline_ms) = self.queued.pop_front()
         {
             self.last_id += 1;
-            let pending =
-                Pending { deadline_ms, due_ms: 0, awaited_on: Vec::new(), was_refused: false };
+            let pending = Pending {
+                deadline_ms,
+                due_ms: 0,
+                sent_ms: 0,
+                awaited_on: Vec::new(),
+                was_refused: false,
+            };
             self.pending.insert(self.last_id, pending);
         }
         let mut requests = Vec::new();
@@ -84,8 +98,11 @@ impl Client {
                 let primary = self.link.0 as usize % servers.len();
                 let mut choices = servers[primary..].iter().chain(servers);
                 if let Some(&server) = choices.find(|server| !pending.awaited_on.contains(server)) {
+                    if pending.awaited_on.is_empty() {
+                        pending.sent_ms = now_ms;
+                    }
                     pending.awaited_on.push(server);
-                    requests.push((server, publish(self.link, id, after)));
+                    requests.push((server, publish(self.link, id, after, data)));
                 }
                 pending.due_ms = now_ms + LATE_MS;
             }
@@ -107,6 +124,10 @@ impl Client {
         tally: &mut Tally,
     ) {
         let Some(pending) = self.pending.get_mut(&id) else { return };
+        if let Some(longest_ms) = &mut self.longest_response_ms {
+            *longest_ms = (now_ms - pending.sent_ms).max(*longest_ms * 199 / 200);
+        }
+
         let delay_ms = match response {
             Ok(Written::Applied(_)) => {
                 self.pending.remove(&id);
@@ -116,6 +137,7 @@ impl Client {
             }
             Err(Refused::Backlog(delay)) => {
                 tally.refused += 1;
+                self.longest_response_ms.get_or_insert(0);
                 delay.as_millis() as u64
             }
             Ok(_) | Err(_) => BACKOFF_MS,
@@ -141,9 +163,9 @@ impl Client {
     }
 }
 
-pub(crate) fn publish(link: LinkId, id: u64, after: Option<u64>) -> ClientInput {
+pub(crate) fn publish(link: LinkId, id: u64, after: Option<u64>, data: &Data) -> ClientInput {
     let write = Write::Publish {
-        publication: publication(link, id),
+        publication: publication(link, id, data),
         sent_at_ms: 0,
         after: after.map(RequestId),
     };
@@ -151,11 +173,11 @@ pub(crate) fn publish(link: LinkId, id: u64, after: Option<u64>) -> ClientInput 
 }
 
 /// A message whose sender identifies it.
-pub(crate) fn publication(link: LinkId, id: u64) -> Publication {
+pub(crate) fn publication(link: LinkId, id: u64, data: &Data) -> Publication {
     Publication {
         username: format!("{}/{id}", link.0).parse().unwrap(),
         user: None,
-        data: Data::trusted("0"),
+        data: data.clone(),
         options: MessageOptions::new(None, Some(false)),
     }
 }

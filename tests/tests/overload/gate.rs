@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use rollcall_replica::command::{Call, Write, Written};
 use rollcall_replica::gate::{Gate, Share, Verdict};
 use rollcall_replica::{ClientInput, ClientOutput, LinkId, Refused};
 use rollcall_shared::id::RequestId;
+use rollcall_shared::meta::Data;
 use rollcall_shared::time::Instant;
 
 use crate::overload::client::{publication, publish};
@@ -28,11 +30,20 @@ struct Bench {
 }
 
 impl Bench {
-    /// A gate whose places are all taken by connection 0.
-    fn full() -> Self {
+    /// A gate that has measured this delay.
+    fn with_baseline(delay_ms: u64) -> Self {
         let mut bench = Self::default();
-        bench.call(1, Share::Exempt);
-        bench.answer(1, 1, Ok(()));
+        bench.progress(delay_ms);
+        bench
+    }
+
+    /// A gate that has found its server at capacity, and whose places are all taken by connection 0.
+    fn full() -> Self {
+        let mut bench = Self::with_baseline(1);
+        bench.gate.set_echo_age(Duration::from_millis(200));
+        bench.progress(50);
+        bench.progress(50);
+
         bench.send(0, 1..65);
         assert_eq!(bench.submitted.len(), 64);
         bench
@@ -45,7 +56,10 @@ impl Bench {
     /// Sends messages that follow each other. Each connection is a party.
     fn send(&mut self, link: u64, ids: Range<u64>) {
         for id in ids {
-            self.input(publish(LinkId(link), id, Some(id - 1)), Share::Party(link));
+            self.input(
+                publish(LinkId(link), id, Some(id - 1), &Data::trusted("0")),
+                Share::Party(link),
+            );
         }
     }
 
@@ -55,7 +69,10 @@ impl Bench {
     }
 
     fn call(&mut self, messages: usize, share: Share) {
-        let call = Call::Publish { messages: vec![publication(LinkId(0), 0); messages], key: None };
+        let call = Call::Publish {
+            messages: vec![publication(LinkId(0), 0, &Data::trusted("0")); messages],
+            key: None,
+        };
         self.gate.handle_call(self.now(), Box::new(call), share);
         self.wait(0);
     }
@@ -106,6 +123,12 @@ impl Bench {
         self.answer(delay_ms, 1, Ok(()));
     }
 
+    /// Applies all submitted writes, and returns how many the gate admits then.
+    fn round(&mut self, delay_ms: u64) -> usize {
+        self.answer(delay_ms, usize::MAX, Ok(()));
+        self.submitted.len()
+    }
+
     fn take_backlogged(&mut self) -> Vec<Id> {
         assert!(self.refused.iter().all(|(_, why)| matches!(why, Refused::Backlog(_))));
         self.refused.drain(..).map(|(id, _)| id).collect()
@@ -120,6 +143,98 @@ fn a_burst_is_not_refused_even_by_a_distant_store() {
         bench.answer(400, usize::MAX, Ok(()));
     }
     assert_eq!((bench.refused, bench.gate.poll_timeout()), (vec![], None));
+}
+
+#[test]
+fn a_slow_round_cuts_the_limit_only_with_a_late_echo_or_near_the_timeout() {
+    for (delay_ms, echo_ms, places) in [(100, 0, 128), (5, 200, 72), (100, 200, 32), (500, 0, 32)] {
+        let mut bench = Bench::with_baseline(5);
+        bench.send(0, 1..500);
+        bench.gate.set_echo_age(Duration::from_millis(echo_ms));
+        assert_eq!(bench.round(delay_ms), places, "{delay_ms} ms, echo {echo_ms} ms");
+    }
+}
+
+#[test]
+fn the_limit_stops_doubling_while_the_delay_doubles_with_it() {
+    let mut bench = Bench::with_baseline(5);
+    bench.send(0, 1..2_000);
+    assert_eq!([80, 160, 320].map(|delay_ms| bench.round(delay_ms)), [128, 256, 288]);
+}
+
+#[test]
+fn a_stall_cuts_once_and_refuses_nothing() {
+    let mut bench = Bench::with_baseline(5);
+    bench.send(0, 1..500);
+    assert_eq!([2_000, 5, 5].map(|delay_ms| bench.round(delay_ms)), [32, 64, 128]);
+    assert_eq!(bench.refused, []);
+}
+
+#[test]
+fn timeouts_cut_once_for_all_writes_in_flight_and_early_failures_do_not() {
+    for (delay_ms, places) in [(1_000, 32), (100, 64)] {
+        let mut bench = Bench::with_baseline(5);
+        bench.send(0, 1..65);
+        bench.answer(delay_ms, 64, Err(Refused::OutcomeUnknown));
+
+        bench.send(1, 1..500);
+        assert_eq!(bench.round(5), 2 * places, "after {delay_ms} ms");
+    }
+}
+
+#[test]
+fn the_limit_rests_higher_on_a_slow_disk() {
+    let mut bench = Bench::with_baseline(400);
+    (0..10).for_each(|_| bench.progress(400));
+    bench.send(0, 1..500);
+    assert_eq!(bench.submitted.len(), 256);
+}
+
+#[test]
+fn the_limit_decays_only_to_twice_the_recent_peak() {
+    let mut bench = Bench::with_baseline(5);
+    for link in 0..20 {
+        bench.send(link, 1..201);
+        assert!(link < 3 || bench.submitted.len() == 200, "burst {link}");
+        while bench.round(5) > 0 {}
+        bench.wait(1_000);
+    }
+
+    for _ in 0..5 {
+        bench.wait(2_000);
+        bench.progress(5);
+    }
+    bench.send(0, 201..401);
+    assert_eq!(bench.submitted.len(), 64);
+}
+
+#[test]
+fn a_lasting_delay_becomes_the_baseline_after_two_seconds_at_the_fewest_places() {
+    let mut bench = Bench::with_baseline(5);
+    let places = [0, 1, 2, 3, 4, 5, 6].map(|link| {
+        bench.send(link, 1..200);
+        bench.round(500);
+        bench.send(100 + link, 1..200);
+        bench.submitted.len()
+    });
+    assert_eq!(places, [32, 16, 16, 16, 16, 16, 18]);
+}
+
+#[test]
+fn a_server_that_still_applies_writes_keeps_its_clients_despite_timeouts() {
+    let mut bench = Bench::full();
+    bench.send(1, 1..2);
+    bench.progress(500);
+    bench.answer(525, 64, Err(Refused::OutcomeUnknown));
+    assert_eq!(bench.take_backlogged(), [Id::Write(1, 1)]);
+}
+
+#[test]
+fn a_wait_ends_even_if_the_log_rejects_every_write() {
+    let mut bench = Bench::default();
+    bench.send(0, 1..67);
+    bench.answer(3_000, 1, Err(Refused::Unsupported));
+    assert_eq!(bench.take_backlogged(), [Id::Write(0, 66)]);
 }
 
 #[test]

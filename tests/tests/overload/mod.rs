@@ -1,17 +1,24 @@
-//! Admission control in simulated time: the gate alone, and before replicas with a finite CPU (decision 0063).
+//! Admission control in simulated time: the gate alone, and before replicas or gateways with a finite CPU (decision 0063).
 
 mod client;
+mod conditions;
 mod gate;
+mod machine;
 mod server;
+mod spare_capacity;
 mod world;
 
 use client::LateCalls;
+use conditions::{Backend, Conditions};
 use server::Admission;
 use world::World;
 
 /// The sends per second that the simulated leader's CPU can apply.
 const CAPACITY: u64 = 800;
 const BELOW_CAPACITY: u64 = CAPACITY * 7 / 10;
+
+/// Multiples of the capacity, each with a kind of client.
+const SPIKES: [(u64, LateCalls); 2] = [(2, LateCalls::Sent), (4, LateCalls::Dropped)];
 
 /// Runs a spike and then a load below capacity. Returns whether all calls succeed again.
 fn recovers_from_spike(world: &mut World, factor: u64) -> bool {
@@ -21,7 +28,7 @@ fn recovers_from_spike(world: &mut World, factor: u64) -> bool {
 
 #[test]
 fn the_service_recovers_from_a_spike_by_itself() {
-    for (factor, late_calls) in [(2, LateCalls::Sent), (4, LateCalls::Dropped)] {
+    for (factor, late_calls) in SPIKES {
         let mut world = World::new(Admission::On, late_calls);
         assert!(recovers_from_spike(&mut world, factor), "{factor} times: {:?}", world.tally);
         assert_eq!((world.epoch(), world.tally.cut_offs), (0, 0), "{factor} times");
@@ -30,8 +37,20 @@ fn the_service_recovers_from_a_spike_by_itself() {
 }
 
 #[test]
+fn one_server_and_gateways_recover_from_a_spike_too() {
+    for backend in [Backend::Single, Backend::Gateways] {
+        let conditions = Conditions { backend, ..Conditions::EVEN };
+        let mut world = World::with(conditions, Admission::On, LateCalls::Dropped);
+        assert!(recovers_from_spike(&mut world, 2), "{backend:?}: {:?}", world.tally);
+    }
+}
+
+#[test]
 fn without_admission_it_stays_down() {
-    assert!(!recovers_from_spike(&mut World::new(Admission::Off, LateCalls::Dropped), 2));
+    for (factor, late_calls) in SPIKES {
+        let mut world = World::new(Admission::Off, late_calls);
+        assert!(!recovers_from_spike(&mut world, factor), "{factor} times");
+    }
 }
 
 #[test]
@@ -72,7 +91,7 @@ fn a_sick_leader_under_load_is_replaced() {
 fn a_disk_that_turns_slow_under_light_load_refuses_nothing() {
     let mut world = World::new(Admission::On, LateCalls::Dropped);
     world.run(2_000, CAPACITY / 2);
-    (1..=3).for_each(|id| world.server(id).sync_ms = 200);
+    world.conditions.sync_ms = 200..=200;
     world.run(10_000, CAPACITY / 2);
     assert_eq!((world.tally.refused, world.tally.failed), (0, 0));
 }

@@ -9,7 +9,7 @@ use rollcall_shared::id::RequestId;
 use rollcall_shared::time::Instant;
 
 use super::limit::Limit;
-use crate::{LinkId, Refused};
+use crate::{Config, LinkId, Refused};
 
 #[derive(Debug)]
 pub(super) struct InFlight {
@@ -19,6 +19,7 @@ pub(super) struct InFlight {
     abandoned: BTreeMap<u64, usize>,
     places: usize,
     last_position: u64,
+    applied_at: Option<Instant>,
     pub(super) progress: Progress,
 }
 
@@ -33,7 +34,7 @@ pub(super) enum Key {
 pub(super) enum Progress {
     #[default]
     Unknown,
-    Applied,
+    Answered,
     TimedOut,
 }
 
@@ -52,6 +53,7 @@ impl InFlight {
             abandoned: BTreeMap::new(),
             places: 0,
             last_position: 0,
+            applied_at: None,
             progress: Progress::default(),
         }
     }
@@ -59,6 +61,11 @@ impl InFlight {
     /// If abandoned writes hold all places, one more is admitted, since only its result can free them.
     pub(super) fn has_place(&self) -> bool {
         self.places < self.limit.places() || self.awaited.is_empty()
+    }
+
+    /// Whether a write was applied within the last second, so that timeouts mean a busy cluster and not a partition.
+    pub(super) fn has_applied_recently(&self, now: Instant) -> bool {
+        self.applied_at.is_some_and(|at| now.since(at) < Config::TIMEOUT)
     }
 
     pub(super) fn start(&mut self, now: Instant, key: Key, places: usize) {
@@ -74,9 +81,8 @@ impl InFlight {
 
     pub(super) fn finish(&mut self, now: Instant, key: Key, result: Result<(), Refused>) {
         let Some(admitted) = self.awaited.remove(&key) else { return };
-        if matches!(result, Err(Refused::OutcomeUnknown | Refused::NoQuorum)) {
-            self.progress = Progress::TimedOut;
-        }
+        let has_timed_out = matches!(result, Err(Refused::OutcomeUnknown | Refused::NoQuorum));
+        self.progress = if has_timed_out { Progress::TimedOut } else { Progress::Answered };
         if result == Err(Refused::OutcomeUnknown) {
             self.limit.handle_timeout(now, admitted.at);
             return self.abandon(admitted);
@@ -84,8 +90,8 @@ impl InFlight {
 
         self.places -= admitted.places;
         if result.is_ok() {
-            self.progress = Progress::Applied;
-            self.limit.handle_applied(now, now.since(admitted.at), self.awaited.len());
+            self.applied_at = Some(now);
+            self.limit.handle_applied(now, admitted.at, self.awaited.len());
             while let Some(first) = self.abandoned.first_entry()
                 && *first.key() < admitted.position
             {

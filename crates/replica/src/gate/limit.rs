@@ -2,6 +2,7 @@
 //!
 //! Disks and networks vary widely without any queue, so a slow round alone proves nothing. The limit shrinks only if
 //! the delay also approaches the timeout, or if heartbeats, which wait for no disk, are late as well.
+//! One such cut may follow a stall, so the load counts as *at capacity* only from the second.
 
 use std::time::Duration;
 
@@ -27,7 +28,10 @@ pub(super) struct Limit {
     overloaded_until: Instant,
     /// Since when every round was saturated even with the fewest places.
     stuck_since: Option<Instant>,
-    timed_out_at: Option<Instant>,
+    /// The writes that were admitted before this cut say nothing about the new limit.
+    cut_at: Instant,
+    /// The saturated rounds since the last one with places to spare.
+    saturated_rounds: u32,
 }
 
 /// The writes applied since the last adjustment.
@@ -62,7 +66,8 @@ impl Limit {
             peak: 0,
             overloaded_until: Instant::default(),
             stuck_since: None,
-            timed_out_at: None,
+            cut_at: Instant::default(),
+            saturated_rounds: 0,
         }
     }
 
@@ -99,23 +104,29 @@ impl Limit {
     }
 
     pub(super) fn is_overloaded(&self, now: Instant) -> bool {
-        now < self.overloaded_until
+        self.is_at_capacity() && now < self.overloaded_until
+    }
+
+    /// Whether more places would not help. Until then, waiting writes are a burst for which the limit grows.
+    pub(super) const fn is_at_capacity(&self) -> bool {
+        self.saturated_rounds >= 2 || self.places == MAX_PLACES
     }
 
     /// Halves the limit, once for all writes in flight. Otherwise only the quickest writes would be measured.
     pub(super) fn handle_timeout(&mut self, now: Instant, admitted_at: Instant) {
-        if self.timed_out_at.is_some_and(|last| admitted_at <= last) {
+        // A write also fails early, when its leader steps down or an earlier attempt's deadline passes.
+        if admitted_at >= self.cut_at && now.since(admitted_at) >= Config::TIMEOUT {
+            self.cut(now, MIN_PLACES);
+        }
+    }
+
+    /// Measures an applied write. `others` is the number of writes that are still in flight.
+    pub(super) fn handle_applied(&mut self, now: Instant, admitted_at: Instant, others: usize) {
+        if admitted_at < self.cut_at {
             return;
         }
 
-        self.timed_out_at = Some(now);
-        self.halve(MIN_PLACES);
-        self.round = Round::after(0);
-    }
-
-    /// Takes the delay of an applied write. `others` is the number of writes that are still in flight.
-    pub(super) fn handle_applied(&mut self, now: Instant, delay: Duration, others: usize) {
-        self.round.total_delay += delay;
+        self.round.total_delay += now.since(admitted_at);
         self.round.least_echo_age = self.round.least_echo_age.min(self.echo_age);
         self.round.count += 1;
         if self.round.count as usize <= self.round.earlier {
@@ -124,10 +135,10 @@ impl Limit {
 
         let round = std::mem::replace(&mut self.round, Round::after(others));
         // The mean, because a write is answered early if its copy from another server is applied first.
-        self.delay = round.total_delay / round.count;
+        let delay_before = std::mem::replace(&mut self.delay, round.total_delay / round.count);
 
         self.update_baselines(now, &round);
-        self.resize(now, &round);
+        self.resize(now, &round, delay_before);
     }
 
     fn update_baselines(&mut self, now: Instant, round: &Round) {
@@ -156,15 +167,23 @@ impl Limit {
         }
     }
 
-    fn resize(&mut self, now: Instant, round: &Round) {
+    fn resize(&mut self, now: Instant, round: &Round, delay_before: Duration) {
+        let is_pressed = self.is_pressed(now, round);
         if self.is_saturated(round) {
-            let fewest = if self.is_pressed(now, round) { MIN_PLACES } else { self.resting() };
-            return self.halve(fewest);
+            self.saturated_rounds = self.saturated_rounds.saturating_add(1);
+            self.cut(now, if is_pressed { MIN_PLACES } else { self.resting() });
+            self.round.has_reached_limit = round.has_reached_limit;
+            return;
+        }
+        if !is_pressed {
+            self.saturated_rounds = 0;
         }
 
+        // A doubling shows in the delay only a round later, so it stops well before a growing queue is too long.
+        let is_rising = self.delay > delay_before * 3 / 2 && self.delay > self.longest_delay() / 3;
+        let is_filling = is_rising || self.is_late(self.echo_age);
+        let step = if self.is_at_capacity() || is_filling { self.places / 8 } else { self.places };
         let most = if round.has_reached_limit { MAX_PLACES } else { self.resting() };
-        // A burst needs its places quickly. In an overload, they would only lengthen the queue.
-        let step = if self.is_overloaded(now) { self.places / 8 } else { self.places };
         self.places = (self.places + step).min(most).max(self.places);
     }
 
@@ -173,17 +192,32 @@ impl Limit {
     }
 
     fn is_saturated(&self, round: &Round) -> bool {
-        let base = self.least_delay();
-        let is_slow = self.delay > base * 3 / 2 + TOLERANCE;
-        let is_very_slow = self.delay > (2 * base + JITTER).min(self.timeout * 3 / 5);
-        let is_echo_late = round.least_echo_age > 2 * self.base_echo_age.get() + TOLERANCE;
-        is_slow && (is_very_slow || is_echo_late)
+        let is_slow = self.delay > self.least_delay() * 3 / 2 + TOLERANCE;
+        let is_very_slow = self.delay > self.longest_delay();
+        is_slow && (is_very_slow || self.is_late(round.least_echo_age))
+    }
+
+    fn is_late(&self, echo_age: Duration) -> bool {
+        echo_age > 2 * self.base_echo_age.get() + ECHO_TOLERANCE
+    }
+
+    /// The delay beyond which a round is saturated even if heartbeats are on time.
+    fn longest_delay(&self) -> Duration {
+        // In a burst, a gateway's write waits for several syncs of its own and of the other gateways.
+        let syncs = if self.is_at_capacity() { 2 } else { 8 };
+        (syncs * self.least_delay() + JITTER).min(self.timeout * 3 / 5)
     }
 
     /// The limit while no write waits.
     fn resting(&self) -> usize {
         let scale = self.least_delay().div_duration_f64(RESTING_DELAY);
         ((RESTING_PLACES as f64 * scale) as usize).clamp(RESTING_PLACES, MAX_PLACES)
+    }
+
+    fn cut(&mut self, now: Instant, fewest: usize) {
+        self.halve(fewest);
+        self.cut_at = now;
+        self.round = Round::after(0);
     }
 
     fn halve(&mut self, fewest: usize) {
@@ -221,8 +255,10 @@ const RESTING_DELAY: Duration = Duration::from_millis(100);
 /// Fewer would make the batches so small that a server under a CPU quota applies only half as much.
 const MIN_PLACES: usize = 16;
 const MAX_PLACES: usize = 8_192;
-/// The further delay that is no sign of a queue: one heartbeat interval.
+/// The further delay that is no sign of a queue.
 const TOLERANCE: Duration = Duration::from_millis(25);
+/// An echo's age varies by up to two heartbeat intervals.
+const ECHO_TOLERANCE: Duration = Duration::from_millis(50);
 /// The further delay that an uneven disk or link can cause without a queue.
 const JITTER: Duration = Duration::from_millis(400);
 /// A baseline is remembered for one to two of these.
