@@ -262,6 +262,7 @@ impl Consensus {
             Input::StorageFailed => self.stop(StopReason::Storage),
             Input::Shutdown => self.handle_shutdown(),
             Input::HandOver => self.handle_hand_over(),
+            Input::PermitBootstrap => self.permit_bootstrap(),
         }
     }
 

@@ -113,6 +113,8 @@ pub enum Input {
     Shutdown,
     /// Transfers leadership if this server leads, in preparation for a later shutdown.
     HandOver,
+    /// Ends the wait of a server that started with `is_bootstrap_held`.
+    PermitBootstrap,
     /// A client request or connection event.
     Client(ClientInput),
 }
@@ -389,6 +391,7 @@ impl Replica {
             Input::StorageFailed => consensus::Input::StorageFailed,
             Input::Shutdown => consensus::Input::Shutdown,
             Input::HandOver => consensus::Input::HandOver,
+            Input::PermitBootstrap => consensus::Input::PermitBootstrap,
         };
         self.consensus.handle(now, input);
     }

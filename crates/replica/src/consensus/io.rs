@@ -65,6 +65,8 @@ pub enum Input {
     Shutdown,
     /// Transfers leadership to another server if this one leads, ahead of a later shutdown (R24).
     HandOver,
+    /// Ends the wait of a server that started with `is_bootstrap_held`.
+    PermitBootstrap,
 }
 
 /// An action or event for the caller. Outputs must be handled in order.

@@ -94,6 +94,8 @@ pub struct Stored {
     /// Whether the operator declared that this server lost its data. An empty disk then does not indicate a first
     /// start, so the server never bootstraps a cluster.
     pub readmitted: bool,
+    /// Whether a bootstrap must wait for the driver's permission. The driver sets this, and it is not stored.
+    pub is_bootstrap_held: bool,
 }
 
 impl Stored {
@@ -110,6 +112,7 @@ impl Stored {
             log: Log::default(),
             restored: None,
             readmitted: false,
+            is_bootstrap_held: false,
         }
     }
 

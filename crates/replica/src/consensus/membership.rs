@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rollcall_shared::id::{NodeId, Revision};
 
 use super::entry::{Entry, Init, Op};
-use super::ids::{Epoch, Index};
+use super::ids::{Boot, Epoch, Index};
 use super::journal::Record;
 use super::message::{Message, Part, Position};
 use super::peer::Violation;
@@ -16,26 +16,46 @@ use crate::directory::Directory;
 use crate::fault::{Fault, planted};
 
 impl Consensus {
-    /// Bootstraps a cluster if this can only be its first start: this server leads epoch 0 and is empty, and all
-    /// other members report on their current connections that they are empty too (R26). One empty disk proves
+    /// Whether this server would bootstrap a cluster now, if the driver permitted it.
+    #[must_use]
+    pub fn awaits_bootstrap(&self) -> bool {
+        self.stored.is_bootstrap_held && !self.stopped && self.founders().is_some()
+    }
+
+    pub(super) fn permit_bootstrap(&mut self) {
+        self.stored.is_bootstrap_held = false;
+        self.try_bootstrap();
+    }
+
+    /// The members' boot ids, if this can only be the cluster's first start: this server leads epoch 0 and is empty, and
+    /// all other members report on their current connections that they are empty too (R26). One empty disk proves
     /// nothing.
-    pub(super) fn try_bootstrap(&mut self) {
+    fn founders(&self) -> Option<Vec<(NodeId, Boot)>> {
         let me = self.config.me;
-        let Some(boot) = self.stored.boot.filter(|_| self.boot_is_durable()) else { return };
+        let boot = self.stored.boot.filter(|_| self.boot_is_durable())?;
         let empty = self.stored.log.cluster().is_none();
         if self.stored.readmitted
             || !empty
             || self.config.members.leader(Epoch(0)) != me
             || self.stored.promised > Epoch(0)
         {
-            return;
+            return None;
         }
+
         let mut boots = vec![(me, boot)];
         for node in self.config.members.ids().filter(|node| *node != me) {
             let hello = self.peers.get(&node).and_then(|peer| peer.hello.as_ref());
-            let Some(hello) = hello.filter(|hello| hello.cluster.is_none()) else { return };
-            boots.push((node, hello.boot));
+            boots.push((node, hello.filter(|hello| hello.cluster.is_none())?.boot));
         }
+        Some(boots)
+    }
+
+    /// Bootstraps a cluster at its first start.
+    pub(super) fn try_bootstrap(&mut self) {
+        if self.stored.is_bootstrap_held {
+            return;
+        }
+        let Some(boots) = self.founders() else { return };
         // A restored backup can be used only if all servers support its format.
         let Some(format) = self.common_format() else { return };
         if self.stored.restored.as_ref().is_some_and(|restored| restored.format() > format) {
