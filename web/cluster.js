@@ -175,6 +175,7 @@ const FACTS = [
   ["Sessions", "sessions", count],
   ["Registrations", "registrations", count],
   ["Subscriptions", "subscriptions", count],
+  ["Last backup", "backup_age_ms", (age) => `${duration(age)} ago`],
   ["Uptime", "uptime_ms", duration],
   ["Version", "version", String],
 ];

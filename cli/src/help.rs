@@ -20,7 +20,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
 ];
 
 /// The flags that are defined among the tuning flags, but turn a feature on.
-const FEATURES: [&str; 6] = ["auth", "allow-origin", "rooms", "archive", "webhooks", "pusher-apps"];
+const FEATURES: [&str; 7] =
+    ["auth", "allow-origin", "rooms", "archive", "backup-every-s", "webhooks", "pusher-apps"];
 
 /// Applies the layout. Man pages do without it, because they omit the text of a flag that `-h` hides.
 pub(crate) fn arrange(command: Command) -> Command {

@@ -278,6 +278,7 @@ impl Setting {
                 "append" | "send-webhooks" | "skip-state" | "replace-state" | "room" | "all-rooms"
                 | "yes",
             )
+            | ("restore", "folder" | "check" | "allow-missing")
             | ("export", "output") => return None,
             ("gateway" | "resume", "log-level") => (String::new(), "log", "log"),
             _ => (table(command, id), id, long),

@@ -417,6 +417,7 @@ export type StatusIs = Holds<
       ends_in_ms?: number;
       version?: string;
       uptime_ms?: number;
+      backup_age_ms?: number;
       connections?: number;
       sessions?: number;
       registrations?: number;

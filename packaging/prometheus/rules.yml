@@ -145,7 +145,7 @@ groups:
             docs/guides/chat.md.
 
       - alert: RollcallArchiveFault
-        expr: max by (job, fault) (rollcall_archive_fault) == 1
+        expr: max by (job, fault) (rollcall_archive_fault{fault!="backup_overdue"}) == 1
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -154,6 +154,16 @@ groups:
             Writes, archived data or erasure are at risk. `rollcall status` gives the remedy; see
             docs/operations/archive-faults.md.
 
+      - alert: RollcallBackupOverdue
+        expr: max by (job) (rollcall_backup_age_seconds > 3 * rollcall_backup_interval_seconds + 10)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has stored no backup for {{ $value | humanizeDuration }}"
+          description: >-
+            Newer writes would be lost with the disks, and erasure is delayed. Check the storage, and the leader's logs and
+            `backup_every_s`; see docs/operations/backup-and-restore.md.
+
       - alert: RollcallArchiveSweepOverdue
         expr: rollcall_archive_sweep_age_seconds > 3 * rollcall_archive_sweep_interval_seconds
         for: 15m
@@ -161,7 +171,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has not swept its archive for {{ $value | humanizeDuration }}"
           description: >-
-            Replaced and expired objects outlive `erase_within_s` and take space. A running backup suspends sweeps;
+            Replaced and expired objects outlive `erase_within_s` and take space. A running or overdue backup suspends sweeps;
             otherwise check the logs of {{ $labels.instance }}.
 
       - alert: RollcallDiskNearlyFull

@@ -3,6 +3,7 @@
 //!
 //! `rollcall_replica::archive` decides which objects a request needs and what is archived.
 
+mod backups;
 mod budgets;
 pub(crate) mod driver;
 pub(crate) mod falls;
@@ -17,6 +18,7 @@ mod storage;
 
 use std::sync::Arc;
 
+use rollcall_replica::Database;
 use rollcall_replica::archive::RoomKey;
 
 pub(crate) use fetcher::{Fetcher, Held, Progress};
@@ -36,6 +38,7 @@ pub(crate) struct Archive {
     pub(crate) fetcher: Arc<Fetcher>,
     pub(crate) loads: Arc<Loads>,
     pub(crate) budgets: budgets::Budgets,
+    pub(crate) backups: backups::Backups,
     pub(crate) sweeps: driver::Sweeps,
     pub(crate) estimates: falls::Estimates,
 }
@@ -53,6 +56,11 @@ pub(crate) enum Failure {
     Overdrawn(Exceeded),
 }
 
+/// Whether this server needs the storage, for archived rooms or for backups.
+pub(crate) fn is_in_use(database: &Database, context: &Context) -> bool {
+    database.uses_archive() || context.config.tuning.backup_every_s.is_some()
+}
+
 impl Archive {
     pub(crate) fn new(
         context: &Arc<Context>,
@@ -67,6 +75,7 @@ impl Archive {
             fetcher,
             loads,
             budgets: budgets::Budgets::default(),
+            backups: backups::Backups::default(),
             sweeps: driver::Sweeps::default(),
             estimates: falls::Estimates::default(),
         }

@@ -9,6 +9,7 @@ mod calls;
 mod change_interest;
 pub(crate) mod cluster;
 pub(crate) mod folder;
+mod founding;
 pub(crate) mod gateway;
 #[cfg(test)]
 pub(crate) mod in_memory;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
+use rollcall_replica::archiver::Capture;
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::gateway::format_switch::Wait;
 use rollcall_replica::history::HistoryItem as _;
@@ -279,6 +281,11 @@ impl Backup {
     pub(crate) fn into_writer(self, salt: u64) -> BackupWriter {
         BackupWriter::new(salt, &self.head, self.directory)
     }
+
+    /// Prepares the backup for the archiver. `salt` must be random.
+    pub(crate) fn into_capture(self, salt: u64) -> Box<Capture> {
+        rollcall_storage::backup::capture(salt, &self.head, self.directory, BACKUP_PART_BYTES)
+    }
 }
 
 /// The cluster's status as seen by this server.
@@ -325,6 +332,8 @@ pub(crate) struct Member {
     pub(crate) status: MemberStatus,
 }
 
+/// The size of the objects of a periodic backup. Larger ones would need fewer requests, and more memory.
+const BACKUP_PART_BYTES: usize = 1 << 20;
 /// Timeout for a leadership transfer. Longer than the replica's own timeout.
 pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Capacity of the channel from the shards to the backend, in batches. A shard waits when it is full.

@@ -184,6 +184,7 @@ impl Config {
             check("advertise", websocket_url(url).map(drop));
         }
         check("advertise", self.check_number_of_urls());
+        check("backup_every_s", archive::check_backups(self));
         check("client_address_header", self.check_client_address_header());
         for text in &self.allow_origins {
             check("allow_origins", origin(text).map(drop));

@@ -211,7 +211,7 @@ pub enum RunError {
     Removed,
     /// The state could not be persisted.
     Storage,
-    /// A gateway can no longer use its log store.
+    /// A gateway can no longer use its log store, or a server refuses to start a new log beside backups.
     Log(String),
 }
 

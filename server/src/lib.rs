@@ -32,6 +32,7 @@ mod pusher;
 mod runtime;
 mod server;
 mod service;
+mod stored_backups;
 mod telemetry;
 mod transport;
 mod webhooks;

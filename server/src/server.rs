@@ -175,7 +175,7 @@ impl Server {
         let context = Arc::new(Context::new(config, urls)?);
         let source: Box<dyn Source> = match joined_log {
             Some(joined_log) => Box::new(Gateway::new(Arc::clone(&context), joined_log)),
-            None => Box::new(Member::open(Arc::clone(&context))?),
+            None => Box::new(Box::pin(Member::open(Arc::clone(&context))).await?),
         };
         let service = Service::new(Arc::clone(&context), source.backend());
         let mut listeners = Vec::new();

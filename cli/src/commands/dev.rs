@@ -25,7 +25,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use super::client;
 use super::signals::Signals;
 use crate::output::failure::Failure;
-use crate::settings::flags::{CommonArgs, GlobalArgs, Storage};
+use crate::settings::flags::{CommonArgs, GlobalArgs, Storage, default_data_dir};
 use crate::settings::values;
 use crate::{output, settings};
 use addresses::Addresses;
@@ -146,6 +146,11 @@ impl Dev {
     pub(crate) fn config(&self) -> config::Config {
         let mut config = config::Config::default();
         self.common.clone().apply(&mut config);
+        if !self.storage.in_memory {
+            // The temporary directory does not exist yet, so the checks get one that contains no archive either.
+            config.data_dir =
+                Some(self.storage.data_dir.clone().unwrap_or_else(|| default_data_dir(config.id)));
+        }
         config
     }
 }

@@ -85,6 +85,7 @@ cluster_secret = "cluster.secret"
 # To keep more documents and chat history than fit in memory, archive them. A single server uses its data directory.
 # A cluster needs a bucket, with credentials from AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY:
 # archive = "s3://bucket/path"
+# backup_every_s = "5min"   # an archive alone is no backup
 #
 # [[rooms]]
 # prefix = ""   # all rooms

@@ -1,12 +1,14 @@
 //! `rollcall restore`: initializes the data directory of a new cluster from a backup.
 
+mod periodic;
+
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use rollcall_server::config::ArchiveLocation;
-use rollcall_server::data::{self, RestoredArchive};
+use rollcall_server::data::{self, Restored, RestoredArchive};
 use rollcall_shared::id::NodeId;
 
 use super::signals::Interruptible;
@@ -23,14 +25,17 @@ use crate::settings::values;
 /// of servers. Restored users stay online for the grace period, so that their clients can reconnect.
 /// The objects of archived rooms go into a new folder at --archive.
 ///
+/// Given an archive's directory or bucket, restores the newest backup that --backup-every-s has stored there.
+/// It prints the backup's time and contents, verifies every object, and leaves the backup's folder unchanged.
+///
 /// To avoid repeating numbers issued after the backup, the sequence skips 1,000,000,000 numbers, plus as
 /// many for each second of the backup's age. Pass --next-number if that is too few, or if it exceeds the
 /// range of the sequence (after about 100 days).
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Restore {
-    /// Read this backup file, or standard input if it is -
-    #[arg(value_name = "FILE")]
+    /// Read this backup file, standard input if it is -, or this archive's newest backup
+    #[arg(value_name = "FILE|LOCATION")]
     file: PathBuf,
     /// Restore to this server, which must have the highest id of its cluster
     #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
@@ -42,31 +47,70 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "NUMBER",
           value_parser = values::whole(1..=data::NUMBERS_END))]
     next_number: Option<u64>,
-    /// Store archived rooms in this directory or bucket, which the new cluster must use too [default: `archive` in the
-    /// data directory]
+    /// Store archived rooms in this directory or bucket, which the new cluster must use too [default: the LOCATION that
+    /// is read, or else `archive` in the data directory]
     #[arg(long, value_name = "LOCATION")]
     archive: Option<ArchiveLocation>,
+    /// Use the backup in this folder of LOCATION; required if several folders have backups
+    #[arg(long, value_name = "FOLDER")]
+    folder: Option<String>,
+    /// Only verify the backup at LOCATION and its objects, and write nothing
+    #[arg(long)]
+    check: bool,
+    /// Restore from LOCATION even if archived objects are missing or corrupt
+    #[arg(long, conflicts_with = "check")]
+    allow_missing: bool,
 }
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Self { file, id, data_dir, next_number, archive } = self;
-        let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
-        let mut input = BackupInput::open(&file)?;
+        if let Some(location) = self.location()? {
+            return periodic::run(&self, &location);
+        }
+        let mut input = BackupInput::open(&self.file)?;
+        if self.folder.is_some() || self.check || self.allow_missing {
+            return Err(Failure::Usage(format!(
+                "{} is no archive; --folder, --check and --allow-missing need a directory or bucket",
+                input.name
+            )));
+        }
+
         // A failed restore deletes the objects that it has stored.
         input.stream = Box::new(Interruptible::new(input.stream)?);
         let restored = data::restore_with_archive(
             &input.name,
             &mut input.stream,
-            &dir,
-            next_number,
-            archive.as_ref(),
+            &self.data_dir(),
+            self.next_number,
+            self.archive.as_ref(),
         );
         let (restored, archive) = restored
             .map_err(|error| Failure::Refused(format!("{error}{}", input.advice("restore -"))))?;
+        self.report(restored, archive)
+    }
+
+    /// The archive to restore from, unless the argument names a file.
+    fn location(&self) -> Result<Option<ArchiveLocation>, Failure> {
+        let text = self.file.to_string_lossy();
+        if text.contains("://") {
+            return text
+                .parse()
+                .map(Some)
+                .map_err(|reason| Failure::Usage(format!("the location {reason}")));
+        }
+        Ok((text != "-" && self.file.is_dir())
+            .then(|| ArchiveLocation::directory(self.file.clone())))
+    }
+
+    fn data_dir(&self) -> PathBuf {
+        self.data_dir.clone().unwrap_or_else(|| default_data_dir(self.id))
+    }
+
+    fn report(&self, restored: Restored, archive: Option<RestoredArchive>) -> Result<(), Failure> {
+        let id = self.id;
         output::line(format_args!(
             "{}: {} at revision {}, next number {}",
-            dir.display(),
+            self.data_dir().display(),
             counted(restored.users, "user"),
             restored.revision,
             restored.next_number
@@ -149,6 +193,9 @@ EXAMPLES
   A single server:
     rollcall restore today.backup
     rollcall serve
+
+  From the periodic backups in a bucket:
+    rollcall restore s3://bucket/path --config rollcall.toml
 
   A cluster of three, whose other data directories are empty:
     rollcall restore today.backup --id 3

@@ -35,7 +35,7 @@ use crate::settings::flags::ClientArgs;
 /// else the first that responds. A server responds even when partitioned or at its connection limit. With
 /// --json, prints one object that includes `health` (healthy, degraded or unavailable) and `why`. Faults
 /// appear in `why`, `archive_faults` and `write_faults`, and change neither `health` nor the exit status. For an
-/// operator, also prints warnings, the latencies of peers, disks and storage, the size of the archive, each
+/// operator, also prints warnings, the last backup's age, the latencies of peers, disks and storage, the size of the archive, each
 /// server's access to it, old folders, and those of other clusters.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -80,6 +80,7 @@ impl Status {
         } else {
             let status = &report.complete.status;
             let mut summary = summary_rows(checkup);
+            summary.extend(archive::backup_row(status.backup_age_ms, archive.as_ref()));
             let warnings = status.warnings.iter().flatten().map(|it| Escaped::new(&it.message));
             summary.splice(1..1, warnings.map(|it| vec!["warning".to_owned(), it.to_string()]));
             output::columns(&summary).into_iter().try_for_each(output::line)?;

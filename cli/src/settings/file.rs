@@ -289,6 +289,7 @@ fn sample(key: &str) -> &'static str {
         "client_address_header" => "X-Real-IP",
         "cluster_secret" => "cluster.secret",
         "data_dir" => "rollcall-data",
+        "ignore_backups" => "5f0c9a1e7b3d2c48",
         "store" => "etcd://127.0.0.1:2379",
         "log" => "info",
         "meta" => r#"{"room":"blue"}"#,

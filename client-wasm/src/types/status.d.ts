@@ -58,6 +58,8 @@ export interface Status {
   /** This field and the following ones may be omitted for clients that are not operators. */
   version?: string;
   uptime_ms?: number;
+  /** The age of the newest periodic backup, if there is one. */
+  backup_age_ms?: number;
   connections?: number;
   sessions?: number;
   registrations?: number;

@@ -5,12 +5,16 @@
 //! `plan` chooses the rooms, `history` the segments of one room, and `draft` builds their successors. `job` takes a room
 //! through its stages, `sweep` deletes unreferenced objects, and `claim` proves that the storage is current.
 //! `unreadable` keeps failing objects out of the jobs, and `uploads` reports failing uploads.
+//! `backup` stores the whole state, `prune` deletes earlier backups, and `catalog` names them.
 
+mod backup;
+mod catalog;
 mod claim;
 mod draft;
 mod history;
 mod job;
 mod plan;
+mod prune;
 mod recent;
 mod sweep;
 mod unreadable;
@@ -23,10 +27,14 @@ use crate::Database;
 use crate::archive::{Archived, Folder, Key, ObjectId, Op, Probe, ProofOp, RoomKey, View};
 use crate::clock::Date;
 use crate::command::{Call, Called};
+use backup::Backups;
+pub use backup::{BackupTask, Capture};
+pub use catalog::{BackupId, Catalog, Seal};
 use claim::Claimer;
 pub use claim::{Servers, Voter};
 use job::Job;
 use plan::Planner;
+use prune::Pruner;
 use sweep::Sweeper;
 use unreadable::Unreadable;
 use uploads::Uploads;
@@ -62,6 +70,8 @@ pub struct Archiver {
     uploads: Uploads,
     planner: Planner,
     sweeper: Sweeper,
+    backups: Backups,
+    pruner: Pruner,
     tasks: VecDeque<(TaskId, Task)>,
     owners: BTreeMap<TaskId, Owner>,
     next_task: u64,
@@ -85,10 +95,12 @@ pub enum Task {
     List(Folder),
     /// Submits a call to the log.
     Call(Call),
+    /// Occurs only after [`Archiver::with_backups`].
+    Backup(BackupTask),
 }
 
 /// The result of a [`Task`].
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum Reply {
     /// The object was stored or deleted.
     Done,
@@ -96,15 +108,33 @@ pub enum Reply {
     Bytes(Vec<u8>),
     /// The folder's objects, in any order.
     Listed(Vec<ObjectId>),
+    /// The same, for a folder that also has the seal of a backup.
+    ListedWithSeal(Vec<ObjectId>),
     /// The call's result.
     Called(Called),
+    /// A copy of the state.
+    Captured(Box<Capture>),
+    /// The folder's backups.
+    Backups(Catalog),
     /// The object does not exist.
     Missing,
     /// The task failed or timed out. It may still take effect.
     Failed,
 }
 
-/// A problem for the server logs.
+impl Reply {
+    /// The reply to [`Task::List`], from the folder's objects and its other names.
+    pub fn listed<'a>(
+        folder: Folder,
+        objects: Vec<ObjectId>,
+        others: impl IntoIterator<Item = &'a String>,
+    ) -> Self {
+        let is_sealed = Catalog::of(folder, others).seals().next().is_some();
+        if is_sealed { Self::ListedWithSeal(objects) } else { Self::Listed(objects) }
+    }
+}
+
+/// An event for the server logs or the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// This stub's object is missing or corrupt.
@@ -121,6 +151,12 @@ pub enum Notice {
     Resigning,
     /// The log has agreed. That has replaced a coordinator, but a leader must now transfer its leadership.
     Resigned,
+    /// This backup is complete and verified.
+    BackedUp(Seal),
+    /// The storage has confirmed a part of a backup, and then lacked it or returned other bytes.
+    BackupDamaged,
+    /// The folder has a backup of a higher log index than the one just stored.
+    BackupOutranked,
 }
 
 /// Where new objects are stored.
@@ -167,6 +203,8 @@ enum Owner {
     Abandoned(ObjectId),
     Sweep,
     Closure,
+    Backup,
+    Prune,
     Delete(ObjectId),
 }
 
@@ -192,11 +230,21 @@ impl Archiver {
             uploads: Uploads::default(),
             planner: Planner::default(),
             sweeper: Sweeper::default(),
+            backups: Backups::default(),
+            pruner: Pruner::default(),
             tasks: VecDeque::new(),
             owners: BTreeMap::new(),
             next_task: 0,
             notices: VecDeque::new(),
         }
+    }
+
+    /// Makes the archiver store a backup at this interval, if there is one.
+    #[must_use]
+    pub fn with_backups(mut self, every: Option<Duration>) -> Self {
+        self.backups.every_ms =
+            every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX));
+        self
     }
 
     /// Sets the servers that vote on a claim. Call it before the first poll, and whenever they change.
@@ -229,6 +277,14 @@ impl Archiver {
             }
             if may_work && !self.sweep(view) {
                 self.plan(view);
+            }
+            if let Some(folder) = head.folder
+                && may_work
+                && self.takes_backups(view)
+                && !self.sweeper.suspects_copy()
+            {
+                self.back_up(view, folder);
+                self.prune(view, folder);
             }
         }
         self.tasks.pop_front()
@@ -266,13 +322,17 @@ impl Archiver {
             (Owner::ClaimFolder, _) => self.doubt_access(),
             (Owner::Claim, reply) => self.advance_claim(reply),
             (Owner::Resign, Reply::Called(Called::Done)) => self.notify(Notice::Resigned),
-            (Owner::Closure, Reply::Bytes(_)) => self.handle_closure(),
+            (Owner::Closure, Reply::Bytes(_) | Reply::Called(Called::Done)) => {
+                self.handle_closure()
+            }
             (Owner::Resign | Owner::Report | Owner::Closure, _) => {}
             (Owner::Job(key), reply) => self.advance(key, reply),
             (Owner::Fetch(archived), reply) => self.handle_fetched(archived, reply),
             (Owner::Recheck(archived), reply) => self.handle_rechecked(archived, &reply),
             (Owner::Abandoned(id), reply) => self.handle_abandoned(id, &reply),
             (Owner::Sweep, reply) => self.advance_sweep(reply),
+            (Owner::Backup, reply) => self.advance_backup(reply),
+            (Owner::Prune, reply) => self.advance_pruning(reply),
             (Owner::Delete(id), reply) => self.handle_deleted(id, &reply),
         }
     }
@@ -288,6 +348,15 @@ impl Archiver {
         self.sweeper.completed_at_ms
     }
 
+    /// Backups depend on claims, which the log has from format 7 on.
+    fn takes_backups(&self, view: View<'_>) -> bool {
+        self.backups.every_ms.is_some() && view.has_proofs()
+    }
+
+    fn needs_storage(&self, view: View<'_>) -> bool {
+        view.uses_archive() || self.takes_backups(view)
+    }
+
     /// Whether the proof was read since the last failure. If not, reads it, or creates the folder.
     fn has_access(&mut self, view: View<'_>) -> bool {
         let folder = view.head().folder;
@@ -295,14 +364,14 @@ impl Archiver {
         let is_due = match self.access {
             Access::Confirmed { folder: confirmed, until_ms }
                 if folder == Some(confirmed)
-                    && (self.now_ms < until_ms || !view.uses_archive()) =>
+                    && (self.now_ms < until_ms || !self.needs_storage(view)) =>
             {
                 return true;
             }
             Access::Confirmed { .. } => true,
             Access::Checking { .. } => return false,
             // An archive that was turned off only has garbage left, and this server may have no storage at all.
-            Access::Unknown { retry_at_ms, has_failed: true } if !view.uses_archive() => {
+            Access::Unknown { retry_at_ms, has_failed: true } if !self.needs_storage(view) => {
                 retry_at_ms.saturating_add(self.period_ms) <= self.now_ms
             }
             Access::Unknown { retry_at_ms, .. } => retry_at_ms <= self.now_ms,
@@ -310,7 +379,7 @@ impl Archiver {
         match folder {
             _ if !is_due => return false,
             Some(folder) => self.start(Owner::ReadMarker(folder), Task::Get(self.proof())),
-            None if view.uses_archive() => {
+            None if self.needs_storage(view) => {
                 if view.head().old_folders.contains(&self.proposed) {
                     self.proposed = Folder(self.next_random());
                 }
@@ -320,7 +389,7 @@ impl Archiver {
             }
             None => return false,
         }
-        self.access = Access::Checking { has_failed: has_failed || !view.uses_archive() };
+        self.access = Access::Checking { has_failed: has_failed || !self.needs_storage(view) };
         false
     }
 

@@ -179,6 +179,8 @@ pub enum Fault {
     OrphanKept,
     /// Injected bug: sweeps continue during a backup.
     SweepDuringBackup,
+    /// Injected bug: a sweep deletes objects that the newest periodic backup names.
+    SweepBeforeBackup,
     /// Injected bug: writes to a room apply although the archiver holds it.
     HoldIgnored,
     /// Injected bug: a flush keeps trying to absorb a segment that cannot be read.
@@ -238,7 +240,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 107] = [
+    pub const ALL: [Self; 108] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -319,6 +321,7 @@ impl Fault {
         Self::LoadAbandoned,
         Self::OrphanKept,
         Self::SweepDuringBackup,
+        Self::SweepBeforeBackup,
         Self::HoldIgnored,
         Self::UnreadableAbsorbed,
         Self::UnreadableForever,

@@ -69,6 +69,7 @@ fn run(archiver: &mut Archiver, directory: &mut Directory, now_ms: u64) {
     while let Some((id, task)) = archiver.poll(now_ms, directory.database()) {
         let reply = match task {
             Task::Get(_) => Reply::Bytes(Folder::MARKER.into()),
+            Task::Backup(_) => unreachable!("backups are off"),
             Task::List(_) => Reply::Listed(Vec::new()),
             Task::Call(step) => Reply::Called(call(directory, step)),
             Task::Put(..) | Task::Delete(_) => Reply::Done,

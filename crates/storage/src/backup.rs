@@ -5,6 +5,7 @@
 
 mod stream;
 
+use rollcall_replica::archiver::Capture;
 use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::{ClusterId, Index};
 use rollcall_replica::consensus::log::Log;
@@ -52,6 +53,30 @@ pub fn encode(
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
     let mut writer = Some(Writer::new(salt, head, directory));
     std::iter::from_fn(move || writer.as_mut()?.poll_state().or_else(|| writer.take()?.finish()))
+}
+
+/// Prepares a periodic backup, whose parts have `part_bytes` each, except the last. `salt` must be random.
+#[must_use]
+pub fn capture(salt: u64, head: &Backup, directory: Directory, part_bytes: usize) -> Box<Capture> {
+    let database = directory.database().clone();
+    let mut chunks = encode(salt, head, directory);
+    let mut rest = Vec::new();
+    let parts = std::iter::from_fn(move || {
+        let mut part = std::mem::take(&mut rest);
+        while part.len() < part_bytes
+            && let Some(chunk) = chunks.next()
+        {
+            part.extend_from_slice(&chunk);
+        }
+        rest = part.split_off(part.len().min(part_bytes));
+        (!part.is_empty()).then_some(part)
+    });
+    Box::new(Capture {
+        index: head.index,
+        taken_at_ms: head.taken_at,
+        database,
+        parts: Box::new(parts),
+    })
 }
 
 fn encoder(salt: u64, head: &Backup, directory: &Directory) -> Encoder {

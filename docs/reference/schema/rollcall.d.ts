@@ -21,7 +21,7 @@ export type Address = {
 
 /** A fault of the archive that needs an operator. */
 export type ArchiveFault = {
-  /** `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder`, `lost_objects`, `unreadable_objects`, `uploads_failed` or `archive_full`. Later versions may add codes. */
+  /** `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder`, `lost_objects`, `unreadable_objects`, `uploads_failed`, `archive_full`, `backup_overdue` or `leftover_backups`. Later versions may add codes. */
   code: string;
   /** A human-readable description, with the remedy. */
   message: string;
@@ -871,6 +871,8 @@ export type ServerMessage = {
   payload: {
     /** The faults of the archive, if there are any. */
     archive_faults?: ArchiveFault[];
+    /** The age of the newest periodic backup, in milliseconds. It requires the same permission as `version`. */
+    backup_age_ms?: number;
     /** The id of the cluster incarnation; empty until the server knows it. */
     cluster: string;
     /** The index of the last replicated log entry that the server knows to be committed. */

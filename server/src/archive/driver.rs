@@ -10,12 +10,12 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rollcall_archive::Error;
 use rollcall_replica::archive::Condition;
-use rollcall_replica::archiver::{Archiver, Notice, Reply, Servers, Task, Voter};
+use rollcall_replica::archiver::{Archiver, BackupTask, Notice, Reply, Servers, Task, Voter};
 use rollcall_shared::wire::MemberState;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::storage::Expected;
-use super::{Archive, folders, losses, probe};
+use super::{Archive, folders, is_in_use, losses, probe};
 use crate::backend::{ArchiveRole, Backend, HAND_OVER_TIMEOUT};
 use crate::context::Context;
 use crate::runtime::clock;
@@ -58,6 +58,7 @@ async fn follow_roles(archive: &Archive, backend: &dyn Backend, context: &Contex
             never = super::falls::watch(&archive.estimates, backend, context), if role != ArchiveRole::Unused => match never {},
             never = probe::run(&archive.storage, backend, context), if role != ArchiveRole::Unused => match never {},
             never = folders::log_others(backend, context), if logs_folders => match never {},
+            never = archive.backups.watch(backend, context, role) => match never {},
             never = expire(archive, backend, role) => match never {},
         }
     }
@@ -66,7 +67,9 @@ async fn follow_roles(archive: &Archive, backend: &dyn Backend, context: &Contex
 async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> Infallible {
     // `RandomState` is seeded by the operating system.
     let seed = RandomState::new().hash_one(context.node());
-    let mut archiver = Archiver::new(seed, context.config.tuning.erase_within());
+    let tuning = &context.config.tuning;
+    let mut archiver =
+        Archiver::new(seed, tuning.erase_within()).with_backups(tuning.backup_every());
     let (mut tasks, started_ms) = (FuturesUnordered::new(), clock::monotonic_millis());
     let mut servers_due = Instant::now();
     loop {
@@ -81,7 +84,7 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
                 if archiver.is_recheck(id) { Expected::Unreadable } else { Expected::Success };
             tasks.push(async move { (id, execute(archive, backend, task, expected).await) });
         }
-        let is_used = state.database.uses_archive();
+        let is_used = is_in_use(&state.database, context);
         drop(state);
         while let Some(notice) = archiver.poll_notice() {
             log(context, &notice);
@@ -93,6 +96,7 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
                     archive.storage.losses.note(&archived, Condition::Unreadable)
                 }
                 Notice::Resigned => _ = timeout(HAND_OVER_TIMEOUT, backend.hand_over()).await,
+                Notice::BackedUp(seal) => archive.backups.note(seal),
                 _ => {}
             }
         }
@@ -127,7 +131,18 @@ async fn execute(
         }
         Task::Put(name, bytes) => storage.put(&name, bytes.into()).await.map(|()| Reply::Done),
         Task::Delete(name) => storage.delete(&name).await.map(|()| Reply::Done),
-        Task::List(folder) => storage.list(folder).await.map(Reply::Listed),
+        Task::List(folder) => storage.list(folder).await,
+        Task::Backup(BackupTask::List(folder)) => {
+            storage.list_backups(folder).await.map(Reply::Backups)
+        }
+        Task::Backup(BackupTask::ListClaims(folder)) => {
+            storage.list_claims(folder).await.map(Reply::Listed)
+        }
+        Task::Backup(BackupTask::Capture) => {
+            let salt = RandomState::new().hash_one(());
+            let capture = backend.backup().await.map(|backup| backup.into_capture(salt));
+            Ok(capture.map_or(Reply::Failed, Reply::Captured))
+        }
         Task::Call(call) => {
             Ok(backend.calls().call(call).await.map_or(Reply::Failed, Reply::Called))
         }
@@ -156,6 +171,19 @@ fn log(context: &Context, notice: &Notice) {
             "cannot read the archive's marker; check the `archive` setting"),
         Notice::Resigning => tracing::warn!(
             "cannot prove the archive's storage current; handing over to another server, check the `archive` setting"
+        ),
+        Notice::BackedUp(seal) => tracing::debug!(seal = seal.name(), "backup stored"),
+        Notice::BackupDamaged => throttled_warn!(
+            log,
+            "archive",
+            "backup",
+            "the storage has lost or changed a part of a new backup; keeping the previous backup"
+        ),
+        Notice::BackupOutranked => throttled_warn!(
+            log,
+            "archive",
+            "outranked",
+            "the archive has a backup that is ahead of this server; if this repeats, run `rollcall archive new-folder`"
         ),
         // The failure is logged once it is confirmed.
         Notice::Unreadable(_) | Notice::Resigned => {}

@@ -5,14 +5,18 @@ use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_archive::{Error, Store};
-use rollcall_replica::archive::{Folder, OldFolder};
+use rollcall_replica::archive::{Folder, OldFolder, Status};
+use rollcall_replica::archiver::{Catalog, Seal};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::is_in_use;
 use crate::backend::Backend;
 use crate::context::Context;
+use crate::stored_backups;
 
 /// Listings that share a deadline. What the storage has not delivered by then is unknown.
 pub(crate) struct Folders<'a> {
@@ -37,6 +41,9 @@ pub(crate) struct DescribedOld {
     backup_at_ms: Option<u64>,
     /// `None` without a backup's date, or if the storage has not told.
     written_after_backup: Option<bool>,
+    has_backups: bool,
+    /// Whether the folder must stay until the current one has a backup that restores without it.
+    awaits_backup: bool,
 }
 
 impl<'a> Folders<'a> {
@@ -44,8 +51,20 @@ impl<'a> Folders<'a> {
         Self { context, deadline: Instant::now() + time }
     }
 
-    /// `None` if the folder is unneeded and has been deleted.
-    pub(crate) async fn old(&self, old: OldFolder) -> Option<DescribedOld> {
+    /// The old folders, without those that are unneeded and have been deleted.
+    pub(crate) async fn old(&self, status: &Status) -> Vec<DescribedOld> {
+        let newest = match status.folder {
+            Some(folder) if !status.old_folders.is_empty() => {
+                self.catalog(folder).await.unwrap_or_default().newest()
+            }
+            _ => None,
+        };
+        let described = status.old_folders.iter().map(|old| self.describe_old(*old, newest));
+        join_all(described).await.into_iter().flatten().collect()
+    }
+
+    /// `newest` is the current folder's backup.
+    async fn describe_old(&self, old: OldFolder, newest: Option<Seal>) -> Option<DescribedOld> {
         let OldFolder { folder, objects, backup_at_ms } = old;
         let claimed_ms = match self.last_claim_ms(folder).await {
             Ok(None) if objects == 0 => return None,
@@ -57,13 +76,32 @@ impl<'a> Folders<'a> {
             }
             None => None,
         };
-        let described = self.describe(folder, claimed_ms);
-        Some(DescribedOld { described, objects, backup_at_ms, written_after_backup })
+
+        let catalog = self.catalog(folder).await;
+        let has_backups = catalog.as_ref().is_ok_and(|catalog| !catalog.is_empty());
+        let needs_backup = has_backups || self.context.config.tuning.backup_every_s.is_some();
+        let awaits_backup = newest.map_or(needs_backup, |seal| seal.old_objects > 0);
+
+        // Without the time, no release of `rollcall status` calls the folder deletable.
+        let is_kept = awaits_backup || catalog.is_err();
+        let described = self.describe(folder, if is_kept { None } else { claimed_ms });
+        Some(DescribedOld {
+            described,
+            objects,
+            backup_at_ms,
+            written_after_backup,
+            has_backups,
+            awaits_backup,
+        })
+    }
+
+    async fn catalog(&self, folder: Folder) -> Result<Catalog, Error> {
+        self.in_time(stored_backups::catalog(self.store()?, folder)).await
     }
 
     /// The folders of other clusters. There are none until this server can tell them from its own.
     pub(crate) async fn others(&self, backend: &dyn Backend) -> Result<Vec<Described>, Error> {
-        if self.context.archive.is_none() || !knows_own_folders(backend) {
+        if self.context.archive.is_none() || !knows_own_folders(backend, self.context) {
             return Ok(Vec::new());
         }
         let names = self.in_time(self.store()?.folders()).await?;
@@ -71,9 +109,10 @@ impl<'a> Folders<'a> {
         let is_own = |folder: &Folder| {
             own.folder == Some(*folder) || own.old_folders.iter().any(|old| old.folder == *folder)
         };
-        let parse =
-            |name: String| name.parse().ok().filter(|folder: &Folder| folder.to_string() == name);
-        let folders = names.into_iter().filter_map(parse).filter(|folder| !is_own(folder));
+        let folders = names
+            .into_iter()
+            .filter_map(|name| Folder::parse(&name))
+            .filter(|folder| !is_own(folder));
         let described = stream::iter(folders.take(MAX_OTHERS)).map(|folder| self.other(folder));
         Ok(described.buffered(LISTED_AT_ONCE).filter_map(ready).collect().await)
     }
@@ -129,7 +168,7 @@ impl<'a> Folders<'a> {
 
 /// Logs the folders of other clusters once, and then waits until it is dropped.
 pub(super) async fn log_others(backend: &dyn Backend, context: &Context) -> Infallible {
-    while !knows_own_folders(backend) {
+    while !knows_own_folders(backend, context) {
         sleep(POLL_INTERVAL).await;
     }
     let others = loop {
@@ -150,10 +189,11 @@ pub(super) async fn log_others(backend: &dyn Backend, context: &Context) -> Infa
 }
 
 /// A new folder is in the storage before it is in the log, and a starting server may not have the log yet.
-fn knows_own_folders(backend: &dyn Backend) -> bool {
+fn knows_own_folders(backend: &dyn Backend, context: &Context) -> bool {
     let is_current = backend.is_in_contact();
     let database = &backend.state().database;
-    database.has_archive_folder() || is_current && database.has_rules() && !database.uses_archive()
+    database.has_archive_folder()
+        || is_current && database.has_rules() && !is_in_use(database, context)
 }
 
 /// How much newer than the last claim an object can be. The archiver makes a claim at least every minute.

@@ -7,14 +7,17 @@ use std::time::Duration;
 use rollcall_replica::archive::Probe;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Storage;
+use super::{Storage, is_in_use};
 use crate::backend::Backend;
 use crate::context::Context;
 use crate::telemetry::throttled_log::throttled_warn;
 
 /// Runs until dropped.
 pub(super) async fn run(storage: &Storage, backend: &dyn Backend, context: &Context) -> Infallible {
-    let current = || backend.state().database.archive_probe().filter(|_| backend.uses_archive());
+    let current = || {
+        let database = &backend.state().database;
+        if is_in_use(database, context) { database.archive_probe() } else { None }
+    };
     let question = |probe: Option<Probe>| probe.map(|it| (it.folder, it.pending));
     loop {
         let probe = current();

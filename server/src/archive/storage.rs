@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use rollcall_archive::{Error, Listed, Store};
 use rollcall_replica::archive::{Archived, Condition, Folder, Object, ObjectId, Probe};
+use rollcall_replica::archiver::{Catalog, Reply};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -14,6 +15,7 @@ use super::Failure;
 use super::losses::Losses;
 use crate::backend::Backend;
 use crate::context::Context;
+use crate::stored_backups;
 use crate::telemetry::throttled_log::throttled_warn;
 
 pub(crate) struct Storage {
@@ -144,11 +146,30 @@ impl Storage {
         self.request("delete", Expected::Success, async { self.store()?.delete(name).await }).await
     }
 
-    pub(super) async fn list(&self, folder: Folder) -> Result<Vec<ObjectId>, Error> {
-        let parse = |it: Listed| std::future::ready(Ok(ObjectId::parse(&it.name)));
+    pub(super) async fn list(&self, folder: Folder) -> Result<Reply, Error> {
         let list = async {
-            self.store()?.list(&folder.to_string()).try_filter_map(parse).try_collect().await
+            let mut listing = self.store()?.list(&folder.to_string());
+            let mut objects = Vec::new();
+            let mut others = Vec::new();
+            while let Some(Listed { name, .. }) = listing.try_next().await? {
+                match ObjectId::parse(&name) {
+                    Some(id) => objects.push(id),
+                    None => others.push(name),
+                }
+            }
+            Ok(Reply::listed(folder, objects, &others))
         };
+        self.request("list", Expected::Success, list).await
+    }
+
+    pub(super) async fn list_claims(&self, folder: Folder) -> Result<Vec<ObjectId>, Error> {
+        let list = async { self.store()?.list_top(&folder.to_string()).await };
+        let listed = self.request("list", Expected::Success, list).await?;
+        Ok(listed.iter().filter_map(|object| ObjectId::parse(&object.name)).collect())
+    }
+
+    pub(super) async fn list_backups(&self, folder: Folder) -> Result<Catalog, Error> {
+        let list = async { stored_backups::catalog(self.store()?, folder).await };
         self.request("list", Expected::Success, list).await
     }
 

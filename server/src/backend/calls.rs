@@ -15,6 +15,8 @@ use rollcall_replica::{Directory, Refused};
 use rollcall_shared::id::{ClientId, Subject, Username};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::config::Config;
+
 /// The callers' end of the channel for sessionless writes.
 #[derive(Clone)]
 pub(crate) struct Calls {
@@ -27,7 +29,8 @@ pub(crate) struct Calls {
 /// What this server does for the archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ArchiveRole {
-    /// No rule has `archive_bytes` and no stubs remain. A sender with a folder stays the archiver, to sweep it.
+    /// No rule has `archive_bytes`, no stubs remain and backups are off.
+    /// A sender with a folder stays the archiver, to sweep it.
     #[default]
     Unused,
     Reader,
@@ -52,6 +55,7 @@ pub(crate) struct CallPort {
     readers: Vec<oneshot::Sender<Directory>>,
     webhooks: watch::Sender<WebhookView>,
     archive_role: watch::Sender<ArchiveRole>,
+    takes_backups: bool,
     uses_archive: Arc<AtomicBool>,
 }
 
@@ -112,6 +116,7 @@ impl Calls {
                 readers,
                 webhooks,
                 archive_role,
+                takes_backups: false,
                 uses_archive,
             },
         )
@@ -188,6 +193,11 @@ impl Calls {
 }
 
 impl CallPort {
+    /// With periodic backups, a server has a role in the archive even if no room is archived.
+    pub(super) const fn configure(&mut self, config: &Config) {
+        self.takes_backups = config.tuning.backup_every_s.is_some();
+    }
+
     /// Waits until there is a request. Cancel safe.
     pub(super) async fn ready(&mut self) {
         if self.first.is_none() {
@@ -216,8 +226,9 @@ impl CallPort {
             let _ = reader.send(directory.clone());
         }
         let uses_archive = directory.database().uses_archive();
-        let role = match (uses_archive, is_sender) {
-            (_, true) if uses_archive || directory.database().has_archive_folder() => {
+        let needs_storage = uses_archive || self.takes_backups;
+        let role = match (needs_storage, is_sender) {
+            (_, true) if needs_storage || directory.database().has_archive_folder() => {
                 ArchiveRole::Archiver
             }
             (true, _) => ArchiveRole::Reader,

@@ -30,7 +30,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backend::folder::{DiskFolder, inspect_folder, lock_folder};
 use crate::backend::relay::Relay;
-use crate::backend::{Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State};
+use crate::backend::{
+    Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State, founding,
+};
 use crate::config::{Config, archive};
 use crate::context::Context;
 use crate::error::StartError;
@@ -61,17 +63,18 @@ pub(crate) struct Member {
 
 impl Member {
     /// Opens the configured data directory, or starts with an empty state if there is none.
-    pub(crate) fn open(context: Arc<Context>) -> Result<Self, StartError> {
+    pub(crate) async fn open(context: Arc<Context>) -> Result<Self, StartError> {
         let (settings, seed) = replica_config(&context.config)?;
         let opened = match &context.config.data_dir {
-            Some(path) => {
-                Some(open_data_dir(path, &settings, context.config.tuning.journal_bytes, seed)?)
-            }
+            Some(path) => Some(open_data_dir(path, &settings, &context.config, seed).await?),
             None => None,
         };
         let stored = opened.as_ref().map(|opened| opened.stored.clone());
-        let stored = stored.unwrap_or_else(|| Stored::empty(context.config.id));
+        let mut stored = stored.unwrap_or_else(|| Stored::empty(context.config.id));
         check_archive(&context, &stored)?;
+        // Only its peers can tell an empty member of a cluster whether it founds or joins.
+        stored.is_bootstrap_held =
+            !context.config.members.is_empty() && founding::is_guarded(&context.config, &stored);
         let replica = Replica::new(clock::now(), settings, stored);
         let (to_links, arrivals) = mpsc::channel(peers::ARRIVALS);
         let (to_snapshot, snapshot_requests) = mpsc::channel(node::OPERATOR_REQUESTS);
@@ -79,7 +82,8 @@ impl Member {
         let (to_change, changes) = mpsc::channel(node::OPERATOR_REQUESTS);
         let published = Arc::new(Published::new(context, &replica));
         let published_state = Arc::clone(&published);
-        let (calls, port) = Calls::channel();
+        let (calls, mut port) = Calls::channel();
+        port.configure(&published.context.config);
         let backend = MemberHandle {
             calls,
             published: published_state,
@@ -256,15 +260,15 @@ fn check_archive(context: &Context, stored: &Stored) -> Result<(), StartError> {
         || stored.log.snapshot().is_some_and(|it| has_objects(&it.directory));
     let latest = is_likely.then(|| last_state(&stored.log)).flatten();
     let remain = latest.iter().chain(&stored.restored).any(has_objects);
-    let is_used = remain || context.access().rooms.has_archive();
+    let is_used = remain || archive::is_needed(config, &context.access().rooms);
     if is_used { Err(StartError::Config(error)) } else { Ok(()) }
 }
 
 /// Locks, recovers and opens a server's data directory.
-fn open_data_dir(
+async fn open_data_dir(
     path: &Path,
     settings: &rollcall_replica::Config,
-    journal_bytes: u64,
+    config: &Config,
     seed: u64,
 ) -> Result<Opened, StartError> {
     let folder = lock_folder(path).map_err(StartError::Folder)?;
@@ -272,7 +276,11 @@ fn open_data_dir(
     if let Some(hint) = describe_member_mismatch(read.stored(), &settings.consensus.members) {
         tracing::info!("{hint}");
     }
-    read.open(journal_bytes, seed).map_err(|error| StartError::Storage(path.to_owned(), error))
+    if config.members.is_empty() && founding::is_guarded(config, read.stored()) {
+        founding::check(config).boxed().await.map_err(StartError::Config)?;
+    }
+    read.open(config.tuning.journal_bytes, seed)
+        .map_err(|error| StartError::Storage(path.to_owned(), error))
 }
 
 /// Reads a data directory and checks that it belongs to this server and cluster.

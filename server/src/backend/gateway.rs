@@ -26,7 +26,7 @@ use axum::body::Body;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use hyper::Request;
-use rollcall_log_store::{Entry as StoreEntry, Event, Log, Request as StoreRequest};
+use rollcall_log_store::{Entry as StoreEntry, Event, Log, Request as StoreRequest, Settings};
 use rollcall_replica::Directory;
 use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Position;
@@ -39,7 +39,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::folder::{DiskFolder, FolderError, lock_folder};
 use crate::backend::relay::Relay;
-use crate::backend::{Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State};
+use crate::backend::{
+    Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State, founding,
+};
 use crate::config::Config;
 use crate::context::{Context, VERSION};
 use crate::error::{LogError, StartError};
@@ -102,6 +104,9 @@ impl JoinedLog {
         let restored = folder.as_ref().map(startup::restored).transpose()?.flatten();
         let proposed = Base::new(config, restored.as_ref())?.encode();
         let settings = startup::settings(log, folder.as_ref())?;
+        if config.tuning.backup_every_s.is_some() && restored.is_none() {
+            Box::pin(check_founding(config, &settings)).await?;
+        }
         loop {
             let log = rollcall_log_store::open(settings.clone(), proposed.clone())
                 .await
@@ -194,6 +199,27 @@ impl JoinedLog {
     }
 }
 
+/// Returns once the store has a log, or this gateway may create it. Another gateway may do so at any time.
+async fn check_founding(config: &Config, settings: &Settings) -> Result<(), StartError> {
+    let mut check = founding::check(config).boxed();
+    let mut refusal = None;
+    while rollcall_log_store::open_existing(settings.clone())
+        .await
+        .map_err(LogError::Open)?
+        .is_none()
+    {
+        if let Some(refusal) = refusal {
+            return Err(StartError::Config(refusal));
+        }
+        match tokio::time::timeout(LOG_POLL_INTERVAL, &mut check).await {
+            Ok(Ok(())) => break,
+            Ok(Err(error)) => refusal = Some(error),
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
 async fn wait_until_joined(events: &mut mpsc::Receiver<Event>) -> Result<(NodeId, u64), LogError> {
     loop {
         match events.recv().await.ok_or(LogError::Ended)? {
@@ -271,7 +297,8 @@ impl Gateway {
         let published = Arc::new(Published::new(context, checkpoint, state, broker));
         let (to_snapshot, snapshot_requests) = mpsc::channel(SNAPSHOT_REQUESTS);
         let transfers = Transfers { to_node: to_snapshot, key: joined_log.base.key.clone() };
-        let (calls, port) = Calls::channel();
+        let (calls, mut port) = Calls::channel();
+        port.configure(&published.context.config);
         let backend = GatewayHandle {
             calls,
             published: Arc::clone(&published),
@@ -385,6 +412,8 @@ impl PeerEndpoint for GatewayHandle {
     }
 }
 
+/// How often a gateway that waits for the archive looks whether another one has created the log.
+const LOG_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Capacity of the request channel to the log store. Most kinds of request have only one in flight.
 const REQUESTS: usize = 64;
 /// A starting gateway that is more than this many log entries behind prefers a snapshot to replaying them. That is

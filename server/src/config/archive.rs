@@ -1,7 +1,7 @@
 //! Chooses the archive's location, and checks that every server of the cluster can reach it.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use rollcall_archive::{Location, Store};
 use rollcall_replica::Rules;
@@ -42,9 +42,54 @@ pub(crate) fn reload(store: Option<&Store>) -> Result<(), InvalidConfig> {
     store.map_or(Ok(()), Store::reload_credentials).map_err(invalid)
 }
 
-/// Checks the location for the configured members, if one of these rules archives rooms.
+/// Checks the location for the configured members, if it gets backups or one of these rules archives rooms.
 pub(crate) fn check_rules(config: &Config, rules: &Rules) -> Result<(), InvalidConfig> {
-    if rules.has_archive() { check(config, []) } else { Ok(()) }
+    if is_needed(config, rules) { check(config, []) } else { Ok(()) }
+}
+
+/// Whether the configuration stores rooms or backups in the archive.
+pub(crate) fn is_needed(config: &Config, rules: &Rules) -> bool {
+    rules.has_archive() || config.tuning.backup_every_s.is_some() && config.archive().is_some()
+}
+
+/// Checks that periodic backups would outlive the data directory, and not delay erasure.
+pub(super) fn check_backups(config: &Config) -> Result<(), String> {
+    let Some(every_s) = config.tuning.backup_every_s else { return Ok(()) };
+    let data_dir =
+        config.data_dir.as_ref().ok_or("conflicts with --in-memory; remove one of them")?;
+    let location = config.archive().ok_or("needs `archive`; set it to a bucket such as s3://bucket/path, or a directory on another disk")?;
+
+    if location.as_directory().is_some_and(|path| resolved(path).starts_with(resolved(data_dir))) {
+        return Err(format!(
+            "needs an `archive` outside the data directory, but {location} would be lost with {}; use a bucket or \
+             another disk",
+            data_dir.display()
+        ));
+    }
+
+    let erase_within_s = config.tuning.erase_within_s;
+    if 4 * every_s > erase_within_s {
+        return Err(format!(
+            "is {every_s} s, but must be at most a quarter of erase_within_s ({erase_within_s} s); lower it, or raise \
+             erase_within_s to {}",
+            4 * every_s
+        ));
+    }
+    Ok(())
+}
+
+/// The absolute path without links and `..`. Its end need not exist.
+fn resolved(path: &Path) -> PathBuf {
+    let mut result = std::env::current_dir().unwrap_or_default();
+    for component in path.components() {
+        if component == Component::ParentDir {
+            result.pop();
+        } else {
+            result.push(component);
+            result = result.canonicalize().unwrap_or(result);
+        }
+    }
+    result
 }
 
 /// Checks the location for a cluster that archives rooms, and has servers at `peers` besides the configured ones.
@@ -56,8 +101,12 @@ pub(crate) fn check<'a>(
     if location.as_ref().is_some_and(|it| it.as_directory().is_none()) {
         return Ok(());
     }
+    let (of_gateways, of_cluster) = match config.tuning.backup_every_s {
+        Some(_) => ("gateways store backups", "backups are stored"),
+        None => ("gateways archive rooms", "rooms are archived"),
+    };
     if config.log.is_some() {
-        return Err(invalid(format!("must be a bucket if gateways archive rooms; {USE_BUCKET}")));
+        return Err(invalid(format!("must be a bucket if {of_gateways}; {USE_BUCKET}")));
     }
     // Another machine's directory of the same name has other objects.
     let configured = config.members.iter().map(|(_, url)| url.as_str());
@@ -66,7 +115,7 @@ pub(crate) fn check<'a>(
     let has_peers = peers.peek().is_some();
     if let Some(url) = peers.find(|url| !is_on_this_machine(url, config.listen.ip())) {
         return Err(invalid(format!(
-            "must be a bucket if rooms are archived and a server is on another machine ({url}); {USE_BUCKET}"
+            "must be a bucket if {of_cluster} and a server is on another machine ({url}); {USE_BUCKET}"
         )));
     }
     if location.is_none() && (has_peers || !is_single(config)) {

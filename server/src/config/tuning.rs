@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Command, FromArgMatches};
 use rollcall_archive::Location;
 use rollcall_config_files::units::Unit::{Bytes, Milliseconds, Retention, Seconds};
+use rollcall_replica::archive::Folder;
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::{MessageBounds, Rule, erasure};
 use rollcall_shared::limits;
@@ -41,6 +42,13 @@ pub struct Tuning {
     /// variables or an AWS profile [default: for a single server and dev, `archive` in the data directory]
     #[arg(long, value_name = "LOCATION")]
     pub(crate) archive: Option<Location>,
+    /// Store a backup in --archive at this interval, in seconds; at most a quarter of --erase-within-s. The archive
+    /// then holds every room and the secret client ids. Use the same on every server [default: off]
+    #[arg(long, value_name = "SECONDS", value_parser = Seconds.parser(1..=7 * 24 * 60 * 60))]
+    pub(crate) backup_every_s: Option<u64>,
+    /// Start a new, empty cluster although these folders of --archive have backups; repeatable
+    #[arg(long, value_name = "FOLDER[,FOLDER…]", value_delimiter = ',', value_parser = folder)]
+    pub(crate) ignore_backups: Vec<Folder>,
     /// Keep a session's registrations for this many milliseconds after its last connection closes. Allow enough
     /// time for failover, or each reconnect appears as a leave and a join. The leader's value applies
     #[arg(id = "session_grace_ms", long = "session-grace-ms", value_name = "MS",
@@ -228,6 +236,10 @@ impl Tuning {
         Duration::from_secs(self.erase_within_s)
     }
 
+    pub(crate) fn backup_every(&self) -> Option<Duration> {
+        self.backup_every_s.map(Duration::from_secs)
+    }
+
     pub(crate) const fn bounds(&self) -> Bounds {
         Bounds { registrations: self.max_registrations, sessions: self.max_sessions }
     }
@@ -270,6 +282,11 @@ pub fn whole(
             format!("must be a whole number from {} to {}", range.start(), range.end())
         })
     }
+}
+
+fn folder(text: &str) -> Result<Folder, &'static str> {
+    Folder::parse(text)
+        .ok_or("must be the name of a folder in the archive, which has 16 hexadecimal digits")
 }
 
 /// A parser of `usize` values within a range.

@@ -1,16 +1,18 @@
 //! The faults of the archive, as the status, the console and the metrics report them.
 
 use rollcall_replica::archive::{Faults, Space};
+use rollcall_replica::archiver::Catalog;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::wire::{ArchiveFault, MemberState};
 
 use super::Service;
 use super::write_faults::Audience;
+use crate::archive::is_in_use;
 use crate::backend::Cluster;
 use crate::health;
 
 /// The code of every fault.
-pub(super) const CODES: [&str; 8] = [
+pub(super) const CODES: [&str; 10] = [
     "storage_not_current",
     "archiving_stalled",
     "deletion_failed",
@@ -19,7 +21,11 @@ pub(super) const CODES: [&str; 8] = [
     "unreadable_objects",
     "uploads_failed",
     "archive_full",
+    BACKUP_OVERDUE,
+    LEFTOVER_BACKUPS,
 ];
+const BACKUP_OVERDUE: &str = "backup_overdue";
+const LEFTOVER_BACKUPS: &str = "leftover_backups";
 
 /// The faults that follow from the totals of the stubs.
 #[derive(Default)]
@@ -39,8 +45,8 @@ impl Service {
     ) -> Vec<ArchiveFault> {
         let database = &self.backend.state().database;
         // The storage of an archive that was turned off may be gone.
-        if !database.uses_archive() {
-            return Vec::new();
+        if !is_in_use(database, &self.context) {
+            return self.backup_fault().into_iter().collect();
         }
         let own = self.archive.storage.access().map(|it| it.is_ok());
         let is_current = |node| {
@@ -56,7 +62,25 @@ impl Service {
             unreadable: database.unreadable_objects(),
             used_up: used_up.map(|rule| audience.setting(rule, "archive_bytes")),
         };
-        describe(&up, cluster.leader, database.archive_faults(), totals)
+        let mut faults = describe(&up, cluster.leader, database.archive_faults(), totals);
+        faults.extend(self.backup_fault());
+        faults
+    }
+
+    fn backup_fault(&self) -> Option<ArchiveFault> {
+        let backups = &self.archive.backups;
+        if backups.is_overdue(&self.context) {
+            let message = "Backups are overdue, which also delays erasure; check the storage, and the leader's logs and \
+                `backup_every_s`";
+            return Some(ArchiveFault::new(BACKUP_OVERDUE.to_owned(), message.to_owned()));
+        }
+
+        let message = format!(
+            "The archive has leftover backups, which are not renewed and stop erasure; set `backup_every_s` on every \
+             server, or delete {}",
+            Catalog::path(backups.leftover()?)
+        );
+        Some(ArchiveFault::new(LEFTOVER_BACKUPS.to_owned(), message))
     }
 }
 

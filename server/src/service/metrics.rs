@@ -23,6 +23,7 @@ impl Service {
         self.add_state(&mut now);
         self.add_archive(&mut now);
         self.add_archive_faults(&mut now, &cluster);
+        self.add_backups(&mut now);
         self.add_limits(&mut now);
         webhooks::add_metrics(&mut now, &self.context.webhooks.monitor.status(&*self.backend));
         self.context.metrics.render(&now, open_metrics)
@@ -135,11 +136,25 @@ impl Service {
         add_falls(now, remaining, losses);
     }
 
+    fn add_backups(&self, now: &mut Scrape) {
+        let help = "Age of the newest periodic backup or, without one, this server's uptime, in seconds; 0 without backup_every_s";
+        let age = self.archive.backups.exposure(&self.context).unwrap_or_default();
+        now.gauge("backup_age_seconds", help, age.as_secs_f64());
+
+        let help = "Time between periodic backups, in seconds (backup_every_s); 0 if they are off";
+        now.gauge(
+            "backup_interval_seconds",
+            help,
+            self.context.config.tuning.backup_every_s.unwrap_or(0),
+        );
+    }
+
     fn add_archive_faults(&self, now: &mut Scrape, cluster: &Cluster) {
         let faults = self.archive_faults(cluster, super::write_faults::Audience::Public);
         let value = |code| (code, u64::from(faults.iter().any(|it| it.code == code)));
         let help = "1 while the status reports this fault of the archive (storage_not_current, archiving_stalled, \
-            deletion_failed, shared_folder, lost_objects, unreadable_objects, uploads_failed or archive_full), otherwise 0";
+            deletion_failed, shared_folder, lost_objects, unreadable_objects, uploads_failed, archive_full, \
+            backup_overdue or leftover_backups), otherwise 0";
         now.gauges("archive_fault", help, "fault", archive_faults::CODES.map(value));
     }
 

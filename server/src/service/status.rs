@@ -100,6 +100,7 @@ impl Service {
         .write_faults(write_faults)
         .warnings(warnings)
         .format_switch(format_switch)
+        .backup_age_ms(if is_full { self.archive.backups.age().map(millis) } else { None })
     }
 
     /// Adds the members' latencies to a status without the operator's fields.

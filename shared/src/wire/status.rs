@@ -51,6 +51,8 @@ objects! {
         pub warnings: Option<Vec<StatusWarning>>,
         /// On a gateway, the pending switch to a newer storage format. It requires the same permission as `version`.
         pub format_switch: Option<FormatSwitch>,
+        /// The age of the newest periodic backup, in milliseconds. It requires the same permission as `version`.
+        pub backup_age_ms: Option<u64>,
     }
 
     /// A switch of the gateways' storage format that has not happened yet.
@@ -97,7 +99,8 @@ objects! {
     #[non_exhaustive]
     pub struct ArchiveFault {
         /// `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder`, `lost_objects`,
-        /// `unreadable_objects`, `uploads_failed` or `archive_full`. Later versions may add codes.
+        /// `unreadable_objects`, `uploads_failed`, `archive_full`, `backup_overdue` or `leftover_backups`.
+        /// Later versions may add codes.
         pub code: String,
         /// A human-readable description, with the remedy.
         pub message: String,

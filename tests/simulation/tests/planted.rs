@@ -92,6 +92,7 @@ const FAULTS: [(Fault, Kind, u64); 100] = [
     (LoadAbandoned, Archive, 200),
     (OrphanKept, Archive, 200),
     (SweepDuringBackup, Archive, 200),
+    (SweepBeforeBackup, Archive, 200),
     (HoldIgnored, Archive, 200),
     (UnreadableAbsorbed, Archive, 200),
     (UnreadableForever, Archive, 200),

@@ -11,6 +11,7 @@ mod forbidden;
 mod import;
 mod load;
 mod mock;
+mod periodic;
 mod power_loss;
 mod recovery;
 mod refusals;

@@ -76,7 +76,7 @@ impl MockBucket {
         Store::open_with(&LOCATION.parse().unwrap(), self.variables()).unwrap()
     }
 
-    fn variables(&self) -> [(String, String); 3] {
+    pub(crate) fn variables(&self) -> [(String, String); 3] {
         // This variable takes precedence over any endpoint that a server inherits.
         let endpoint = ("AWS_ENDPOINT_URL_S3", &*format!("http://{}", self.address));
         [endpoint, ("AWS_ACCESS_KEY_ID", "rollcall"), ("AWS_SECRET_ACCESS_KEY", "hunter2")]
@@ -158,4 +158,4 @@ fn reply(status: u16, body: impl Into<Bytes>) -> Reply {
 
 type Reply = Response<Full<Bytes>>;
 
-const LOCATION: &str = "s3://bucket/path";
+pub(crate) const LOCATION: &str = "s3://bucket/path";

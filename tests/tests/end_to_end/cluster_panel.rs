@@ -2,7 +2,11 @@
 
 use std::time::Instant;
 
-use rollcall_tests::{TEST_TIMEOUT, server::Server, wire::Client};
+use rollcall_tests::{
+    TEST_TIMEOUT,
+    server::{Server, new_directory},
+    wire::Client,
+};
 use serde_json::{Value, json};
 
 use crate::end_to_end::console::Console;
@@ -51,6 +55,16 @@ async fn panel_matches_the_servers_status() {
     let requests = "return document.getElementById('load-requests').textContent.endsWith('/s')";
     page.wait_true("the rate of requests", requests).await;
     page.assert_no_console_errors().await;
+}
+
+#[tokio::test]
+async fn panel_shows_the_age_of_the_last_backup() {
+    let archive = new_directory();
+    let location = format!("--archive={}", archive.path().display());
+    let server = Server::on_disk(&[&location, "--backup-every-s=60"]);
+    let console = Console::open_as_operator("backup-age", &server).await;
+    let shows_age = format!("{FACTS}['Last backup']?.endsWith(' ago') ?? false");
+    console.page.wait_true("the backup's age", &shows_age).await;
 }
 
 #[tokio::test]

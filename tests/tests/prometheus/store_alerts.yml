@@ -116,3 +116,17 @@ tests:
         eval_time: 8m
         exp_samples:
           - { labels: '{job="busy"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'rollcall_backup_age_seconds{job="failing"}', values: 900+60x8 }
+      - { series: 'rollcall_backup_interval_seconds{job="failing"}', values: 300x8 }
+      - { series: 'rollcall_archive_fault{job="failing", fault="backup_overdue"}', values: 1x8 }
+      - { series: 'rollcall_backup_age_seconds{job="late"}', values: 300+60x8 }
+      - { series: 'rollcall_backup_interval_seconds{job="late"}', values: 300x8 }
+      - { series: 'rollcall_backup_age_seconds{job="off"}', values: 0x8 }
+      - { series: 'rollcall_backup_interval_seconds{job="off"}', values: 0x8 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing", alertname=~"Rollcall(Backup|Archive).*"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="RollcallBackupOverdue", job="failing"}', value: 1 }

@@ -141,7 +141,7 @@ async fn backup_and_recovery_pages() {
         cluster.shell_on(id, "mv data old-data").await;
     }
     let configured = |script: &str| format!("export {CONFIG}\n{script}");
-    cluster.shell_on(3, &configured(&sample("backup-and-restore", "rollcall restore"))).await;
+    cluster.shell_on(3, &configured(&sample("backup-and-restore", "rollcall restore today"))).await;
     for id in 1..=3 {
         cluster.serve(id, SERVE);
     }

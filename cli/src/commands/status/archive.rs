@@ -1,5 +1,7 @@
 //! The archive lines of `rollcall status`.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Method;
@@ -9,7 +11,7 @@ use tokio::time::timeout;
 
 use super::folders::Folders;
 use super::held::HeldRule;
-use super::{MAX_BODY_BYTES, SERVER_TIMEOUT};
+use super::{MAX_BODY_BYTES, SERVER_TIMEOUT, uptime};
 use crate::commands::client;
 use crate::output::counted;
 use crate::output::escape::Escaped;
@@ -25,6 +27,7 @@ pub(super) struct Archive {
     folders: Folders,
     held_rules: Vec<HeldRule>,
     servers: Vec<Access>,
+    backup_every_s: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -41,6 +44,7 @@ struct Access {
 struct Report {
     node: u32,
     in_use: bool,
+    backup_every_s: Option<u64>,
     location: Option<String>,
     folder: Option<String>,
     objects: u64,
@@ -70,9 +74,9 @@ pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> O
     let mut servers = join_all(others).await;
     servers.push(access(own.node, Some(&own)));
     servers.sort_by_key(|it| it.node);
-    let Report { folder, objects, bytes, folders, held_rules, .. } = own;
+    let Report { folder, objects, bytes, folders, held_rules, backup_every_s, .. } = own;
     let folders = folders.assessed();
-    Some(Archive { folder, objects, bytes, folders, held_rules, servers })
+    Some(Archive { folder, objects, bytes, folders, held_rules, servers, backup_every_s })
 }
 
 /// Describes the folders of other clusters in the archive, as far as `server` can list them.
@@ -99,8 +103,18 @@ fn access(node: u32, report: Option<&Report>) -> Access {
     }
 }
 
+/// The age of the last periodic backup, if backups are on.
+pub(super) fn backup_row(age_ms: Option<u64>, archive: Option<&Archive>) -> Option<Vec<String>> {
+    let text = match age_ms {
+        Some(age_ms) => format!("{} ago", uptime(Duration::from_millis(age_ms))),
+        None if archive?.backup_every_s.is_some() => "none yet".to_owned(),
+        None => return None,
+    };
+    Some(vec!["backup".to_owned(), text])
+}
+
 pub(super) fn rows(archive: &Archive) -> Vec<Vec<String>> {
-    let Archive { folder, objects, bytes, folders, held_rules, servers } = archive;
+    let Archive { folder, objects, bytes, folders, held_rules, servers, .. } = archive;
     let folder =
         folder.as_ref().map_or_else(|| "no folder yet".to_owned(), |it| format!("folder {it}"));
     let total = format!("{}, {bytes} bytes, {folder}", counted(*objects, "object"));

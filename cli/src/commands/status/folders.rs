@@ -33,7 +33,8 @@ impl Folders {
     }
 
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        let old = self.old_folders.iter().map(|old| old.describe() + old.warning());
+        let old =
+            self.old_folders.iter().map(|old| old.describe() + old.warning() + old.erasure_note());
         let others = self.others();
         let error = self.listing_error.iter();
         old.chain(others).chain(error.map(|error| format!("cannot list the folders: {error}")))
@@ -69,6 +70,11 @@ struct OldFolder {
     /// The date of the backup whose restore left the folder behind.
     backup_at_ms: Option<u64>,
     written_after_backup: Option<bool>,
+    #[serde(default)]
+    has_backups: bool,
+    /// Whether the cluster lacks a backup that restores without this folder.
+    #[serde(default)]
+    awaits_backup: bool,
     #[serde(skip_deserializing)]
     deletable: bool,
 }
@@ -77,9 +83,15 @@ impl OldFolder {
     /// A cluster that was restored from a backup does not need the original's folder, but the original does.
     fn assessed(self) -> Self {
         Self {
-            deletable: self.objects == 0 && self.idle_ms.is_some_and(|idle_ms| idle_ms > DAY_MS),
+            deletable: self.objects == 0
+                && !self.awaits_backup
+                && self.idle_ms.is_some_and(|idle_ms| idle_ms > DAY_MS),
             ..self
         }
+    }
+
+    const fn erasure_note(&self) -> &'static str {
+        if self.has_backups { "; it holds a backup, which erasure does not cover" } else { "" }
     }
 
     const fn warning(&self) -> &'static str {
@@ -100,6 +112,9 @@ impl OldFolder {
             _ if *objects > 0 => {
                 format!("old folder {folder} is still needed for {}", counted(*objects, "object"))
             }
+            _ if self.awaits_backup => format!(
+                "old folder {folder} is still needed until this cluster's next periodic backup"
+            ),
             _ if *deletable => format!("{unneeded} and can be deleted"),
             Some(idle) => {
                 format!(

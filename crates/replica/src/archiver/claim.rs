@@ -54,6 +54,8 @@ struct Run {
     folder: Folder,
     first: u32,
     count: u32,
+    /// The number of claims that had begun when a backup last asked for a new one.
+    outdated: u32,
 }
 
 #[derive(Debug, Default)]
@@ -90,11 +92,12 @@ impl Archiver {
     /// Takes the next step of a claim. Returns whether the storage is proven current, so that other work may start.
     pub(super) fn claim(&mut self, view: View<'_>) -> bool {
         let head = view.head();
-        // Without stubs, nothing can be lost, and the other servers do not vote.
-        let is_needed = view.has_proofs() && view.uses_archive();
+        // Without stubs or backups, nothing can be lost, and the other servers do not vote.
+        let is_needed = view.has_proofs() && self.needs_storage(view);
         let Some(folder) = head.folder.filter(|_| is_needed) else { return true };
         if self.claimer.run.is_none_or(|it| it.folder != folder) {
-            self.claimer.run = Some(Run { folder, first: self.next_random() as u32, count: 0 });
+            self.claimer.run =
+                Some(Run { folder, first: self.next_random() as u32, count: 0, outdated: 0 });
             self.claimer.began_at_ms = 0;
             self.claimer.ended_at_ms = 0;
         }
@@ -104,7 +107,7 @@ impl Archiver {
         let since_end_ms = since(self.claimer.ended_at_ms);
         let is_due = match self.claimer.retry_ms {
             Some(retry_ms) => since_end_ms >= retry_ms,
-            None if is_proven => since_begin_ms >= self.interval_ms(),
+            None if is_proven => since_begin_ms >= self.interval_ms() || self.claimer.is_outdated(),
             None => since_end_ms >= LAG_MS,
         };
         self.claimer.stage = match std::mem::take(&mut self.claimer.stage) {
@@ -120,9 +123,9 @@ impl Archiver {
     }
 
     fn begin_claim(&mut self, head: &Head, is_proven: bool) -> Stage {
-        let Run { folder, first, count } =
+        let run @ Run { folder, first, count, .. } =
             self.claimer.run.expect("the caller has started the run");
-        self.claimer.run = Some(Run { folder, first, count: count.saturating_add(1) });
+        self.claimer.run = Some(Run { count: count.saturating_add(1), ..run });
         self.claimer.began_at_ms = self.now_ms;
         let id = ObjectId { folder, round: head.round, number: first.wrapping_add(count).into() };
         // If this is a copy, a lower interval would shorten the wait after its next restart.
@@ -227,9 +230,9 @@ impl Archiver {
         let head = view.head();
         let now_ms = self.now_ms;
         let stamp_ms = self.stamp_ms();
+        let is_needed = view.has_proofs() && self.needs_storage(view);
         let claimer = &mut self.claimer;
         claimer.started_at_ms.get_or_insert(now_ms);
-        let is_needed = view.has_proofs() && view.uses_archive();
         let is_idle = matches!(claimer.stage, Stage::Idle) && claimer.retry_ms.is_none();
         let waits = is_needed && !(may_work && is_idle);
         claimer.waits_since_ms = waits.then(|| claimer.waits_since_ms.unwrap_or(now_ms));
@@ -275,6 +278,23 @@ impl Archiver {
 }
 
 impl Claimer {
+    /// Asks for a claim that begins after now.
+    pub(super) const fn renew(&mut self) {
+        if let Some(run) = &mut self.run {
+            run.outdated = run.count;
+        }
+    }
+
+    /// Whether such a claim is confirmed.
+    pub(super) fn is_renewed(&self, proof: &Proof) -> bool {
+        let Some((run, id)) = self.run.zip(proof.confirmed) else { return false };
+        (run.outdated..run.count).contains(&(id.number as u32).wrapping_sub(run.first))
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.run.is_some_and(|run| run.outdated == run.count)
+    }
+
     fn has_made(&self, id: ObjectId) -> bool {
         self.run.is_some_and(|run| (id.number as u32).wrapping_sub(run.first) < run.count)
     }

@@ -64,6 +64,13 @@ struct Garbage {
     next_sweep_ms: u64,
 }
 
+impl Sweeper {
+    /// Whether the running sweep has found a foreign object.
+    pub(super) const fn suspects_copy(&self) -> bool {
+        matches!(self.stage, Stage::Confirming(_) | Stage::Closing(_) | Stage::Leaving)
+    }
+}
+
 impl Archiver {
     /// Takes the next step of the sweep. Returns whether new jobs must wait for it.
     pub(super) fn sweep(&mut self, view: View<'_>) -> bool {
@@ -112,12 +119,14 @@ impl Archiver {
     }
 
     pub(super) fn advance_sweep(&mut self, reply: Reply) {
+        let is_sealed = matches!(reply, Reply::ListedWithSeal(_));
         self.sweeper.stage = match (std::mem::take(&mut self.sweeper.stage), reply) {
             (Stage::Starting(own), Reply::Called(Called::Done)) => {
                 self.start(Owner::Sweep, Task::List(own.folder));
                 Stage::Listing(own)
             }
-            (Stage::Listing(own), Reply::Listed(listed)) => {
+            (Stage::Listing(own), Reply::Listed(listed) | Reply::ListedWithSeal(listed)) => {
+                self.backups.is_any_sealed = is_sealed;
                 self.sweeper.has_failed = false;
                 Stage::Listed(own, listed)
             }
@@ -153,6 +162,13 @@ impl Archiver {
         self.start(Owner::Closure, Task::Get(closing_claim(folder)));
     }
 
+    /// Returns whether one of these claims seems foreign. If the log confirms that, a sweep closes the folder.
+    pub(super) fn report_foreign(&mut self, view: View<'_>, claims: &[ObjectId]) -> bool {
+        let Some(&id) = claims.iter().find(|id| view.head().is_foreign(**id)) else { return false };
+        self.start(Owner::Closure, Task::Call(Op::Foreign(id).into()));
+        true
+    }
+
     pub(super) const fn handle_closure(&mut self) {
         self.sweeper.due_at_ms = 0;
     }
@@ -165,7 +181,7 @@ impl Archiver {
         }
     }
 
-    fn report_sweep(&mut self, has_failed: bool) {
+    pub(super) fn report_sweep(&mut self, has_failed: bool) {
         if self.sweeper.reports {
             self.start(Owner::Report, Task::Call(FaultOp::Swept { has_failed }.into()));
         }
@@ -187,6 +203,12 @@ impl Archiver {
             is_named[at] = true;
         }
         let deletes = self.sweeper.noted.is_some() && self.sweeper.has_outwaited;
+        if deletes && self.backups.holds_garbage() {
+            // Noting further objects would outdate the running backup, so a slow one could never release any (A18).
+            self.sweeper.due_at_ms = self.after(self.period_ms);
+            return Stage::Idle;
+        }
+
         let noted = self.sweeper.noted.as_deref_mut().unwrap_or_default();
         noted.sort_unstable();
         let unnamed =
@@ -206,6 +228,9 @@ impl Archiver {
     }
 
     fn begin_deleting(&mut self, Garbage { noted, new, deletes, next_sweep_ms }: Garbage) -> Stage {
+        if new.iter().any(|id| !id.is_claim()) {
+            self.backups.hold_garbage();
+        }
         self.sweeper.noted = Some(new);
         self.sweeper.due_at_ms = next_sweep_ms;
         Stage::Deleting { rest: noted, in_flight: 0, has_failed: false, deletes }
@@ -235,7 +260,7 @@ impl Archiver {
                     self.sweeper.completed_at_ms = completed_at_ms.or(self.sweeper.completed_at_ms);
                     self.sweeper.stage = Stage::Idle;
                     if deletes {
-                        self.report_sweep(has_failed);
+                        self.report_sweep(has_failed || self.pruner.has_failed);
                     }
                 }
                 return;

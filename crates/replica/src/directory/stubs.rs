@@ -138,6 +138,12 @@ impl Folder {
     /// The content of a folder's marker object.
     pub const MARKER: &[u8] = b"Rollcall archive\n";
 
+    /// The folder with exactly this name, or `None` if the archiver does not write such names.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        name.parse().ok().filter(|folder: &Self| folder.to_string() == name)
+    }
+
     /// The name of the object that proves that the storage is the right one.
     #[must_use]
     pub fn marker(self) -> String {

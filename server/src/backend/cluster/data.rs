@@ -2,6 +2,8 @@
 //!
 //! The file formats belong to `rollcall-storage`.
 
+#[doc(hidden)]
+pub mod periodic;
 mod replaced;
 mod restore;
 

@@ -14,6 +14,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context as Task, Poll, Waker};
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use rollcall_replica::clock::READ_INTERVAL;
 use rollcall_replica::consensus::StopReason;
 use rollcall_replica::consensus::ids::{Lsn, PeerLink};
@@ -28,7 +30,10 @@ use crate::backend::cluster::peers::{FromPeer, Outbox, ToPeer};
 use crate::backend::cluster::published::Published;
 use crate::backend::cluster::storage::{Storage, StorageFailed};
 use crate::backend::intake::{Intake, Passed};
-use crate::backend::{BATCHES, Batch, CallPort, Offer, Shards, State, StopResult, ToShard};
+use crate::backend::{
+    BATCHES, Batch, CallPort, Offer, Shards, State, StopResult, ToShard, founding,
+};
+use crate::config::InvalidConfig;
 use crate::error::RunError;
 use crate::runtime::clock;
 use crate::runtime::timer::Timer;
@@ -80,6 +85,8 @@ pub(crate) struct Node {
     wall_ms: u64,
     /// Signals a reload of the configuration, which may change the room rules.
     access: watch::Receiver<Arc<Access>>,
+    /// The search for backups. It runs only while the replica awaits the permission to bootstrap.
+    founding: BoxFuture<'static, Result<(), InvalidConfig>>,
     /// Callers waiting for a leadership transfer to succeed or fail.
     handovers: Vec<oneshot::Sender<()>>,
     /// The channel for reporting why the replica's task stopped. `None` after that report has been sent.
@@ -102,6 +109,7 @@ enum Event {
     HandOver(oneshot::Sender<()>),
     Change(MemberChangeRequest),
     Reloaded,
+    Founding(Result<(), InvalidConfig>),
     /// A wake-up that carries no data. Either a timer fired, or a write without a session arrived, or the queue to
     /// a shard (client thread) has space again.
     Nothing,
@@ -119,8 +127,10 @@ impl Node {
     ) -> Self {
         let access = published.context.access_changes();
         replica.set_rules(access.borrow().rooms.clone());
+        let context = Arc::clone(&published.context);
         Self {
             access,
+            founding: async move { founding::check(&context.config).await }.fuse().boxed(),
             state: published.state(),
             intake: Intake::new(calls, Config::TIMEOUT),
             published,
@@ -187,6 +197,7 @@ impl Node {
                     let _ = to.send(done);
                 }
                 Event::Reloaded => self.replica.set_rules(self.access.borrow().rooms.clone()),
+                Event::Founding(verdict) => self.handle_founding(verdict),
                 Event::Nothing => {}
                 Event::ShardsExited => return,
             }
@@ -226,7 +237,17 @@ impl Node {
         let now = clock::now();
         self.stalls.handle_round_end(now);
         self.stalls.log(&self.published.context.throttled_log, &self.replica);
-        let Self { replica, storage, shards, intake, waiting, storage_failed, access, .. } = self;
+        let Self {
+            replica,
+            storage,
+            shards,
+            intake,
+            waiting,
+            storage_failed,
+            access,
+            founding,
+            ..
+        } = self;
         let behind = shards.is_behind();
         let deadlines = [replica.poll_timeout(), intake.gate.poll_timeout().filter(|_| !behind)];
         timer.set(deadlines.into_iter().flatten().fold(now + READ_INTERVAL, Instant::min));
@@ -235,6 +256,7 @@ impl Node {
             biased;
             _ = inbox.clients.recv(), if !clients_gone => Event::ClientsDrained,
             Ok(()) = access.changed() => Event::Reloaded,
+            verdict = founding, if replica.consensus().awaits_bootstrap() => Event::Founding(verdict),
             count = inbox.peers.recv_many(&mut peers, PEER_EVENTS_PER_ROUND), if !inbox.peers.is_closed() => {
                 if count == 0 { Event::Nothing } else { Event::Peers(peers) }
             }
@@ -266,6 +288,17 @@ impl Node {
         for event in events {
             self.feed_peer(now, event);
         }
+    }
+
+    fn handle_founding(&mut self, verdict: Result<(), InvalidConfig>) {
+        let Err(refusal) = verdict else {
+            return self.replica.handle(clock::now(), Input::PermitBootstrap);
+        };
+        if let Some(stopped) = self.stopped.take() {
+            // `RunError` is exhaustive, and only this variant has a free text. The receiver may have exited.
+            let _ = stopped.send(Err(RunError::Log(refusal.to_string())));
+        }
+        self.replica.handle(clock::now(), Input::Shutdown);
     }
 
     fn is_overdue(&self) -> bool {

@@ -23,7 +23,7 @@ use super::download::{self, Aborted, Parts};
 use super::error::ApiError;
 use super::exchange::{Exchange, Operator};
 use super::query::Query;
-use crate::archive::Folders;
+use crate::archive::{Folders, is_in_use};
 use crate::logs::AUDIT;
 use crate::net::reply::{Reply, json_text, text};
 use crate::runtime::clock;
@@ -38,20 +38,21 @@ pub(super) async fn status(exchange: Exchange) -> Reply {
     let (status, auditor) = (database.archive_status(), &Auditor::new(service, &database));
     let check = |folder: Folder| auditor.probe(folder);
     let folders = Folders::within(PROBE_TIMEOUT, &service.context);
-    let old = join_all(status.old_folders.iter().map(|old| folders.old(*old)));
+    let old = folders.old(&status);
     let others = folders.others(&*service.backend);
     let (access, old, others) = tokio::join!(join_all(status.folder.map(check)), old, others);
     let store = service.context.archive.as_ref();
     let held = database.held_rules(service.context.node(), &service.context.access().rooms);
     let body = json!({
         "node": service.context.node().0,
-        "in_use": database.uses_archive(),
+        "in_use": is_in_use(&database, &service.context),
+        "backup_every_s": service.context.config.tuning.backup_every_s,
         "location": store.map(|it| it.location().map_or_else(|| "memory".to_owned(), ToString::to_string)),
         "folder": status.folder.map(|it| it.to_string()),
         "objects": status.objects,
         "bytes": status.bytes,
         "error": access.into_iter().find_map(Result::err),
-        "old_folders": old.iter().flatten().collect::<Vec<_>>(),
+        "old_folders": old,
         "other_folders": others.as_deref().unwrap_or_default(),
         "listing_error": others.as_ref().err().map(ToString::to_string),
         "held_rules": held.iter().map(crate::archive::rules::to_json).collect::<Vec<_>>(),

@@ -55,7 +55,8 @@ async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
     }
     let context = &service.context;
     if let MemberChange::Add(_, url) | MemberChange::Move(_, url) = &change
-        && (context.access().rooms.has_archive() || service.backend.state().database.uses_archive())
+        && (archive::is_needed(&context.config, &context.access().rooms)
+            || service.backend.state().database.uses_archive())
     {
         // The check looks at the data directory, whose disk may hang.
         let context = Arc::clone(context);

@@ -4,6 +4,7 @@
 //! Most runs have one log and no consensus. To the archive, an election or a partition is a call that fails, or that
 //! arrives late from a paused archiver, and those are injected directly. Other runs commit their log on a simulated
 //! cluster (`servers`), or measure what healthy storage costs (`steady`). Some seeds add a run with `erasures`.
+//! A seventh have `periodic` backups.
 
 mod backups;
 mod claims;
@@ -14,6 +15,7 @@ mod fairness;
 mod log;
 mod mistakes;
 mod pages;
+mod periodic;
 mod reads;
 mod servers;
 mod steady;
@@ -74,6 +76,8 @@ struct World {
     scheduled: u64,
     waiting: Vec<Waiting>,
     backup: Option<Backup>,
+    /// Set if the run has periodic backups.
+    periodic: Option<periodic::Periodic>,
     /// The last state of the previous incarnation, which may still be serving reads.
     predecessor: Option<Database>,
     image: Option<mistakes::Image>,
@@ -115,6 +119,7 @@ fn run_world(seed: u64, logged: bool, scenario: fn(&mut World) -> Outcome) -> Ru
         scheduled: 0,
         waiting: Vec::new(),
         backup: None,
+        periodic: periodic::Periodic::of(seed),
         predecessor: None,
         image: None,
         trace: Trace::new(),
@@ -167,7 +172,8 @@ impl World {
             self.require("the archive empties", |it| !it.database().uses_archive())?;
         }
         self.finish()?;
-        claims::run(&mut self.random).map_err(|what| self.failure(claims::PROPERTY, what))
+        claims::run(&mut self.random, self.periodic.is_some())
+            .map_err(|what| self.failure(claims::PROPERTY, what))
     }
 
     fn tick(&mut self) -> Outcome {
@@ -217,6 +223,7 @@ impl World {
         (self.is_faulty, self.outage_until_ms, self.edited_uploads) = (false, 0, 0);
         self.note(|| "the faults end".to_owned());
         self.cold.clear();
+        self.resume_backups();
         self.run_for(storage::LATE_MS)?;
         self.require_no_flags()?;
         self.release_pins()?;
@@ -238,6 +245,7 @@ impl World {
         self.finish_writes()?;
         self.read_longest_pages()?;
         self.check_erasure()?;
+        self.check_last_backup()?;
         self.check_all_rooms()
     }
 

@@ -276,6 +276,7 @@ impl World {
                 Reply::Done
             }
             Task::Delete(name) => self.bucket.remove(&name).map_or(Reply::Missing, |_| Reply::Done),
+            Task::Backup(_) => unreachable!("backups are off"),
             Task::List(folder) => {
                 let stored = self.bucket.keys().filter_map(|name| ObjectId::parse(name));
                 Reply::Listed(stored.filter(|id| id.folder == folder).collect())

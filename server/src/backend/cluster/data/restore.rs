@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use rollcall_archive::{Error, Listed, Location, Store, with_retries};
 use rollcall_replica::Directory;
-use rollcall_replica::archive::Folder;
+use rollcall_replica::archive::{Folder, ObjectId};
 use rollcall_storage::Folder as _;
 use rollcall_storage::backup::{self, Backup};
 use tokio::sync::mpsc as async_mpsc;
@@ -55,20 +55,33 @@ pub fn restore_with_archive(
                     target.insert((lock_empty(data_dir)?, Uploads::start(&location)?))
                 }
             };
-            uploads.put(id.in_folder(uploads.folder).to_string(), bytes)?;
+            uploads.copy(id, bytes)?;
         }
         Ok(())
     })?;
-    let (mut head, mut directory) = reader.finish().map_err(DataError::Backup)?;
+    let (mut head, directory) = reader.finish().map_err(DataError::Backup)?;
     head.next_number = choose_next_number(&head, &directory, next_number)?;
     let objects = directory.database().archive_status().objects;
-    let (locked, mut uploads) = match target {
+    let (locked, uploads) = match target {
         Some((locked, uploads)) => (locked, Some(uploads)),
         None if objects > 0 && archive.is_none() && !exists(&location) => {
             return Err(DataError::Io(name.into(), io::Error::other(OBJECTS_ELSEWHERE)));
         }
         None => (lock_empty(data_dir)?, None),
     };
+    install(&locked, &head, directory, location, uploads)
+}
+
+/// Completes the uploads, and writes the state into the data directory.
+pub(super) fn install(
+    locked: &DiskFolder,
+    head: &Backup,
+    mut directory: Directory,
+    location: Location,
+    mut uploads: Option<Uploads>,
+) -> Result<(Restored, Option<RestoredArchive>), DataError> {
+    let data_dir = locked.path();
+    let objects = directory.database().archive_status().objects;
     if let Some(uploads) = &mut uploads {
         uploads.wait_until(0, 0)?;
         directory = directory.into_folder(uploads.folder);
@@ -78,7 +91,7 @@ pub fn restore_with_archive(
         getrandom::u64().map_err(|it| DataError::Io(data_dir.into(), io::Error::other(it)))?;
     // A failure from here on may still leave a restored state, so the objects must stay.
     let folder = uploads.map(|uploads| uploads.keep().to_string());
-    backup::restore(&locked, salt, &head, directory)
+    backup::restore(locked, salt, head, directory)
         .map_err(|why| DataError::Refused(data_dir.to_owned(), why.into()))?;
     let archive = (objects > 0).then_some(RestoredArchive { location, objects, folder });
     Ok((Restored { users, revision, next_number: head.next_number }, archive))
@@ -88,7 +101,7 @@ fn exists(location: &Location) -> bool {
     location.as_directory().is_some_and(Path::is_dir)
 }
 
-fn choose_next_number(
+pub(super) fn choose_next_number(
     head: &Backup,
     directory: &Directory,
     requested: Option<u64>,
@@ -101,14 +114,14 @@ fn choose_next_number(
     }
 }
 
-fn lock_empty(data_dir: &Path) -> Result<DiskFolder, DataError> {
+pub(super) fn lock_empty(data_dir: &Path) -> Result<DiskFolder, DataError> {
     let locked = lock_folder(data_dir).map_err(DataError::Folder)?;
     let names = locked.names().map_err(|why| DataError::Io(data_dir.to_owned(), why))?;
     backup::is_empty(&names).then_some(locked).ok_or_else(|| DataError::Taken(data_dir.to_owned()))
 }
 
 /// Concurrent uploads into a new folder, for a caller that blocks. Dropping this deletes the folder, unless it is kept.
-struct Uploads {
+pub(super) struct Uploads {
     location: String,
     folder: Folder,
     requests: async_mpsc::Sender<Request>,
@@ -125,7 +138,7 @@ enum Request {
 }
 
 impl Uploads {
-    fn start(location: &Location) -> Result<Self, DataError> {
+    pub(super) fn start(location: &Location) -> Result<Self, DataError> {
         let failed =
             |cause: String| DataError::Io(location.to_string().into(), io::Error::other(cause));
         let store = Store::open(location).map_err(|it| failed(format!("the archive {it}")))?;
@@ -147,6 +160,11 @@ impl Uploads {
         uploads.put(folder.marker(), Folder::MARKER.to_vec())?;
         uploads.wait_until(0, 0)?;
         Ok(uploads)
+    }
+
+    /// Stores an object under the same name in the new folder.
+    pub(super) fn copy(&mut self, id: ObjectId, bytes: Vec<u8>) -> Result<(), DataError> {
+        self.put(id.in_folder(self.folder).to_string(), bytes)
     }
 
     fn put(&mut self, name: String, bytes: Vec<u8>) -> Result<(), DataError> {

@@ -61,6 +61,7 @@ impl World {
             copied.into_iter().map(|(id, bytes)| (id.in_folder(folder).to_string(), bytes));
         self.objects = copied.chain([(folder.marker(), Folder::MARKER.to_vec())]).collect();
         log.actual = log.actual.into_folder(folder);
+        self.forget_backups();
         self.predecessor = None;
         self.start_incarnation(log)
     }

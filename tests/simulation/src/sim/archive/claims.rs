@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_replica::archive::ObjectId;
-use rollcall_replica::archiver::{Archiver, Notice, Reply, Servers, Task, TaskId, Voter};
+use rollcall_replica::archiver::{Archiver, Catalog, Notice, Reply, Servers, Task, TaskId, Voter};
 use rollcall_replica::command::{
     Call, CallId, Called, Command, Commit, EntryId, Mutation, Submitted,
 };
@@ -15,7 +15,7 @@ use rollcall_replica::{Database, Directory, Format, Rule, Rules};
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::meta::Data;
 
-use super::START_MS;
+use super::{START_MS, periodic};
 use crate::random::Random;
 
 pub(super) const PROPERTY: &str = "a stale bucket and a running copy destroy nothing";
@@ -27,6 +27,7 @@ struct Site<'a> {
     random: &'a mut Random,
     now_ms: u64,
     buckets: [Bucket; 2],
+    backup_every: Option<Duration>,
 }
 
 struct Cluster {
@@ -42,8 +43,9 @@ struct Cluster {
     delayed: Vec<(TaskId, Task)>,
 }
 
-pub(super) fn run(random: &mut Random) -> Result<(), String> {
-    let mut site = Site { random, now_ms: START_MS, buckets: Default::default() };
+pub(super) fn run(random: &mut Random, takes_backups: bool) -> Result<(), String> {
+    let backup_every = takes_backups.then_some(Duration::from_secs(10));
+    let mut site = Site { random, now_ms: START_MS, buckets: Default::default(), backup_every };
     let mut cluster = Cluster::new(&mut site);
     for _ in 0..site.random.between(20, 40) {
         site.now_ms += TICK_MS;
@@ -93,7 +95,18 @@ fn run_copy(mut site: Site<'_>, mut original: Cluster) -> Result<(), String> {
             copy.elect(&mut site);
         }
         original.tick(&mut site);
+        let seals = |site: &Site<'_>| -> Vec<_> {
+            shared
+                .map(|folder| {
+                    Catalog::of(folder, periodic::names(&site.buckets[0], folder)).seals().collect()
+                })
+                .unwrap_or_default()
+        };
+        let before = seals(&site);
         copy.tick(&mut site);
+        if !before.iter().all(|seal| site.buckets[0].contains_key(&seal.name())) {
+            return Err("the copy has deleted a backup in the shared folder".to_owned());
+        }
         original.check(&site.buckets[0])?;
         let has_left = |it: &Cluster| it.directory.database().archive_status().folder != shared;
         if has_left(&original) && has_left(&copy) {
@@ -112,7 +125,8 @@ impl Cluster {
             down: None,
             leader: 0,
             erase_within_s,
-            archiver: Archiver::new(site.random.any(), Duration::from_secs(erase_within_s)),
+            archiver: Archiver::new(site.random.any(), Duration::from_secs(erase_within_s))
+                .with_backups(site.backup_every),
             delayed: Vec::new(),
         };
         let rule = Rule {
@@ -130,7 +144,8 @@ impl Cluster {
     fn elect(&mut self, site: &mut Site<'_>) {
         let mut next = (1..).map(|it| (self.leader + it) % self.servers.len());
         self.leader = next.find(|it| Some(*it) != self.down).expect("a server is up");
-        self.archiver = Archiver::new(site.random.any(), Duration::from_secs(self.erase_within_s));
+        self.archiver = Archiver::new(site.random.any(), Duration::from_secs(self.erase_within_s))
+            .with_backups(site.backup_every);
         self.delayed.clear();
     }
 
@@ -192,6 +207,7 @@ impl Cluster {
                 let stored = bucket.keys().filter_map(|name| ObjectId::parse(name));
                 Reply::Listed(stored.filter(|id| id.folder == folder).collect())
             }
+            Task::Backup(task) => periodic::execute(task, bucket, &self.directory, site.now_ms),
             Task::Call(call) => Reply::Called(self.call(call, site.now_ms)),
         };
         self.archiver.handle(id, reply);

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use rollcall_replica::Format;
-use rollcall_replica::archive::{Kind, ObjectId};
+use rollcall_replica::archive::Kind;
 use rollcall_replica::command::Called;
 use rollcall_shared::id::Revision;
 use rollcall_shared::meta::Data;
@@ -77,7 +77,7 @@ impl World {
         }
         let folder = self.database().archive_status().folder;
         for (name, bytes) in &self.objects {
-            if ObjectId::parse(name).is_some_and(|id| Some(id.folder) == folder)
+            if folder.is_some_and(|folder| name.starts_with(&folder.to_string()))
                 && let Some(content) = contents(bytes).find(|it| !retained.contains(it))
             {
                 return Err(self.failure(ERASURE, format!("{name} holds {content:?}")));

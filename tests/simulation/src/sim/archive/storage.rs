@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use rollcall_replica::Database;
+use rollcall_replica::Directory;
 use rollcall_replica::archive::ObjectId;
 use rollcall_replica::archiver::{Archiver, Notice, Reply, Task, TaskId};
 
 use super::reads::OBJECTS;
 use super::servers::{Caller, Term};
-use super::{ERASE_WITHIN_MS, World};
+use super::{ERASE_WITHIN_MS, World, periodic};
 use crate::sim::{Count, Failure, Outcome};
 
 /// A server that was elected, and may not know yet that its term is over.
@@ -18,7 +18,7 @@ pub(super) struct Process {
     /// The leader that runs the archiver, if the run has a cluster.
     pub(super) host: Option<Term>,
     /// The last state that the server has published.
-    database: Database,
+    pub(super) directory: Directory,
     paused_until_ms: u64,
     stops_at_ms: u64,
 }
@@ -43,10 +43,11 @@ impl World {
 
     pub(super) fn start_archiver(&mut self, host: Option<Term>) {
         let archiver = Archiver::new(self.random.any(), Duration::from_millis(ERASE_WITHIN_MS));
-        let database = self.database().for_readers();
+        let archiver = archiver.with_backups(self.next_backup_interval());
+        let directory = self.log.actual.clone();
         self.scheduled += 1;
         let process =
-            Process { archiver, host, database, paused_until_ms: 0, stops_at_ms: u64::MAX };
+            Process { archiver, host, directory, paused_until_ms: 0, stops_at_ms: u64::MAX };
         self.archivers.insert(self.scheduled, process);
     }
 
@@ -91,11 +92,12 @@ impl World {
         if let Some((servers, host)) = self.servers.as_ref().zip(process.host) {
             let Some(replica) = servers.awake(host) else { return Ok(()) };
             process.archiver.set_servers(servers.voters(host));
-            process.database = replica.database().for_readers();
+            process.directory = replica.directory().clone();
         } else if !is_lagging && process.stops_at_ms == u64::MAX {
-            process.database = self.log.actual.database().for_readers();
+            process.directory = self.log.actual.clone();
         }
-        let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &process.database));
+        let database = process.directory.database().for_readers();
+        let tasks = std::iter::from_fn(|| process.archiver.poll(self.now_ms, &database));
         let tasks: Vec<_> = tasks.collect();
         // An outdated archiver may miss objects that were swept, but must not take its successor for a copy.
         let notices: Vec<_> = std::iter::from_fn(|| process.archiver.poll_notice()).collect();
@@ -157,7 +159,8 @@ impl World {
                 }
             }
             Due::Request(task, sender) => {
-                let (reply, delay_ms) = (self.execute(task)?, self.delay_ms());
+                let (reply, delay_ms) =
+                    (self.execute(task, sender.map(|(term, _)| term))?, self.delay_ms());
                 if let Some((term, id)) = sender {
                     self.schedule(delay_ms, Due::Reply(term, id, reply));
                 }
@@ -174,7 +177,7 @@ impl World {
         Ok(())
     }
 
-    fn execute(&mut self, task: Task) -> Result<Reply, Failure> {
+    fn execute(&mut self, task: Task, term: Option<u64>) -> Result<Reply, Failure> {
         Ok(match task {
             Task::Get(name) => {
                 let bytes = self.objects.get(&name).cloned();
@@ -193,19 +196,28 @@ impl World {
                 if self.objects.insert(name.clone(), bytes.clone()).is_some_and(|it| it != bytes) {
                     return Err(self.failure(OBJECTS, format!("{name} was overwritten")));
                 }
+                self.check_newest_backup(&name)?;
                 Reply::Done
             }
             Task::Delete(name) => {
                 self.note(|| format!("delete {name}"));
                 self.count(Count::Swept);
                 self.objects.remove(&name);
-                self.check_unreferenced(&name)?;
+                if !periodic::is_backup(&name) {
+                    self.check_unreferenced(&name)?;
+                }
+                self.check_newest_backup(&name)?;
                 Reply::Done
             }
             Task::List(folder) => {
                 let stored = self.objects.keys().filter_map(|name| ObjectId::parse(name));
-                Reply::Listed(stored.filter(|id| id.folder == folder).collect())
+                Reply::listed(
+                    folder,
+                    stored.filter(|id| id.folder == folder).collect(),
+                    periodic::names(&self.objects, folder),
+                )
             }
+            Task::Backup(task) => self.execute_for_backup(task, term),
             Task::Call(call) => {
                 let called = self.call(call)?;
                 self.upgrade_in_load()?;

@@ -74,6 +74,7 @@ impl Rig {
             }
             Task::Put(name, bytes) => _ = self.objects.insert(name, bytes),
             Task::Delete(name) => _ = self.objects.remove(&name),
+            Task::Backup(_) => unreachable!("backups are off"),
             Task::List(_) => {
                 let ids = self.objects.keys().filter_map(|name| ObjectId::parse(name));
                 return Reply::Listed(ids.collect());

@@ -61,6 +61,7 @@ impl Storage {
                     store.delete(&name).await.unwrap();
                     Reply::Done
                 }
+                Task::Backup(_) => unreachable!("backups are off"),
                 Task::List(_) => {
                     Reply::Listed(self.sizes.keys().filter_map(|it| ObjectId::parse(it)).collect())
                 }

@@ -1,0 +1,129 @@
+//! `rollcall restore LOCATION`: chooses, describes and restores a periodic backup.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use rollcall_server::config::ArchiveLocation;
+use rollcall_server::data::periodic::{Candidate, Loaded, Source, Target};
+
+use super::Restore;
+use crate::commands::signals::on_signal;
+use crate::commands::status::uptime;
+use crate::output;
+use crate::output::counted;
+use crate::output::failure::Failure;
+use crate::output::progress::Progress;
+
+pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Failure> {
+    let source = Source::open(location, crate::current_thread()?).map_err(refused)?;
+    let candidates = source.candidates().map_err(refused)?;
+    let chosen = choose(location, &candidates, args.folder.as_deref())?;
+    let loaded = source.load(chosen).map_err(refused)?;
+    describe(chosen, &loaded)?;
+    for doubt in source.doubts(chosen).map_err(refused)? {
+        output::stderr_line(format_args!("warning: {doubt}"));
+    }
+
+    let archive = args.archive.as_ref().unwrap_or(location);
+    let open = || Target::open(&loaded, &args.data_dir(), args.id, args.next_number, archive);
+    let mut target = (!args.check).then(open).transpose().map_err(refused)?;
+    let lost = verify(&source, &loaded, target.as_mut())?;
+    let loss = format!("the backup lacks {}", counted(lost, "archived object"));
+    if lost > 0 && !args.allow_missing {
+        return Err(refused(format!(
+            "{loss}, and nothing was restored; use the bucket's versioning, or restore the rest with --allow-missing"
+        )));
+    }
+
+    let Some(target) = target else {
+        return output::line("the backup is whole; nothing was written");
+    };
+    let (restored, archive) = target.finish(loaded).map_err(refused)?;
+    if lost > 0 {
+        output::stderr_line(format_args!(
+            "warning: {loss}; after the start, run `rollcall archive verify`, then `recover` or `discard`"
+        ));
+    }
+    args.report(restored, archive)?;
+    output::line("then repeat the revocations, deletions and erasures since the backup")
+}
+
+fn choose<'a>(
+    location: &ArchiveLocation,
+    candidates: &'a [Candidate],
+    wanted: Option<&str>,
+) -> Result<&'a Candidate, Failure> {
+    let problem = match (candidates, wanted) {
+        ([], _) => {
+            return Err(refused(format!(
+                "{location} has no backups; pass a backup file, or the exact `archive` of a server with `backup_every_s`"
+            )));
+        }
+        ([only], None) => return Ok(only),
+        (_, None) => "backups in several folders".to_owned(),
+        (_, Some(wanted)) => match candidates.iter().find(|candidate| candidate.folder() == wanted)
+        {
+            Some(candidate) => return Ok(candidate),
+            None => format!("no backup in folder {wanted:?}"),
+        },
+    };
+
+    for candidate in candidates {
+        output::stderr_line(title(candidate, candidate.taken_at_ms()));
+    }
+    Err(Failure::Usage(format!(
+        "{location} has {problem}; choose one of those above with --folder, and add --check to see its contents"
+    )))
+}
+
+fn describe(chosen: &Candidate, loaded: &Loaded) -> Result<(), Failure> {
+    let contents = loaded.contents();
+    output::line(format_args!(
+        "{}, with {}, {} and {}",
+        title(chosen, contents.taken_at_ms),
+        counted(contents.messages, "message"),
+        counted(contents.entries, "state key"),
+        counted(contents.objects, "archived object")
+    ))
+}
+
+fn title(candidate: &Candidate, taken_at_ms: u64) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(taken_at_ms.min(LAST_DATE_MS));
+    let age = uptime(time.elapsed().unwrap_or_default());
+    format!(
+        "folder {}: backup of {} ({age} ago)",
+        candidate.folder(),
+        humantime::format_rfc3339_seconds(time)
+    )
+}
+
+/// Prints the lost objects, and returns their number.
+fn verify(source: &Source, loaded: &Loaded, target: Option<&mut Target>) -> Result<usize, Failure> {
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_interrupted);
+    on_signal(move || flag.store(true, Ordering::Relaxed))?;
+
+    let total = loaded.contents().objects;
+    let mut progress = Progress::new();
+    let mut lost = 0;
+    for (done, result) in (1..).zip(source.verify(loaded, target)) {
+        if is_interrupted.load(Ordering::Relaxed) {
+            return Err(refused("interrupted; nothing was restored"));
+        }
+        if let Some(defect) = result.map_err(refused)? {
+            progress.clear();
+            output::stderr_line(defect);
+            lost += 1;
+        }
+        progress.show(format_args!("verified {done} of {total} objects"));
+    }
+    Ok(lost)
+}
+
+fn refused(cause: impl ToString) -> Failure {
+    Failure::Refused(cause.to_string())
+}
+
+/// The end of the year 9999, beyond which no date can be formatted.
+const LAST_DATE_MS: u64 = 253_402_300_799_000;

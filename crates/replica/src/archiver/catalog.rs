@@ -1,0 +1,131 @@
+//! The names of periodic backups, and what a listing of them says. Later releases must be able to parse these names.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::archive::Folder;
+use crate::consensus::ids::Index;
+
+/// Identifies a backup. Those of one folder are ordered by their log index, so the field order matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupId {
+    /// The folder that holds the backup.
+    pub folder: Folder,
+    /// The last log entry that the backup includes.
+    pub index: Index,
+    /// When the state was copied, in Unix milliseconds.
+    pub taken_at_ms: u64,
+    pub(super) number: u64,
+}
+
+/// An empty object that is stored after all parts of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Seal {
+    /// The sealed backup.
+    pub id: BackupId,
+    pub(super) parts: u32,
+    /// How many of the backup's archived objects are in other folders.
+    pub old_objects: usize,
+}
+
+/// An object that belongs to a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum File {
+    Part(BackupId, u32),
+    Seal(Seal),
+}
+
+/// The backups in a listing of one folder.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog(BTreeSet<File>);
+
+impl Catalog {
+    /// The subfolder that holds the backups of `folder`.
+    #[must_use]
+    pub fn path(folder: Folder) -> String {
+        format!("{folder}/backups")
+    }
+
+    /// Ignores the names that belong to no backup of `folder`.
+    pub fn of<'a>(folder: Folder, names: impl IntoIterator<Item = &'a String>) -> Self {
+        Self(names.into_iter().filter_map(|name| File::parse(folder, name)).collect())
+    }
+
+    /// Whether there is not even a part of a backup.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The highest backup that has its seal and all its parts.
+    #[must_use]
+    pub fn newest(&self) -> Option<Seal> {
+        self.seals().find(|seal| self.is_complete(*seal))
+    }
+
+    /// The seals from the highest down, including those whose parts are missing.
+    pub fn seals(&self) -> impl Iterator<Item = Seal> {
+        self.0.iter().rev().filter_map(|file| match file {
+            File::Seal(seal) => Some(*seal),
+            File::Part(..) => None,
+        })
+    }
+
+    pub(super) fn is_complete(&self, seal: Seal) -> bool {
+        let has_part = |number| self.0.contains(&File::Part(seal.id, number));
+        self.0.contains(&File::Seal(seal)) && (0..seal.parts).all(has_part)
+    }
+
+    /// The files of all backups below the newest, with the seals last.
+    pub(super) fn replaced(&self) -> Vec<File> {
+        let Some(kept) = self.newest() else { return Vec::new() };
+        self.0.iter().copied().filter(|file| file.id() < kept.id).collect()
+    }
+}
+
+impl Seal {
+    /// The name of the seal itself.
+    #[must_use]
+    pub fn name(self) -> String {
+        File::Seal(self).to_string()
+    }
+
+    /// The names of the parts, whose concatenation is a backup file.
+    pub fn part_names(self) -> impl Iterator<Item = String> {
+        (0..self.parts).map(move |number| File::Part(self.id, number).to_string())
+    }
+}
+
+impl File {
+    fn parse(folder: Folder, name: &str) -> Option<Self> {
+        let mut fields = name.rsplit_once("/backups/")?.1.split(['-', '.']);
+        let index = Index(fields.next()?.parse().ok()?);
+        let taken_at_ms = fields.next()?.parse().ok()?;
+        let number = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let id = BackupId { folder, index, taken_at_ms, number };
+
+        let count = fields.next()?.parse().ok()?;
+        let file = match fields.next()? {
+            "part" => Self::Part(id, count),
+            old => Self::Seal(Seal { id, parts: count, old_objects: old.parse().ok()? }),
+        };
+        (file.to_string() == name).then_some(file)
+    }
+
+    pub(super) const fn id(self) -> BackupId {
+        match self {
+            Self::Part(id, _) | Self::Seal(Seal { id, .. }) => id,
+        }
+    }
+}
+
+impl fmt::Display for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let BackupId { folder, index, taken_at_ms, number } = self.id();
+        write!(f, "{}/{:020}-{taken_at_ms}-{number:016x}", Catalog::path(folder), index.0)?;
+        match self {
+            Self::Part(_, part) => write!(f, ".{part:06}.part"),
+            Self::Seal(seal) => write!(f, ".{}-{}.seal", seal.parts, seal.old_objects),
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Reads, checks and restores a periodic backup. It is for the `rollcall` command, and no stable API.
+//!
+//! The source is only read, because its cluster may still run. For the same reason, a restore copies the objects.
+
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use rollcall_archive::{Error, Location, Store, with_retries};
+use rollcall_replica::Directory;
+use rollcall_replica::archive::{Archived, Folder, Kind, ObjectId};
+use rollcall_replica::archiver::Seal;
+use rollcall_shared::id::NodeId;
+use rollcall_storage::backup::{Backup, Reader};
+use tokio::runtime::Runtime;
+
+use super::restore::{Uploads, choose_next_number, install, lock_empty};
+use super::{DataError, Restored, RestoredArchive};
+use crate::backend::folder::{DiskFolder, lock_folder};
+use crate::stored_backups;
+
+/// An archive's location, for a caller that blocks.
+pub struct Source {
+    location: Location,
+    store: Store,
+    runtime: Runtime,
+}
+
+/// A folder that has backups.
+pub struct Candidate(Seal);
+
+/// A backup whose state has been read and verified.
+pub struct Loaded {
+    head: Backup,
+    directory: Directory,
+}
+
+/// What a backup holds, in memory and in its objects.
+#[non_exhaustive]
+pub struct Contents {
+    pub taken_at_ms: u64,
+    pub messages: usize,
+    pub entries: usize,
+    pub objects: usize,
+}
+
+/// An empty data directory that is being restored. Dropping it deletes the copied objects.
+pub struct Target {
+    locked: DiskFolder,
+    location: Location,
+    next_number: Option<u64>,
+    uploads: Option<Uploads>,
+}
+
+impl Source {
+    pub fn open(location: &Location, runtime: Runtime) -> Result<Self, DataError> {
+        let store = Store::open(location)
+            .map_err(|error| failure(location, format!("the archive {error}")))?;
+        Ok(Self { location: location.clone(), store, runtime })
+    }
+
+    /// The folders that have backups, the most recent first.
+    pub fn candidates(&self) -> Result<Vec<Candidate>, DataError> {
+        Ok(self.wait(stored_backups::find(&self.store))?.into_iter().map(Candidate).collect())
+    }
+
+    /// Reads a folder's newest backup. It never falls back to a lower one, which would hide a loss.
+    pub fn load(&self, candidate: &Candidate) -> Result<Loaded, DataError> {
+        let mut seal = candidate.0;
+        for _ in 0..LOAD_ATTEMPTS {
+            if let Some(loaded) = self.read_parts(seal)? {
+                return Ok(loaded);
+            }
+            // A running cluster may just have replaced the backup.
+            let catalog = self.wait(stored_backups::catalog(&self.store, seal.id.folder))?;
+            let Some(newer) = catalog.seals().find(|other| *other > seal) else { break };
+            seal = newer;
+        }
+        let cause = format!(
+            "a part of the backup {} is missing; stop its cluster if that is running, recover the part from the \
+             bucket's versioning, or move that seal away if the folder has an earlier one",
+            seal.name()
+        );
+        Err(failure(&self.location, cause))
+    }
+
+    /// `None` if a part is missing.
+    fn read_parts(&self, seal: Seal) -> Result<Option<Loaded>, DataError> {
+        let mut reader = Reader::new(&format!("the backup in folder {}", seal.id.folder));
+        for name in seal.part_names() {
+            let Some(part) = self.wait(self.read(&name))? else { return Ok(None) };
+            reader.push(&part).map_err(DataError::Backup)?;
+        }
+        let (head, directory) = reader.finish().map_err(DataError::Backup)?;
+        Ok(Some(Loaded { head, directory }))
+    }
+
+    /// Why a folder's backup may not be the last state of the lost cluster.
+    pub fn doubts(&self, candidate: &Candidate) -> Result<Vec<String>, DataError> {
+        let own = candidate.0.id.folder;
+        let mut doubts = Vec::new();
+        for folder in self.wait(self.store.folders())?.iter().filter_map(|name| Folder::parse(name))
+        {
+            let listed = self.wait(self.store.list_top(&folder.to_string()))?;
+            let mut claims = listed
+                .iter()
+                .filter_map(|object| Some((ObjectId::parse(&object.name)?, object.modified_ms)));
+            if folder == own && claims.any(|(claim, _)| claim.round == u32::MAX) {
+                doubts.push(format!("two clusters have shared folder {folder}, and either may have written this backup"));
+            } else if folder != own && claims.any(|(_, at_ms)| at_ms > candidate.taken_at_ms()) {
+                doubts.push(format!("a cluster has used folder {folder} since this backup, and may have had newer data"));
+            }
+        }
+        Ok(doubts)
+    }
+
+    /// Reads and checks every object, and copies it to `target`. Yields a description for each one that is lost.
+    pub fn verify<'a>(
+        &'a self,
+        loaded: &'a Loaded,
+        mut target: Option<&'a mut Target>,
+    ) -> impl Iterator<Item = Result<Option<String>, DataError>> {
+        let database = loaded.directory.database();
+        let largest = database.archived().map(|stub| stub.size()).fold(1, u64::max);
+        let at_once = (READ_BYTES / largest).clamp(1, READS) as usize;
+        let read =
+            move |stub: Archived| async move { (self.read(&stub.id().to_string()).await, stub) };
+        let mut reads =
+            Box::pin(stream::iter(database.archived()).map(read).buffer_unordered(at_once));
+
+        std::iter::from_fn(move || self.runtime.block_on(reads.next())).map(move |(read, stub)| {
+            let defect = match read.map_err(|error| failure(&self.location, error))? {
+                None => "missing",
+                Some(bytes) if stub.check(&bytes).is_err() => "corrupt",
+                Some(bytes) => {
+                    if let Some(uploads) =
+                        target.as_mut().and_then(|target| target.uploads.as_mut())
+                    {
+                        uploads.copy(stub.id(), bytes.into())?;
+                    }
+                    return Ok(None);
+                }
+            };
+            Ok(Some(format!("object {} of room {:?} is {defect}", stub.id(), stub.room.as_str())))
+        })
+    }
+
+    /// `None` if the object does not exist. Some storage refuses the read of such an object, so a listing decides.
+    async fn read(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        let error = match with_retries(|| self.store.get(name)).await {
+            Ok(bytes) => return Ok(Some(bytes)),
+            Err(Error::Missing) => return Ok(None),
+            Err(error) => error,
+        };
+        let (parent, _) = name.rsplit_once('/').expect("an object is in a folder");
+        let exists = self.store.list_top(parent).await?.iter().any(|object| object.name == name);
+        if exists { Err(error) } else { Ok(None) }
+    }
+
+    fn wait<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, DataError> {
+        self.runtime.block_on(request).map_err(|error| failure(&self.location, error))
+    }
+}
+
+impl Candidate {
+    #[must_use]
+    pub fn folder(&self) -> String {
+        self.0.id.folder.to_string()
+    }
+
+    #[must_use]
+    pub const fn taken_at_ms(&self) -> u64 {
+        self.0.id.taken_at_ms
+    }
+}
+
+impl Loaded {
+    #[must_use]
+    pub fn contents(&self) -> Contents {
+        let database = self.directory.database();
+        let archived = |kind| -> usize {
+            database.archived().filter(|stub| stub.kind == kind).map(|stub| stub.items()).sum()
+        };
+        Contents {
+            taken_at_ms: self.head.taken_at,
+            messages: database.messages().len() + archived(Kind::Messages),
+            entries: database.state().len() + archived(Kind::State),
+            objects: database.archive_status().objects,
+        }
+    }
+}
+
+impl Target {
+    /// Refuses an unusable data directory or number before the long copy to `archive`.
+    pub fn open(
+        loaded: &Loaded,
+        data_dir: &Path,
+        node: NodeId,
+        next_number: Option<u64>,
+        archive: &Location,
+    ) -> Result<Self, DataError> {
+        choose_next_number(&loaded.head, &loaded.directory, next_number)?;
+        let locked =
+            lock_empty(data_dir).or_else(|error| lock_blank(data_dir, node).ok_or(error))?;
+        let has_objects = loaded.directory.database().archive_status().objects > 0;
+        let uploads = has_objects.then(|| Uploads::start(archive)).transpose()?;
+        Ok(Self { locked, location: archive.clone(), next_number, uploads })
+    }
+
+    /// Writes the state, once [`Source::verify`] has copied its objects.
+    pub fn finish(self, loaded: Loaded) -> Result<(Restored, Option<RestoredArchive>), DataError> {
+        let Loaded { mut head, directory } = loaded;
+        head.next_number = choose_next_number(&head, &directory, self.next_number)?;
+        install(&self.locked, &head, directory, self.location, self.uploads)
+    }
+}
+
+/// Locks the data directory of a member that has refused to found a cluster. Its journal has only a boot id.
+fn lock_blank(data_dir: &Path, node: NodeId) -> Option<DiskFolder> {
+    let locked = lock_folder(data_dir).ok()?;
+    let stored = rollcall_storage::recover(&locked, node).ok()?.stored;
+    let is_blank =
+        stored.log.cluster().is_none() && stored.restored.is_none() && stored.promised.0 == 0;
+    is_blank.then_some(locked)
+}
+
+fn failure(location: &Location, cause: impl ToString) -> DataError {
+    DataError::Io(location.to_string().into(), io::Error::other(cause.to_string()))
+}
+
+const LOAD_ATTEMPTS: usize = 8;
+/// Limits on the reads in flight. One object may exceed the size limit.
+const READS: u64 = 32;
+const READ_BYTES: u64 = 32 << 20;

@@ -1,0 +1,185 @@
+//! Periodic backups. After every change to the storage, each folder's newest complete backup must restore whole.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rollcall_replica::Directory;
+use rollcall_replica::archive::{Folder, ObjectId};
+use rollcall_replica::archiver::{BackupTask, Catalog, Reply, Seal};
+use rollcall_replica::consensus::ids::{ClusterId, Index};
+use rollcall_storage::backup::{self, Backup};
+
+use super::{ERASE_WITHIN_MS, World};
+use crate::sim::{Failure, Outcome};
+
+#[derive(Default)]
+pub(super) struct Periodic {
+    /// The states that archivers have copied.
+    captured: BTreeMap<(Folder, Index), Directory>,
+    /// The newest complete backup of each folder, and its decoded state.
+    newest: BTreeMap<Folder, (Seal, Directory)>,
+}
+
+impl Periodic {
+    pub(super) fn of(seed: u64) -> Option<Self> {
+        (seed % 7 == 2).then(Self::default)
+    }
+}
+
+impl World {
+    /// The setting of a new archiver. Once the folder has a backup, some leaders lack it.
+    pub(super) fn next_backup_interval(&mut self) -> Option<Duration> {
+        self.periodic.as_ref()?;
+        let may_lack = self.servers.is_none() && self.current_backups().newest().is_some();
+        let is_missing = may_lack && self.fails(4);
+        (!is_missing).then_some(Duration::from_millis(EVERY_MS))
+    }
+
+    /// Replaces a leader that may lack the setting.
+    pub(super) fn resume_backups(&mut self) {
+        if self.periodic.is_some() && self.servers.is_none() {
+            self.elect();
+        }
+    }
+
+    /// Call this when the run continues on other storage.
+    pub(super) fn forget_backups(&mut self) {
+        if let Some(periodic) = &mut self.periodic {
+            periodic.newest.clear();
+        }
+    }
+
+    /// A copy has the state that the archiver's own server has applied, which may be outdated.
+    pub(super) fn execute_for_backup(&mut self, task: BackupTask, term: Option<u64>) -> Reply {
+        let Some(process) = term.and_then(|term| self.archivers.get(&term)) else {
+            return Reply::Failed;
+        };
+        let state = &process.directory;
+        if matches!(task, BackupTask::Capture)
+            && let Some(periodic) = &mut self.periodic
+            && let Some(folder) = state.database().archive_status().folder
+        {
+            periodic.captured.insert((folder, state.applied()), state.clone());
+        }
+        execute(task, &self.objects, state, self.now_ms)
+    }
+
+    /// Checks the backups after the object `changed` was stored or deleted.
+    pub(super) fn check_newest_backup(&mut self, changed: &str) -> Outcome {
+        let Some(mut periodic) = self.periodic.take() else { return Ok(()) };
+        if let Some((folder, _)) = changed.split_once("/backups/") {
+            let folder = Folder::parse(folder).expect("a backup is in a folder");
+            let newest = Catalog::of(folder, names(&self.objects, folder)).newest();
+            let previous = periodic.newest.get(&folder).map(|(seal, _)| *seal);
+            if newest < previous || ObjectId::parse(changed).is_some() {
+                return Err(self.failure(RESTORES, format!("{changed} was deleted or is misnamed")));
+            }
+            if let Some(seal) = newest
+                && newest > previous
+            {
+                let state =
+                    self.restore_whole(seal, &periodic.captured[&(folder, seal.id.index)])?;
+                periodic.newest.insert(folder, (seal, state));
+            }
+        } else if !self.objects.contains_key(changed) {
+            let id = ObjectId::parse(changed);
+            let mut stubs =
+                periodic.newest.values().flat_map(|(_, state)| state.database().archived());
+            if stubs.any(|stub| Some(stub.id()) == id) {
+                return Err(self.failure(RESTORES, format!("its object {changed} was deleted")));
+            }
+        }
+        self.periodic = Some(periodic);
+        Ok(())
+    }
+
+    fn restore_whole(&self, seal: Seal, expected: &Directory) -> Result<Directory, Failure> {
+        let failure = |what: &str| self.failure(RESTORES, format!("{}: {what}", seal.name()));
+        let parts: Vec<_> = seal.part_names().map(|name| &self.objects[&name][..]).collect();
+        let (_, state) =
+            backup::read("backup", &parts.concat()).map_err(|error| failure(&error.to_string()))?;
+        if state != *expected {
+            return Err(failure("the state differs"));
+        }
+
+        let mut old_objects = 0;
+        for stub in state.database().archived() {
+            let bytes = self.objects.get(&stub.id().to_string());
+            if bytes.is_none_or(|bytes| stub.check(bytes).is_err()) {
+                return Err(failure(&format!("{} is lost", stub.id())));
+            }
+            old_objects += usize::from(stub.id().folder != seal.id.folder);
+        }
+        if old_objects != seal.old_objects {
+            return Err(failure("the seal miscounts the objects in old folders"));
+        }
+        Ok(state)
+    }
+
+    /// Requires that healthy storage has a recent backup, and soon no file of any other.
+    pub(super) fn check_last_backup(&mut self) -> Outcome {
+        if self.periodic.is_none() {
+            return Ok(());
+        }
+        let newest = self.current_backups().newest();
+        if newest.is_none_or(|seal| seal.id.taken_at_ms + 2 * EVERY_MS < self.now_ms) {
+            return Err(self.failure("the newest backup is recent", format!("{newest:?}")));
+        }
+
+        self.require("replaced backups and abandoned parts disappear", |world| {
+            let seal = world.current_backups().newest().expect("a backup stays");
+            names(&world.objects, seal.id.folder).count() == seal.part_names().count() + 1
+        })
+    }
+
+    fn current_backups(&self) -> Catalog {
+        let folder = self.database().archive_status().folder;
+        folder.map(|folder| Catalog::of(folder, names(&self.objects, folder))).unwrap_or_default()
+    }
+}
+
+pub(super) fn execute(
+    task: BackupTask,
+    objects: &BTreeMap<String, Vec<u8>>,
+    state: &Directory,
+    now_ms: u64,
+) -> Reply {
+    match task {
+        BackupTask::Capture => {
+            let head = Backup::of(ClusterId(1), state.applied(), state, now_ms);
+            Reply::Captured(backup::capture(now_ms, &head, state.clone(), PART_BYTES))
+        }
+        BackupTask::List(folder) => Reply::Backups(Catalog::of(folder, names(objects, folder))),
+        BackupTask::ListClaims(folder) => {
+            let claims = objects.keys().filter(|name| name.ends_with(".marker"));
+            Reply::Listed(
+                claims
+                    .filter_map(|name| ObjectId::parse(name))
+                    .filter(|id| id.folder == folder)
+                    .collect(),
+            )
+        }
+    }
+}
+
+/// The names among a folder's backups.
+pub(super) fn names(
+    objects: &BTreeMap<String, Vec<u8>>,
+    folder: Folder,
+) -> impl Iterator<Item = &String> {
+    let path = Catalog::path(folder);
+    objects
+        .range(path.clone()..)
+        .map(|(name, _)| name)
+        .take_while(move |name| name.starts_with(&path))
+}
+
+pub(super) fn is_backup(name: &str) -> bool {
+    name.contains("/backups/")
+}
+
+const RESTORES: &str = "the newest complete backup restores whole";
+/// The longest interval that a server accepts.
+const EVERY_MS: u64 = ERASE_WITHIN_MS / 4;
+/// Small enough that most backups have several parts.
+const PART_BYTES: usize = 4096;

@@ -1,0 +1,399 @@
+//! Periodic backups: their settings and faults, `restore LOCATION`, and the refusal to found a cluster beside them.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::{Instant, SystemTime},
+};
+
+use rollcall_tests::{
+    cluster::Cluster,
+    etcd::Etcd,
+    http::{self, Metrics},
+    server::{Server, StorageMode},
+    wire::settles,
+};
+use serde_json::json;
+
+use crate::{
+    mock::{LOCATION, MockBucket, Operation},
+    rooms::{Site, assert_filled, commit, document, files, fill, folder, object_of, wait_ready},
+};
+
+const SWEEPS: &str = "--erase-within-s=4";
+
+/// Adds the flags for frequent backups and sweeps.
+fn with_backups(mut flags: Vec<String>) -> Vec<String> {
+    flags.extend(["--backup-every-s=1", SWEEPS].map(str::to_owned));
+    flags
+}
+
+fn in_directory(site: &Site, name: &str) -> Vec<String> {
+    fs::create_dir_all(site.path(name)).unwrap();
+    vec![format!("--archive={}", site.path(name).display())]
+}
+
+async fn site_with_bucket() -> (Site, MockBucket) {
+    let bucket = MockBucket::start().await;
+    let mut site = Site::new();
+    site.variables = bucket.variables().to_vec();
+    (site, bucket)
+}
+
+fn borrowed(flags: &[String]) -> Vec<&str> {
+    flags.iter().map(String::as_str).collect()
+}
+
+/// Waits until the server reports a backup that includes every earlier write.
+async fn backed_up(server: &Server) {
+    let began = Instant::now();
+    settles("a new backup is complete", async || {
+        let waited_ms = began.elapsed().as_millis();
+        let status = http::get_as_operator(server, "/v1/status").await.expect(200);
+        let is_new =
+            status["backup_age_ms"].as_u64().is_some_and(|age| u128::from(age) < waited_ms);
+        if is_new { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    settles(what, async || holds().then_some(()).ok_or_else(String::new)).await;
+}
+
+fn sorted_files(directory: &Path) -> Vec<PathBuf> {
+    let mut found = files(directory);
+    found.sort();
+    found
+}
+
+#[track_caller]
+fn assert_has(text: &str, expected: &[&str]) {
+    assert!(expected.iter().all(|words| text.contains(words)), "expected {expected:?} in: {text}");
+}
+
+#[tokio::test]
+async fn settings_that_would_lose_backups_or_delay_erasure_are_refused() {
+    let site = Site::new();
+    fs::create_dir(site.path("data")).unwrap();
+    std::os::unix::fs::symlink("data", site.path("link")).unwrap();
+    for (line, expected) in [
+        ("check-config", "needs `archive`"),
+        ("check-config --archive a --in-memory", "conflicts with --in-memory"),
+        ("check-config --archive x/../link/a --data-dir data", "outside the data directory"),
+        ("check-config --archive a --erase-within-s 239", "raise erase_within_s to 240"),
+        (
+            "check-config --archive a --member 2=ws://b.example:1/peer",
+            "bucket if backups are stored",
+        ),
+        ("check-config --archive a --ignore-backups all", "16 hexadecimal digits"),
+        ("serve --archive unmounted --listen 127.0.0.1:0", "mount it, or create it"),
+    ] {
+        assert_has(
+            &site.run(&format!("{line} --backup-every-s 1min"), 2).await.stderr,
+            &[expected],
+        );
+    }
+    site.run("check-config --archive data2 --data-dir data --backup-every-s 15min", 0).await;
+
+    assert_has(&site.run("restore data", 1).await.stderr, &["data has no backups"]);
+    assert_has(&site.run("restore rules.toml --check", 2).await.stderr, &["is no archive"]);
+    assert!(!site.run("restore s3://me:hunter2@bucket", 2).await.stderr.contains("hunter2"));
+}
+
+#[tokio::test]
+async fn a_restore_asks_for_the_folder_and_refuses_lost_objects() {
+    let site = Site::new();
+    let flags = with_backups(in_directory(&site, "archive"));
+    let server = site.serve("old", &flags).await;
+    fill(&server, 30).await;
+    backed_up(&server).await;
+    let old = folder(&server).await;
+    drop(server);
+
+    let ignoring = [flags, vec![format!("--ignore-backups={old}")]].concat();
+    let server = site.serve("other", &ignoring).await;
+    backed_up(&server).await;
+    let other = folder(&server).await;
+    drop(server);
+    let refusal = site.run(&format!("serve --listen 127.0.0.1:0 {}", ignoring.join(" ")), 2).await;
+    assert_has(&refusal.stderr, &[&format!("--ignore-backups {other},{old}")]);
+    assert_has(&site.run("restore archive", 2).await.stderr, &[&old, &other, "--folder"]);
+
+    let restore = format!("restore archive --folder {old} --data-dir new");
+    let before = sorted_files(&site.path(""));
+    let checked = site.run(&format!("{restore} --check"), 0).await;
+    assert_has(&checked.stdout, &["backup of 20", "30 messages, 30 state keys", "is whole"]);
+    assert_has(&checked.stderr, &[&format!("has used folder {other} since")]);
+    assert_eq!(sorted_files(&site.path("")), before);
+    let taken = site.run(&format!("restore archive --folder {old} --data-dir other"), 1).await;
+    assert_has(&taken.stderr, &["already contains server data"]);
+
+    // An earlier backup may also hold these documents.
+    let backups = site.path("archive").join(&old).join("backups");
+    fs::rename(&backups, site.path("aside")).unwrap();
+    for file in files(&site.path("archive")) {
+        let text = String::from_utf8_lossy(&fs::read(&file).unwrap()).into_owned();
+        if text.contains(&document(29)) {
+            fs::remove_file(file).unwrap();
+        } else if text.contains(&document(28)) {
+            fs::write(file, "damaged").unwrap();
+        }
+    }
+    fs::rename(site.path("aside"), &backups).unwrap();
+    let before = sorted_files(&site.path("archive"));
+    for line in [&format!("{restore} --check"), &restore] {
+        let expected = [r#""docs/029" is missing"#, r#""docs/028" is corrupt"#, "--allow-missing"];
+        assert_has(&site.run(line, 1).await.stderr, &expected);
+    }
+    site.run(&format!("{restore} --allow-missing --archive elsewhere"), 0).await;
+    assert_eq!(sorted_files(&site.path("archive")), before);
+    let server = site.serve("new", &in_directory(&site, "elsewhere")).await;
+    let verified = site.ask(&server, "archive verify", 1).await;
+    assert_has(&(verified.stdout + &verified.stderr), &["docs/029", "docs/028"]);
+
+    for part in files(&backups).iter().filter(|file| file.extension().unwrap() == "part") {
+        fs::remove_file(part).unwrap();
+    }
+    assert_has(&site.run(&format!("{restore} --check"), 1).await.stderr, &["a part of the backup"]);
+}
+
+#[tokio::test]
+async fn an_old_folder_keeps_its_backup_and_is_released_only_after_a_new_one() {
+    let site = Site::new();
+    let flags = in_directory(&site, "archive");
+    let server = site.serve("old", &with_backups(flags.clone())).await;
+    backed_up(&server).await;
+    let old = site.path("archive").join(folder(&server).await);
+    drop(server);
+    let before = sorted_files(&old);
+    for file in &before {
+        fs::File::open(file).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    }
+
+    site.run("restore archive --data-dir new", 0).await;
+    let server = site.serve("new", &[flags.clone(), vec![SWEEPS.to_owned()]].concat()).await;
+    site.wait_for_status(&server, "is still needed until this cluster's next periodic backup")
+        .await;
+    drop(server);
+
+    let server = site.serve("new", &with_backups(flags)).await;
+    site.wait_for_status(
+        &server,
+        "can be deleted; it holds a backup, which erasure does not cover",
+    )
+    .await;
+    backed_up(&server).await;
+    let current = site.path("archive").join(folder(&server).await);
+    let first = sorted_files(&current.join("backups")).remove(0);
+    until("a replaced backup is deleted", || !first.exists()).await;
+    assert_eq!(sorted_files(&old), before);
+}
+
+#[tokio::test]
+async fn a_leader_without_the_setting_reports_leftover_backups_and_keeps_their_objects() {
+    let site = Site::new();
+    let flags = in_directory(&site, "archive");
+    let server = site.serve("data", &with_backups(flags.clone())).await;
+    fill(&server, 30).await;
+    backed_up(&server).await;
+    drop(server);
+
+    let server = site.serve("data", &[flags, vec!["--erase-within-s=1".to_owned()]].concat()).await;
+    let backups = format!("{}/backups", folder(&server).await);
+    site.wait_for_status(&server, &format!("on every server, or delete {backups}")).await;
+    commit(&server, &json!({ "changes": [{ "room": document(29), "key": "text", "set": 1 }] }))
+        .await;
+    Metrics::wait_for(&server, "rollcall_archive_sweep_age_seconds", |age| age > 2.0).await;
+    site.run("restore archive --check", 0).await;
+
+    server.stop().await;
+    fs::remove_dir_all(site.path("archive").join(backups)).unwrap();
+    let replaced = object_of(&site.path("archive"), 29);
+    server.resume();
+    until("sweeps resume", || !replaced.exists()).await;
+    site.wait_for_status(&server, "Healthy").await;
+}
+
+#[tokio::test]
+async fn failing_backups_are_reported_and_delay_erasure() {
+    let (site, bucket) = site_with_bucket().await;
+    let flags = [with_backups(bucket.flags()), vec![site.rules_flag()]].concat();
+    let mut server = Server::begin_with_storage(1, StorageMode::In(site.path("data")), flags);
+    server.listens().await;
+    wait_ready(&server).await;
+    fill(&server, 30).await;
+    backed_up(&server).await;
+    site.wait_for_status(&server, "Healthy").await;
+
+    bucket.refuse(|request| {
+        matches!(request, Operation::Put(bytes) if !bytes.is_empty()).then_some("QuotaExceeded")
+    });
+    for room in [&document(29), &document(0), "chat"] {
+        site.ask(&server, &format!("erase --room {room} --yes"), 0).await;
+    }
+    let age = async || Metrics::of(&server).await.value("rollcall_backup_age_seconds");
+    settles("the backup ages", async || (age().await > 13.0).then_some(()).ok_or_else(String::new))
+        .await;
+    site.wait_for_status(&server, "Backups are overdue").await;
+    let checked = site.run(&format!("restore {LOCATION} --check"), 0).await;
+    assert_has(&checked.stdout, &["30 messages, 30 state keys"]);
+
+    bucket.refuse(|request| matches!(request, Operation::Delete).then_some("AccessDenied"));
+    site.wait_for_status(&server, "erasure has stopped").await;
+    bucket.refuse(|_| None);
+    until("no object or backup has the erased rooms", || {
+        let state = bucket.state();
+        let mut texts = state.objects.values().map(|bytes| String::from_utf8_lossy(bytes));
+        !texts.any(|text| text.contains("<0029>") || text.contains("<0000>"))
+    })
+    .await;
+    site.wait_for_status(&server, "Healthy").await;
+}
+
+#[tokio::test]
+async fn an_older_disk_image_leaves_the_newer_backup_alone() {
+    let site = Site::new();
+    let mut flags = in_directory(&site, "archive");
+    // With the default `erase_within_s`, only a backup causes a further claim within a minute.
+    flags.push("--backup-every-s=1".to_owned());
+    let server = site.serve("data", &flags).await;
+    backed_up(&server).await;
+    let shared = folder(&server).await;
+    server.stop().await;
+    fs::create_dir(site.path("image")).unwrap();
+    for file in files(&site.path("data")) {
+        fs::copy(&file, site.path("image").join(file.file_name().unwrap())).unwrap();
+    }
+    server.resume();
+    fill(&server, 3).await;
+    backed_up(&server).await;
+    drop(server);
+
+    let image = site.serve("image", &flags).await;
+    site.wait_for_status(&image, &format!("old folder {shared}")).await;
+    backed_up(&image).await;
+    let checked = site.run(&format!("restore archive --check --folder {shared}"), 0).await;
+    assert_has(&checked.stdout, &["3 messages"]);
+    assert_has(&checked.stderr, &["two clusters have shared"]);
+}
+
+#[tokio::test]
+async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
+    let (site, bucket) = site_with_bucket().await;
+    let flags = with_backups(bucket.flags());
+    let data = |id: u64| site.path(&id.to_string());
+    bucket.refuse(|_| Some("AccessDenied"));
+    let mut cluster =
+        Cluster::begin_with_storage(3, &borrowed(&flags), |id| StorageMode::In(data(id))).await;
+    cluster.server(3).wait_for_log("cannot look for backups").await;
+    assert!(!cluster.is_ready(3).await);
+    bucket.refuse(|_| None);
+    cluster.wait_ready().await;
+    fill(cluster.server(1), 3).await;
+    for id in 1..=3 {
+        backed_up(cluster.server(id)).await;
+    }
+
+    // The same server now joins, and needs no bucket for that.
+    bucket.refuse(|_| Some("AccessDenied"));
+    cluster.kill9(3);
+    fs::remove_dir_all(data(3)).unwrap();
+    cluster.restart(3).await;
+    cluster.wait_ready().await;
+
+    for id in 1..=3 {
+        cluster.kill9(id);
+        fs::remove_dir_all(data(id)).unwrap();
+    }
+    cluster.restart_all(&[1, 2, 3]).await;
+    bucket.refuse(|_| None);
+    let refusal = cluster.server_mut(3).wait_for_failure().await;
+    assert_has(&refusal, &["rollcall restore s3://", "--ignore-backups"]);
+
+    site.run(&format!("restore {LOCATION} --id 3 --data-dir 3"), 0).await;
+    site.run(&format!("restore {LOCATION} --id 3 --data-dir 3"), 1).await;
+    bucket.refuse(|_| Some("AccessDenied"));
+    cluster.restart(3).await;
+    cluster.wait_ready().await;
+    bucket.refuse(|_| None);
+    backed_up(cluster.server(1)).await;
+    assert_filled(cluster.server(1), 3).await;
+}
+
+#[tokio::test]
+async fn a_gateway_refuses_only_a_store_without_a_log() {
+    let ((site, bucket), etcd) = tokio::join!(site_with_bucket(), Etcd::start(1));
+    let start = async |data: &str, log: &str| {
+        let mut flags = with_backups(bucket.flags());
+        flags.push(format!("--log={}", etcd.address(log)));
+        // The bucket runs on this thread, so the start must not block it.
+        let mut gateway = Server::begin_with_storage(1, StorageMode::In(site.path(data)), flags);
+        gateway.listens().await;
+        wait_ready(&gateway).await;
+        gateway
+    };
+    let first = start("first", "lost").await;
+    fill(&first, 3).await;
+    backed_up(&first).await;
+    drop((start("second", "lost").await, first));
+
+    let store = etcd.address("new");
+    let line = format!(
+        "gateway --store {store} --listen 127.0.0.1:0 --data-dir new --archive {LOCATION} --backup-every-s 1"
+    );
+    assert_has(&site.run(&line, 2).await.stderr, &["the log store is empty", "--ignore-backups"]);
+    site.run(&format!("restore {LOCATION} --data-dir new"), 0).await;
+    assert_filled(&start("new", "new").await, 3).await;
+}
+
+mod s3 {
+    use futures::TryStreamExt as _;
+    use rollcall_tests::seaweed::Seaweed;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_server_and_a_bucket_survive_the_loss_of_the_server() {
+        let seaweed = Seaweed::start().await;
+        let mut site = Site::new();
+        site.variables = seaweed.variables();
+        // This budget makes a backup larger than one part.
+        let rules = fs::read_to_string(site.path("rules.toml")).unwrap();
+        fs::write(site.path("rules.toml"), rules.replace("262144", "1500000")).unwrap();
+        let flags = with_backups(seaweed.flags());
+        let mut server = site.serve("data", &flags).await;
+        fill(&server, 100).await;
+        backed_up(&server).await;
+        site.wait_for_status(&server, "\nbackup ").await;
+        let old = folder(&server).await;
+        server.kill9();
+        fs::remove_dir_all(site.path("data")).unwrap();
+
+        let (code, refusal) = server.refuses_to_start().await;
+        assert_eq!(code, Some(2));
+        let restore = format!("restore {}", Seaweed::LOCATION);
+        assert_has(&refusal, &[&restore, &format!("--ignore-backups {old}")]);
+        assert!(!refusal.contains(Seaweed::SECRET));
+
+        let config = format!(
+            "data_dir = 'data'\narchive = '{}'\nbackup_every_s = '5min'",
+            Seaweed::LOCATION
+        );
+        fs::write(site.path("rollcall.toml"), config).unwrap();
+        let restored = site.run(&format!("{restore} --config rollcall.toml"), 0).await;
+        assert_has(&restored.stdout, &["100 messages, 100 state keys"]);
+        let server = site.serve("data", &flags).await;
+        site.wait_for_status(&server, &format!("old folder {old} is not needed")).await;
+
+        let store = seaweed.store();
+        let listed: Vec<_> = store.list(&old).try_collect().await.unwrap();
+        assert!(listed.iter().any(|object| object.name.ends_with(".000001.part")));
+        for object in listed {
+            store.delete(&object.name).await.unwrap();
+        }
+        assert_filled(&server, 100).await;
+        drop(server);
+        site.run(&format!("{restore} --check"), 0).await;
+    }
+}
