@@ -71,6 +71,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     history::REMEMBERED,
     state::MEMORY,
     archive::traffic::CLUSTER,
+    archive::backups::FIGURE,
     archive::long_room::TEN_MILLION,
     archive::long_room::FLOOD,
     archive::ownership::FIGURE,

@@ -88,6 +88,26 @@ impl Bucket {
         servers
     }
 
+    /// The size of the newest periodic backup. The bucket's only cluster must be stopped.
+    pub(super) async fn backup_bytes(&self) -> f64 {
+        let store = self.seaweed.store();
+        let folders = store.folders().await.expect("the bucket is readable");
+        let listed = store
+            .list_top(&format!("{}/backups", folders[0]))
+            .await
+            .expect("the bucket is readable");
+        let names = || listed.iter().map(|object| &object.name);
+        let seal =
+            names().filter(|name| name.ends_with(".seal")).max().expect("a backup is complete");
+        let (backup, _) = seal.split_once('.').expect("a seal has an extension");
+
+        let mut bytes = 0;
+        for name in names().filter(|name| name.starts_with(backup)) {
+            bytes += store.get(name).await.expect("the part is readable").len();
+        }
+        bytes as f64
+    }
+
     /// Adds the delay to all further requests.
     pub(super) fn move_away(&self) {
         self.proxy.is_distant.store(true, Relaxed);

@@ -94,7 +94,7 @@ fn join(link: &mut Link, room: &str) {
 }
 
 /// Publishes short messages, 100 in a commit.
-fn publish(link: &mut Link, room: &str, count: u64) {
+pub(super) fn publish(link: &mut Link, room: &str, count: u64) {
     let message = format!(r#"{{"room":"{room}","data":{}}}"#, data());
     let commit = format!(r#"{{"messages":[{}]}}"#, vec![message; 100].join(","));
     let commits = std::iter::repeat_n(commit, count as usize / 100);
