@@ -29,9 +29,7 @@ impl<W: World> Sim<W> {
         let Some(node) = self.any_running().filter(|_| self.injecting_faults) else {
             return Ok(());
         };
-        // Calls that fail as unsupported tell the gate nothing about the log, so its waits would have no bound.
-        let may_flood = self.plan.has_floods() && self.world.supports_all_requests();
-        if may_flood && self.random.one_in(STEPS_PER_FLOOD) {
+        if self.plan.has_floods() && self.random.one_in(STEPS_PER_FLOOD) {
             return self.flood(node);
         }
 
