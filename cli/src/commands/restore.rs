@@ -34,8 +34,8 @@ use crate::settings::values;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Restore {
-    /// Read this backup file, standard input if it is -, or this archive's newest backup
-    #[arg(value_name = "FILE|LOCATION")]
+    /// Read this backup file, standard input if it is -, or the newest backup at this archive location
+    #[arg(value_name = "SOURCE")]
     file: PathBuf,
     /// Restore to this server, which must have the highest id of its cluster
     #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
@@ -47,17 +47,17 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "NUMBER",
           value_parser = values::whole(1..=data::NUMBERS_END))]
     next_number: Option<u64>,
-    /// Store archived rooms in this directory or bucket, which the new cluster must use too [default: the LOCATION that
-    /// is read, or else `archive` in the data directory]
+    /// Store archived rooms in this directory or bucket, which the new cluster must use too [default: SOURCE if that is an
+    /// archive, or else `archive` in the data directory]
     #[arg(long, value_name = "LOCATION")]
     archive: Option<ArchiveLocation>,
-    /// Use the backup in this folder of LOCATION; required if several folders have backups
+    /// Use the backup in this folder of the archive; required if several folders have backups
     #[arg(long, value_name = "FOLDER")]
     folder: Option<String>,
-    /// Only verify the backup at LOCATION and its objects, and write nothing
+    /// Only verify the archive's backup and its objects, and write nothing
     #[arg(long)]
     check: bool,
-    /// Restore from LOCATION even if archived objects are missing or corrupt
+    /// Restore from an archive even if objects are missing or corrupt
     #[arg(long, conflicts_with = "check")]
     allow_missing: bool,
 }
@@ -70,7 +70,7 @@ impl Restore {
         let mut input = BackupInput::open(&self.file)?;
         if self.folder.is_some() || self.check || self.allow_missing {
             return Err(Failure::Usage(format!(
-                "{} is no archive; --folder, --check and --allow-missing need a directory or bucket",
+                "{} is not an archive; --folder, --check and --allow-missing need a directory or bucket",
                 input.name
             )));
         }

@@ -134,6 +134,7 @@ impl ServerArgs {
         let exit_with_stdin = self.exit_with_stdin;
         let notice = Duration::from_millis(self.shutdown_notice_ms);
         let id = config.id;
+        let is_gateway = config.log.is_some();
         let is_encrypted = config.tls_cert.is_some() || !config.trust_proxies.is_empty();
         let tokens_in_clear =
             config.requires_token() && !is_encrypted && !config.listen.ip().is_loopback();
@@ -168,7 +169,7 @@ impl ServerArgs {
         loop {
             tokio::select! {
                 ended = &mut run => {
-                    ended.map_err(|error| run_failure(&error, format!("server {id}: {error}")))?;
+                    ended.map_err(|error| run_failure(id, is_gateway, &error))?;
                     tracing::info!(target: TARGET, "server stopped");
                     return Ok(());
                 }
@@ -295,8 +296,14 @@ fn start_failure(id: NodeId, error: &StartError) -> Failure {
     if error.is_of_settings() { Failure::Usage(text) } else { Failure::Refused(text) }
 }
 
-fn run_failure(error: &RunError, text: String) -> Failure {
-    if error.is_store_resumed() { Failure::StoreResumed(text) } else { Failure::Refused(text) }
+fn run_failure(id: NodeId, is_gateway: bool, error: &RunError) -> Failure {
+    let text = format!("server {id}: {error}");
+    match error {
+        _ if error.is_store_resumed() => Failure::StoreResumed(text),
+        // A member has refused to found a cluster beside backups, which no restart fixes.
+        RunError::Log(_) if !is_gateway => Failure::Usage(text),
+        _ => Failure::Refused(text),
+    }
 }
 
 /// Resolves when standard input closes. The blocking reads run on a dedicated thread.

@@ -21,11 +21,7 @@ pub(super) fn is_guarded(config: &Config, stored: &Stored) -> bool {
 pub(super) async fn check(config: &Config) -> Result<(), InvalidConfig> {
     let store = archive::open(config)?.expect("backups need an archive");
     let location = store.location().expect("backups need an explicit archive");
-    // An unmounted volume would look like an archive without backups.
-    if location.as_directory().is_some_and(|path| !path.is_dir()) {
-        let reason = format!(
-            "{location} is no directory, so its backups are unknown; mount it, or create it for a new cluster"
-        );
+    if let Some(reason) = archive::missing_mount(config, &store) {
         return Err(InvalidConfig { key: "archive", reason });
     }
 
@@ -42,6 +38,7 @@ pub(super) async fn check(config: &Config) -> Result<(), InvalidConfig> {
 
     let folders: Vec<_> = found.iter().map(|seal| seal.id.folder).collect();
     if folders.iter().all(|folder| config.tuning.ignore_backups.contains(folder)) {
+        tracing::info!(%location, ignored = folders.len(), "no backup to restore; starting a new cluster");
         return Ok(());
     }
     Err(refusal(config, location, &folders))
@@ -53,9 +50,10 @@ fn refusal(config: &Config, location: &Location, folders: &[Folder]) -> InvalidC
         Some(_) => ("log store", "one gateway's --data-dir, and start that gateway first"),
         None => ("data directory", "this server's --config, or its --id and --data-dir"),
     };
+    let choice = if folders.len() > 1 { " --folder FOLDER" } else { "" };
     let reason = format!(
         "{location} has backups, but the {empty} is empty; check that it is the right one. If the data is lost, run \
-         `rollcall restore {location}` with {target}. To start a new, empty \
+         `rollcall restore {location}{choice}` with {target}. To start a new, empty \
          cluster instead, pass --ignore-backups {names}"
     );
     InvalidConfig { key: "archive", reason }

@@ -5,6 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use rollcall_archive::{Location, Store};
 use rollcall_replica::Rules;
+use rollcall_replica::archive::Folder;
+use rollcall_replica::archiver::Catalog;
 use tokio_tungstenite::tungstenite::http::Uri;
 
 use super::{Config, InvalidConfig, leads_here};
@@ -34,7 +36,35 @@ pub(crate) fn log(config: &Config, rules: &Rules, store: Option<&Store>) {
 
 /// Why the configured location is probably not the intended one.
 pub(crate) fn warnings(config: &Config, store: &Store) -> Vec<String> {
-    config.archive().map(|_| store.warnings()).unwrap_or_default()
+    let mut warnings = config.archive().map(|_| store.warnings()).unwrap_or_default();
+    warnings.extend(missing_mount(config, store).map(|reason| format!("archive {reason}")));
+    warnings
+}
+
+/// Why the directory for backups may be an unmounted volume, which would look like an archive without backups.
+pub(crate) fn missing_mount(config: &Config, store: &Store) -> Option<String> {
+    config.tuning.backup_every_s?;
+    let root = config.archive()?.as_directory()?;
+    // The summary hides a path that is really a connection string.
+    let location = store.summary();
+    if !root.is_dir() {
+        return Some(format!(
+            "{location} does not exist, so its backups are unknown; mount it, or create it for a new cluster"
+        ));
+    }
+
+    // The uploads of a server that has lost its mount recreate the folder, but not its marker.
+    let entries = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten();
+    let has_file = |name: String| entries(&root.join(name)).any(|entry| entry.path().is_file());
+    let remnant = entries(root)
+        .filter_map(|entry| Folder::parse(entry.file_name().to_str()?))
+        .filter(|folder| !config.tuning.ignore_backups.contains(folder))
+        .filter(|folder| !root.join(folder.marker()).exists())
+        .find(|folder| has_file(folder.to_string()) || has_file(Catalog::path(*folder)))?;
+    Some(format!(
+        "{location} has only remnants of folder {remnant}, so its backups are unknown; mount it, or pass \
+         --ignore-backups {remnant}"
+    ))
 }
 
 /// Reads the store's credentials file again.

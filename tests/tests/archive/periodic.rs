@@ -77,6 +77,8 @@ async fn settings_that_would_lose_backups_or_delay_erasure_are_refused() {
     let site = Site::new();
     fs::create_dir(site.path("data")).unwrap();
     std::os::unix::fs::symlink("data", site.path("link")).unwrap();
+    fs::create_dir_all(site.path("recreated/0123456789abcdef/backups")).unwrap();
+    fs::write(site.path("recreated/0123456789abcdef/backups/late.part"), "").unwrap();
     for (line, expected) in [
         ("check-config", "needs `archive`"),
         ("check-config --archive a --in-memory", "conflicts with --in-memory"),
@@ -88,16 +90,21 @@ async fn settings_that_would_lose_backups_or_delay_erasure_are_refused() {
         ),
         ("check-config --archive a --ignore-backups all", "16 hexadecimal digits"),
         ("serve --archive unmounted --listen 127.0.0.1:0", "mount it, or create it"),
+        ("serve --archive recreated --listen 127.0.0.1:0", "remnants of folder 0123456789abcdef"),
     ] {
         assert_has(
             &site.run(&format!("{line} --backup-every-s 1min"), 2).await.stderr,
             &[expected],
         );
     }
-    site.run("check-config --archive data2 --data-dir data --backup-every-s 15min", 0).await;
+    let valid =
+        site.run("check-config --archive data2 --data-dir data --backup-every-s 15min", 0).await;
+    assert_has(&valid.stderr, &["mount it, or create it"]);
 
-    assert_has(&site.run("restore data", 1).await.stderr, &["data has no backups"]);
-    assert_has(&site.run("restore rules.toml --check", 2).await.stderr, &["is no archive"]);
+    assert_has(&site.run("restore data", 1).await.stderr, &["no folder with backups"]);
+    assert_has(&site.run("restore rules.toml --check", 2).await.stderr, &["is not an archive"]);
+    let pasted = "serve --listen 127.0.0.1:0 --backup-every-s 1 --archive AccountKey=hunter2";
+    assert!(!site.run(pasted, 2).await.stderr.contains("hunter2"));
     assert!(!site.run("restore s3://me:hunter2@bucket", 2).await.stderr.contains("hunter2"));
 }
 
@@ -117,13 +124,13 @@ async fn a_restore_asks_for_the_folder_and_refuses_lost_objects() {
     let other = folder(&server).await;
     drop(server);
     let refusal = site.run(&format!("serve --listen 127.0.0.1:0 {}", ignoring.join(" ")), 2).await;
-    assert_has(&refusal.stderr, &[&format!("--ignore-backups {other},{old}")]);
+    assert_has(&refusal.stderr, &["--folder FOLDER", &format!("--ignore-backups {other},{old}")]);
     assert_has(&site.run("restore archive", 2).await.stderr, &[&old, &other, "--folder"]);
 
-    let restore = format!("restore archive --folder {old} --data-dir new");
+    let restore = format!("restore archive --folder {old}/ --data-dir new");
     let before = sorted_files(&site.path(""));
     let checked = site.run(&format!("{restore} --check"), 0).await;
-    assert_has(&checked.stdout, &["backup of 20", "30 messages, 30 state keys", "is whole"]);
+    assert_has(&checked.stdout, &["backup of 20", "30 messages, 30 state keys", "is intact"]);
     assert_has(&checked.stderr, &[&format!("has used folder {other} since")]);
     assert_eq!(sorted_files(&site.path("")), before);
     let taken = site.run(&format!("restore archive --folder {old} --data-dir other"), 1).await;
@@ -146,15 +153,23 @@ async fn a_restore_asks_for_the_folder_and_refuses_lost_objects() {
         let expected = [r#""docs/029" is missing"#, r#""docs/028" is corrupt"#, "--allow-missing"];
         assert_has(&site.run(line, 1).await.stderr, &expected);
     }
-    site.run(&format!("{restore} --allow-missing --archive elsewhere"), 0).await;
+    let restored = site.run(&format!("{restore} --allow-missing --archive elsewhere"), 0).await;
+    let copied =
+        files(&site.path("elsewhere")).iter().filter(|file| !file.ends_with("marker")).count();
+    assert_has(
+        &restored.stdout,
+        &[&format!("{copied} archived objects in"), &format!("keep folder {old}")],
+    );
     assert_eq!(sorted_files(&site.path("archive")), before);
     let server = site.serve("new", &in_directory(&site, "elsewhere")).await;
     let verified = site.ask(&server, "archive verify", 1).await;
     assert_has(&(verified.stdout + &verified.stderr), &["docs/029", "docs/028"]);
 
-    for part in files(&backups).iter().filter(|file| file.extension().unwrap() == "part") {
-        fs::remove_file(part).unwrap();
-    }
+    let mut parts = files(&backups);
+    parts.retain(|file| file.extension().unwrap() == "part");
+    parts.iter().for_each(|part| fs::write(part, "damaged").unwrap());
+    assert_has(&site.run(&format!("{restore} --check"), 1).await.stderr, &[".seal away"]);
+    parts.iter().for_each(|part| fs::remove_file(part).unwrap());
     assert_has(&site.run(&format!("{restore} --check"), 1).await.stderr, &["a part of the backup"]);
 }
 
@@ -273,6 +288,8 @@ async fn an_older_disk_image_leaves_the_newer_backup_alone() {
     let image = site.serve("image", &flags).await;
     site.wait_for_status(&image, &format!("old folder {shared}")).await;
     backed_up(&image).await;
+    site.wait_for_status(&image, "may hold history that this cluster lacks; it holds a backup")
+        .await;
     let checked = site.run(&format!("restore archive --check --folder {shared}"), 0).await;
     assert_has(&checked.stdout, &["3 messages"]);
     assert_has(&checked.stderr, &["two clusters have shared"]);
@@ -308,8 +325,10 @@ async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
     }
     cluster.restart_all(&[1, 2, 3]).await;
     bucket.refuse(|_| None);
-    let refusal = cluster.server_mut(3).wait_for_failure().await;
-    assert_has(&refusal, &["rollcall restore s3://", "--ignore-backups"]);
+    assert_eq!(cluster.server_mut(3).exited().await.code(), Some(2));
+    for remedy in ["rollcall restore s3://", "--ignore-backups"] {
+        cluster.server(3).wait_for_log(remedy).await;
+    }
 
     site.run(&format!("restore {LOCATION} --id 3 --data-dir 3"), 0).await;
     site.run(&format!("restore {LOCATION} --id 3 --data-dir 3"), 1).await;
@@ -336,7 +355,9 @@ async fn a_gateway_refuses_only_a_store_without_a_log() {
     let first = start("first", "lost").await;
     fill(&first, 3).await;
     backed_up(&first).await;
+    bucket.refuse(|_| Some("AccessDenied"));
     drop((start("second", "lost").await, first));
+    bucket.refuse(|_| None);
 
     let store = etcd.address("new");
     let line = format!(

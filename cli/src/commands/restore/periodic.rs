@@ -18,7 +18,8 @@ use crate::output::progress::Progress;
 pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Failure> {
     let source = Source::open(location, crate::current_thread()?).map_err(refused)?;
     let candidates = source.candidates().map_err(refused)?;
-    let chosen = choose(location, &candidates, args.folder.as_deref())?;
+    let wanted = args.folder.as_deref().map(|folder| folder.trim_end_matches('/'));
+    let chosen = choose(location, &candidates, wanted)?;
     let loaded = source.load(chosen).map_err(refused)?;
     describe(chosen, &loaded)?;
     for doubt in source.doubts(chosen).map_err(refused)? {
@@ -32,21 +33,29 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
     let loss = format!("the backup lacks {}", counted(lost, "archived object"));
     if lost > 0 && !args.allow_missing {
         return Err(refused(format!(
-            "{loss}, and nothing was restored; use the bucket's versioning, or restore the rest with --allow-missing"
+            "{loss}, and nothing was written; recover them from a copy or the bucket's versioning, or \
+             restore the rest with --allow-missing"
         )));
     }
 
     let Some(target) = target else {
-        return output::line("the backup is whole; nothing was written");
+        return output::line("the backup is intact; nothing was written");
     };
-    let (restored, archive) = target.finish(loaded).map_err(refused)?;
+    let (restored, mut archive) = target.finish(loaded).map_err(refused)?;
+    if let Some(archive) = &mut archive {
+        archive.objects -= lost;
+    }
     if lost > 0 {
         output::stderr_line(format_args!(
             "warning: {loss}; after the start, run `rollcall archive verify`, then `recover` or `discard`"
         ));
     }
     args.report(restored, archive)?;
-    output::line("then repeat the revocations, deletions and erasures since the backup")
+    output::line("then repeat the revocations, deletions and erasures since the backup")?;
+    output::line(format_args!(
+        "keep folder {} until `rollcall status` says that it can be deleted; the new cluster has no backup yet",
+        chosen.folder()
+    ))
 }
 
 fn choose<'a>(
@@ -57,7 +66,8 @@ fn choose<'a>(
     let problem = match (candidates, wanted) {
         ([], _) => {
             return Err(refused(format!(
-                "{location} has no backups; pass a backup file, or the exact `archive` of a server with `backup_every_s`"
+                "{location} contains no folder with backups; pass a backup file, or the exact `archive` of a server \
+                 with `backup_every_s`, without a folder's name"
             )));
         }
         ([only], None) => return Ok(only),

@@ -107,7 +107,7 @@ fn access(node: u32, report: Option<&Report>) -> Access {
 pub(super) fn backup_row(age_ms: Option<u64>, archive: Option<&Archive>) -> Option<Vec<String>> {
     let text = match age_ms {
         Some(age_ms) => format!("{} ago", uptime(Duration::from_millis(age_ms))),
-        None if archive?.backup_every_s.is_some() => "none yet".to_owned(),
+        None if archive?.backup_every_s.is_some() => "none known".to_owned(),
         None => return None,
     };
     Some(vec!["backup".to_owned(), text])

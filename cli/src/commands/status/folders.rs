@@ -100,7 +100,9 @@ impl OldFolder {
                 "; warning: it was written after the backup that this cluster came from, and may hold newer history"
             }
             // There is no date after `rescue`, `resume`, or a restore by an older release.
-            None if self.deletable => "; warning: it may hold history that this cluster lacks",
+            None if self.deletable || self.has_backups => {
+                "; warning: it may hold history that this cluster lacks"
+            }
             _ => "",
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! The source is only read, because its cluster may still run. For the same reason, a restore copies the objects.
 
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -77,22 +77,28 @@ impl Source {
             let Some(newer) = catalog.seals().find(|other| *other > seal) else { break };
             seal = newer;
         }
-        let cause = format!(
-            "a part of the backup {} is missing; stop its cluster if that is running, recover the part from the \
-             bucket's versioning, or move that seal away if the folder has an earlier one",
+        Err(self
+            .unusable(seal, "a part of the backup is missing; stop its cluster if that is running"))
+    }
+
+    fn unusable(&self, seal: Seal, cause: impl fmt::Display) -> DataError {
+        let text = format!(
+            "{cause}. Recover its .part files from a copy or the bucket's versioning, or move {} away if the folder \
+             has an earlier .seal file",
             seal.name()
         );
-        Err(failure(&self.location, cause))
+        failure(&self.location, text)
     }
 
     /// `None` if a part is missing.
     fn read_parts(&self, seal: Seal) -> Result<Option<Loaded>, DataError> {
         let mut reader = Reader::new(&format!("the backup in folder {}", seal.id.folder));
+        let damaged = |error| self.unusable(seal, error);
         for name in seal.part_names() {
             let Some(part) = self.wait(self.read(&name))? else { return Ok(None) };
-            reader.push(&part).map_err(DataError::Backup)?;
+            reader.push(&part).map_err(damaged)?;
         }
-        let (head, directory) = reader.finish().map_err(DataError::Backup)?;
+        let (head, directory) = reader.finish().map_err(damaged)?;
         Ok(Some(Loaded { head, directory }))
     }
 
