@@ -31,7 +31,8 @@ use crate::settings::values;
 /// monitoring endpoints (/metrics, /healthz, /readyz) share one port. Once listening, the server prints its id,
 /// process id and URL to standard output; logs go to standard error. On Ctrl-C or SIGTERM it transfers leadership,
 /// tells its clients to fail over and exits; a second signal stops it immediately. SIGHUP reloads tokens, keys,
-/// certificates, allowed origins, webhooks, Pusher apps, room rules, the key of an AWS profile and the log level.
+/// certificates, allowed origins, webhooks, Pusher apps, room rules, admission control, the key of an AWS profile and
+/// the log level.
 ///
 /// State is stored in --data-dir, which is created if missing and belongs to one server. Writes are acknowledged
 /// only once they are on disk, so they survive a power failure of all servers. With --in-memory, a server loses its

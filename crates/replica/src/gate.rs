@@ -253,8 +253,7 @@ impl<C> Gate<C> {
     fn sweep(&mut self, now: Instant) {
         self.next_sweep = now + SWEEP_INTERVAL;
         let progress = self.in_flight.progress;
-        let may_be_partitioned =
-            progress == Progress::TimedOut && !self.in_flight.has_applied_recently(now);
+        let may_be_partitioned = !self.in_flight.has_applied_recently(now);
 
         for lane in self.lanes.ids() {
             let longest = self.longest_wait(now, lane);

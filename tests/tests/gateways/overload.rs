@@ -94,9 +94,10 @@ async fn each_door_pushes_back_in_its_own_way() {
     let mut clients = join_all((0..4).map(|_| Client::new(&gateway))).await;
     postgres.execute(SLOW_STORE);
     let response = eventually("a write is refused", async || {
-        let response = join_all(clients.iter_mut().map(burst)).await.remove(0);
-        let is_refused = response["payload"]["reason"] == "write_backlog";
-        if is_refused { Ok(response) } else { Err(response.to_string()) }
+        let responses = join_all(clients.iter_mut().map(burst)).await;
+        let refused =
+            responses.iter().find(|response| response["payload"]["reason"] == "write_backlog");
+        refused.cloned().ok_or_else(|| format!("{responses:?}"))
     });
     assert!(failed("overloaded", &response.await)["retry_after_ms"].as_u64() > Some(0));
     let flood = async {

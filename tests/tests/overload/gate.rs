@@ -172,22 +172,42 @@ fn a_stall_cuts_once_and_refuses_nothing() {
 
 #[test]
 fn timeouts_cut_once_for_all_writes_in_flight_and_early_failures_do_not() {
-    for (delay_ms, places) in [(1_000, 32), (100, 64)] {
+    for (delay_ms, places) in [(1_000, 32), (100, 128)] {
         let mut bench = Bench::with_baseline(5);
         bench.send(0, 1..65);
         bench.answer(delay_ms, 64, Err(Refused::OutcomeUnknown));
 
         bench.send(1, 1..500);
-        assert_eq!(bench.round(5), 2 * places, "after {delay_ms} ms");
+        assert_eq!(bench.round(5), places, "after {delay_ms} ms");
     }
 }
 
 #[test]
+fn repeated_timeouts_slow_the_growth_until_the_server_is_idle() {
+    let mut bench = Bench::with_baseline(5);
+    for link in 0..2 {
+        bench.send(link, 1..65);
+        bench.answer(1_000, usize::MAX, Err(Refused::OutcomeUnknown));
+        bench.send(10 + link, 1..100);
+        bench.round(5);
+    }
+    assert_eq!(bench.round(5), 18);
+
+    while bench.round(5) > 0 {}
+    bench.wait(5_000);
+    bench.send(20, 1..500);
+    let places = bench.submitted.len();
+    assert_eq!(bench.round(5), 2 * places);
+}
+
+#[test]
 fn the_limit_rests_higher_on_a_slow_disk() {
-    let mut bench = Bench::with_baseline(400);
-    (0..10).for_each(|_| bench.progress(400));
-    bench.send(0, 1..500);
-    assert_eq!(bench.submitted.len(), 256);
+    for (delay_ms, places) in [(200, 128), (900, 256)] {
+        let mut bench = Bench::with_baseline(delay_ms);
+        (0..10).for_each(|_| bench.progress(delay_ms));
+        bench.send(0, 1..500);
+        assert_eq!(bench.submitted.len(), places);
+    }
 }
 
 #[test]
@@ -234,7 +254,7 @@ fn a_wait_ends_even_if_the_log_rejects_every_write() {
     let mut bench = Bench::default();
     bench.send(0, 1..67);
     bench.answer(3_000, 1, Err(Refused::Unsupported));
-    assert_eq!(bench.take_backlogged(), [Id::Write(0, 66)]);
+    assert_eq!(bench.refused, [(Id::Write(0, 66), Refused::NoQuorum)]);
 }
 
 #[test]

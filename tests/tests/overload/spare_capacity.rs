@@ -33,6 +33,15 @@ fn large_messages_survive_a_long_stall_of_an_uneven_disk() {
     }
 }
 
+#[test]
+fn distant_servers_with_packet_loss_refuse_nothing() {
+    let conditions =
+        Conditions { speed: SPEED, delay_ms: 20..=40, lost_per_1000: 5, ..Conditions::EVEN };
+    let case = Case { conditions, bytes: 100, calls_s: 3_000, stall_ms: 0, burst: 0, posts: 0 };
+    let tally = case.run(Admission::On);
+    assert_eq!((tally.refused, tally.failed), (0, 0));
+}
+
 fn check_random_cases(backend: Backend) {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
     let mut seeds = SeededRng::new(seed);

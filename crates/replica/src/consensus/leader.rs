@@ -136,6 +136,7 @@ impl Consensus {
         for timer in [Timer::Suspect, Timer::Retry, Timer::Gather] {
             self.timers.stop(timer);
         }
+        self.leases.lapsed = self.now;
         self.role = Role::Leader(Box::new(Leader {
             epoch,
             init,

@@ -38,7 +38,7 @@ pub(super) struct Leases {
     pub(super) penalties: BTreeMap<NodeId, Backoff>,
     /// The pause after this server last tried to hand over for lack of a lease (R24).
     pub(super) hand_over_pause: Option<Backoff>,
-    /// When this server last led without a lease.
+    /// When this server was last elected, or led without a lease.
     pub(super) lapsed: Instant,
     /// When this server last started a new epoch because a follower had voted in a higher epoch and so rejected it
     /// as leader (R12a).

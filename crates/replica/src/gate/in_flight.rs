@@ -69,6 +69,13 @@ impl InFlight {
     }
 
     pub(super) fn start(&mut self, now: Instant, key: Key, places: usize) {
+        if self.places == 0
+            && self.progress != Progress::TimedOut
+            && !self.has_applied_recently(now)
+        {
+            self.limit.handle_idle(now);
+        }
+
         self.last_position += 1;
         self.places += places;
         self.limit.handle_used(self.places);

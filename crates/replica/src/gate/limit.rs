@@ -43,6 +43,7 @@ struct Round {
     least_echo_age: Duration,
     count: u32,
     has_reached_limit: bool,
+    follows_timeout: bool,
 }
 
 /// The least value of this period and the previous one.
@@ -93,6 +94,13 @@ impl Limit {
         self.peak = self.peak.max(places);
     }
 
+    /// Notes that no write has been in flight for a while, so the next ones are a new burst.
+    pub(super) fn handle_idle(&mut self, now: Instant) {
+        if !self.is_overloaded(now) {
+            self.saturated_rounds = 0;
+        }
+    }
+
     /// Notes that a write waits for a place.
     pub(super) const fn handle_reached(&mut self) {
         self.round.has_reached_limit = true;
@@ -117,6 +125,7 @@ impl Limit {
         // A write also fails early, when its leader steps down or an earlier attempt's deadline passes.
         if admitted_at >= self.cut_at && now.since(admitted_at) >= Config::TIMEOUT {
             self.cut(now, MIN_PLACES);
+            self.round.follows_timeout = true;
         }
     }
 
@@ -175,6 +184,11 @@ impl Limit {
             self.round.has_reached_limit = round.has_reached_limit;
             return;
         }
+        if round.follows_timeout {
+            // However many writes have timed out, they stand for one saturated round, and have had their cuts.
+            self.saturated_rounds = self.saturated_rounds.saturating_add(1);
+            return;
+        }
         if !is_pressed {
             self.saturated_rounds = 0;
         }
@@ -203,7 +217,7 @@ impl Limit {
 
     /// The delay beyond which a round is saturated even if heartbeats are on time.
     fn longest_delay(&self) -> Duration {
-        // In a burst, a gateway's write waits for several syncs of its own and of the other gateways.
+        // A burst waits for several syncs without any queue, above all if gateways take turns at a store.
         let syncs = if self.is_at_capacity() { 2 } else { 8 };
         (syncs * self.least_delay() + JITTER).min(self.timeout * 3 / 5)
     }
@@ -211,7 +225,7 @@ impl Limit {
     /// The limit while no write waits.
     fn resting(&self) -> usize {
         let scale = self.least_delay().div_duration_f64(RESTING_DELAY);
-        ((RESTING_PLACES as f64 * scale) as usize).clamp(RESTING_PLACES, MAX_PLACES)
+        ((RESTING_PLACES as f64 * scale) as usize).clamp(RESTING_PLACES, MAX_RESTING_PLACES)
     }
 
     fn cut(&mut self, now: Instant, fewest: usize) {
@@ -252,6 +266,8 @@ impl Baseline {
 /// The limit at rest, for each [`RESTING_DELAY`] of the baseline. A spike fills it before any delay shows.
 const RESTING_PLACES: usize = WINDOW;
 const RESTING_DELAY: Duration = Duration::from_millis(100);
+/// Without a maximum, a slowly growing queue would raise the baseline and the limit with it.
+const MAX_RESTING_PLACES: usize = 4 * RESTING_PLACES;
 /// Fewer would make the batches so small that a server under a CPU quota applies only half as much.
 const MIN_PLACES: usize = 16;
 const MAX_PLACES: usize = 8_192;
