@@ -9,7 +9,7 @@ use rollcall_shared::time::Instant;
 
 use super::RoundOutput;
 use super::calls::{CallPort, StartedCall, WaitingCall};
-use crate::context::Context;
+use crate::access::Access;
 use crate::runtime::clock;
 use crate::telemetry::metrics::Metrics;
 
@@ -49,12 +49,12 @@ impl Intake {
     pub(super) fn feed(
         &mut self,
         now: Instant,
-        context: &Context,
+        metrics: &Metrics,
+        access: &Access,
         offers: impl IntoIterator<Item = Offer>,
         mut submit: impl FnMut(Passed),
     ) {
-        let metrics = &context.metrics;
-        let is_on = context.access().controls_admission();
+        let is_on = access.controls_admission();
         let effective = |share| if is_on { share } else { Share::Exempt };
 
         self.calls.feed(|call, share| self.gate.handle_call(now, call, effective(share)));

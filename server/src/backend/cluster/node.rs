@@ -317,7 +317,8 @@ impl Node {
         let now = clock::now();
         let count = self.waiting.len().min(CLIENT_INPUTS_PER_ROUND);
         let context = &self.published.context;
-        self.intake.feed(now, context, self.waiting.drain(..count), |passed| match passed {
+        let offers = self.waiting.drain(..count);
+        self.intake.feed(now, &context.metrics, &context.access(), offers, |passed| match passed {
             Passed::Input(input) => self.replica.handle(now, Input::Client(input)),
             Passed::Call(started) => {
                 self.replica.call(now, started.id, started.call, started.token)

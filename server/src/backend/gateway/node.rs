@@ -251,7 +251,8 @@ impl Node {
     fn feed_clients(&mut self, batches: Vec<Batch>) {
         let context = &self.published.context;
         let offers = batches.into_iter().flatten();
-        self.intake.feed(clock::now(), context, offers, |passed| match passed {
+        let access = context.access();
+        self.intake.feed(clock::now(), &context.metrics, &access, offers, |passed| match passed {
             Passed::Input(input) => self.gateway.handle(clock::now(), Input::Client(input)),
             Passed::Call(started) => {
                 self.gateway.call(clock::now(), started.id, started.call, started.token)
