@@ -101,7 +101,7 @@ pub(crate) fn check_ai_chat(workspace: &Workspace) -> Result {
     let project = workspace.root.join(AI_PROJECT);
     let files = [
         ("package.json", r#"{ "private": true, "type": "module" }"#),
-        ("next-env.d.ts", r#"/// <reference types="next" />"#),
+        ("next-env.d.ts", r#"import "next"; import "next/image-types/global";"#),
     ];
     web::sync_dir(&project, &files.map(|(name, text)| (name.to_owned(), text.into())).into())?;
     Task::words("cp -R examples/ai-chat/src examples/ai-chat/tsconfig.json")
