@@ -197,7 +197,9 @@ fn runs_without_planted_faults_pass() {
     let mut counts = Counts::default();
     for (name, kind) in Kind::ALL {
         let mut of_kind = Counts::default();
-        for seed in 0..40 {
+        // Few floods of a cluster last long enough for a refusal.
+        let seeds = if matches!(kind, General) { 200 } else { 40 };
+        for seed in 0..seeds {
             match run(Plan::directed(kind, seed, None), false).end {
                 Ok(report) => of_kind.merge(&report.counts),
                 Err(failure) => panic!("{name} {seed}: {failure:?}"),
