@@ -3,6 +3,7 @@
 //! The gate stands before a replica or a gateway, and sees only its inputs and responses. Writes beyond the bound
 //! wait here, where they delay no peer message and can still be refused as not applied.
 
+mod cpu;
 mod in_flight;
 mod lanes;
 mod limit;
@@ -140,6 +141,11 @@ impl<C> Gate<C> {
         self.in_flight.limit.set_echo_age(age);
     }
 
+    /// Takes the duration of an iteration of a replica's event loop. A gateway never calls this.
+    pub fn handle_busy(&mut self, now: Instant, duration: Duration) {
+        self.in_flight.limit.handle_busy(now, duration);
+    }
+
     /// Observes an output of the replica or gateway.
     pub fn handle_output(&mut self, now: Instant, output: &ClientOutput) {
         if let ClientOutput::Written { link, request, .. } = *output {
@@ -157,12 +163,13 @@ impl<C> Gate<C> {
     /// The next verdict.
     pub fn poll(&mut self, now: Instant) -> Option<Verdict<C>> {
         while self.verdicts.is_empty() && !self.lanes.is_empty() {
+            if !self.in_flight.has_place() {
+                self.in_flight.limit.handle_reached(now);
+            }
+
             let has_place = self.in_flight.has_place();
             // A place that a timeout has freed would only lead to another timeout.
             let is_stuck = !has_place || self.in_flight.progress == Progress::TimedOut;
-            if !has_place {
-                self.in_flight.limit.handle_reached();
-            }
             if is_stuck && now >= self.next_sweep {
                 self.sweep(now);
             } else if has_place && let Some(next) = self.lanes.pop() {

@@ -183,6 +183,34 @@ fn timeouts_cut_once_for_all_writes_in_flight_and_early_failures_do_not() {
 }
 
 #[test]
+fn a_slow_disk_cuts_the_limit_only_with_a_busy_cpu_or_a_late_echo() {
+    for result in [Ok(()), Err(Refused::OutcomeUnknown)] {
+        for (busy_ms, echo_ms, is_cut) in [(1, 0, false), (500, 0, true), (1, 200, true)] {
+            let mut bench = Bench::with_baseline(5);
+            bench.send(0, 1..66);
+            bench.now_ms += 1_000;
+            bench.gate.handle_busy(bench.now(), Duration::from_millis(busy_ms));
+            bench.gate.set_echo_age(Duration::from_millis(echo_ms));
+            bench.answer(0, 64, result);
+
+            bench.gate.set_echo_age(Duration::ZERO);
+            bench.send(1, 1..200);
+            bench.round(5);
+            assert_eq!(bench.submitted.len() <= 64, is_cut, "{result:?}, {busy_ms}, {echo_ms}");
+        }
+    }
+}
+
+#[test]
+fn a_stalled_disk_gets_no_more_than_one_sync_can_write() {
+    let mut bench = Bench::with_baseline(5);
+    bench.gate.handle_busy(bench.now(), Duration::ZERO);
+    bench.send(0, 1..10_000);
+    (0..10).for_each(|_| bench.wait(200));
+    assert_eq!(bench.submitted.len(), 4_096);
+}
+
+#[test]
 fn repeated_timeouts_slow_the_growth_until_the_server_is_idle() {
     let mut bench = Bench::with_baseline(5);
     for link in 0..2 {

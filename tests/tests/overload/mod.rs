@@ -46,6 +46,15 @@ fn one_server_and_gateways_recover_from_a_spike_too() {
 }
 
 #[test]
+fn a_slow_disk_does_not_hide_a_saturated_cpu() {
+    for backend in [Backend::Single, Backend::Cluster] {
+        let conditions = Conditions { backend, sync_ms: 5..=200, ..Conditions::EVEN };
+        let mut world = World::with(conditions, Admission::On, LateCalls::Dropped);
+        assert!(recovers_from_spike(&mut world, 2), "{backend:?}: {:?}", world.tally);
+    }
+}
+
+#[test]
 fn without_admission_it_stays_down() {
     for (factor, late_calls) in SPIKES {
         let mut world = World::new(Admission::Off, late_calls);

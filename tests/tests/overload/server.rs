@@ -1,6 +1,7 @@
 //! A replica or gateway behind its gate, with a CPU on which every message takes time.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use rollcall_replica::command::{Call, CallId};
 use rollcall_replica::consensus::message::Message;
@@ -92,6 +93,7 @@ impl Server {
         }
 
         self.busy_until_us = self.busy_until_us.max(now.as_micros());
+        let start_us = self.busy_until_us;
         let mut idle_turns = 0;
         while idle_turns < SOURCES && self.busy_until_us < now.as_micros() + ROUND_US {
             self.turn = (self.turn + 1) % SOURCES;
@@ -101,6 +103,7 @@ impl Server {
 
         if let Machine::Replica(replica, _) = &self.machine {
             self.gate.set_echo_age(now.since(replica.consensus().confirmed(now)));
+            self.gate.handle_busy(now, Duration::from_micros(self.busy_until_us - start_us));
         }
         for output in self.machine.run(self.id, now_ms, conditions, store) {
             match self.machine {

@@ -34,6 +34,27 @@ fn large_messages_survive_a_long_stall_of_an_uneven_disk() {
 }
 
 #[test]
+fn syncs_that_make_writes_time_out_are_no_overload() {
+    for backend in [Backend::Single, Backend::Cluster] {
+        let conditions =
+            Conditions { backend, speed: SPEED, sync_ms: 700..=700, ..Conditions::EVEN };
+        let case = Case { conditions, bytes: 2_000, calls_s: 200, stall_ms: 0, burst: 0, posts: 0 };
+        let tally = case.run(Admission::On);
+        assert_eq!((tally.refused, tally.failed), (0, 0), "{backend:?}");
+    }
+}
+
+#[test]
+fn a_slow_store_refuses_neither_a_burst_nor_large_messages() {
+    for (sync_ms, bytes, calls_s, burst) in [(200..=200, 100, 600, 900), (4..=200, 8_000, 100, 0)] {
+        let backend = Backend::Gateways;
+        let conditions = Conditions { backend, speed: SPEED, sync_ms, ..Conditions::EVEN };
+        let case = Case { conditions, bytes, calls_s, stall_ms: 0, burst, posts: 0 };
+        assert_eq!(case.run(Admission::On).failed, 0, "{case:?}");
+    }
+}
+
+#[test]
 fn distant_servers_with_packet_loss_refuse_nothing() {
     let conditions =
         Conditions { speed: SPEED, delay_ms: 20..=40, lost_per_1000: 5, ..Conditions::EVEN };
@@ -76,7 +97,7 @@ impl Case {
         let random = &mut SeededRng::new(seed);
         // A store syncs the batches of three gateways in turns.
         let turns = if backend == Backend::Gateways { 3 } else { 1 };
-        let sync_ms = pick(random, &[3, 10, 50, 100, 200]) / turns;
+        let sync_ms = pick(random, &[3, 10, 50, 100, 200, 350]) / turns;
         let delay_ms = pick(random, &[0, 5, 20, 40]);
         let conditions = Conditions {
             backend,
@@ -89,9 +110,15 @@ impl Case {
         };
 
         let (bytes, most) = pick(random, &[(100, 1_000), (2_000, 500), (8_000, 300)]);
-        // No write waits for more than 3 s, which must cover the stall and the round trips in which the limit grows.
         let round_trip_ms = turns * sync_ms + 3 * delay_ms;
-        let longest_stall_ms = 2_000_u64.saturating_sub(8 * round_trip_ms).max(1);
+        // One sync must be able to take a stall's writes with their retries.
+        let most = most.min(most * 320 / round_trip_ms);
+
+        // No write waits for more than 3 s, which on gateways must cover the round trips in which the limit grows.
+        let longest_stall_ms = match backend {
+            Backend::Gateways => 2_000_u64.saturating_sub(8 * round_trip_ms).max(1),
+            Backend::Single | Backend::Cluster => 2_000,
+        };
         let mut maybe = |most| random.below(2) * random.below(most);
         Self {
             conditions,

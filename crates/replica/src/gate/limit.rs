@@ -2,13 +2,15 @@
 //!
 //! Disks and networks vary widely without any queue, so a slow round alone proves nothing. The limit shrinks only if
 //! the delay also approaches the timeout, or if heartbeats, which wait for no disk, are late as well.
-//! One such cut may follow a stall, so the load counts as *at capacity* only from the second.
+//! One such cut may follow a stall, so the load counts as *at capacity* only from the second. A delay that neither
+//! the CPU nor the heartbeats explain comes from a disk, whose syncs are no quicker for fewer writes.
 
 use std::time::Duration;
 
 use rollcall_shared::limits::WINDOW;
 use rollcall_shared::time::Instant;
 
+use super::cpu::Cpu;
 use crate::Config;
 
 #[derive(Debug)]
@@ -22,6 +24,8 @@ pub(super) struct Limit {
     base_delay: Baseline,
     echo_age: Duration,
     base_echo_age: Baseline,
+    /// `None` on a gateway, which cannot tell a slow store from a busy one.
+    cpu: Option<Cpu>,
     period_end: Instant,
     /// The most places that were in use in this period.
     peak: usize,
@@ -43,6 +47,8 @@ struct Round {
     least_echo_age: Duration,
     count: u32,
     has_reached_limit: bool,
+    /// Since when writes have waited for syncs alone.
+    blocked_since: Option<Instant>,
     follows_timeout: bool,
 }
 
@@ -63,6 +69,7 @@ impl Limit {
             base_delay: Baseline::at(Duration::MAX),
             echo_age: Duration::ZERO,
             base_echo_age: Baseline::at(Duration::MAX),
+            cpu: None,
             period_end: Instant::default(),
             peak: 0,
             overloaded_until: Instant::default(),
@@ -89,6 +96,10 @@ impl Limit {
         self.echo_age = age;
     }
 
+    pub(super) fn handle_busy(&mut self, now: Instant, duration: Duration) {
+        self.cpu.get_or_insert_default().handle_busy(now, duration);
+    }
+
     /// Notes how many places are in use.
     pub(super) fn handle_used(&mut self, places: usize) {
         self.peak = self.peak.max(places);
@@ -102,8 +113,19 @@ impl Limit {
     }
 
     /// Notes that a write waits for a place.
-    pub(super) const fn handle_reached(&mut self) {
+    pub(super) fn handle_reached(&mut self, now: Instant) {
         self.round.has_reached_limit = true;
+        let most = self.places_per_sync(now);
+        if self.places >= most {
+            self.round.blocked_since = None;
+            return;
+        }
+
+        // Doubling once per round would take longer than a write may wait.
+        if now.since(*self.round.blocked_since.get_or_insert(now)) >= SLOW_ROUND {
+            self.round.blocked_since = Some(now);
+            self.places = (2 * self.places).min(most);
+        }
     }
 
     /// Notes a refusal. The overload lasts until the retry has had time to be refused too.
@@ -123,7 +145,9 @@ impl Limit {
     /// Halves the limit, once for all writes in flight. Otherwise only the quickest writes would be measured.
     pub(super) fn handle_timeout(&mut self, now: Instant, admitted_at: Instant) {
         // A write also fails early, when its leader steps down or an earlier attempt's deadline passes.
-        if admitted_at >= self.cut_at && now.since(admitted_at) >= Config::TIMEOUT {
+        let has_timed_out = now.since(admitted_at) >= Config::TIMEOUT;
+        if has_timed_out && admitted_at >= self.cut_at && !self.waits_for_disks(now, self.echo_age)
+        {
             self.cut(now, MIN_PLACES);
             self.round.follows_timeout = true;
         }
@@ -167,7 +191,7 @@ impl Limit {
             self.peak = 0;
         }
 
-        if self.places > MIN_PLACES || !self.is_saturated(round) {
+        if self.places > MIN_PLACES || !self.is_saturated(now, round) {
             self.stuck_since = None;
         } else if now.since(*self.stuck_since.get_or_insert(now)) >= PERIOD {
             // The fewest places did not help, so the disks or the network have become slower.
@@ -178,7 +202,7 @@ impl Limit {
 
     fn resize(&mut self, now: Instant, round: &Round, delay_before: Duration) {
         let is_pressed = self.is_pressed(now, round);
-        if self.is_saturated(round) {
+        if self.is_saturated(now, round) {
             self.saturated_rounds = self.saturated_rounds.saturating_add(1);
             self.cut(now, if is_pressed { MIN_PLACES } else { self.resting() });
             self.round.has_reached_limit = round.has_reached_limit;
@@ -205,21 +229,49 @@ impl Limit {
         round.has_reached_limit || self.is_overloaded(now)
     }
 
-    fn is_saturated(&self, round: &Round) -> bool {
+    fn is_saturated(&self, now: Instant, round: &Round) -> bool {
+        if self.waits_for_disks(now, round.least_echo_age) {
+            return false;
+        }
+
         let is_slow = self.delay > self.least_delay() * 3 / 2 + TOLERANCE;
         let is_very_slow = self.delay > self.longest_delay();
         is_slow && (is_very_slow || self.is_late(round.least_echo_age))
     }
 
     fn is_late(&self, echo_age: Duration) -> bool {
-        echo_age > 2 * self.base_echo_age.get() + ECHO_TOLERANCE
+        echo_age.saturating_sub(ECHO_TOLERANCE) / 2 > self.base_echo_age.get()
+    }
+
+    /// Whether only syncs can be delaying the writes, and fewer writes would not shorten them.
+    fn waits_for_disks(&self, now: Instant, echo_age: Duration) -> bool {
+        let Some(cpu) = &self.cpu else { return false };
+        !cpu.is_busy(now) && !self.is_late(echo_age) && self.places <= DISK_PLACES
+    }
+
+    /// How far the limit may grow within a round, because one sync probably takes that many writes.
+    fn places_per_sync(&self, now: Instant) -> usize {
+        let is_gateway = self.cpu.is_none();
+        let has_slow_store = is_gateway && self.least_delay() >= RESTING_DELAY;
+
+        if self.waits_for_disks(now, self.echo_age) {
+            DISK_PLACES
+        } else if has_slow_store && self.saturated_rounds == 0 {
+            STORE_PLACES
+        } else {
+            0
+        }
     }
 
     /// The delay beyond which a round is saturated even if heartbeats are on time.
     fn longest_delay(&self) -> Duration {
-        // A burst waits for several syncs without any queue, above all if gateways take turns at a store.
-        let syncs = if self.is_at_capacity() { 2 } else { 8 };
-        (syncs * self.least_delay() + JITTER).min(self.timeout * 3 / 5)
+        let bound = if self.is_at_capacity() {
+            2 * self.least_delay() + JITTER
+        } else {
+            // A burst waits for several syncs without any queue, above all if gateways take turns at a store.
+            8 * self.least_delay() + JITTER.max(self.timeout / 5)
+        };
+        bound.min(self.timeout * 3 / 5)
     }
 
     /// The limit while no write waits.
@@ -271,6 +323,12 @@ const MAX_RESTING_PLACES: usize = 4 * RESTING_PLACES;
 /// Fewer would make the batches so small that a server under a CPU quota applies only half as much.
 const MIN_PLACES: usize = 16;
 const MAX_PLACES: usize = 8_192;
+/// As much as the journal writes with one sync.
+const DISK_PLACES: usize = 4_096;
+/// As much as a gateway appends with one batch.
+const STORE_PLACES: usize = 1_024;
+/// While only syncs delay a round, the limit doubles at this interval.
+const SLOW_ROUND: Duration = Duration::from_millis(200);
 /// The further delay that is no sign of a queue.
 const TOLERANCE: Duration = Duration::from_millis(25);
 /// An echo's age varies by up to two heartbeat intervals.

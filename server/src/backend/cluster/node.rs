@@ -235,6 +235,7 @@ impl Node {
     /// are not.
     async fn next(&mut self, inbox: &mut Inbox, timer: &mut Timer, clients_gone: bool) -> Event {
         let now = clock::now();
+        self.intake.gate.handle_busy(now, self.stalls.round_duration(now));
         self.stalls.handle_round_end(now);
         self.stalls.log(&self.published.context.throttled_log, &self.replica);
         let Self {

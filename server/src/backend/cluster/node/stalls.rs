@@ -43,6 +43,11 @@ impl Stalls {
         self.turn(now, due, "late_wakeup");
     }
 
+    /// How long the current iteration of the event loop has taken.
+    pub(super) const fn round_duration(&self, now: Instant) -> Duration {
+        now.since(self.turned)
+    }
+
     /// Records that the event loop finished an iteration.
     pub(super) fn handle_round_end(&mut self, now: Instant) {
         self.turn(now, self.turned, "long_round");
