@@ -211,6 +211,16 @@ fn a_stalled_disk_gets_no_more_than_one_sync_can_write() {
 }
 
 #[test]
+fn a_server_that_starts_in_an_outage_does_not_blame_its_disk() {
+    let mut bench = Bench::default();
+    bench.gate.handle_busy(bench.now(), Duration::ZERO);
+    bench.gate.set_echo_age(Duration::from_secs(5));
+    bench.send(0, 1..500);
+    (0..4).for_each(|_| bench.wait(200));
+    assert_eq!(bench.submitted.len(), 64);
+}
+
+#[test]
 fn repeated_timeouts_slow_the_growth_until_the_server_is_idle() {
     let mut bench = Bench::with_baseline(5);
     for link in 0..2 {

@@ -246,7 +246,10 @@ impl Limit {
     /// Whether only syncs can be delaying the writes, and fewer writes would not shorten them.
     fn waits_for_disks(&self, now: Instant, echo_age: Duration) -> bool {
         let Some(cpu) = &self.cpu else { return false };
-        !cpu.is_busy(now) && !self.is_late(echo_age) && self.places <= DISK_PLACES
+        // The echo's baseline may be unknown, or may have been learned in an overload.
+        let is_in_contact = echo_age < FRESH_ECHO && !self.is_late(echo_age);
+
+        is_in_contact && !cpu.is_busy(now) && self.places <= DISK_PLACES
     }
 
     /// How far the limit may grow within a round, because one sync probably takes that many writes.
@@ -333,6 +336,8 @@ const SLOW_ROUND: Duration = Duration::from_millis(200);
 const TOLERANCE: Duration = Duration::from_millis(25);
 /// An echo's age varies by up to two heartbeat intervals.
 const ECHO_TOLERANCE: Duration = Duration::from_millis(50);
+/// The oldest echo of a cluster whose round trips still permit a lease.
+const FRESH_ECHO: Duration = Duration::from_millis(250);
 /// The further delay that an uneven disk or link can cause without a queue.
 const JITTER: Duration = Duration::from_millis(400);
 /// A baseline is remembered for one to two of these.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rollcall_replica::command::{CallId, Called};
 use rollcall_replica::consensus::config::{Config as ConsensusConfig, Genesis, Members};
@@ -167,6 +168,11 @@ impl Server {
     fn update_echo_age(&mut self, now: Instant) {
         let Some(replica) = &self.replica else { return };
         self.intake.gate.set_echo_age(now.since(replica.consensus().confirmed(now)));
+
+        // Work takes no simulated time, so the process id decides whether the gate sees an idle or a busy CPU.
+        let busy =
+            if self.process.is_multiple_of(3) { Duration::ZERO } else { Duration::from_secs(1) };
+        self.intake.gate.handle_busy(now, busy);
     }
 
     /// Applies a journal record to the simulator's copy of this server's log.
