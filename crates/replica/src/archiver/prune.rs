@@ -13,6 +13,8 @@ pub(super) struct Pruner {
     pub(super) due_at_ms: u64,
     /// Whether a replaced backup remains because its deletion has failed.
     pub(super) has_failed: bool,
+    /// Whether a deletion has failed since the last listing.
+    is_failing: bool,
 }
 
 /// The stages after the first listing have the files to delete.
@@ -46,7 +48,7 @@ impl Archiver {
     fn delete_next(&mut self, folder: Folder, mut files: Vec<File>) -> Stage {
         // The cluster may have left the listed folder (A7).
         let Some(file) = files.pop_if(|file| file.id().folder == folder) else {
-            self.pruner.has_failed = false;
+            self.pruner.has_failed = std::mem::take(&mut self.pruner.is_failing);
             return Stage::Idle;
         };
         self.start(Owner::Prune, Task::Delete(file.to_string()));
@@ -61,10 +63,13 @@ impl Archiver {
             }
             (Stage::ListingClaims(files), Reply::Listed(claims)) => Stage::Listed(files, claims),
             (Stage::Deleting(files), Reply::Done | Reply::Missing) => Stage::Ready(files),
-            (Stage::Deleting(_), _) => {
+            // One file that cannot be deleted must not keep the others, which may hold erased data.
+            (Stage::Deleting(files), _) => {
                 self.pruner.has_failed = true;
-                self.report_sweep(true);
-                Stage::Idle
+                if !std::mem::replace(&mut self.pruner.is_failing, true) {
+                    self.report_sweep(true);
+                }
+                Stage::Ready(files)
             }
             _ => Stage::Idle,
         };
