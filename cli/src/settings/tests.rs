@@ -149,14 +149,19 @@ fn each_table_of_the_file_applies_to_its_command() {
     assert_eq!(invocation.cli.global.log_format, LogFormat::Json);
 }
 
+fn config(
+    arguments: &str,
+    environment: &[(&str, &str)],
+    file: Option<&str>,
+) -> rollcall_server::config::Config {
+    let Invocation { cli, errors, .. } = resolve(arguments, environment, file).unwrap();
+    assert_eq!(errors, [""; 0]);
+    let crate::Command::Serve(serve) = cli.command else { panic!("expected serve") };
+    serve.config()
+}
+
 #[test]
 fn units_and_plain_numbers_give_the_same_configuration_from_every_source() {
-    let config = |arguments, environment: &[(&str, &str)], file| {
-        let Invocation { cli, errors, .. } = resolve(arguments, environment, file).unwrap();
-        assert_eq!(errors, [""; 0]);
-        let crate::Command::Serve(serve) = cli.command else { panic!("expected serve") };
-        serve.config()
-    };
     let plain = "state_bytes = 1073741824\nmessage_age_s = 31536000\nheartbeat_ms = 1500";
     let plain = config("serve", &[], Some(plain));
     let file = "state_bytes = '1GiB'\nmessage_age_s = '365d'\nheartbeat_ms = '1.5s'";
@@ -175,6 +180,22 @@ fn units_and_plain_numbers_give_the_same_configuration_from_every_source() {
     assert!(negative.to_string().contains("from 10ms to 10min"), "{negative}");
     check("status", &[], Some("client.timeout_ms = '2s'"), &["--timeout=2s"]);
     check("status", &[], Some("client.timeout_ms = '2'"), &["--timeout=2ms"]);
+}
+
+#[test]
+fn a_higher_source_turns_backups_off() {
+    let off = config("serve", &[], None);
+    let on = Some("backup_every_s = '5min'");
+    assert_ne!(config("serve", &[], on), off);
+
+    assert_eq!(config("serve", &[], Some("backup_every_s = 'off'")), off);
+    assert_eq!(config("serve", &[("ROLLCALL_BACKUP_EVERY_S", "off")], on), off);
+    assert_eq!(config("serve --backup-every-s off", &[], on), off);
+
+    let Err(Failure::Clap(zero)) = resolve("serve --backup-every-s 0", &[], None) else {
+        panic!("an interval of 0 is accepted")
+    };
+    assert!(zero.to_string().contains("or off"), "{zero}");
 }
 
 #[test]

@@ -43,9 +43,9 @@ pub struct Tuning {
     #[arg(long, value_name = "LOCATION")]
     pub(crate) archive: Option<Location>,
     /// Store a backup in --archive at this interval, in seconds; at most a quarter of --erase-within-s. The archive
-    /// then holds every room and the secret client ids. Use the same on every server [default: off]
-    #[arg(long, value_name = "SECONDS", value_parser = Seconds.parser(1..=7 * 24 * 60 * 60))]
-    pub(crate) backup_every_s: Option<u64>,
+    /// then holds every room and the secret client ids. Use the same on every server
+    #[arg(long, value_name = "SECONDS", default_value = "off", value_parser = interval)]
+    pub(crate) backup_every_s: Interval,
     /// Start a new, empty cluster although these folders of --archive have backups; repeatable
     #[arg(long, value_name = "FOLDER[,FOLDER…]", value_delimiter = ',', value_parser = folder)]
     pub(crate) ignore_backups: Vec<Folder>,
@@ -231,6 +231,9 @@ pub struct Tuning {
     pub(crate) client_address_header: Option<String>,
 }
 
+/// Seconds, or `None` for `off`. Without the alias, clap would take `None` to mean that the flag is absent.
+type Interval = Option<u64>;
+
 impl Tuning {
     pub(crate) const fn erase_within(&self) -> Duration {
         Duration::from_secs(self.erase_within_s)
@@ -282,6 +285,14 @@ pub fn whole(
             format!("must be a whole number from {} to {}", range.start(), range.end())
         })
     }
+}
+
+fn interval(text: &str) -> Result<Interval, String> {
+    if text.eq_ignore_ascii_case("off") {
+        return Ok(None);
+    }
+    let seconds = Seconds.parse(text, &(1..=7 * 24 * 60 * 60));
+    seconds.map(Some).map_err(|reason| format!("{reason}, or off"))
 }
 
 fn folder(text: &str) -> Result<Folder, &'static str> {
