@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use rollcall_archive::{Error, Store};
-use rollcall_replica::archive::{Folder, OldFolder, Status};
+use rollcall_archive::{Error, Listed, Store};
+use rollcall_replica::archive::{Folder, ObjectId, OldFolder, Status};
 use rollcall_replica::archiver::{Catalog, Seal};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -70,14 +70,18 @@ impl<'a> Folders<'a> {
             Ok(None) if objects == 0 => return None,
             listed => listed.ok().flatten(),
         };
+        let catalog = self.catalog(folder).await;
+        let last_seal = catalog.as_ref().ok().and_then(|catalog| catalog.seals().next());
         let written_after_backup = match claimed_ms.zip(backup_at_ms) {
+            Some((_, at_ms)) if last_seal.is_some_and(|seal| seal.id.taken_at_ms == at_ms) => {
+                self.has_data_after(folder, at_ms).await.ok()
+            }
             Some((claimed_ms, at_ms)) => {
                 self.is_written_after(folder, claimed_ms, at_ms).await.ok()
             }
             None => None,
         };
 
-        let catalog = self.catalog(folder).await;
         let has_backups = catalog.as_ref().is_ok_and(|catalog| !catalog.is_empty());
         let needs_backup = has_backups || self.context.config.tuning.backup_every_s.is_some();
         let awaits_backup = newest.map_or(needs_backup, |seal| seal.old_objects > 0);
@@ -145,8 +149,22 @@ impl<'a> Folders<'a> {
         if !(at_ms.saturating_sub(CLAIM_LAG_MS)..=at_ms).contains(&claimed_ms) {
             return Ok(claimed_ms > at_ms);
         }
+        self.has_object(folder, |object| object.modified_ms > at_ms).await
+    }
+
+    /// For a folder whose last periodic backup has this date. That backup's own files and claim are always later.
+    async fn has_data_after(&self, folder: Folder, at_ms: u64) -> Result<bool, Error> {
+        let is_data = |name: &str| ObjectId::parse(name).is_some_and(|id| !id.is_claim());
+        self.has_object(folder, |object| object.modified_ms > at_ms && is_data(&object.name)).await
+    }
+
+    async fn has_object(
+        &self,
+        folder: Folder,
+        matches: impl Fn(&Listed) -> bool,
+    ) -> Result<bool, Error> {
         let objects = self.store()?.list(&folder.to_string());
-        self.in_time(objects.try_any(|object| ready(object.modified_ms > at_ms))).await
+        self.in_time(objects.try_any(|object| ready(matches(&object)))).await
     }
 
     async fn in_time<T>(
