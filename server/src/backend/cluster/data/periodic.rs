@@ -2,8 +2,8 @@
 //!
 //! The source is only read, because its cluster may still run. For the same reason, a restore copies the objects.
 
+use std::fmt;
 use std::path::Path;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -15,7 +15,7 @@ use rollcall_shared::id::NodeId;
 use rollcall_storage::backup::{Backup, Reader};
 use tokio::runtime::Runtime;
 
-use super::restore::{Uploads, choose_next_number, install, lock_empty};
+use super::restore::{Uploads, choose_next_number, failure, install, lock_empty, open_store};
 use super::{DataError, Restored, RestoredArchive};
 use crate::backend::folder::{DiskFolder, lock_folder};
 use crate::stored_backups;
@@ -55,9 +55,7 @@ pub struct Target {
 
 impl Source {
     pub fn open(location: &Location, runtime: Runtime) -> Result<Self, DataError> {
-        let store = Store::open(location)
-            .map_err(|error| failure(location, format!("the archive {error}")))?;
-        Ok(Self { location: location.clone(), store, runtime })
+        Ok(Self { location: location.clone(), store: open_store(location)?, runtime })
     }
 
     /// The folders that have backups, the most recent first.
@@ -229,10 +227,6 @@ fn lock_blank(data_dir: &Path, node: NodeId) -> Option<DiskFolder> {
     let is_blank =
         stored.log.cluster().is_none() && stored.restored.is_none() && stored.promised.0 == 0;
     is_blank.then_some(locked)
-}
-
-fn failure(location: &Location, cause: impl ToString) -> DataError {
-    DataError::Io(location.to_string().into(), io::Error::other(cause.to_string()))
 }
 
 const LOAD_ATTEMPTS: usize = 8;

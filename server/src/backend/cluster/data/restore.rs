@@ -120,6 +120,14 @@ pub(super) fn lock_empty(data_dir: &Path) -> Result<DiskFolder, DataError> {
     backup::is_empty(&names).then_some(locked).ok_or_else(|| DataError::Taken(data_dir.to_owned()))
 }
 
+pub(super) fn open_store(location: &Location) -> Result<Store, DataError> {
+    Store::open(location).map_err(|error| failure(location, format!("the archive {error}")))
+}
+
+pub(super) fn failure(location: &Location, cause: impl ToString) -> DataError {
+    DataError::Io(location.to_string().into(), io::Error::other(cause.to_string()))
+}
+
 /// Concurrent uploads into a new folder, for a caller that blocks. Dropping this deletes the folder, unless it is kept.
 pub(super) struct Uploads {
     location: String,
@@ -139,13 +147,11 @@ enum Request {
 
 impl Uploads {
     pub(super) fn start(location: &Location) -> Result<Self, DataError> {
-        let failed =
-            |cause: String| DataError::Io(location.to_string().into(), io::Error::other(cause));
-        let store = Store::open(location).map_err(|it| failed(format!("the archive {it}")))?;
+        let store = open_store(location)?;
         for warning in store.warnings() {
             tracing::warn!("{warning}");
         }
-        let folder = Folder(getrandom::u64().map_err(|it| failed(it.to_string()))?);
+        let folder = Folder(getrandom::u64().map_err(|error| failure(location, error))?);
         let (requests, mut requested) = async_mpsc::channel(MAX_UPLOADS + 1);
         let (done, results) = mpsc::channel();
         background::spawn("restore", move || async move {
