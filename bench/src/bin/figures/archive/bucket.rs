@@ -11,6 +11,7 @@ use std::{
 };
 
 use rollcall_tests::{
+    command::run_with,
     http::{Metrics, get_as_operator},
     seaweed::Seaweed,
     server::{Server, StorageMode, VARIABLE_FLAG, free_port, new_directory},
@@ -106,6 +107,19 @@ impl Bucket {
             bytes += store.get(name).await.expect("the part is readable").len();
         }
         bytes as f64
+    }
+
+    /// The state keys that `rollcall restore --check` finds in the newest periodic backup.
+    pub(super) async fn backed_up_keys(&self) -> usize {
+        let variables = self.seaweed.variables();
+        let variables: Vec<_> =
+            variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let arguments = ["restore", Seaweed::LOCATION, "--check"];
+        let checked = run_with(&arguments, &variables, self.directory.path()).await;
+        assert_eq!(checked.code, Some(0), "{}", checked.stderr);
+
+        let (start, _) = checked.stdout.split_once(" state key").expect("the keys are counted");
+        start.rsplit(' ').next().and_then(|count| count.parse().ok()).expect("this is a number")
     }
 
     /// Adds the delay to all further requests.
