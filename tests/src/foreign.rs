@@ -5,16 +5,14 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::{Child, Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use crate::{
-    server::{new_directory, send_signal},
-    wire::eventually,
-};
+use crate::server::{new_directory, send_signal};
 
 /// A third-party server process.
 #[derive(Debug)]
@@ -73,14 +71,12 @@ impl Process {
 
     /// Waits until the server accepts connections.
     pub async fn listens(&self) {
-        eventually("the server listens", async || match TcpStream::connect(self.address()).await {
-            Ok(_) => Ok(()),
-            Err(why) => {
-                let log = fs::read_to_string(self.folder.path().join(LOG)).unwrap_or_default();
-                Err(format!("{why}\n{log}"))
-            }
-        })
-        .await;
+        let deadline = Instant::now() + START_TIMEOUT;
+        while let Err(why) = TcpStream::connect(self.address()).await {
+            let log = fs::read_to_string(self.folder.path().join(LOG)).unwrap_or_default();
+            assert!(Instant::now() < deadline, "the server does not listen: {why}\n{log}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     /// The directory with the server's data.
@@ -119,3 +115,5 @@ pub fn wrapped(wrapper: &[String], command: Command) -> Command {
 }
 
 const LOG: &str = "log";
+/// SeaweedFS and PostgreSQL's `initdb` need seconds of CPU time, and a test's own timeout would measure the machine's load.
+const START_TIMEOUT: Duration = Duration::from_secs(120);

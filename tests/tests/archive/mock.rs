@@ -35,11 +35,11 @@ pub(crate) struct State {
 /// Returns the error code with which a request gets 403.
 type Refusal = dyn Fn(&Operation<'_>) -> Option<&'static str> + Send;
 
-/// A request, with the object that it would read or write.
+/// A request, with the object that it would read, write or delete.
 pub(crate) enum Operation<'a> {
     Get(Option<&'a Bytes>),
     Put(&'a Bytes),
-    Delete,
+    Delete(Option<&'a Bytes>),
     List,
 }
 
@@ -101,7 +101,7 @@ async fn handle(request: Request<Incoming>, state: Arc<Mutex<State>>) -> hyper::
     let object = state.objects.get(name).cloned();
     let operation = match head.method {
         Method::PUT => Operation::Put(&body),
-        Method::DELETE => Operation::Delete,
+        Method::DELETE => Operation::Delete(object.as_ref()),
         _ if name.is_empty() => Operation::List,
         _ => Operation::Get(object.as_ref()),
     };
@@ -115,7 +115,7 @@ async fn handle(request: Request<Incoming>, state: Arc<Mutex<State>>) -> hyper::
             state.objects.insert(name.to_owned(), bytes.clone());
             reply(200, "")
         }
-        Operation::Delete => {
+        Operation::Delete(_) => {
             state.objects.remove(name);
             reply(204, "")
         }

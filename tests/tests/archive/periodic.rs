@@ -6,10 +6,12 @@ use std::{
     time::{Instant, SystemTime},
 };
 
+use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
     http::{self, Metrics},
+    postgres::Postgres,
     server::{Server, StorageMode},
     wire::settles,
 };
@@ -20,11 +22,12 @@ use crate::{
     rooms::{Site, assert_filled, commit, document, files, fill, folder, object_of, wait_ready},
 };
 
+const BACKUPS: &str = "--backup-every-s=1";
 const SWEEPS: &str = "--erase-within-s=4";
 
 /// Adds the flags for frequent backups and sweeps.
 fn with_backups(mut flags: Vec<String>) -> Vec<String> {
-    flags.extend(["--backup-every-s=1", SWEEPS].map(str::to_owned));
+    flags.extend([BACKUPS, SWEEPS].map(str::to_owned));
     flags
 }
 
@@ -38,6 +41,14 @@ async fn site_with_bucket() -> (Site, MockBucket) {
     let mut site = Site::new();
     site.variables = bucket.variables().to_vec();
     (site, bucket)
+}
+
+/// Like [`Site::serve`], without blocking the thread on which a [`MockBucket`] runs.
+async fn serve_beside_bucket(site: &Site, data: &str, flags: Vec<String>) -> Server {
+    let mut server = Server::begin_with_storage(1, StorageMode::In(site.path(data)), flags);
+    server.listens().await;
+    wait_ready(&server).await;
+    server
 }
 
 fn borrowed(flags: &[String]) -> Vec<&str> {
@@ -61,8 +72,10 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     settles(what, async || holds().then_some(()).ok_or_else(String::new)).await;
 }
 
+/// Omits the unfinished upload of a killed server, which any listing may remove.
 fn sorted_files(directory: &Path) -> Vec<PathBuf> {
     let mut found = files(directory);
+    found.retain(|file| !file.to_string_lossy().contains('#'));
     found.sort();
     found
 }
@@ -206,6 +219,60 @@ async fn an_old_folder_keeps_its_backup_and_is_released_only_after_a_new_one() {
 }
 
 #[tokio::test]
+async fn an_old_folder_has_a_warning_only_if_it_got_data_or_a_backup_after_the_restored_one() {
+    let site = Site::new();
+    let flags = with_backups(in_directory(&site, "archive"));
+    let original = site.serve("old", &flags).await;
+    fill(&original, 30).await;
+    backed_up(&original).await;
+    let old = site.path("archive").join(folder(&original).await);
+    drop(original);
+    let date_objects = |time: SystemTime| {
+        for file in files(&old) {
+            let name = file.to_string_lossy();
+            if !name.ends_with("marker") && !name.contains("/backups/") && !name.contains('#') {
+                fs::File::open(&file).unwrap().set_modified(time).unwrap();
+            }
+        }
+    };
+
+    site.run("restore archive --data-dir new", 0).await;
+    let restored = site.serve("new", &flags).await;
+    let warning = "may use it; warning: it was written after the backup";
+    date_objects(SystemTime::now());
+    site.wait_for_status(&restored, warning).await;
+    date_objects(SystemTime::UNIX_EPOCH);
+    site.wait_for_status(&restored, "may use it; it holds a backup").await;
+
+    backed_up(&site.serve("old", &flags).await).await;
+    date_objects(SystemTime::UNIX_EPOCH);
+    site.wait_for_status(&restored, warning).await;
+}
+
+#[tokio::test]
+async fn an_undeletable_file_is_reported_and_keeps_no_other() {
+    let (site, bucket) = site_with_bucket().await;
+    let server = serve_beside_bucket(&site, "data", with_backups(bucket.flags())).await;
+    backed_up(&server).await;
+    let abandoned = format!("{}/backups/{:020}-1-{:016x}", folder(&server).await, 0, 1);
+    let parts = [0, 1, 2].map(|number| format!("{abandoned}.{number:06}.part"));
+    let stored = || parts.each_ref().map(|name| bucket.state().objects.contains_key(name));
+
+    bucket.refuse(|request| {
+        matches!(request, Operation::Delete(Some(bytes)) if *bytes == "locked")
+            .then_some("AccessDenied")
+    });
+    let contents = ["first", "locked", "last"].map(Into::into);
+    bucket.state().objects.extend(parts.clone().into_iter().zip(contents));
+    until("only the locked part remains", || stored() == [false, true, false]).await;
+    site.wait_for_status(&server, "erasure has stopped").await;
+
+    bucket.refuse(|_| None);
+    until("no part remains", || stored() == [false; 3]).await;
+    site.wait_for_status(&server, "Healthy").await;
+}
+
+#[tokio::test]
 async fn a_leader_without_the_setting_reports_leftover_backups_and_keeps_their_objects() {
     let site = Site::new();
     let flags = in_directory(&site, "archive");
@@ -234,9 +301,7 @@ async fn a_leader_without_the_setting_reports_leftover_backups_and_keeps_their_o
 async fn failing_backups_are_reported_and_delay_erasure() {
     let (site, bucket) = site_with_bucket().await;
     let flags = [with_backups(bucket.flags()), vec![site.rules_flag()]].concat();
-    let mut server = Server::begin_with_storage(1, StorageMode::In(site.path("data")), flags);
-    server.listens().await;
-    wait_ready(&server).await;
+    let server = serve_beside_bucket(&site, "data", flags).await;
     fill(&server, 30).await;
     backed_up(&server).await;
     site.wait_for_status(&server, "Healthy").await;
@@ -254,7 +319,7 @@ async fn failing_backups_are_reported_and_delay_erasure() {
     let checked = site.run(&format!("restore {LOCATION} --check"), 0).await;
     assert_has(&checked.stdout, &["30 messages, 30 state keys"]);
 
-    bucket.refuse(|request| matches!(request, Operation::Delete).then_some("AccessDenied"));
+    bucket.refuse(|request| matches!(request, Operation::Delete(_)).then_some("AccessDenied"));
     site.wait_for_status(&server, "erasure has stopped").await;
     bucket.refuse(|_| None);
     until("no object or backup has the erased rooms", || {
@@ -271,7 +336,7 @@ async fn an_older_disk_image_leaves_the_newer_backup_alone() {
     let site = Site::new();
     let mut flags = in_directory(&site, "archive");
     // With the default `erase_within_s`, only a backup causes a further claim within a minute.
-    flags.push("--backup-every-s=1".to_owned());
+    flags.push(BACKUPS.to_owned());
     let server = site.serve("data", &flags).await;
     backed_up(&server).await;
     let shared = folder(&server).await;
@@ -298,7 +363,8 @@ async fn an_older_disk_image_leaves_the_newer_backup_alone() {
 #[tokio::test]
 async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
     let (site, bucket) = site_with_bucket().await;
-    let flags = with_backups(bucket.flags());
+    // Frequent sweeps and snapshots would delay the peers on a busy machine, and each new term begins its backup anew.
+    let flags = [bucket.flags(), vec![BACKUPS.to_owned()]].concat();
     let data = |id: u64| site.path(&id.to_string());
     bucket.refuse(|_| Some("AccessDenied"));
     let mut cluster =
@@ -308,9 +374,7 @@ async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
     bucket.refuse(|_| None);
     cluster.wait_ready().await;
     fill(cluster.server(1), 3).await;
-    for id in 1..=3 {
-        backed_up(cluster.server(id)).await;
-    }
+    join_all((1..=3).map(|id| backed_up(cluster.server(id)))).await;
 
     // The same server now joins, and needs no bucket for that.
     bucket.refuse(|_| Some("AccessDenied"));
@@ -342,15 +406,24 @@ async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
 
 #[tokio::test]
 async fn a_gateway_refuses_only_a_store_without_a_log() {
-    let ((site, bucket), etcd) = tokio::join!(site_with_bucket(), Etcd::start(1));
+    let etcd = Etcd::start(1).await;
+    lose_the_log(|name| etcd.address(name), || {}).await;
+}
+
+#[tokio::test]
+async fn a_gateway_refuses_only_a_postgres_database_without_a_log() {
+    let postgres = Postgres::start().await;
+    let drop_tables = || drop(postgres.execute("DROP SCHEMA rollcall CASCADE"));
+    lose_the_log(|name| postgres.address(name), drop_tables).await;
+}
+
+/// Backs up the log `lost` of a gateway, and restores it as the log `new`.
+async fn lose_the_log(address: impl Fn(&str) -> String, empty_the_store: impl FnOnce()) {
+    let (site, bucket) = site_with_bucket().await;
     let start = async |data: &str, log: &str| {
         let mut flags = with_backups(bucket.flags());
-        flags.push(format!("--log={}", etcd.address(log)));
-        // The bucket runs on this thread, so the start must not block it.
-        let mut gateway = Server::begin_with_storage(1, StorageMode::In(site.path(data)), flags);
-        gateway.listens().await;
-        wait_ready(&gateway).await;
-        gateway
+        flags.push(format!("--log={}", address(log)));
+        serve_beside_bucket(&site, data, flags).await
     };
     let first = start("first", "lost").await;
     fill(&first, 3).await;
@@ -359,13 +432,22 @@ async fn a_gateway_refuses_only_a_store_without_a_log() {
     drop((start("second", "lost").await, first));
     bucket.refuse(|_| None);
 
-    let store = etcd.address("new");
-    let line = format!(
-        "gateway --store {store} --listen 127.0.0.1:0 --data-dir new --archive {LOCATION} --backup-every-s 1"
-    );
-    assert_has(&site.run(&line, 2).await.stderr, &["the log store is empty", "--ignore-backups"]);
+    let assert_refused = async || {
+        let store = address("new");
+        let line = format!(
+            "gateway --store {store} --listen 127.0.0.1:0 --data-dir new --archive {LOCATION} --backup-every-s 1"
+        );
+        let refusal = site.run(&line, 2).await.stderr;
+        assert_has(&refusal, &["the log store is empty", "--ignore-backups"]);
+    };
+    assert_refused().await;
+    empty_the_store();
+    assert_refused().await;
+
     site.run(&format!("restore {LOCATION} --data-dir new"), 0).await;
-    assert_filled(&start("new", "new").await, 3).await;
+    let restored = start("new", "new").await;
+    assert_filled(&restored, 3).await;
+    backed_up(&restored).await;
 }
 
 mod s3 {

@@ -267,7 +267,11 @@ const SUITES: &[(&str, Group, &[&str])] = &[
     ("identity", Clients, &["virtualenv", "javascript"]),
     ("python", Clients, &["virtualenv", "tinyproxy"]),
     ("clients", Clients, &["dart"]),
-    ("archive", Storage, &["etcd", "seaweedfs", "azurite", "strace", "javascript", "npm"]),
+    (
+        "archive",
+        Storage,
+        &["etcd", "postgresql", "seaweedfs", "azurite", "strace", "javascript", "npm"],
+    ),
     ("pods", Storage, &["namespaces", "postgresql", "nats"]),
     ("prometheus", Storage, &["etcd", "prometheus", "strace"]),
     ("durability", Storage, &["strace"]),
