@@ -299,8 +299,8 @@ async fn wake_checks_the_connection_and_skips_the_reconnect_delay() {
     assert_eq!(start.elapsed(), Duration::ZERO, "the stopped clock had to reach a timer");
 }
 
-/// A released server accepts this number. One that is built with the tests refuses it, because their dependencies
-/// enable `float_roundtrip`, which also hides every other float that `serde_json` would misread.
+/// Servers accept this number. `serde_json` refuses it in builds with the tests, whose dependencies enable
+/// `float_roundtrip`.
 #[tokio::test]
 async fn a_number_just_beyond_the_largest_float_is_read_as_that_float() {
     let server = Server::new().await;
@@ -312,7 +312,7 @@ async fn a_number_just_beyond_the_largest_float_is_read_as_that_float() {
         link.reply(&request, "Subscribed", payload).await;
     });
     let message = r#"{"type":"Message","origin":"server/1","payload":{"subscription":1,"username":"ann",
-        "device":"d","revision":2,"online":true,"sent_at_ms":1,"data":[1.7976931348623159e308]}}"#;
+        "device":"d","revision":2,"online":true,"sent_at_ms":1,"data":[1.79769313486231590e308]}}"#;
     link.0.send(Message::text(message)).await.unwrap();
     let change = with_timeout(watch.unwrap().into_events().next()).await.unwrap();
     assert_eq!(change.data, json!([f64::MAX]));

@@ -1,5 +1,7 @@
 //! Identifier types, which are valid by construction: names such as `Username` and numbers such as `Revision`.
 
+mod stored;
+
 use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
 use std::fmt;
@@ -55,9 +57,10 @@ type Text = smol_str::SmolStr;
 #[cfg(target_family = "wasm")]
 type Text = std::sync::Arc<str>;
 
-/// Defines an immutable, validated string type that is cheap to clone.
+/// Defines an immutable, validated string type that is cheap to clone. `$check` is its rule for input, and `$form`
+/// names the function of [`stored`] that applies when it is loaded.
 macro_rules! name {
-    ($(#[doc = $about:tt])* $name:ident $(or $stored:ident)? $(via $prepare:ident)? $(masked by $mask:ident)?, $check:expr $(, $left_out:expr)?) => {
+    ($(#[doc = $about:tt])* $name:ident $(or $stored:ident)? $(via $prepare:ident)? $(masked by $mask:ident)?, $form:ident, $check:expr $(, $left_out:expr)?) => {
         $(#[doc = $about])*
         #[derive(Clone, PartialEq, Eq, Hash)]
         pub struct $name(Text);
@@ -190,10 +193,10 @@ macro_rules! name {
                         self.0(text).map_err(E::custom)
                     }
                 }
-                $(if !deserializer.is_human_readable() {
-                    return deserializer.deserialize_str(Visitor(Self::$stored));
-                })?
-                deserializer.deserialize_str(Visitor(Self::new))
+                if deserializer.is_human_readable() {
+                    return deserializer.deserialize_str(Visitor(Self::new));
+                }
+                deserializer.deserialize_str(Visitor(|text| stored::$form(text).map(|()| Self(Text::from(text)))))
             }
         }
     };
@@ -203,12 +206,14 @@ name!(
     /// A user's name: 1–128 bytes of UTF-8 without control characters or white space, compared
     /// bytewise.
     Username or reserved,
+    word,
     |text| visible(text, limits::USERNAME_BYTES)
 );
 
 name!(
     /// The name of one of a user's devices. It follows the rules for usernames, with at most 64 bytes.
     Device,
+    word,
     |text| visible(text, limits::DEVICE_BYTES),
     Self::default()
 );
@@ -216,6 +221,7 @@ name!(
 name!(
     /// A username prefix, with the same rules as a username.
     Prefix or reserved,
+    word,
     |text| visible(text, limits::USERNAME_BYTES)
 );
 
@@ -223,6 +229,7 @@ name!(
     /// A random identifier that the client chooses: 1–64 of `A-Z a-z 0-9 . _ -`. It names the
     /// client's session and is a secret: anyone who knows it can act as that client.
     ClientId masked by redacted,
+    word,
     |text| {
         bounded(text, limits::CLIENT_ID_BYTES)?;
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
@@ -243,12 +250,14 @@ fn redacted(id: &str) -> String {
 name!(
     /// The subject of a token: 1 to 255 bytes without control characters. It need not be a username.
     Subject,
+    line,
     |text| bounded(text, limits::SUBJECT_BYTES).and_then(|()| first_bad(text, char::is_control))
 );
 
 name!(
     /// A room: the part of its members' usernames before the last slash. It does not end in a slash.
     RoomName or reserved,
+    room,
     |text| match text.ends_with('/') {
         true => Err(InvalidName::Character { found: '/', at: text.chars().count() }),
         false => visible(text, limits::USERNAME_BYTES - 1),
@@ -258,12 +267,14 @@ name!(
 name!(
     /// An application's name for a message: 1 to 200 bytes of UTF-8.
     EventName,
+    text,
     |text| bounded(text, limits::EVENT_BYTES)
 );
 
 name!(
     /// The key of a state entry: 1 to 256 bytes of UTF-8 without control characters, compared bytewise.
     StateKey,
+    line,
     |text| bounded(text, limits::STATE_KEY_BYTES).and_then(|()| first_bad(text, char::is_control))
 );
 
@@ -271,6 +282,7 @@ name!(
     /// A reaction to a message, usually an emoji: 1 to 32 bytes of UTF-8 without control characters. A longer key
     /// first loses its variation selectors U+FE0F, so that every standard emoji fits.
     ReactionKey via shortened_key,
+    line,
     |text| bounded(text, limits::REACTION_KEY_BYTES).and_then(|()| first_bad(text, char::is_control))
 );
 

@@ -1,19 +1,19 @@
 //! A minimal JSON reader and writer for protocol messages. The reader borrows from its input.
 //!
 //! It exists because `serde_json` would make the browser client too large (docs/internals/decisions/0018). It
-//! assumes valid JSON and does not check the parts that it skips, so servers validate client input with
-//! `serde_json` first.
+//! assumes valid JSON and does not check the parts that it skips, so servers check the syntax of client
+//! input with `serde_json` first.
 
 #[doc(hidden)]
 pub mod exact;
+pub(crate) mod interoperable;
 #[cfg(feature = "server")]
 mod validated;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use serde_json::value::RawValue;
+use serde::{Deserializer, Serialize, Serializer, de};
 
 /// A type that can be read from and written as JSON.
 pub trait Json: Sized {
@@ -138,6 +138,12 @@ impl<'a> Object<'a> {
     /// The names of the JSON object's members.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| &**name)
+    }
+
+    /// The members' names and JSON texts, in order.
+    #[doc(hidden)]
+    pub fn into_members(self) -> impl Iterator<Item = (Cow<'a, str>, &'a str)> {
+        self.0.into_iter()
     }
 
     /// The JSON text of a member's value, if present. Of duplicate members, the last one wins.
@@ -395,11 +401,9 @@ pub fn serialize<T: Json, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::E
 /// Deserializes a `Json` value through serde; the inverse of [`serialize`].
 ///
 /// # Errors
-/// Any error of the deserializer, or a [`Fault`] converted to its error type. Newer versions of `serde_json` refuse
-/// the key `$serde_json::private::RawValue` here.
+/// Any error of the deserializer, or a [`Fault`] converted to its error type.
 pub fn deserialize<'de, T: Json, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
-    let text = Box::<RawValue>::deserialize(from)?;
-    T::read(text.get()).map_err(|fault| de::Error::custom(fault.into_parts().1))
+    T::read(&exact::text_of(from)?).map_err(|fault| de::Error::custom(fault.into_parts().1))
 }
 
 /// Reads an object with arbitrary names, in order. A lookup of each name would take quadratic time.
@@ -413,7 +417,9 @@ pub(crate) fn entries<T: Json>(text: &str) -> Result<Vec<(String, T)>, Fault> {
 }
 
 /// Splits a JSON array into the texts of its items.
-pub(crate) fn items(text: &str) -> Option<Vec<&str>> {
+#[doc(hidden)]
+#[must_use]
+pub fn items(text: &str) -> Option<Vec<&str>> {
     let mut items = Vec::new();
     parts(text, [b'[', b']'], &mut |reader| reader.raw_value().map(|item| items.push(item)))?;
     Some(items)

@@ -4,8 +4,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::json::interoperable::is_interoperable;
 use crate::json::{self, Fault, Json};
 use crate::limits;
 
@@ -80,15 +81,11 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
             return Err(InvalidMeta::TooDeep);
         }
         let invalid = if OBJECT { InvalidMeta::NotAnObject } else { InvalidMeta::NotJson };
-        // Parse the JSON fully to reject out-of-range numbers and lone surrogates. The earlier scan that strips
-        // whitespace accepts them, but other JSON parsers do not. Parse the original text, because stripping
-        // whitespace could merge two tokens into a valid one.
-        if serde_json::from_str::<Readable>(&self.0).is_err() || OBJECT && !text.starts_with('{') {
+        // Check the original text, because stripping whitespace could merge two tokens into a valid one.
+        if !is_interoperable(&self.0) || OBJECT && !text.starts_with('{') {
             return Err(invalid);
         }
-        let Some(compact) = compact else { return Ok(self) };
-        serde_json::from_str::<de::IgnoredAny>(&compact).map_err(|_| invalid)?;
-        Ok(Self(Arc::from(compact)))
+        Ok(compact.map_or(self, |compact| Self(Arc::from(compact))))
     }
 
     /// Wraps JSON text without validating it, such as text from a server or from a browser's `JSON.stringify`.
@@ -108,8 +105,8 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
     /// `User` or `Change`.
     ///
     /// # Errors
-    /// The JSON does not match `T`. Other clients can send any JSON, so do not unwrap the result. A `Value` refuses or
-    /// misreads the key `$serde_json::private::RawValue`.
+    /// The JSON does not match `T`. Other clients can send any JSON, so do not unwrap the result. A `Value` or `RawValue`
+    /// refuses or misreads the key `$serde_json::private::RawValue`, whereas [`Data`] holds any value.
     pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         json::exact::parse(&self.0)
     }
@@ -189,48 +186,6 @@ fn compact(json: &str) -> (Option<String>, usize) {
     (out, deepest)
 }
 
-/// A serde visitor that parses every string and number of a JSON value, and discards them.
-struct Readable;
-
-impl<'de> Deserialize<'de> for Readable {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Self)
-    }
-}
-
-/// Defines visitor methods that accept and discard scalar values.
-macro_rules! scalars {
-    ($($visit:ident: $type:ty),*) => {
-        $(fn $visit<E>(self, _: $type) -> Result<Self, E> {
-            Ok(self)
-        })*
-    };
-}
-
-impl<'de> de::Visitor<'de> for Readable {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
-    }
-
-    scalars!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str);
-
-    fn visit_unit<E>(self) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
-        while items.next_element::<Self>()?.is_some() {}
-        Ok(self)
-    }
-
-    fn visit_map<A: de::MapAccess<'de>>(self, mut members: A) -> Result<Self, A::Error> {
-        while members.next_entry::<Self, Self>()?.is_some() {}
-        Ok(self)
-    }
-}
-
 impl<const BYTES: usize, const OBJECT: bool> fmt::Debug for Compact<BYTES, OBJECT> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
@@ -264,19 +219,14 @@ impl<const BYTES: usize, const OBJECT: bool> Serialize for Compact<BYTES, OBJECT
     }
 }
 
-/// This JSON was already validated by the server that received it from a client. When it is decoded from storage or
-/// a peer, a registration's `meta` is validated again, since it is short. A message's `data` can be long, so it is
-/// trusted.
+/// Stored and replicated JSON is trusted. The server that received it from a client has validated it, and a build
+/// with another rule must still load it.
 impl<'de, const BYTES: usize, const OBJECT: bool> Deserialize<'de> for Compact<BYTES, OBJECT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             return json::deserialize(deserializer);
         }
-        let text = <&str>::deserialize(deserializer)?;
-        if !OBJECT {
-            return Ok(Self::trusted(text));
-        }
-        Self::trusted(text).checked_within(limits::LARGE_META_BYTES).map_err(de::Error::custom)
+        <&str>::deserialize(deserializer).map(Self::trusted)
     }
 }
 
@@ -312,6 +262,46 @@ mod tests {
         let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(32), "]".repeat(32));
         assert_eq!(Meta::new(&deep), Err(InvalidMeta::TooDeep));
         assert_eq!(Data::new(&deep), Err(InvalidMeta::TooDeep));
+    }
+
+    /// The verdicts are those of release 0.8.0.
+    #[test]
+    fn the_range_of_numbers_is_frozen() {
+        let ten_to = |power| format!("1{}", "0".repeat(power));
+        let accepted = [
+            "1.7976931348623157e308",
+            "1.79769313486231581e308",
+            "179769313486231581E+291",
+            "0.0017976931348623157e311",
+            "0.0e99999999999999999999",
+            "9e-99999999999999999999",
+            &ten_to(308),
+            &(ten_to(400) + ".5e-92"),
+        ];
+        let refused = [
+            "1.7976931348623158e308",
+            "1.7976931348623157081e308",
+            "0.2e309",
+            "1e99999999999999999999",
+            &ten_to(309),
+        ];
+        for (numbers, expected) in [(&accepted[..], true), (&refused[..], false)] {
+            for number in numbers {
+                for text in [(*number).to_owned(), format!(r#"{{"1e999":[true,-{number},1]}}"#)] {
+                    assert_eq!(Data::new(&text).is_ok(), expected, "{text}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_lone_surrogates_make_a_string_invalid() {
+        for good in [r#"["\ud83d\ude00","\u0000"]"#, r#""\\ud800""#, r#""\"1e999""#] {
+            assert!(Data::new(good).is_ok(), "{good}");
+        }
+        for bad in [r#"{"\udc00":1}"#, r#"[1,"\ud800\u0041"]"#, r#"["a","\ud800a"]"#] {
+            assert_eq!(Data::new(bad), Err(InvalidMeta::NotJson), "{bad}");
+        }
     }
 
     #[test]

@@ -12,8 +12,8 @@ use rollcall_server::import::{
     BATCH_BYTES, BATCH_ITEMS, Batch, Check, Destination, Existing, ImportOptions, Part, Plan,
     Positions, Selection, Skip, Step, Stored, Totals, Verdict,
 };
+use rollcall_shared::meta::Data;
 use serde_json::json;
-use serde_json::value::RawValue;
 
 use self::remote::Remote;
 use self::replacement::Replacement;
@@ -271,7 +271,7 @@ impl Pending {
         let Step { position, line, .. } = step;
         self.records += 1;
         self.bytes += line.len();
-        let record = RawValue::from_string(line).expect("a record is written as JSON");
+        let record = Data::trusted(line.trim_end());
         let found = self.parts.iter().rposition(|part| part.hash == hash);
         let index = found.unwrap_or(self.parts.len());
         match self.parts.get_mut(index) {

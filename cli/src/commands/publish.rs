@@ -3,8 +3,8 @@
 use clap::Args;
 use rollcall_client::Client;
 use rollcall_shared::id::{EventName, RoomName, Subject, Username};
+use rollcall_shared::meta::Data;
 use serde_json::json;
-use serde_json::value::RawValue;
 
 use super::send::{json_value, text_message};
 use super::signals::Signals;
@@ -33,7 +33,7 @@ pub(crate) struct Publish {
     user: Option<Subject>,
     /// Publish this JSON value, up to the room's data_bytes (16 KiB by default)
     #[arg(long, value_name = "JSON", value_parser = json_value)]
-    data: Option<Box<RawValue>>,
+    data: Option<Data>,
     /// Set the application's name for the message, at most 200 bytes
     #[arg(long, value_name = "NAME")]
     event: Option<EventName>,
@@ -90,7 +90,7 @@ impl Publish {
         Ok(())
     }
 
-    async fn publish(&self, cluster: &Client, data: Box<RawValue>) -> Result<(), Failure> {
+    async fn publish(&self, cluster: &Client, data: Data) -> Result<(), Failure> {
         let mut message = match &self.user {
             Some(user) => cluster.publish_to_user(user.as_str(), data),
             None => cluster.publish(self.room.as_deref().unwrap_or_default(), data),

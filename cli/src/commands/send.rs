@@ -3,8 +3,9 @@
 use clap::Args;
 use rollcall_client::{Client, Registration};
 use rollcall_shared::id::Username;
+use rollcall_shared::json::exact;
+use rollcall_shared::meta::Data;
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
 
 use super::signals::Signals;
 use super::{client, input};
@@ -30,7 +31,7 @@ pub(crate) struct Send {
     text: Option<String>,
     /// Send this JSON value, up to the room's data_bytes (16 KiB by default)
     #[arg(long, value_name = "JSON", value_parser = json_value)]
-    data: Option<Box<RawValue>>,
+    data: Option<Data>,
     /// Send only to this user, who must be subscribed to direct messages [default: all subscribers]
     #[arg(long, value_name = "NAME", value_parser = values::username)]
     to: Option<Username>,
@@ -40,20 +41,22 @@ pub(crate) struct Send {
 
 /// Validates JSON and keeps its text, because parsing would round large and precise numbers. Whitespace between tokens
 /// is removed, so that it does not count towards the size limit.
-pub(super) fn json_value(text: &str) -> Result<Box<RawValue>, serde_json::Error> {
-    let value: &RawValue = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
-    let (mut compact, mut is_in_string, mut is_escaped) = (value.get().to_owned(), false, false);
+pub(super) fn json_value(text: &str) -> Result<Data, serde_json::Error> {
+    let mut compact = text.trim_start_matches('\u{feff}').to_owned();
+    exact::validate(&compact)?;
+
+    let (mut is_in_string, mut is_escaped) = (false, false);
     compact.retain(|c| {
         is_in_string ^= c == '"' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
         is_in_string || !c.is_ascii_whitespace()
     });
-    RawValue::from_string(compact)
+    Ok(Data::trusted(&compact))
 }
 
 /// Wraps a line of text in the message format `{"text": …}`.
-pub(super) fn text_message(text: &str) -> Box<RawValue> {
-    to_raw_value(&json!({ "text": text })).expect("a JSON value can be serialized")
+pub(super) fn text_message(text: &str) -> Data {
+    Data::trusted(&json!({ "text": text }).to_string())
 }
 
 impl Send {
@@ -90,7 +93,7 @@ impl Send {
         Ok(())
     }
 
-    async fn send_one(&self, cluster: &Client, data: Box<RawValue>) -> Result<(), Failure> {
+    async fn send_one(&self, cluster: &Client, data: Data) -> Result<(), Failure> {
         let (device, to) = (cluster.device().as_str(), self.to.as_ref().map(Username::as_str));
         let sent = cluster.send_message(self.name.as_str(), Some(device), to, data).await?;
         if self.client.json { output::unless_closed(output::json(&sent)) } else { Ok(()) }

@@ -10,7 +10,6 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{
     Commit, Committed, Condition, StateChange, StateCleared, StateEntry, StateOperation, StatePage,
 };
-use serde_json::value::RawValue;
 
 use self::api::{Api, parameter};
 use super::input;
@@ -63,7 +62,7 @@ enum Action {
         text: Option<String>,
         /// Store this JSON value, up to the room's data_bytes (16 KiB by default)
         #[arg(long, value_name = "JSON", value_parser = json_value, allow_negative_numbers = true)]
-        data: Option<Box<RawValue>>,
+        data: Option<Data>,
         /// Delete the entry after this many seconds
         #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=u32::MAX.into()))]
         ttl_s: Option<u64>,
@@ -116,7 +115,7 @@ enum Action {
     Commit {
         /// Apply this commit [default: standard input]
         #[arg(value_name = "JSON", value_parser = json_value)]
-        commit: Option<Box<RawValue>>,
+        commit: Option<Data>,
     },
 }
 
@@ -142,11 +141,9 @@ impl State {
             Action::Get { room, prefix, .. } => list(api, &room, &prefix.unwrap_or_default()).await,
             Action::Watch(watch) => watch.run(api).await,
             Action::Set { entry, text, data, ttl_s } => {
-                let value = data.map_or_else(
-                    || json::text(&text.unwrap_or_default()),
-                    |it| it.get().to_owned(),
-                );
-                let change = entry.change(StateOperation::Set(Data::trusted(&value)));
+                let value =
+                    data.unwrap_or_else(|| Data::trusted(&json::text(&text.unwrap_or_default())));
+                let change = entry.change(StateOperation::Set(value));
                 entry.commit(api, change.ttl_s(ttl_s)).await.map(drop)
             }
             Action::Append { entry, text: Some(text), offset } => {
@@ -159,8 +156,8 @@ impl State {
                 entry.commit(api, entry.change(StateOperation::Delete)).await.map(drop)
             }
             Action::Clear { room, prefix } => clear(api, &room, prefix.as_ref()).await,
-            Action::Commit { commit: Some(body) } => commit(api, body.get()).await.map(drop),
-            Action::Commit { commit: None } => commit(api, read_commit()?.get()).await.map(drop),
+            Action::Commit { commit: Some(body) } => commit(api, body.as_str()).await.map(drop),
+            Action::Commit { commit: None } => commit(api, read_commit()?.as_str()).await.map(drop),
         }
     }
 }
@@ -210,7 +207,7 @@ async fn clear(api: &mut Api, room: &RoomName, prefix: Option<&StateKey>) -> Res
     output::unless_closed(output::line(text))
 }
 
-fn read_commit() -> Result<Box<RawValue>, Failure> {
+fn read_commit() -> Result<Data, Failure> {
     json_value(&input::all()?)
         .map_err(|why| Failure::Usage(format!("standard input is not one JSON value: {why}")))
 }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use ring::digest::{SHA256, digest};
 use rollcall_shared::id::{EventName, Subject, Username};
+use rollcall_shared::json::{self, Json as _, Object};
 use rollcall_shared::wire::Message;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// The number of unmatched copies of each message, by fingerprint.
@@ -49,7 +49,7 @@ fn fingerprint(message: &Message) -> [u8; 16] {
         message.sent_at_ms,
         message.event.as_ref().map(EventName::as_str),
         message.encoding.is_some(),
-        serde_json::from_str(text).and_then(canonical).map_err(|_| text),
+        canonical(text).ok_or(text),
     ]);
     let hash = digest(&SHA256, identity.to_string().as_bytes());
     *hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
@@ -57,16 +57,16 @@ fn fingerprint(message: &Message) -> [u8; 16] {
 
 /// Sorts the keys, and replaces each scalar with one spelling of its JSON text. A script that edits an export may
 /// change the spacing, escapes, key order and number format. Parsing the record has limited the depth.
-fn canonical(value: &RawValue) -> serde_json::Result<Value> {
-    let text = value.get();
-    match text.as_bytes().first() {
-        Some(b'{') => {
-            let members: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
-            members.into_iter().map(|(key, member)| Ok((key, canonical(member)?))).collect()
+fn canonical(text: &str) -> Option<Value> {
+    match text.as_bytes().first()? {
+        b'{' => {
+            let members: BTreeMap<_, _> = Object::read(text).ok()?.into_members().collect();
+            members.into_iter().map(|(key, member)| Some((key, canonical(member)?))).collect()
         }
-        Some(b'[') => serde_json::from_str::<Vec<_>>(text)?.into_iter().map(canonical).collect(),
-        Some(b'-' | b'0'..=b'9') => Ok(canonical_number(text).into()),
-        _ => Ok(serde_json::from_str::<Value>(text)?.to_string().into()),
+        b'[' => json::items(text)?.into_iter().map(canonical).collect(),
+        b'"' => Some(json::text(&String::read(text).ok()?).into()),
+        b'-' | b'0'..=b'9' => Some(canonical_number(text).into()),
+        _ => Some(text.into()),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Not;
 
+use rollcall_shared::meta::Data;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use super::{Demand, ImportOptions, RoomKey, Totals};
 
@@ -67,7 +67,7 @@ pub struct Part {
     /// The number of those before this part.
     pub position: u64,
     /// Lines of the export.
-    pub records: Vec<Box<RawValue>>,
+    pub records: Vec<Data>,
     /// The indexes of the records that the room already has. They only advance the position.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub present: BTreeSet<usize>,
@@ -97,7 +97,7 @@ impl Batch {
 
 impl Part {
     #[must_use]
-    pub fn new(hash: [u8; 16], position: u64, first: Box<RawValue>) -> Self {
+    pub fn new(hash: [u8; 16], position: u64, first: Data) -> Self {
         Self { hash, position, records: vec![first], present: BTreeSet::new() }
     }
 }

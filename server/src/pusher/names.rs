@@ -7,7 +7,9 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rollcall_shared::id::{Device, EventName, RoomName, Username};
+use rollcall_shared::json::Json as _;
 use rollcall_shared::limits::{RESERVED_NAME_BYTES, RESERVED_PREFIX};
+use rollcall_shared::meta::Data;
 use rollcall_shared::wire::Message;
 
 /// A valid channel name.
@@ -123,10 +125,11 @@ impl UserId {
 
     /// Reads a JSON string or number. A number keeps its digits, however many there are.
     pub(crate) fn from_json(json: &str) -> Result<Self, String> {
-        match serde_json::from_str(json) {
-            Ok(serde_json::Value::String(id)) => Self::new(&id),
-            Ok(serde_json::Value::Number(_)) => Self::new(json.trim()),
-            _ => Err(format!("invalid user id {}; use a string or a number", quote(json))),
+        let is_number = json.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+        match String::read(json) {
+            Ok(id) => Self::new(&id),
+            Err(_) if is_number && Data::new(json).is_ok() => Self::new(json),
+            Err(_) => Err(format!("invalid user id {}; use a string or a number", quote(json))),
         }
     }
 
@@ -257,6 +260,8 @@ mod tests {
         assert_eq!(UserId::from_json(digits).unwrap().encoded(), digits);
         assert_eq!(UserId::from_json("7"), UserId::from_json(r#""7""#));
         assert!(["null", "true", "[]", r#""""#].iter().all(|it| UserId::from_json(it).is_err()));
+        assert!(UserId::from_json("1.79769313486231581e308").is_ok());
+        assert!(UserId::from_json("1.7976931348623158e308").is_err());
     }
 
     proptest! {

@@ -1,19 +1,26 @@
-//! Reads application JSON for Rust programs. `serde_json` checks the syntax, but its own conversions fail in two ways:
-//! they round the last digits of some floats, and a `Value` treats the key `RAW_VALUE_KEY` as an instruction. Its
-//! newer versions also refuse that key in a `RawValue`, so this module splits arrays and objects itself.
+//! Reads application JSON for Rust programs. `serde_json` checks the syntax, but its own conversions fail in three
+//! ways: they round the last digits of some floats, a `Value` treats the key `RAW_VALUE_KEY` as an instruction, and a
+//! `RawValue` refuses that key. This module therefore splits arrays and objects itself.
 //!
-//! Its `float_roundtrip` feature is no remedy. Cargo would enable it in servers too, which would then refuse stored
-//! metadata with a number that rounds up to infinity.
+//! The feature `float_roundtrip` is no remedy, because it refuses a few numbers that servers accept.
 
 use std::fmt;
 
-use serde::de::value::MapAccessDeserializer;
+use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer, MapDeserializer};
 use serde::de::{self, DeserializeSeed, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;
 use serde_json::{Error, Number, Value};
 
 use super::Object;
+
+/// Checks that the text is one JSON value. Only the syntax counts, so [`Object::read`] can then split it.
+///
+/// # Errors
+/// The position and cause of the first syntax error.
+pub fn validate(text: &str) -> Result<(), Error> {
+    serde_json::from_str::<IgnoredAny>(text).map(drop)
+}
 
 /// Converts JSON text to a `Value`. Of members with the same name, the last one counts, as in JavaScript.
 ///
@@ -31,8 +38,43 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
     T::deserialize(Text::root(text)?)
 }
 
-/// Serializes JSON text unchanged. `serde_json::to_value` would misread a `RawValue` that contains [`RAW_VALUE_KEY`],
-/// so the arrays and objects around that key are serialized part by part. Only the escapes in their keys can change.
+/// Like [`parse`], for a request's body.
+///
+/// # Errors
+/// As for [`parse`]. Invalid UTF-8 is an error unless it is in a value that `T` ignores.
+pub fn parse_bytes<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
+    str::from_utf8(body).map_or_else(|_| serde_json::from_slice(body), parse)
+}
+
+/// Deserializes any JSON value as its text. It makes the same request as a `RawValue`, but accepts every key.
+pub(super) fn text_of<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    from.deserialize_newtype_struct(RAW_VALUE_KEY, Unparsed)
+}
+
+struct Unparsed;
+
+impl<'de> Visitor<'de> for Unparsed {
+    type Value = String;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any valid JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<String, A::Error> {
+        match members.next_key::<String>()? {
+            Some(key) if key == RAW_VALUE_KEY => members.next_value(),
+            _ => Err(de::Error::invalid_type(de::Unexpected::Map, &self)),
+        }
+    }
+
+    /// The deserializer does not know the name, so `serde_json` may have changed it.
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
+        Box::<RawValue>::deserialize(from).map(|raw| raw.get().to_owned())
+    }
+}
+
+/// Serializes JSON text unchanged. A `RawValue` cannot contain [`RAW_VALUE_KEY`], so the arrays and objects around
+/// that key are serialized part by part. Only the escapes in their keys can change.
 pub(super) struct Verbatim<'a> {
     text: &'a str,
     depth: usize,
@@ -47,7 +89,7 @@ impl<'a> Verbatim<'a> {
 impl Serialize for Verbatim<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         if self.depth < MAX_DEPTH && has_raw_value_key(self.text) {
-            Text::root(self.text).map_err(ser::Error::custom)?;
+            validate(self.text).map_err(ser::Error::custom)?;
             let child = |text| Self { text, depth: self.depth + 1 };
             if let Some(items) = super::items(self.text) {
                 return to.collect_seq(items.into_iter().map(child));
@@ -86,7 +128,7 @@ struct Text<'a> {
 
 impl<'a> Text<'a> {
     fn root(text: &'a str) -> Result<Self, Error> {
-        serde_json::from_str::<IgnoredAny>(text)?;
+        validate(text)?;
         Ok(Self { text: text.trim(), depth: 0 })
     }
 
@@ -128,7 +170,7 @@ impl<'a> Text<'a> {
         if let Ok(integer @ ..0) = self.text.parse::<i64>() {
             return Some(integer.into());
         }
-        // Servers round differently, and accept a few numbers just beyond the largest float.
+        // Servers accept a few numbers just beyond the largest float.
         Number::from_f64(self.text.parse::<f64>().ok()?.clamp(f64::MIN, f64::MAX))
     }
 
@@ -178,7 +220,8 @@ impl<'a> Deserializer<'a> for Text<'a> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         if name == RAW_VALUE_KEY {
-            return self.parser().deserialize_newtype_struct(name, visitor);
+            let member = (name, BorrowedStrDeserializer::new(self.text));
+            return visitor.visit_map(MapDeserializer::new(std::iter::once(member)));
         }
         visitor.visit_newtype_struct(self)
     }

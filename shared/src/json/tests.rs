@@ -141,3 +141,15 @@ fn floats_keep_their_last_digits() {
     assert_eq!(exact::parse::<Vec<f64>>(&text).unwrap(), floats);
     assert_eq!(exact::value(&text).unwrap(), Value::from(floats));
 }
+
+#[test]
+fn a_body_may_have_invalid_utf8_only_in_an_ignored_value() {
+    #[derive(serde::Deserialize)]
+    struct Body {
+        data: crate::meta::Data,
+    }
+
+    let parse = |body: &[u8]| exact::parse_bytes::<Body>(body).ok().map(|body| text(&body.data));
+    assert_eq!(parse(b"{\"data\":[1],\"other\":\"\xff\"}").as_deref(), Some("[1]"));
+    assert_eq!(parse(b"{\"data\":\"\xff\"}"), None);
+}

@@ -11,10 +11,11 @@ use rollcall_client::{
 };
 use rollcall_shared::json::exact;
 use rollcall_tests::{
+    api::{self, JSON, publish},
     command::{Running, run_with_stdin},
     rng::{SeededRng, draw},
     server::{Server, bare_command, new_directory},
-    wire::within,
+    wire::{self, within},
 };
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
@@ -102,8 +103,8 @@ impl Sample {
         Self::object(vec![(Self::new(&format!("{RAW_VALUE_KEY:?}"), RAW_VALUE_KEY), self)])
     }
 
-    fn raw(&self) -> &RawValue {
-        serde_json::from_str(&self.text).unwrap()
+    fn raw(&self) -> Data {
+        Data::trusted(&self.text)
     }
 }
 
@@ -137,8 +138,10 @@ fn any_accepted_json_is_read_and_serialized_exactly() {
         // Needless escapes in keys may change.
         let plain = data.clone().normalized().expect(text);
         assert_eq!(serde_json::to_string(&plain).expect(text), plain.as_str());
-        assert_eq!(data.parse::<&RawValue>().expect(text).get(), data.as_str());
+        assert_eq!(data.parse::<Data>().expect(text), data);
+        assert_eq!(serde_json::from_str::<Data>(data.as_str()).expect(text), data);
         if !text.contains("RawValue") {
+            assert_eq!(data.parse::<&RawValue>().expect(text).get(), data.as_str());
             assert_eq!(&change.parse::<Value>().expect(text), value, "{text}");
         }
     }
@@ -150,7 +153,7 @@ fn data_with_the_raw_value_key_keeps_its_text() {
     let data = Data::new(text).unwrap();
     assert_eq!(serde_json::to_string(&data).unwrap(), data.as_str());
     let sent = RoomChange::new(RoomEventKind::Message, Revision(1)).with_data(&data).unwrap();
-    assert_eq!(sent.parse::<&RawValue>().unwrap().get(), data.normalized().unwrap().as_str());
+    assert_eq!(sent.parse::<Data>().unwrap(), data.normalized().unwrap());
 }
 
 #[test]
@@ -190,6 +193,60 @@ async fn every_reader_decodes_what_the_server_accepts() {
     let listed = command(&url, "state get hall --json", "").await;
     assert!(listed.iter().map(|line| &line["value"]).eq(&expected));
     check_export(&url, &expected).await;
+}
+
+/// Builds with the tests have `float_roundtrip`, so `serde_json` refuses this number. It therefore arrives only if
+/// no step on its way relies on that crate's floats.
+#[tokio::test]
+async fn the_largest_accepted_number_reaches_every_reader() {
+    let server = Server::with_long_timeouts();
+    let url = server.url();
+    let data = Data::new(r#"{"a":1.79769313486231581e308}"#).unwrap();
+    let expected = [json!({ "a": f64::MAX })];
+    let client = Client::connect([&url]).await.unwrap();
+    let registration = Registration::without_address().meta(&data);
+    let room = client.join("hall", "ann").registration(registration).await.unwrap();
+    room.send(&data).await.unwrap();
+    output(&url, &format!("state set hall a --data {}", data.as_str()), "").await;
+
+    assert_eq!(room.history(None, 1).await.unwrap().messages[0].data, expected[0]);
+    let found = command(&url, "lookup --json hall/ann", "").await;
+    assert_eq!(found[0]["users"][0]["addresses"][0]["meta"], expected[0]);
+    check_join(&url, &expected).await;
+    check_export(&url, &expected).await;
+}
+
+#[tokio::test]
+async fn every_writer_accepts_the_raw_value_key() {
+    let server = Server::with_long_timeouts();
+    let url = server.url();
+    let Sample { text, value } = Sample::new("1", 1).under_raw_value_key();
+    let text = text.replace(' ', "");
+    let message = json!({ "room": "hall", "data": value });
+    let commit = json!({ "changes": [{ "room": "hall", "key": "a", "set": value }] });
+    publish(&server, "", &message).await.expect(200);
+    publish(&server, "", &json!({ "messages": [message] })).await.expect(200);
+    output(&url, &format!("publish hall --data {text}"), "").await;
+    output(&url, &format!("send hall/ci --data {text}"), "").await;
+    output(&url, &format!("state set hall b --data {text}"), "").await;
+    output(&url, "state commit", &commit.to_string()).await;
+
+    let lines = command(&url, "export --room hall", "").await;
+    let contents = lines.iter().filter_map(|line| line.get("data").or_else(|| line.get("value")));
+    assert_eq!(contents.collect::<Vec<_>>(), [&value; 6]);
+}
+
+#[tokio::test]
+async fn the_raw_value_key_hides_no_invalid_field() {
+    let server = Server::with_long_timeouts();
+    let value = Sample::new("1", 1).under_raw_value_key().value;
+    let commit =
+        json!({ "changes": [{ "room": "a", "key": "a", "set": value, "if_absent": true }] });
+
+    let response = api::send(&server, "POST /v1/commits", JSON, &commit.to_string()).await;
+    assert_eq!(response.expect(400)["field"], "changes[0].if_absent");
+    let mut client = wire::Client::new(&server).await;
+    client.refused_field("Commit", commit, "invalid_argument", "changes[0].if_absent").await;
 }
 
 /// Reads the history of `hall` from `rollcall join`, which runs while its input is open.

@@ -7,8 +7,10 @@ mod closing;
 mod isolation;
 mod refusals;
 
+use rollcall_shared::json::exact;
 use rollcall_tests::{
-    pusher::{Socket, app},
+    http::fetch,
+    pusher::{Socket, app, signed_target},
     server::Server,
     tokens::sha256,
     wire::{Client, log_in},
@@ -58,4 +60,23 @@ async fn revision(backend: &mut Client) -> Value {
 
 fn user(id: &str) -> Option<Value> {
     Some(json!({ "user_id": id }))
+}
+
+#[tokio::test]
+async fn frames_and_triggers_may_contain_the_raw_value_key_of_serde_json() {
+    let (server, mut socket, _) = start("", &[]).await;
+    let data = json!({ "$serde_json::private::RawValue": 1 });
+    socket.send("pusher:subscribe", json!({ "channel": "a", "extra": data })).await;
+    socket.expect(SUCCEEDED).await;
+
+    let event = format!(r#"{{"name":"a","channel":"a","data":{data}}}"#);
+    for (route, body, md5) in [
+        ("batch_events", format!(r#"{{"batch":[{event}]}}"#), "37469f625206b7b0a93d04e94a2facbf"),
+        ("events", event, "b93002f56ae5af1aa47ef2fbcd487b20"),
+    ] {
+        let request = format!("POST {}", signed_target(1, route, md5));
+        assert_eq!(fetch(server.address(), &request, "", &body).await.status, 200, "{route}");
+        let frame = exact::value(&socket.link.text().await.expect("an event")).unwrap();
+        assert_eq!(frame["data"], data.to_string(), "{route}");
+    }
 }

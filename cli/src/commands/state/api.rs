@@ -1,6 +1,5 @@
 //! Sends the HTTP API requests of `rollcall state`, and repeats them until `--timeout` ends.
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -9,10 +8,9 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode};
-use rollcall_shared::json::Json;
+use rollcall_shared::json::{Json, Object, exact};
 use rollcall_shared::wire::error_reason::PARTLY_APPLIED;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::commands::client::{self, Operator};
 use crate::commands::servers::{Cause, Credential, Effect, Retry, Servers, Setback};
@@ -131,8 +129,8 @@ pub(super) fn refusal(operator: &Operator, status: StatusCode, body: &str) -> Se
 /// The field `result` proves success. Parsing alone does not, because a missing list counts as empty.
 async fn read<T: Json>(response: Response<Incoming>, result: &str) -> Result<T, Setback> {
     let body = text(response).await?;
-    let fields: HashMap<String, &RawValue> = serde_json::from_str(&body).unwrap_or_default();
-    let parsed = T::read(&body).ok().filter(|_| fields.contains_key(result));
+    let has_result = Object::read(&body).is_ok_and(|fields| fields.text(result).is_some());
+    let parsed = T::read(&body).ok().filter(|_| has_result && exact::validate(&body).is_ok());
     parsed.ok_or_else(|| Setback::lost("the response is not from a Rollcall server"))
 }
 

@@ -1,13 +1,14 @@
 //! Decodes HTTP request bodies. Unlike WebSocket payloads, they must not have unknown fields.
 
-use rollcall_shared::json::Object;
+use std::fmt::Display;
+
+use rollcall_shared::json::{self, Object, exact};
 use rollcall_shared::limits::BATCH_MESSAGES;
 use rollcall_shared::wire::decode::normalize;
 use rollcall_shared::wire::{
     Commit, Condition, CountAfter, Error, ErrorCode, GetCounts, GetRooms, Publish, PublishBatch,
     Request,
 };
-use serde_json::value::RawValue;
 
 use crate::service::error_texts::{in_batch, unexpected};
 
@@ -21,8 +22,8 @@ pub(crate) fn publishing(body: &[u8]) -> Result<Publishing, Error> {
     let object = parse(body)?;
     let Some(list) = object.text("messages") else { return publish(&object).map(Publishing::One) };
     check_fields(&object, PublishBatch::FIELDS)?;
-    let items: Vec<&RawValue> = serde_json::from_str(list)
-        .map_err(|_| Error::in_field("messages", "messages must be an array"))?;
+    let items = json::items(list)
+        .ok_or_else(|| Error::in_field("messages", "messages must be an array"))?;
     if !(1..=BATCH_MESSAGES).contains(&items.len()) {
         let message =
             format!("messages must have 1 to {BATCH_MESSAGES} items, got {}", items.len());
@@ -30,7 +31,7 @@ pub(crate) fn publishing(body: &[u8]) -> Result<Publishing, Error> {
     }
     let decoded = items.iter().enumerate().map(|(index, item)| {
         let not_an_object = |_| Error::new(ErrorCode::InvalidArgument, "must be a JSON object");
-        let item = Object::read(item.get()).map_err(not_an_object);
+        let item = Object::read(item).map_err(not_an_object);
         item.and_then(|item| publish(&item)).map_err(|error| in_batch(index, error))
     });
     decoded.collect::<Result<_, _>>().map(Publishing::Batch)
@@ -97,16 +98,18 @@ fn publish(object: &Object<'_>) -> Result<Publish, Error> {
 fn parse(body: &[u8]) -> Result<Object<'_>, Error> {
     let malformed = |message| Error::in_field("body", message).code(ErrorCode::Malformed);
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    let value: &RawValue = serde_json::from_slice(body)
-        .map_err(|why| malformed(format!("the body is not valid JSON in UTF-8: {why}")))?;
-    Object::read(value.get()).map_err(|_| malformed("the body must be a JSON object".to_owned()))
+    let invalid =
+        |why: &dyn Display| malformed(format!("the body is not valid JSON in UTF-8: {why}"));
+    let text = str::from_utf8(body).map_err(|why| invalid(&why))?;
+    exact::validate(text).map_err(|why| invalid(&why))?;
+    Object::read(text).map_err(|_| malformed("the body must be a JSON object".to_owned()))
 }
 
 /// Checks the fields of the objects in the member `list`.
 fn check_items(object: &Object<'_>, list: &str, fields: &[&str]) -> Result<(), Error> {
-    let items = object.text(list).and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok());
+    let items = object.text(list).and_then(json::items);
     items.into_iter().flatten().enumerate().try_for_each(|(index, item)| {
-        check_fields(&Object::read(item.get())?, fields).map_err(|it| it.in_item(list, index))
+        check_fields(&Object::read(item)?, fields).map_err(|it| it.in_item(list, index))
     })
 }
 

@@ -1,9 +1,8 @@
 //! Recognizes unknown fields that are meant to narrow a destructive request, such as a condition or a dry run.
 //! Ignoring one would destroy more than the sender intended. Other unknown fields stay ignored.
 
-use rollcall_shared::json::Object;
+use rollcall_shared::json::{self, Object};
 use rollcall_shared::wire::{Commit, EndSession, Error, RequestKind};
-use serde_json::value::RawValue;
 
 use super::bodies::QUOTED_BYTES;
 
@@ -48,9 +47,9 @@ pub(super) fn check(kind: RequestKind, frame: &str) -> Result<(), Error> {
     let payload = Object::read(envelope.text("payload").unwrap_or("{}"))?;
     check_names(&payload)?;
     let changes = payload.text("changes").filter(|_| kind == RequestKind::Commit);
-    let changes = changes.and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok());
+    let changes = changes.and_then(json::items);
     for (index, change) in changes.into_iter().flatten().enumerate() {
-        let change = Object::read(change.get())?;
+        let change = Object::read(change)?;
         if let Some(name) = change.names().find(|name| narrows(name, &[])) {
             return Err(refusal(name, "change").in_item("changes", index));
         }

@@ -1,9 +1,8 @@
 //! Decodes a client's frames and verifies their signatures. Checks that need the socket's state come later.
 
 use rollcall_shared::id::EventName;
-use rollcall_shared::json::{Json as _, Object};
+use rollcall_shared::json::{self, Json as _, Object, exact};
 use rollcall_shared::meta::{Data, InvalidMeta, Meta};
-use serde_json::value::RawValue;
 
 use super::replies::{Refusal, Rejection};
 use crate::pusher::apps::App;
@@ -138,9 +137,9 @@ fn sign_in(app: &App, socket_id: &str, data: &Object<'_>) -> Result<SignIn, Refu
 
 fn signed_in_user(app: &App, user_data: &str) -> Result<SignIn, String> {
     let fields = object("user_data", user_data)?;
-    let ids: Vec<&RawValue> = serde_json::from_str(present(&fields, "watchlist").unwrap_or("[]"))
-        .map_err(|_| "watchlist must be an array of user ids")?;
-    let watchlist = ids.iter().take(WATCHLIST_IDS).map(|id| UserId::from_json(id.get()));
+    let ids = json::items(present(&fields, "watchlist").unwrap_or("[]"))
+        .ok_or("watchlist must be an array of user ids")?;
+    let watchlist = ids.iter().take(WATCHLIST_IDS).map(|id| UserId::from_json(id));
     let watchlist =
         watchlist.collect::<Result<_, _>>().map_err(|why| format!("watchlist: {why}"))?;
     let (user, is_truncated) = (member(app, &fields, "id")?, ids.len() > WATCHLIST_IDS);
@@ -181,9 +180,8 @@ fn bad_signature(signed: &str) -> String {
 }
 
 fn object<'a>(name: &str, text: &'a str) -> Result<Object<'a>, String> {
-    let value: &RawValue =
-        serde_json::from_str(text).map_err(|why| format!("{name} is not valid JSON: {why}"))?;
-    Object::read(value.get()).map_err(|_| format!("{name} must be a JSON object"))
+    exact::validate(text).map_err(|why| format!("{name} is not valid JSON: {why}"))?;
+    Object::read(text).map_err(|_| format!("{name} must be a JSON object"))
 }
 
 fn present<'a>(object: &Object<'a>, name: &str) -> Option<&'a str> {

@@ -244,7 +244,7 @@ impl<'a> Importer<'a> {
 fn items(part: &Part) -> Result<Vec<ImportItem>, String> {
     let mut items: Vec<ImportItem> = Vec::new();
     for line in &part.records {
-        match convert(Line::parse(line.get())?)? {
+        match convert(Line::parse(line.as_str())?)? {
             Parsed::Item(item) if items.first().is_none_or(|first| first.room() == item.room()) => {
                 items.push(item);
             }

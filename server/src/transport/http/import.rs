@@ -4,6 +4,7 @@ use axum::extract::Request;
 use hyper::StatusCode;
 use rollcall_replica::archive::RoomKey;
 use rollcall_replica::scan::Filter;
+use rollcall_shared::json::exact;
 use rollcall_shared::wire::{Error, ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -72,7 +73,7 @@ async fn begin<T: DeserializeOwned>(
     if !exchange.is_readable().await {
         return Err(error_texts::not_readable().into());
     }
-    let body = serde_json::from_slice(&bytes).map_err(|cause| {
+    let body = exact::parse_bytes(&bytes).map_err(|cause| {
         Error::in_field("body", format!("invalid body: {cause}; use `rollcall import`"))
     })?;
     Ok((Importer::new(service, Group::of(None, from))?, body))

@@ -137,7 +137,7 @@ proptest! {
 }
 
 #[test]
-fn decoding_rejects_invalid_meta_and_usernames() {
+fn decoding_trusts_meta_and_rejects_a_separator_in_a_name() {
     let connect = |json: &str| {
         let (username, device) = ("ann".parse().unwrap(), Device::default());
         let presence = Presence { meta: Some(Meta::trusted(json)), ..Presence::default() };
@@ -146,17 +146,41 @@ fn decoding_rejects_invalid_meta_and_usernames() {
     };
     let read = |bytes: &[u8]| postcard::from_bytes::<Write>(bytes).is_ok();
     assert!(read(&connect(r#"{"a":1}"#)));
-    for json in ["", "1", "{", "{}{}", r#"{"a":"\ud800"}"#, r#"{"a":1e999}"#] {
-        assert!(!read(&connect(json)), "{json}");
+    for json in [r#"{"a":1.7976931348623158e308}"#, r#"{"a":"\ud800"}"#, r#"{ "a": 1e999 }"#] {
+        let bytes = connect(json);
+        let write: Write = postcard::from_bytes(&bytes).expect(json);
+        assert_eq!(postcard::to_allocvec(&write).unwrap(), bytes, "{json}");
     }
     let of_size = |bytes: usize| connect(&format!(r#"{{"a":"{}"}}"#, "x".repeat(bytes - 8)));
     let max = rollcall_shared::limits::LARGE_META_BYTES;
-    assert!(read(&of_size(max)) && !read(&of_size(max + 1)));
+    assert!(read(&of_size(max)) && read(&of_size(max + 1)));
     // Make the username invalid by inserting a space.
     let mut bytes = connect("{}");
     let at = bytes.windows(3).position(|part| part == b"ann").unwrap();
     bytes[at + 1] = b' ';
     assert!(!read(&bytes));
+}
+
+#[test]
+fn decoding_applies_no_rule_for_input_to_names() {
+    fn check<T: serde::de::DeserializeOwned + std::str::FromStr + ToString>() {
+        let read = |text: &str| postcard::from_bytes::<T>(&postcard::to_allocvec(text).unwrap());
+        let name = format!("\u{2003}\u{85}{}", "x".repeat(600));
+        assert!(name.parse::<T>().is_err());
+        assert_eq!(read(&name).unwrap().to_string(), name);
+        assert!(read("").is_err());
+    }
+
+    use rollcall_shared::id;
+    check::<id::Username>();
+    check::<id::Device>();
+    check::<id::Prefix>();
+    check::<id::ClientId>();
+    check::<id::Subject>();
+    check::<id::RoomName>();
+    check::<id::EventName>();
+    check::<id::StateKey>();
+    check::<id::ReactionKey>();
 }
 
 #[test]

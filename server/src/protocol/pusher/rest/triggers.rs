@@ -3,10 +3,11 @@
 
 use rollcall_replica::Database;
 use rollcall_replica::command::{MessageOptions, Publication};
+use rollcall_shared::json::exact;
 use rollcall_shared::limits::BATCH_MESSAGES;
+use rollcall_shared::meta::Data;
 use rollcall_shared::wire::Error;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::channels::Info;
@@ -28,10 +29,9 @@ pub(crate) struct Trigger {
 
 #[derive(Deserialize)]
 #[serde(expecting = "an object with name, channel and data")]
-struct Event<'a> {
+struct Event {
     name: String,
-    #[serde(borrow)]
-    data: &'a RawValue,
+    data: Data,
     channel: Option<String>,
     channels: Option<Vec<String>>,
     socket_id: Option<String>,
@@ -40,9 +40,8 @@ struct Event<'a> {
 
 #[derive(Deserialize)]
 #[serde(expecting = "an object with batch")]
-struct Batch<'a> {
-    #[serde(borrow)]
-    batch: Vec<Event<'a>>,
+struct Batch {
+    batch: Vec<Event>,
 }
 
 pub(crate) fn trigger(app: &App, body: &[u8]) -> Result<Trigger, Error> {
@@ -96,14 +95,14 @@ impl Trigger {
         }
     }
 
-    fn add(&mut self, app: &App, event: Event<'_>) -> Result<(), Error> {
+    fn add(&mut self, app: &App, event: Event) -> Result<(), Error> {
         let names = event.channels.into_iter().flatten().chain(event.channel).collect();
         let channels =
             channels(names, if self.is_batch { 1 } else { BATCH_MESSAGES }).map_err(invalid)?;
         let name = event_name(&event.name).map_err(invalid)?;
         let except = event.socket_id.as_deref().filter(|id| !id.is_empty()).map(parse_socket_id);
         let except = except.transpose().map_err(invalid)?;
-        let data = data::from_json(event.data.get());
+        let data = data::from_json(event.data.as_str());
         let info = Info::parse(event.info.as_deref(), Info::COUNTS)?;
         for channel in channels {
             info.check_countable(app, &channel)?;
@@ -146,6 +145,6 @@ fn channels(names: Vec<String>, max: usize) -> Result<Vec<Channel>, String> {
 fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     // Truncate the parser's message, which can quote a value of any length.
-    serde_json::from_slice(body)
+    exact::parse_bytes(body)
         .map_err(|error| invalid(format!("invalid JSON body: {:.200}", error.to_string())))
 }
