@@ -1,5 +1,5 @@
 # docker build -t rollcall -f packaging/docker/Dockerfile .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.95-trixie AS build
 WORKDIR /rollcall
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
@@ -8,7 +8,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && strip /out/bin/rollcall \
     && mkdir /out/data
 
-FROM gcr.io/distroless/cc-debian12:nonroot
+FROM gcr.io/distroless/cc-debian13:nonroot
 COPY --from=build /out/bin/rollcall /usr/bin/rollcall
 COPY --from=build /rollcall/LICENSE-* /rollcall/target/THIRD-PARTY-NOTICES.txt /usr/share/doc/rollcall/
 # A new volume inherits the owner of this directory.
