@@ -152,7 +152,7 @@ impl Socket {
         Self { tcp: Tcp::Attached(stream), ..Self::default() }
     }
 
-    /// An accepted TLS connection whose reads fail after `bytes` bytes, unless that limit is lifted first.
+    /// An accepted TLS connection whose reads fail with `QuotaExceeded` after `bytes` bytes, until it is trusted.
     pub(crate) fn for_tls_handshake(stream: TcpStream, bytes: u32) -> Self {
         let records = Some(Records::default());
         Self { tcp: Tcp::Attached(stream), untrusted_bytes: Some(bytes), records, traffic: None }
@@ -212,8 +212,7 @@ impl AsyncRead for Socket {
         self.report(|traffic| traffic.has_bytes.store(true, Ordering::Relaxed));
         if let Some(left) = &mut self.untrusted_bytes {
             let rest = u32::try_from(input.len()).ok().and_then(|count| left.checked_sub(count));
-            *left =
-                rest.ok_or_else(|| io::Error::other("the peer sent more data than expected"))?;
+            *left = rest.ok_or(io::ErrorKind::QuotaExceeded)?;
         }
         Poll::Ready(Ok(()))
     }

@@ -117,6 +117,30 @@ async fn plaintext_request_is_redirected_to_https() {
 }
 
 #[tokio::test]
+async fn a_large_client_hello_is_accepted_or_logged() {
+    let certificate = Certificate::new();
+    let server = certificate.server();
+    let connect = async |padding_bytes: usize| {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(certificate.file("cert.pem")).unwrap()).unwrap();
+        let mut config =
+            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        config.alpn_protocols = vec![vec![b'x'; 199]; padding_bytes / 200];
+        config.alpn_protocols.push(b"http/1.1".to_vec());
+        let socket = TcpStream::connect(server.address()).await.unwrap();
+        TlsConnector::from(Arc::new(config)).connect(server.address().ip().into(), socket).await
+    };
+
+    let mut stream = connect(16_000).await.expect("the handshake succeeds");
+    stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+    assert_eq!(stream.read_u8().await.unwrap(), b'H');
+
+    connect(18_000).await.expect_err("the server closes the connection");
+    let line = server.wait_for_log("TLS handshake too large").await;
+    assert!(line.contains("WARN"), "{line}");
+}
+
+#[tokio::test]
 async fn a_session_resumes_after_many_other_handshakes() {
     let certificate = Certificate::new();
     let server = certificate.server();

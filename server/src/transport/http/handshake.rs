@@ -26,6 +26,7 @@ use crate::net::cluster_secret::PROTOCOL;
 use crate::net::remote::Channel;
 use crate::net::reply::{Reply, text};
 use crate::net::stream::{Socket, Stream};
+use crate::telemetry::throttled_log::throttled_warn;
 
 /// Accepts a connection as plain text or TLS. Returns `None` if the handshake fails.
 pub(super) async fn accept(
@@ -73,6 +74,17 @@ pub(super) async fn accept(
     };
     match handshake.await {
         Ok(accepted) => accepted,
+        Err(error) if error.kind() == io::ErrorKind::QuotaExceeded => {
+            throttled_warn!(
+                context.throttled_log,
+                "handshake",
+                &peer.ip().to_string(),
+                address = %peer.ip(),
+                limit_bytes = UNTRUSTED_BYTES,
+                "TLS handshake too large; have the client offer fewer key shares or protocols"
+            );
+            None
+        }
         // Clients that reject the certificate and port scanners are routine, so log only at debug level.
         Err(error) if for_clients.is_some() && !is_server => {
             tracing::debug!(%peer, "TLS handshake with a client failed: {error}");
@@ -136,8 +148,9 @@ pub(super) fn redirect_to_tls(request: &Request<Body>) -> Reply {
 
 /// The first byte of a TLS handshake. No HTTP request starts with it.
 const TLS_HANDSHAKE: u8 = 22;
-/// The input limit for an unauthenticated TLS handshake: twice what browsers send by that point.
-const UNTRUSTED_BYTES: u32 = 4096;
+/// The input limit for an unauthenticated TLS handshake: a `ClientHello` of 16 KiB, which leaves room for post-quantum
+/// keys and large tickets, and the rest of a peer's handshake. Each HTTP slot can hold this much.
+const UNTRUSTED_BYTES: u32 = 17 * 1024;
 /// Timeout for the `ClientHello`, and again for the rest of the TLS handshake after its turn has come.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
