@@ -141,7 +141,11 @@ spec:
             - {name: data, mountPath: /var/lib/rollcall}
             - {name: settings, mountPath: /etc/rollcall}
             - {name: secret, mountPath: /etc/rollcall/secret}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        # For the temporary files of `rollcall import` and `rollcall export --backup`.
+        - name: tmp
+          emptyDir: {}
         - name: settings
           configMap: {name: rollcall}
         - name: secret

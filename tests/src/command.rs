@@ -41,9 +41,18 @@ pub async fn run(arguments: &[&str]) -> Finished {
 
 /// Runs a command to completion with `input` on its standard input.
 pub async fn run_with_stdin(arguments: &[&str], input: impl AsRef<[u8]>) -> Finished {
+    run_with_stdin_and(arguments, &[], input).await
+}
+
+/// Like [`run_with_stdin`], with additional environment variables.
+pub async fn run_with_stdin_and(
+    arguments: &[&str],
+    environment: &[(&str, &str)],
+    input: impl AsRef<[u8]>,
+) -> Finished {
     let directory = new_directory();
     let mut command = Command::from(bare_command(directory.path()));
-    command.args(arguments).stdin(Stdio::piped());
+    command.args(arguments).envs(environment.iter().copied()).stdin(Stdio::piped());
     finish(arguments, command, input.as_ref()).await
 }
 

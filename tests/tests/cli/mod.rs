@@ -15,6 +15,7 @@ mod environment;
 mod failover;
 mod files;
 mod harness;
+mod import;
 mod interrupts;
 mod no_quorum;
 mod packaging;

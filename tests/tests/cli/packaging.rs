@@ -50,6 +50,12 @@ fn deployments_grant_scheduling_priority() {
 }
 
 #[test]
+fn kubernetes_has_a_temporary_directory() {
+    assert_line(KUBERNETES, "- {name: tmp, mountPath: /tmp}");
+    assert_line(KUBERNETES, "emptyDir: {}");
+}
+
+#[test]
 fn kubernetes_advertises_names_with_their_namespace() {
     let manifest = read(KUBERNETES);
     // In the manifest, `NAMESPACE` must precede `ROLLCALL_ADVERTISE`, because Kubernetes expands only environment

@@ -1,7 +1,7 @@
 //! The input of an import, which is read several times.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
+use std::io::{self, BufRead, BufReader, Read, Seek as _};
 use std::path::Path;
 
 use rollcall_server::import::{Existing, Plan, Positions, Repeated, Selection, Step};
@@ -12,47 +12,31 @@ use crate::output::failure::Failure;
 use crate::output::progress::Progress;
 
 pub(super) struct Source {
-    file: File,
+    input: Input,
     selection: Selection,
     pub(super) repeated: Repeated,
 }
 
+enum Input {
+    File(File),
+    Memory(Vec<u8>),
+}
+
 /// One reading of the input.
 pub(super) struct Pass<'a> {
-    lines: Lines<BufReader<&'a File>>,
+    lines: Lines<Box<dyn BufRead + 'a>>,
     imported: &'a Positions,
     plan: Plan,
 }
 
 impl Source {
     pub(super) fn open(path: &Path, selection: Selection) -> Result<Self, Failure> {
-        if path == Path::new("-") {
-            return Self::copy(io::stdin().lock(), selection);
-        }
-        let failed = |error| Failure::Refused(format!("cannot read {}: {error}", path.display()));
-        let file = File::open(path).map_err(failed)?;
-        // A file that changed after the check would leave a room erased.
-        let needs_copy = matches!(selection, Selection::Replacement { .. });
-        match file.metadata().map_err(failed)? {
-            metadata if metadata.is_dir() => Err(failed(io::ErrorKind::IsADirectory.into())),
-            metadata if metadata.is_file() && !needs_copy => {
-                Ok(Self { file, selection, repeated: Repeated::new() })
-            }
-            _ => Self::copy(file, selection),
-        }
-    }
-
-    /// The copy has no name, so no other user can open it, and it disappears even after a kill.
-    fn copy(mut pipe: impl Read, selection: Selection) -> Result<Self, Failure> {
-        let failed = |error| {
-            Failure::Refused(format!(
-                "cannot copy the input to a temporary file in {}: {error}; set TMPDIR",
-                std::env::temp_dir().display()
-            ))
+        let input = if path == Path::new("-") {
+            Input::copy(io::stdin().lock())?
+        } else {
+            Input::open(path, &selection)?
         };
-        let mut file = tempfile::tempfile().map_err(failed)?;
-        io::copy(&mut pipe, &mut file).map_err(failed)?;
-        Ok(Self { file, selection, repeated: Repeated::new() })
+        Ok(Self { input, selection, repeated: Repeated::new() })
     }
 
     /// Checks and measures the whole input.
@@ -70,16 +54,59 @@ impl Source {
         imported: &'a Positions,
         existing: Existing,
     ) -> Result<Pass<'a>, Failure> {
-        let mut file = &self.file;
-        let failed = |error| Failure::Refused(format!("cannot read the input: {error}"));
-        file.rewind().map_err(failed)?;
-        let mut reader = BufReader::new(file);
-        if let Some(format) = other_format(reader.fill_buf().map_err(failed)?) {
+        let mut reader = self.input.read().map_err(unreadable)?;
+        if let Some(format) = other_format(reader.fill_buf().map_err(unreadable)?) {
             return Err(Failure::Refused(format!("the input is {format}")));
         }
         let lines = Lines::new(reader).unicode_only();
         let plan = Plan::new(self.selection.clone(), self.repeated.clone(), existing);
         Ok(Pass { lines, imported, plan })
+    }
+}
+
+impl Input {
+    fn open(path: &Path, selection: &Selection) -> Result<Self, Failure> {
+        let failed = |error| Failure::Refused(format!("cannot read {}: {error}", path.display()));
+        let file = File::open(path).map_err(failed)?;
+        // A file that changed after the check would leave a room erased.
+        let needs_copy = matches!(selection, Selection::Replacement { .. });
+        match file.metadata().map_err(failed)? {
+            metadata if metadata.is_dir() => Err(failed(io::ErrorKind::IsADirectory.into())),
+            metadata if metadata.is_file() && !needs_copy => Ok(Self::File(file)),
+            _ => Self::copy(file),
+        }
+    }
+
+    /// Copies a small input to memory, so that it needs no writable directory. A larger one goes to a file without a
+    /// name, which no other user can open, and which disappears even after a kill.
+    fn copy(mut pipe: impl Read) -> Result<Self, Failure> {
+        let mut start = Vec::new();
+        pipe.by_ref().take(MEMORY_BYTES as u64).read_to_end(&mut start).map_err(unreadable)?;
+        if start.len() < MEMORY_BYTES {
+            return Ok(Self::Memory(start));
+        }
+
+        let failed = |error| {
+            Failure::Refused(format!(
+                "cannot copy the input to a temporary file in {}: {error}; set TMPDIR",
+                std::env::temp_dir().display()
+            ))
+        };
+        let mut file = tempfile::tempfile().map_err(failed)?;
+        io::copy(&mut start.as_slice().chain(pipe), &mut file).map_err(failed)?;
+        Ok(Self::File(file))
+    }
+
+    /// Reads from the start.
+    fn read(&self) -> io::Result<Box<dyn BufRead + '_>> {
+        match self {
+            Self::File(file) => {
+                let mut reader = BufReader::new(file);
+                reader.rewind()?;
+                Ok(Box::new(reader))
+            }
+            Self::Memory(bytes) => Ok(Box::new(bytes.as_slice())),
+        }
     }
 }
 
@@ -101,6 +128,10 @@ impl Pass<'_> {
     }
 }
 
+fn unreadable(error: io::Error) -> Failure {
+    Failure::Refused(format!("cannot read the input: {error}"))
+}
+
 /// Recognizes a file that needs converting by its first bytes, and names the fix.
 fn other_format(start: &[u8]) -> Option<&'static str> {
     Some(match start {
@@ -118,3 +149,6 @@ fn other_format(start: &[u8]) -> Option<&'static str> {
         _ => return None,
     })
 }
+
+/// The size from which a copy needs a file. The command may share a server's memory limit.
+const MEMORY_BYTES: usize = 8 << 20;
