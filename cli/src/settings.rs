@@ -119,7 +119,7 @@ pub(crate) fn parse(
         decided.add_layer(entries, "the file", &mut errors);
     }
 
-    let mut warnings = misspelled(environment, &settings);
+    let mut warnings = variables::misspelled(environment, &settings);
     let origins = decided
         .defaults
         .iter()
@@ -136,23 +136,6 @@ pub(crate) fn parse(
         warnings.push(TOKENS_DEPRECATED.to_owned());
     }
     Ok(Invocation { cli, matches: matches.clone(), errors, warnings, origins, file })
-}
-
-/// Returns a warning for each unknown variable whose name resembles that of a setting.
-fn misspelled(environment: &Environment, settings: &[Setting]) -> Vec<String> {
-    let bare = |name: &str| name[PREFIX.len()..].to_ascii_lowercase();
-    let known: Vec<String> =
-        settings.iter().flat_map(Setting::variables).map(|it| bare(&it)).collect();
-    let unknown = |name: &&String| !known.contains(&bare(name)) && *name != CONFIG;
-    // Kubernetes sets `_SERVICE_` and `_PORT` variables for every service whose name starts with `rollcall`. They
-    // are not misspelled settings.
-    let is_of_kubernetes = |name: &str| name.contains("_SERVICE_") || name.contains("_PORT");
-    let suggestion = |name: &String| {
-        let near = nearest(&bare(name), known.iter().map(String::as_str))?.to_ascii_uppercase();
-        Some(format!("ignoring unknown environment variable {name}; did you mean {PREFIX}{near}?"))
-    };
-    let names = environment.keys().filter(unknown).filter(|name| !is_of_kubernetes(name));
-    names.filter_map(suggestion).collect()
 }
 
 /// Converts the values of `keys` back into flags, to pass them to another `rollcall` process.
@@ -248,7 +231,8 @@ enum Kind {
     Integer,
     /// A size or duration: an integer in the unit of the setting's name, or a string with its own unit.
     Quantity,
-    /// A duration whose plain number is milliseconds in the configuration file, but seconds in a flag or variable.
+    /// A duration whose plain number is milliseconds in the configuration file, but seconds in a flag or in a
+    /// variable without `_MS`.
     Milliseconds,
     Text,
     Texts,
@@ -294,13 +278,16 @@ impl Setting {
         self.key.strip_prefix("store").filter(|_| is_renamed).map(|rest| format!("log{rest}"))
     }
 
-    /// The environment variable, followed by the deprecated one if there is one.
+    /// The environment variable, and then any others in order of precedence: the deprecated one, and the key's
+    /// spelling.
     fn variables(&self) -> impl Iterator<Item = String> {
         let deprecated = self.deprecated_key().map(|key| match key.as_str() {
             "log" => format!("{PREFIX}GATEWAY_LOG"),
             key => format!("{PREFIX}{}", key.to_ascii_uppercase()),
         });
-        std::iter::once(self.variable.clone()).chain(deprecated)
+        let of_key = format!("{PREFIX}{}", self.key.to_ascii_uppercase());
+        let of_key = (of_key != self.variable).then_some(of_key);
+        std::iter::once(self.variable.clone()).chain(deprecated).chain(of_key)
     }
 
     /// The flag's argument id in clap.
@@ -353,6 +340,10 @@ impl Setting {
             }
             Kind::Boolean => {
                 vec![boolean(text).map_or_else(|| text.to_owned(), |it| it.to_string())]
+            }
+            // The flag would read a plain number as seconds.
+            Kind::Milliseconds if self.variable.ends_with("_MS") && text.parse::<f64>().is_ok() => {
+                vec![format!("{text}ms")]
             }
             _ => vec![text.to_owned()],
         };

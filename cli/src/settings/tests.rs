@@ -226,6 +226,34 @@ fn a_list_from_a_higher_source_replaces_the_whole_list() {
 }
 
 #[test]
+fn a_variable_may_be_spelled_like_its_key() {
+    let members = ("ROLLCALL_MEMBERS", "2=ws://a:1/peer,3=ws://b:1/peer");
+    check("serve", &[members], None, &["--member=2=ws://a:1/peer", "--member=3=ws://b:1/peer"]);
+    assert!(resolve("serve", &[members], None).unwrap().warnings.is_empty());
+    let both = values("serve", &[members, ("ROLLCALL_MEMBER", "4=ws://c:1/peer")], None);
+    let both: Vec<_> = both.iter().filter(|flag| flag.starts_with("--member")).collect();
+    assert_eq!(both, ["--member=4=ws://c:1/peer"]);
+
+    check("status", &[("ROLLCALL_TIMEOUT_MS", "500")], None, &["--timeout=500ms"]);
+    check("status", &[("ROLLCALL_TIMEOUT_MS", "2s")], None, &["--timeout=2s"]);
+    check("drain", &[("ROLLCALL_OVER_MS", "500")], None, &["--over=500ms"]);
+    let image = [("ROLLCALL_LISTEN", "0.0.0.0:PORT"), ("PORT", "80")];
+    let servers = [image[0], image[1], ("ROLLCALL_SERVERS", "ws://a:1/ws")];
+    check("status", &servers, None, &["--server=ws://a:1/ws"]);
+}
+
+#[test]
+fn the_spelling_of_a_key_is_not_the_variable_of_another() {
+    let settings = settings(&command());
+    for setting in &settings {
+        let name = format!("{PREFIX}{}", setting.key.to_ascii_uppercase());
+        assert!(setting.variables().any(|variable| variable == name), "{name}");
+        let mut owners = settings.iter().filter(|other| other.variable == name);
+        assert!(name == setting.variable || owners.all(|owner| owner.key == setting.key), "{name}");
+    }
+}
+
+#[test]
 fn gateway_store_is_read_from_the_file_or_the_environment() {
     let url = "--store=etcd://a:1";
     let file = Some("log = 'debug'\n[gateway]\nlog = 'etcd://a:1'\nlog_user = 'u'");
@@ -373,7 +401,7 @@ fn misspelt_variables_warn_and_unrelated_ones_do_not() {
         panic!("expected exactly one warning")
     };
     assert!(warning.ends_with("did you mean ROLLCALL_HEARTBEAT_MS?"), "{warning}");
-    assert_eq!(warnings(&["ROLLCALL_SERVERS", "ROLLCALL_LISTEN_ADDRESS"]).len(), 2);
+    assert_eq!(warnings(&["ROLLCALL_SERVRES", "ROLLCALL_LISTEN_ADDRESS"]).len(), 2);
     // These variables cause no warning: the settings of any command, the test suite's variables, and those that
     // Kubernetes sets.
     let known = ["ROLLCALL_LOG", "ROLLCALL_HEARTBEAT_MS", "ROLLCALL_BIN", "ROLLCALL_HUNT"];

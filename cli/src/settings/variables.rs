@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use rollcall_config_files::environment::{self, CONTENT, TABLES};
 use rollcall_server::config::BASE_PORT;
 
-use super::{Assignment, CONFIG, Environment, PREFIX, Setting, values};
+use super::{Assignment, CONFIG, Environment, PREFIX, Setting, nearest, values};
 use crate::output::failure::Failure;
 
 /// Reads this process's `ROLLCALL_` variables and `PORT`.
@@ -83,6 +83,23 @@ pub(super) fn conflicts(
     used.iter().filter_map(conflict).collect()
 }
 
+/// Returns a warning for each unknown variable whose name resembles that of a setting.
+pub(super) fn misspelled(environment: &Environment, settings: &[Setting]) -> Vec<String> {
+    let bare = |name: &str| name[PREFIX.len()..].to_ascii_lowercase();
+    let known: Vec<String> =
+        settings.iter().flat_map(Setting::variables).map(|it| bare(&it)).collect();
+    let unknown = |name: &&String| !known.contains(&bare(name)) && *name != CONFIG;
+    // Kubernetes sets `_SERVICE_` and `_PORT` variables for every service whose name starts with `rollcall`. They
+    // are not misspelled settings.
+    let is_of_kubernetes = |name: &str| name.contains("_SERVICE_") || name.contains("_PORT");
+    let suggestion = |name: &String| {
+        let near = nearest(&bare(name), known.iter().map(String::as_str))?.to_ascii_uppercase();
+        Some(format!("ignoring unknown environment variable {name}; did you mean {PREFIX}{near}?"))
+    };
+    let names = environment.keys().filter(unknown).filter(|name| !is_of_kubernetes(name));
+    names.filter_map(suggestion).collect()
+}
+
 fn names_file(setting: &Setting) -> bool {
     setting.arg.get_value_names().is_some_and(|names| names.iter().any(|name| name == "FILE"))
 }
@@ -126,9 +143,9 @@ fn apply_port(variables: &mut Environment, command: &str) -> Result<(), String> 
     variables.insert(LISTEN.to_owned(), format!("{ip}:{number}").into());
     // Make client commands in the container default to the server's port, unless a configuration file is set, which may
     // name other servers.
-    if given.is_some() && command != "dev" && !variables.contains_key(CONFIG) {
-        let local = || format!("ws://127.0.0.1:{number}/ws").into();
-        variables.entry(SERVER.to_owned()).or_insert_with(local);
+    let names_servers = [CONFIG, SERVER, SERVERS].iter().any(|name| variables.contains_key(*name));
+    if given.is_some() && command != "dev" && !names_servers {
+        variables.insert(SERVER.to_owned(), format!("ws://127.0.0.1:{number}/ws").into());
     }
     port.map(drop).map_err(|reason| format!("environment variable {PORT} {reason}"))
 }
@@ -138,6 +155,7 @@ pub(crate) const FLAGS_ONLY: &str = "ROLLCALL_FLAGS_ONLY";
 const PORT: &str = "PORT";
 const LISTEN: &str = "ROLLCALL_LISTEN";
 const SERVER: &str = "ROLLCALL_SERVER";
+const SERVERS: &str = "ROLLCALL_SERVERS";
 const IN_MEMORY: &str = "ROLLCALL_IN_MEMORY";
 const DATA_DIR: &str = "ROLLCALL_DATA_DIR";
 /// The data directory that the container image sets. `ROLLCALL_IN_MEMORY` overrides this default, but conflicts with
