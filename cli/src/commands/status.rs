@@ -1,6 +1,7 @@
 //! `rollcall status`: prints the cluster's health and one server's view of it.
 
 pub(super) mod archive;
+mod clusters;
 mod folders;
 mod held;
 mod latency;
@@ -65,7 +66,11 @@ impl Report {
 
 impl Status {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let report = report(&self.client).await?;
+        let (report, split) = tokio::join!(report(&self.client), clusters::compare(&self.client));
+        let mut report = report?;
+        if let Some(warning) = split {
+            report.complete.status.warnings.get_or_insert_default().insert(0, warning);
+        }
         report.print_token_error();
         let With(checkup, extras) = &report.body;
         let archive = archive::fetch(&self.client, &report.server, &checkup.status).await;
@@ -295,6 +300,9 @@ EXAMPLES
 
   In an alerting script:
     rollcall status --json > status.json || notify \"$(jq -r .why status.json)\"
+
+  Get the warning `clusters_differ` unless these servers form one cluster:
+    rollcall status --server ws://127.0.0.1:7101/ws --server ws://127.0.0.1:7102/ws
 
   One server's own view:
     rollcall status --server ws://127.0.0.1:7101/ws";

@@ -24,6 +24,7 @@ mod pusher;
 mod rooms;
 mod settings;
 mod state;
+mod status;
 mod token;
 mod usage;
 mod watch;
