@@ -231,7 +231,16 @@ pub(crate) fn nginx(workspace: &Workspace) -> Result {
 }
 
 pub(crate) fn proxies(workspace: &Workspace) -> Result {
-    ["caddy", "haproxy"].into_iter().try_for_each(|it| server(workspace, "the keep-alive test", it))
+    for program in ["caddy", "haproxy"] {
+        server(workspace, "the keep-alive test", program)?;
+    }
+
+    // Debian's Caddy lacks `stream_close_delay`.
+    let prefix = workspace.root.join("target/tools/caddy");
+    if prefix.join("bin/caddy").is_file() || !on_path("micromamba") {
+        return Ok(());
+    }
+    from_conda_forge(workspace, "caddy=2.11.2", &prefix)
 }
 
 pub(crate) fn tinyproxy(workspace: &Workspace) -> Result {

@@ -91,7 +91,8 @@ impl Front {
                 });
             }
         }
-        let site = documented(program, port)
+        let site = program
+            .documented(port)
             .replace("10.0.0.", "127.0.1.")
             .replace(":7101", &format!(":{outside}"))
             .replace("port 7102", &format!("port {inside}"));
@@ -149,21 +150,6 @@ impl Front {
         let server = within(&target, received).await.unwrap().receivers(&target)[0];
         Call { target, server, socket }
     }
-}
-
-/// The manual's configuration, changed to listen on loopback without TLS.
-fn documented(program: Program, port: u16) -> String {
-    let manual = include_str!("../../../docs/deployment/tls-and-reverse-proxy.md");
-    let (_, rest) = manual.split_once(&format!("```{program:?}").to_lowercase()).expect("a block");
-    let lines = rest.lines().skip(1).take_while(|line| *line != "```");
-    let adapt = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["listen", "443", ..] => format!("listen 127.0.0.1:{port};"),
-        ["bind", ..] => format!("bind 127.0.0.1:{port}"),
-        ["rollcall.example", "{"] => format!("http://127.0.0.1:{port} {{\nbind 127.0.0.1"),
-        ["ssl_certificate" | "ssl_certificate_key", _] => String::new(),
-        _ => line.to_owned(),
-    };
-    lines.map(adapt).collect::<Vec<_>>().join("\n")
 }
 
 /// The requests that are open when the fault begins.

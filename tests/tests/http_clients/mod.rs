@@ -1,6 +1,7 @@
 //! Tests of the HTTP API with third-party clients: Chromium, reverse proxies, generated clients and the OpenAPI fuzzer
 //! schemathesis.
 
+mod documented;
 mod frozen;
 mod generated;
 mod keep_alive;
