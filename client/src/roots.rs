@@ -4,10 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rollcall_config_files::dial;
+use rollcall_config_files::{crypto, dial};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 use tokio_tungstenite::MaybeTlsStream;
@@ -85,11 +84,7 @@ impl Roots {
                 "no usable CA certificates found; pass a PEM file with --ca (`roots` in the Rust client)",
             ));
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let config = crypto::client_builder().with_root_certificates(roots).with_no_client_auth();
         Ok(Arc::clone(self.0.config.get_or_init(|| Arc::new(config))))
     }
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rollcall_config_files::crypto;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -16,7 +17,7 @@ use tokio_rustls::{
     TlsAcceptor, TlsConnector,
     client::TlsStream,
     rustls::{
-        ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
+        DigitallySignedStruct, Error, SignatureScheme,
         client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
     },
@@ -86,7 +87,7 @@ fn acceptor(is_ca: bool) -> (TlsAcceptor, String) {
     let key_pair = KeyPair::generate().expect("a key can be generated");
     let cert = fields.self_signed(&key_pair).expect("the key signs");
     let key = PrivatePkcs8KeyDer::from(key_pair.serialize_der());
-    let mut config = ServerConfig::builder()
+    let mut config = crypto::server_builder()
         .with_no_client_auth()
         .with_single_cert(vec![cert.der().clone()], key.into())
         .expect("the key was made for the certificate");
@@ -109,7 +110,7 @@ async fn carry(acceptor: TlsAcceptor, stream: TcpStream, target: SocketAddr, aga
 
 /// Opens a TLS connection with the ALPN `protocol`, without SNI or certificate verification.
 pub async fn dial(address: SocketAddr, protocol: &[u8]) -> io::Result<TlsStream<TcpStream>> {
-    let mut config = ClientConfig::builder()
+    let mut config = crypto::client_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate))
         .with_no_client_auth();

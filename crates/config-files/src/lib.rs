@@ -2,12 +2,13 @@
 //!
 //! Errors name the cause and the fix. They never quote the content, and callers add the path.
 //!
-//! [`dial`] is here because the client and the server share no other crate that does I/O.
+//! [`crypto`] and [`dial`] are here because the client and the server share no other crate that does I/O.
 //!
 //! This crate is internal to Rollcall and has no stable API.
 
 #![warn(missing_docs)]
 
+pub mod crypto;
 pub mod dial;
 pub mod environment;
 pub mod pem;

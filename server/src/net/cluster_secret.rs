@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ring::hmac;
+use rollcall_config_files::crypto;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring as provider, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
     self, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme, version::TLS13,
@@ -193,7 +194,7 @@ fn secret_mismatch() -> io::Error {
 
 /// TLS configurations that encrypt a peer connection without authenticating either side.
 fn tls() -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
-    let provider = Arc::new(provider::default_provider());
+    let provider = Arc::new(crypto::provider());
     let generated = rcgen::generate_simple_self_signed(["rollcall".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(generated.key_pair.serialize_der());
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))

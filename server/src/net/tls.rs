@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_config_files::pem;
+use rollcall_config_files::{crypto, pem};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
@@ -57,7 +57,7 @@ pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
         (Ok(chain), Ok(private)) => (chain, private),
         (chain, private) => return Err(chain.err().into_iter().chain(private.err()).collect()),
     };
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto::provider());
     let validity_error =
         check_validity(&chain, &provider, UnixTime::now()).map(|why| invalid(cert, &why));
     let expires_at = earliest_expiry(&chain, &provider);
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn certificates_outside_their_validity_period_are_detected() {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto::provider());
         let verifier = |from: i32, to: i32| {
             let key = rcgen::KeyPair::generate().unwrap();
             let mut wanted = rcgen::CertificateParams::new(["rollcall.example".into()]).unwrap();

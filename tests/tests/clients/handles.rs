@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt as _, Stream, StreamExt as _, poll};
+use rollcall_client::rustls::RootCertStore;
 use rollcall_client::rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use rollcall_client::rustls::{ClientConfig, RootCertStore};
 use rollcall_client::{
     Client, Code, Event, Filter, Registration, RoomEventKind, State, StateChange,
 };
+use rollcall_config_files::crypto;
 use rollcall_shared::client_session::{Config, Output, Session, Token};
 use rollcall_shared::{message, time::Instant, wire};
 use rollcall_tests::{
@@ -192,7 +193,7 @@ async fn a_tls_configuration_decides_which_server_is_trusted() {
     let proxy = Tls::before(server.address()).await;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(proxy.certificate().as_bytes()).unwrap()).unwrap();
-    let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut config = crypto::client_builder().with_root_certificates(roots).with_no_client_auth();
     // The proxy would refuse a client that offers only this protocol.
     config.alpn_protocols = vec![b"h2".to_vec()];
     let builder = Client::builder().servers([format!("wss://{}/ws", proxy.address())]);

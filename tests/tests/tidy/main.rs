@@ -58,6 +58,7 @@ const EDGES: [(&str, &[&str]); 18] = [
             "rollcall-storage",
             "rollcall-client",
             "rollcall-client-wasm",
+            "rollcall-config-files",
             "rollcall-loadgen",
             "rollcall-log-store",
             "rollcall-archive",
@@ -67,7 +68,16 @@ const EDGES: [(&str, &[&str]); 18] = [
     ("tests/simulation", &["rollcall-shared", "rollcall-replica", "rollcall-storage"]),
     ("tests/checker", &["rollcall-shared", "rollcall-replica"]),
     ("tests/fuzz", &["rollcall-shared", "rollcall-replica", "rollcall-storage", "rollcall-server"]),
-    ("bench", &["rollcall-client", "rollcall-loadgen", "rollcall-shared", "rollcall-tests"]),
+    (
+        "bench",
+        &[
+            "rollcall-client",
+            "rollcall-config-files",
+            "rollcall-loadgen",
+            "rollcall-shared",
+            "rollcall-tests",
+        ],
+    ),
     ("xtask", &[]),
     ("examples/yew-chat", &["rollcall-client"]),
 ];

@@ -4,6 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rollcall_client::{Client, Roots};
+use rollcall_config_files::crypto;
 use rollcall_tests::{
     TEST_TIMEOUT,
     command::run,
@@ -16,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
+use tokio_rustls::rustls::{HandshakeKind, RootCertStore};
 
 /// The files of a self-signed certificate for 127.0.0.1.
 pub(crate) struct Certificate(TempDir);
@@ -147,7 +148,7 @@ async fn a_session_resumes_after_many_other_handshakes() {
     let client = || {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(certificate.file("cert.pem")).unwrap()).unwrap();
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let config = crypto::client_builder().with_root_certificates(roots).with_no_client_auth();
         TlsConnector::from(Arc::new(config))
     };
     let visit = async |client: &TlsConnector| {

@@ -23,6 +23,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::digest::{SHA256, digest};
+use rollcall_config_files::crypto;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio_rustls::rustls::{
@@ -148,7 +149,7 @@ impl Drop for Browser {
 fn site_tls(directory: &Path) -> Result<Arc<ServerConfig>> {
     let chain = vec![CertificateDer::from_pem_file(directory.join("cert.pem"))?];
     let key = PrivateKeyDer::from_pem_file(directory.join("key.pem"))?;
-    Ok(Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?))
+    Ok(Arc::new(crypto::server_builder().with_no_client_auth().with_single_cert(chain, key)?))
 }
 
 /// Makes Chromium trust that certificate's key. If it only ignored certificate errors, it would cache no response.

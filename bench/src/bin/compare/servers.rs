@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rollcall_config_files::crypto;
 use serde_json::json;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, client::Resumption};
 
@@ -380,7 +381,7 @@ fn create_certificate(directory: &Path) -> Result<Arc<ClientConfig>> {
     fs::write(directory.join("key.pem"), certified.key_pair.serialize_pem())?;
     let mut roots = RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
-    let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut config = crypto::client_builder().with_root_certificates(roots).with_no_client_auth();
     // Real users do not share TLS sessions. The storm workload gives each user a session cache.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))

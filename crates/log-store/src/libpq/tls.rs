@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use rollcall_config_files::pem;
+use rollcall_config_files::{crypto, pem};
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore,
     crypto::ring,
@@ -62,9 +62,7 @@ pub(super) fn config(
     options: &Options,
     mode: Mode,
 ) -> Result<ClientConfig, OpenError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the default provider supports the default versions");
+    let builder = crypto::client_builder();
     if mode == Mode::Disable {
         return Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     }

@@ -7,13 +7,14 @@
 
 use std::path::PathBuf;
 
+use rollcall_config_files::crypto;
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key},
     pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime},
     server::ParsedCertificate,
 };
@@ -52,7 +53,7 @@ pub(super) struct Trust {
 
 impl Verifier {
     pub(super) fn new(trust: Option<Trust>) -> Self {
-        Self { trust, algorithms: ring::default_provider().signature_verification_algorithms }
+        Self { trust, algorithms: crypto::provider().signature_verification_algorithms }
     }
 
     /// Verifies the same path with rustls, which also evaluates name constraints.

@@ -1,9 +1,7 @@
 //! Parses X.509 certificates of any version and checks signatures. It makes no trust decisions.
 
-use tokio_rustls::rustls::{
-    crypto::ring,
-    pki_types::{CertificateDer, SignatureVerificationAlgorithm},
-};
+use rollcall_config_files::crypto;
+use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_cert::{
     TbsCertificate,
     der::{
@@ -60,7 +58,7 @@ impl Signed {
     }
 
     pub(super) fn is_signed_by(&self, issuer: &Certificate) -> bool {
-        let all = ring::default_provider().signature_verification_algorithms.all.iter().copied();
+        let all = crypto::provider().signature_verification_algorithms.all.iter().copied();
         let algorithms = all.filter(|it| encodes_as(&self.algorithm, &it.signature_alg_id()));
         let key = &issuer.body.subject_public_key_info;
         is_signed(key, algorithms, &self.body, self.signature.raw_bytes())

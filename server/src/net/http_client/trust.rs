@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use rollcall_config_files::crypto;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;
@@ -18,7 +19,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme, crypto,
+    SignatureScheme,
 };
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
@@ -41,11 +42,7 @@ pub(crate) fn trusting(
     trusted: Vec<CertificateDer<'static>>,
 ) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
     let verifier = Verifier::new(trusted)?;
-    Ok(ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(io::Error::other)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier)))
+    Ok(crypto::client_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
 }
 
 /// Adds the fix to the error for an untrusted certificate.
@@ -78,7 +75,7 @@ impl Verifier {
                 "no CA certificates found; install ca-certificates, or set SSL_CERT_FILE to a PEM file",
             ));
         }
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = Arc::new(crypto::provider());
         let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
         Ok(Self { trusted, chains: chains.map_err(io::Error::other)? })
     }
