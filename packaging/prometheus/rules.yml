@@ -254,10 +254,10 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "A TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
-            Clients reject an expired certificate. Replace the `tls_cert` and `tls_key` files; the server reloads them
-            automatically.
+            Clients, the log store and the broker reject an expired certificate. Check `tls_cert`, `store_cert` (or
+            `sslcert`) and `broker_cert`. Replace the certificate and its key; the server reloads them automatically.
 
       - alert: RollcallWebhookLagging
         # A partitioned server has a stale backlog.

@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rollcall_config_files::watched::{FileStamp, file_stamp};
 use rollcall_replica::archive::ConfiguredRules;
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::auth::{Auth, FileStamp, file_stamp};
+use crate::auth::Auth;
 use crate::config::{Config, archive, origin_warning, pusher, retention, rooms};
 use crate::error::StartError;
 use crate::net::tls::{self, TlsError};
@@ -31,7 +32,7 @@ pub(crate) struct Access {
     pub(crate) rooms: ConfiguredRules,
     /// The configuration values that are needed to reload the authentication and TLS files.
     source: Source,
-    /// The files that are reloaded automatically, each with its modification time and size at the last load.
+    /// The files that are reloaded automatically, each with its version at the last load.
     files: Vec<(PathBuf, Option<FileStamp>)>,
 }
 

@@ -18,9 +18,10 @@ use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use ring::digest;
+use rollcall_config_files::watched::FileStamp;
 use rollcall_replica::Database;
 use rollcall_shared::id::{RoomName, Subject, Username};
 use rollcall_shared::limits::TOKEN_BYTES;
@@ -79,9 +80,6 @@ impl From<String> for Rejection {
         Self { cause: Cause::Invalid, detail, subject: None }
     }
 }
-
-/// A file's modification time and size, used to detect changes.
-pub(crate) type FileStamp = (SystemTime, u64);
 
 type Digest = [u8; digest::SHA256_OUTPUT_LEN];
 
@@ -329,12 +327,6 @@ impl Auth {
             }),
         }
     }
-}
-
-/// The file's modification time and size, or `None` if the file is missing.
-pub(crate) fn file_stamp(file: &Path) -> Option<FileStamp> {
-    let found = std::fs::metadata(file).ok()?;
-    Some((found.modified().ok()?, found.len()))
 }
 
 fn sha256(bytes: impl AsRef<[u8]>) -> Digest {

@@ -5,6 +5,7 @@ pub(crate) mod cluster_secret;
 pub(crate) mod deflate;
 pub(crate) mod http_client;
 pub(crate) mod metered_stream;
+pub(crate) mod outbound_files;
 pub(crate) mod peer_pool;
 pub(crate) mod pipe;
 pub(crate) mod remote;

@@ -28,6 +28,7 @@ use crate::context::Context;
 use crate::error::{RunError, StartError, first};
 use crate::limits::connections::{self, ConnectionSlots};
 use crate::net::cluster_secret::ClusterSecret;
+use crate::net::outbound_files;
 use crate::runtime::clock;
 use crate::service::Service;
 use crate::service::url_at;
@@ -48,7 +49,7 @@ pub struct Server {
 pub struct Reloader(Arc<Context>, Weak<Service>);
 
 impl Reloader {
-    /// Applies the tokens, keys, certificate, origins, webhooks and room rules of this configuration. Only connections whose
+    /// Applies the tokens, keys, certificates, origins, webhooks and room rules of this configuration. Only connections whose
     /// token is no longer accepted are closed. It reads files, so call it on another thread than [`Server::run`].
     ///
     /// # Errors
@@ -67,6 +68,7 @@ impl Reloader {
                 .map_err(StartError::Config)?;
         }
         let endpoints = webhooks::load(config, &access.pusher).map_err(first)?;
+        outbound_files::reload().map_err(StartError::Config)?;
         archive::reload(self.0.archive.as_ref()).map_err(StartError::Config)?;
         self.0.webhooks.reload(endpoints);
         self.0.set_access(access);
@@ -150,7 +152,15 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`] says what to change.
-    pub async fn bind(mut config: Config) -> Result<Self, StartError> {
+    pub async fn bind(config: Config) -> Result<Self, StartError> {
+        // A start can wait for the log store or the archive for longer than a certificate lasts.
+        tokio::select! {
+            server = Box::pin(Self::open(config)) => server,
+            never = outbound_files::reload_changed(RELOAD_INTERVAL) => match never {},
+        }
+    }
+
+    async fn open(mut config: Config) -> Result<Self, StartError> {
         if let Some(error) = config.faults().into_iter().next() {
             return Err(StartError::Config(error));
         }
@@ -282,6 +292,7 @@ impl Server {
             (never, ..) = select_all(accepting) => match never {},
             never = crate::key_refresh::run(&context) => match never {},
             never = reload_changed_files(&context) => match never {},
+            never = outbound_files::reload_changed(RELOAD_INTERVAL) => match never {},
             never = context.throttled_log.report_suppressed() => match never {},
             never = context.expire_pusher_activity() => match never {},
             never = context.peer_pool.close_unused() => match never {},

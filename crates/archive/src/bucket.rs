@@ -17,6 +17,7 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, Re
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
+use crate::connector::Connector;
 use crate::error::{OpenError, describe};
 use crate::location::{BucketUrl, Provider};
 use crate::rotation::RotatingKey;
@@ -168,7 +169,9 @@ fn client(url: &BucketUrl, variables: &Variables) -> object_store::Result<Client
     Ok(match url.provider {
         Provider::S3 => {
             // Objects are deleted one at a time, and some compatible servers lack the bulk request.
-            let builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
+            let builder = AmazonS3Builder::new()
+                .with_http_connector(Connector)
+                .with_disable_bulk_delete(true);
             let builder = builder.with_client_options(options).with_retry(retry);
             let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
             let builder = match variables.profile_key.clone() {
@@ -178,13 +181,13 @@ fn client(url: &BucketUrl, variables: &Variables) -> object_store::Result<Client
             Client::new(builder.with_bucket_name(&url.bucket).build()?)
         }
         Provider::Google => {
-            let builder = GoogleCloudStorageBuilder::new();
+            let builder = GoogleCloudStorageBuilder::new().with_http_connector(Connector);
             let builder = builder.with_client_options(options).with_retry(retry);
             let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
             Client::new(builder.with_bucket_name(&url.bucket).build()?)
         }
         Provider::Azure => {
-            let builder = MicrosoftAzureBuilder::new();
+            let builder = MicrosoftAzureBuilder::new().with_http_connector(Connector);
             let builder = builder.with_client_options(options).with_retry(retry.clone());
             let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
             let store = builder.with_container_name(&url.bucket).build()?;

@@ -4,6 +4,7 @@
 
 mod bucket;
 mod connection_string;
+mod connector;
 mod directory;
 mod error;
 mod ignored;

@@ -8,13 +8,12 @@ use http::StatusCode;
 use object_store::azure::{
     AzureAuthorizer, AzureConfigKey as Azure, AzureCredential, MicrosoftAzure,
 };
-use object_store::client::{
-    HttpClient, HttpConnector, HttpRequestBody, HttpResponse, ReqwestConnector,
-};
+use object_store::client::{HttpClient, HttpConnector, HttpRequestBody, HttpResponse};
 use object_store::path::Path;
 use object_store::{ClientOptions, Error, ObjectStoreExt, Result, RetryConfig};
 use reqwest::Url;
 
+use crate::connector::Connector;
 use crate::variables::Variables;
 
 pub(crate) struct SasDeleter {
@@ -42,7 +41,7 @@ impl SasDeleter {
                 options = options.with_config(key, value);
             }
         }
-        let client = ReqwestConnector::default().connect(&options)?;
+        let client = Connector.connect(&options)?;
         Ok(Some(Self { store: store.clone(), client, container, retry }))
     }
 

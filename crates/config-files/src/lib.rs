@@ -13,6 +13,7 @@ pub mod dial;
 pub mod environment;
 pub mod pem;
 pub mod units;
+pub mod watched;
 
 use std::fs::File;
 use std::io::{self, Read as _};

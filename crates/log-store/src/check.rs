@@ -3,6 +3,7 @@
 use crate::{
     address::StoreKind,
     error::OpenError,
+    etcd::endpoints,
     libpq::{Dialer, identity},
     settings::Settings,
 };
@@ -17,7 +18,7 @@ impl Settings {
             identity(cert, key)?;
         }
         match &self.address.kind {
-            StoreKind::Etcd => self.etcd_tls().map(drop),
+            StoreKind::Etcd => endpoints(self).map(drop),
             StoreKind::Postgres { database } => Dialer::new(self, database).map(drop),
         }
     }

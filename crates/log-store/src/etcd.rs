@@ -11,6 +11,7 @@
 //! A log position is an etcd revision, which gives one order to batches, gateway joins and gateway departures.
 
 mod client;
+mod endpoints;
 mod follow;
 mod identity;
 mod keys;
@@ -32,6 +33,7 @@ use crate::{
     settings::Settings,
 };
 use client::{Access, Client};
+pub(crate) use endpoints::endpoints;
 use keys::{Key, Keys};
 use messages::{Grant, KeepAlive, Put, Range, Revoke, Step, Txn, position};
 
@@ -44,8 +46,14 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) fn new(settings: &Settings) -> Result<Self, OpenError> {
-        let access = Arc::new(Access::new(settings)?);
+        let access = Arc::new(Access::new(settings, endpoints(settings)?));
         Ok(Self { access, keys: Keys::new(&settings.address.name) })
+    }
+
+    /// The same log and certificates, without the rollback checks made so far.
+    pub(crate) fn renewed(&self, settings: &Settings) -> Self {
+        let access = Arc::new(Access::new(settings, self.access.members.clone()));
+        Self { access, keys: self.keys.clone() }
     }
 
     /// Creates the log with the initial value `base`, unless the log already exists. Returns the stored initial

@@ -46,19 +46,11 @@ enum Store {
 /// # Errors
 /// The log cannot be opened. An unreachable store is retried for three seconds first, in case it is still starting.
 pub async fn open(settings: Settings, base: Vec<u8>) -> Result<Log, OpenError> {
-    let (store, (base, begins_at)) = match &settings.address.kind {
-        StoreKind::Etcd => {
-            let etcd = Etcd::new(&settings)?;
-            let first = etcd.get_or_create_base(base).await?;
-            (Store::Etcd(etcd), first)
-        }
-        StoreKind::Postgres { database } => {
-            let postgres = Postgres::new(&settings, database)?;
-            let first = postgres.get_or_create_base(base).await?;
-            (Store::Postgres(postgres), first)
-        }
+    let store = match &settings.address.kind {
+        StoreKind::Etcd => Store::Etcd(Etcd::new(&settings)?),
+        StoreKind::Postgres { database } => Store::Postgres(Postgres::new(&settings, database)?),
     };
-    Ok(Log { base, begins_at, store, settings })
+    Log::in_store(store, settings, base).await
 }
 
 /// Opens a log only if it already exists in the store.
@@ -81,12 +73,22 @@ impl Log {
     /// # Errors
     /// As for [`open`].
     pub async fn reopen(&self, base: Vec<u8>) -> Result<Option<Self>, OpenError> {
-        if let StoreKind::Postgres { database } = &self.settings.address.kind
-            && !Postgres::new(&self.settings, database)?.has_tables().await?
-        {
-            return Ok(None);
-        }
-        open(self.settings.clone(), base).await.map(Some)
+        let store = match &self.store {
+            Store::Etcd(etcd) => Store::Etcd(etcd.renewed(&self.settings)),
+            Store::Postgres(postgres) if postgres.renewed().has_tables().await? => {
+                Store::Postgres(postgres.renewed())
+            }
+            Store::Postgres(_) => return Ok(None),
+        };
+        Self::in_store(store, self.settings.clone(), base).await.map(Some)
+    }
+
+    async fn in_store(store: Store, settings: Settings, base: Vec<u8>) -> Result<Self, OpenError> {
+        let (base, begins_at) = match &store {
+            Store::Etcd(etcd) => etcd.get_or_create_base(base).await?,
+            Store::Postgres(postgres) => postgres.get_or_create_base(base).await?,
+        };
+        Ok(Self { base, begins_at, store, settings })
     }
 
     /// The hosts, database and name of the log, without credentials or options.

@@ -32,6 +32,7 @@ use crate::{
     error::OpenError,
     history_verifier::HistoryVerifier,
     interface::{Event, Gateway},
+    libpq::Dialer,
     settings::Settings,
 };
 use connection::{Access, Client, Connected, RequestError};
@@ -50,9 +51,18 @@ type Values<'a, const N: usize> = [(&'a (dyn ToSql + Sync), Type); N];
 
 impl Postgres {
     pub(crate) fn new(settings: &Settings, database: &str) -> Result<Self, OpenError> {
-        let access = Arc::new(Access::new(settings, database)?);
-        let name = settings.address.name.as_str().into();
-        Ok(Self { access, name, demand: watch::Sender::default() })
+        let dialer = Arc::new(Dialer::new(settings, database)?);
+        Ok(Self::with_dialer(dialer, settings.address.name.as_str().into()))
+    }
+
+    /// The same log and certificates, without the rollback checks made so far.
+    pub(crate) fn renewed(&self) -> Self {
+        Self::with_dialer(Arc::clone(&self.access.dialer), Arc::clone(&self.name))
+    }
+
+    fn with_dialer(dialer: Arc<Dialer>, name: Arc<str>) -> Self {
+        let access = Arc::new(Access::new(dialer, Arc::clone(&name)));
+        Self { access, name, demand: watch::Sender::default() }
     }
 
     pub(crate) fn set_read_delay(&self, delay: Duration) {

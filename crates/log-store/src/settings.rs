@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use rollcall_config_files::pem;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use rollcall_config_files::watched::Watched;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::{address::Address, error::OpenError, secret::Secret};
 
@@ -48,33 +48,21 @@ impl Settings {
         let password = self.user.clone().map(|(_, password)| password).filter(Secret::is_set);
         password.or_else(|| Some(self.address.parameters.get("password")?.to_owned().into()))
     }
-
-    /// One endpoint for each etcd member.
-    pub(crate) fn endpoints(&self) -> Result<Vec<Endpoint>, OpenError> {
-        let tls = self.requires_tls().then(|| self.etcd_tls()).transpose()?;
-        let endpoint = |member: &String| {
-            let Some(tls) = &tls else { return Endpoint::from_shared(format!("http://{member}")) };
-            Endpoint::from_shared(format!("https://{member}"))?.tls_config(tls.clone())
-        };
-        let endpoints: Result<_, _> = self.address.members.iter().map(endpoint).collect();
-        endpoints.map_err(|why| OpenError::Certificates { why: crate::error::reason(&why) })
-    }
-
-    pub(crate) fn etcd_tls(&self) -> Result<ClientTlsConfig, OpenError> {
-        // tonic takes PEM text, and its errors name neither the file nor the cause.
-        let tls = if let Some(ca) = &self.ca {
-            load(ca, pem::certificates)?;
-            ClientTlsConfig::new().ca_certificate(Certificate::from_pem(load(ca, pem::read)?))
-        } else {
-            ClientTlsConfig::new().with_native_roots()
-        };
-        let Some((cert, key)) = &self.client_cert else { return Ok(tls) };
-        load(key, pem::private_key)?;
-        Ok(tls.identity(Identity::from_pem(load(cert, pem::read)?, load(key, pem::read)?)))
-    }
 }
 
 /// Reads a certificate or key file, adding its path to any error.
 pub(crate) fn load<T>(file: &Path, read: fn(&Path) -> io::Result<T>) -> Result<T, OpenError> {
     read(file).map_err(|why| OpenError::Certificates { why: format!("{}: {why}", file.display()) })
 }
+
+/// Watches a CA file, or else the system's CA certificates, adding the path to any error.
+pub(crate) fn watch_roots<T: Clone + Send + 'static>(
+    file: Option<&Path>,
+    build: impl Fn(Vec<CertificateDer<'static>>) -> io::Result<T> + Send + 'static,
+) -> Result<Watched<T>, OpenError> {
+    let name = file.map_or_else(|| "the system's trust store".into(), Path::to_string_lossy);
+    Watched::roots(file, build)
+        .map_err(|why| OpenError::Certificates { why: format!("{name}: {why}") })
+}
+
+pub(crate) const NO_ROOTS: &str = "no usable CA certificate found; pass a PEM file with --store-ca";

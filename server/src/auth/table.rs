@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rollcall_config_files::units::Unit;
+use rollcall_config_files::watched::file_stamp;
 use rollcall_shared::id::{RoomName, Subject};
 use serde::Deserialize;
 use toml::Spanned;
@@ -13,7 +14,7 @@ use toml::de::{DeTable, DeValue, ValueDeserializer};
 use super::jwks::RemoteKeys;
 use super::keys::{Key, KeySet};
 use super::rights::{Claimed, Defaults, Permissions};
-use super::{Auth, Digest, file_stamp};
+use super::{Auth, Digest};
 use crate::config::tables::quantity;
 use crate::net::http_client::Url;
 

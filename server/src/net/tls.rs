@@ -85,7 +85,7 @@ pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
 
 /// The earliest expiry time in a certificate chain. It is read from the error that results from verifying each
 /// certificate at a time far in the future.
-fn earliest_expiry(
+pub(crate) fn earliest_expiry(
     chain: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
 ) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! The gauges of `/metrics` that are computed at scrape time: this server's cluster status, the size of the user
 //! directory, and the usage of each limit.
 
+use rollcall_config_files::watched;
 use rollcall_replica::directory::Bounds;
 use rollcall_shared::wire::{MemberState, Role};
 
@@ -172,9 +173,10 @@ impl Service {
         if let Some(folder) = &config.data_dir {
             now.add_disk(folder);
         }
-        if let Some(expires_at) = self.context.access().tls_expires_at {
-            let help =
-                "Expiry of the first certificate in tls_cert, in Unix seconds; absent without TLS";
+        let expiries = [self.context.access().tls_expires_at, watched::earliest_expiry()];
+        if let Some(expires_at) = expiries.into_iter().flatten().min() {
+            let help = "Earliest expiry in tls_cert and the client certificates for the store and the broker, in Unix \
+                        seconds; absent without any";
             now.gauge("certificate_expiry_timestamp_seconds", help, expires_at);
         }
     }

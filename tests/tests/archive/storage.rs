@@ -84,6 +84,32 @@ mod s3 {
     }
 
     #[tokio::test]
+    async fn a_changed_trust_store_takes_effect_and_a_broken_one_does_not() {
+        let (bucket, site) = (Seaweed::start().await, Site::new());
+        let tls = Tls::before(bucket.process.address()).await;
+        let other = Tls::before(bucket.process.address()).await;
+        let trust = |text: &str| {
+            fs::write(site.path("new"), text).unwrap();
+            fs::rename(site.path("new"), site.path("ca.pem")).unwrap();
+        };
+        trust(tls.certificate());
+        let mut flags = bucket.flags();
+        flags.push(format!("{VARIABLE_FLAG}AWS_ENDPOINT_URL=https://{}", tls.address()));
+        flags.push(format!("{VARIABLE_FLAG}SSL_CERT_FILE={}", site.path("ca.pem").display()));
+        let server = site.serve("data", &flags).await;
+        fill(&server, 60).await;
+
+        trust(other.certificate());
+        site.wait_for_status(&server, "certificate").await;
+        trust(tls.certificate());
+        site.wait_for_status(&server, "can read").await;
+
+        trust("");
+        server.wait_for_log("cannot reload outbound TLS files").await;
+        site.ask(&server, "archive verify", 0).await;
+    }
+
+    #[tokio::test]
     async fn a_bucket_stores_objects_and_tells_failures_from_missing_objects() {
         let mut server = Seaweed::start().await;
         let store = server.store();

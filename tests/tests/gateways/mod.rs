@@ -21,6 +21,7 @@ use rollcall_tests::{
 use serde_json::json;
 
 mod broker;
+mod certificates;
 mod erasure;
 mod migration;
 mod moving;

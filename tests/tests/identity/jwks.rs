@@ -122,3 +122,25 @@ async fn plain_http_to_another_host_needs_an_explicit_choice() {
     server.wait_for_log("loaded JWKS").await;
     log_in(&server, &issuer.token("ann")).await;
 }
+
+/// Webhooks use the same HTTP client.
+#[tokio::test]
+async fn a_changed_trust_store_takes_effect_and_a_broken_one_does_not() {
+    let (first, second) = (Issuer::new("k1"), Issuer::new("k2"));
+    let provider = KeyServer::start(&keys(&[&first])).await;
+    let (tls, other) = (Tls::before(provider.address).await, Tls::before(provider.address).await);
+    let config = format!("[auth]\nkeys = 'https://{}/jwks.json'", tls.address());
+    let files = [("ca.pem", other.certificate())];
+    let server = Server::with_auth(&config, &files, &["--env=SSL_CERT_FILE=ca.pem"]);
+    server.wait_for_log("the certificate is not trusted").await;
+
+    server.rewrite("ca.pem", tls.certificate());
+    server.wait_for_log("loaded JWKS").await;
+    log_in(&server, &first.token("ann")).await;
+
+    server.rewrite("ca.pem", "");
+    server.wait_for_log("SSL_CERT_FILE (ca.pem) has no PEM certificate").await;
+    provider.respond(200, &keys(&[&second]));
+    log_in(&server, &second.token("bob")).await;
+    assert!(server.reload().await.contains("outbound TLS cannot use the system's CA certificates"));
+}

@@ -16,7 +16,10 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-use super::messages::{Compact, Rpc, revision};
+use super::{
+    endpoints::Endpoints,
+    messages::{Compact, Rpc, revision},
+};
 use crate::{
     engine::Outages,
     error::{COMPACTION_ADVICE, OpenError, backoff, reason},
@@ -28,7 +31,7 @@ use login::Login;
 /// The state shared by all etcd clients of one log.
 #[derive(Debug)]
 pub(crate) struct Access {
-    members: Vec<Endpoint>,
+    pub(super) members: Endpoints,
     login: Option<Arc<Login>>,
     pub(crate) verifier: HistoryVerifier,
     /// The current error for each kind of operation that is failing.
@@ -36,13 +39,13 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(settings: &Settings) -> Result<Self, OpenError> {
-        Ok(Self {
-            members: settings.endpoints()?,
+    pub(crate) fn new(settings: &Settings, members: Endpoints) -> Self {
+        Self {
+            members,
             login: Login::new(settings),
             verifier: HistoryVerifier::default(),
             outages: Outages::default(),
-        })
+        }
     }
 }
 
@@ -69,8 +72,9 @@ impl Client {
         // Start at a random etcd member. All gateways have the same member list, and would otherwise all use the
         // first.
         let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), work);
-        let member = (random % access.members.len() as u64) as usize;
-        let connection = connect(&access.members[member]);
+        let members = access.members.current();
+        let member = (random % members.len() as u64) as usize;
+        let connection = connect(&members[member]);
         let avoided = (member, Instant::now());
         Self {
             access: Arc::clone(access),
@@ -209,7 +213,7 @@ impl Client {
 
     /// Records a failed request, pauses, and switches to the next etcd member.
     pub(crate) async fn recover(&mut self, why: &Status) {
-        let members = &self.access.members;
+        let members = self.access.members.current();
         self.failures += 1;
         if self.failures >= members.len() {
             let host = members[self.member].uri().authority().map_or("", |host| host.as_str());
@@ -239,7 +243,7 @@ impl Client {
         if self.avoided.0 == self.member && Instant::now() < self.avoided.1 {
             self.member = (self.member + 1) % members.len();
         }
-        self.connection = connect(&members[self.member]);
+        self.connection = connect(&self.access.members.current()[self.member]);
     }
 }
 

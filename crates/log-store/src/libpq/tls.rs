@@ -1,15 +1,17 @@
 //! Builds the TLS configuration from `sslmode`, the CA certificates and the client certificate.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use rollcall_config_files::{crypto, pem};
+use rollcall_config_files::{
+    crypto, pem,
+    watched::{Loaded, Watched},
+};
 use tokio_rustls::rustls::{
-    ClientConfig, RootCertStore,
-    crypto::ring,
-    sign::{CertifiedKey, SingleCertAndKey},
+    ClientConfig, RootCertStore, client::Resumption, crypto::ring, sign::CertifiedKey,
 };
 
 use super::{
@@ -20,7 +22,7 @@ use super::{
 };
 use crate::{
     error::OpenError,
-    settings::{Settings, load},
+    settings::{NO_ROOTS, Settings, load, watch_roots},
 };
 
 /// The values of `sslmode`, weakest first.
@@ -66,61 +68,78 @@ pub(super) fn config(
     if mode == Mode::Disable {
         return Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     }
-    // Rollcall's `postgress://` scheme (PostgreSQL with TLS) is unknown to libpq, so libpq's default certificate
-    // files do not apply to it.
-    let file = |keyword, default| {
-        let applies = !settings.address.tls || options.get(keyword).is_some();
-        options.file(keyword, default).filter(|_| applies)
-    };
-    let ca = settings.ca.clone().or_else(|| file("sslrootcert", ".postgresql/root.crt"));
-    let trust = match ca {
-        Some(ca) if ca != Path::new(SYSTEM) => Some(Trust {
-            certificates: Certificate::parse_all(&load(&ca, pem::certificates)?),
-            is_system: false,
-            crl_file: file("sslcrl", ".postgresql/root.crl"),
-            checks_name: mode == Mode::VerifyFull,
-        }),
-        _ if mode == Mode::VerifyFull => Some(Trust {
-            certificates: Certificate::parse_all(&rustls_native_certs::load_native_certs().certs),
-            is_system: true,
-            crl_file: options.get("sslcrl").map(PathBuf::from),
-            checks_name: true,
-        }),
-        None if mode <= Mode::Require => None,
-        _ => {
-            let help = "name a CA file with sslrootcert, or use verify-full with the system's CAs";
-            return Err(options.invalid("sslmode", help));
-        }
-    };
-    match trust.as_ref().and_then(|trust| trust.crl_file.as_ref()) {
-        Some(file) => drop(load(file, Crl::read)?),
-        None if options.get("sslcrl").is_some() => {
-            tracing::warn!("sslcrl has no effect without a CA file; use sslmode=verify-full");
-        }
-        None => {}
-    }
-    let builder =
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(trust)));
+
+    let verifier = verifier(settings, options, mode)?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let client = settings.client_cert.clone().or_else(|| {
-        let cert = file("sslcert", ".postgresql/postgresql.crt")?;
-        let key = file("sslkey", ".postgresql/postgresql.key").unwrap_or_else(|| cert.clone());
-        Some((cert, key))
+        let cert = file(settings, options, "sslcert", ".postgresql/postgresql.crt")?;
+        let key = file(settings, options, "sslkey", ".postgresql/postgresql.key");
+        Some((cert.clone(), key.unwrap_or(cert)))
     });
     let mut config = match client {
         Some((cert, key)) => {
-            let identity = SingleCertAndKey::from(identity(&cert, &key)?);
-            builder.with_client_cert_resolver(Arc::new(identity))
+            builder.with_client_cert_resolver(Arc::new(Watched::identity(&cert, &key, identity)?))
         }
         None => builder.with_no_client_auth(),
     };
+
+    // A resumed session would keep the certificates of its first handshake.
+    config.resumption = Resumption::disabled();
     if options.get("sslnegotiation") == Some("direct") {
         config.alpn_protocols = vec![b"postgresql".to_vec()];
     }
     Ok(config)
 }
 
+fn verifier(
+    settings: &Settings,
+    options: &Options,
+    mode: Mode,
+) -> Result<Watched<Arc<Verifier>>, OpenError> {
+    let default_ca = || file(settings, options, "sslrootcert", ".postgresql/root.crt");
+    let (ca, crl_file) = match settings.ca.clone().or_else(default_ca) {
+        Some(ca) if ca != Path::new(SYSTEM) => {
+            (Some(ca), file(settings, options, "sslcrl", ".postgresql/root.crl"))
+        }
+        _ if mode == Mode::VerifyFull => (None, options.get("sslcrl").map(PathBuf::from)),
+        None if mode <= Mode::Require => {
+            if options.get("sslcrl").is_some() {
+                tracing::warn!("sslcrl has no effect without a CA file; use sslmode=verify-full");
+            }
+            return Ok(Watched::fixed(Arc::new(Verifier::new(None))));
+        }
+        _ => {
+            let help = "name a CA file with sslrootcert, or use verify-full with the system's CAs";
+            return Err(options.invalid("sslmode", help));
+        }
+    };
+    if let Some(file) = &crl_file {
+        load(file, Crl::read)?;
+    }
+
+    let is_system = ca.is_none();
+    watch_roots(ca.as_deref(), move |roots| {
+        let certificates = Certificate::parse_all(&roots);
+        if certificates.is_empty() {
+            return Err(io::Error::other(NO_ROOTS));
+        }
+        let checks_name = mode == Mode::VerifyFull;
+        let trust = Trust { certificates, is_system, crl_file: crl_file.clone(), checks_name };
+        Ok(Arc::new(Verifier::new(Some(trust))))
+    })
+}
+
+/// The file that a parameter names, or else libpq's default. The defaults do not apply to Rollcall's scheme
+/// `postgress://`, which libpq does not know.
+fn file(settings: &Settings, options: &Options, keyword: &str, default: &str) -> Option<PathBuf> {
+    if settings.address.tls && options.get(keyword).is_none() {
+        return None;
+    }
+    options.file(keyword, default)
+}
+
 /// Loads a client certificate and its key. Unlike rustls's loader, this accepts X.509 version 1.
-pub(crate) fn identity(cert: &Path, key: &Path) -> Result<CertifiedKey, OpenError> {
+pub(crate) fn identity(cert: &Path, key: &Path) -> Result<Loaded<Arc<CertifiedKey>>, OpenError> {
     let (chain, private) = (load(cert, pem::certificates)?, load(key, pem::private_key)?);
     let signer = ring::sign::any_supported_type(&private).ok();
     let expected = public_key(&chain[0]).ok();
@@ -128,7 +147,10 @@ pub(crate) fn identity(cert: &Path, key: &Path) -> Result<CertifiedKey, OpenErro
         let why = format!("{}: the key does not match {}", key.display(), cert.display());
         OpenError::Certificates { why }
     })?;
-    Ok(CertifiedKey::new(chain, signer))
+
+    let expiry = |link: &Certificate| link.body.validity.not_after.to_unix_duration().as_secs();
+    let expires_at = Certificate::parse_all(&chain).iter().map(expiry).min();
+    Ok(Loaded { value: Arc::new(CertifiedKey::new(chain, signer)), expires_at })
 }
 
 /// The value of `sslrootcert` that selects the system's CA certificates.

@@ -29,14 +29,13 @@ use crate::{
     error::{OpenError, backoff, reason},
     history_verifier::{HistoryVerifier, Lost},
     libpq::Dialer,
-    settings::Settings,
 };
 pub(super) use prepared::Connected;
 
 /// The state shared by all PostgreSQL connections of one log.
 #[derive(Debug)]
 pub(super) struct Access {
-    dialer: Dialer,
+    pub(super) dialer: Arc<Dialer>,
     /// The name of the log, which is the payload of its notifications.
     name: Arc<str>,
     /// For each host, whether it has been checked for transaction pooling since its last failure.
@@ -54,12 +53,10 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn new(settings: &Settings, database: &str) -> Result<Self, OpenError> {
-        let dialer = Dialer::new(settings, database)?;
+    pub(super) fn new(dialer: Arc<Dialer>, name: Arc<str>) -> Self {
         let checked = (0..dialer.host_count()).map(|_| AtomicBool::new(false)).collect();
         let (checking, last, timeline, denied, verifier, outages) = Default::default();
-        let name = settings.address.name.as_str().into();
-        Ok(Self { dialer, name, checked, checking, last, timeline, denied, verifier, outages })
+        Self { dialer, name, checked, checking, last, timeline, denied, verifier, outages }
     }
 
     /// With several hosts, connects to each to learn the newest timeline, so that the newer of two primaries is

@@ -35,7 +35,8 @@ pub(super) use roster::Token;
 
 /// Checks that the broker settings and their files are usable.
 pub(crate) fn check(config: &Config) -> Result<(), InvalidConfig> {
-    login::options(&config.tuning.broker).map(drop)
+    login::options(&config.tuning.broker, None)?;
+    login::Tls::load(&config.tuning.broker).map(drop)
 }
 
 /// A warning if a gateway has only one of the two settings that take messages out of the log.

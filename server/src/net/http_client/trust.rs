@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use rollcall_config_files::crypto;
+use rollcall_config_files::watched::Watched;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;
@@ -26,24 +27,23 @@ use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::SubjectAltName;
 
-/// The TLS client for the system's trust store, or for `SSL_CERT_FILE`. The store is read once.
-pub(super) async fn connector() -> io::Result<&'static TlsConnector> {
-    static TLS: OnceCell<TlsConnector> = OnceCell::const_new();
-    TLS.get_or_try_init(async || spawn_blocking(load).await?).await
-}
-
-fn load() -> io::Result<TlsConnector> {
-    let config = trusting(rustls_native_certs::load_native_certs().certs)?.with_no_client_auth();
-    Ok(Arc::new(config).into())
+/// The TLS client for the system's trust store, or for `SSL_CERT_FILE`. The store is watched from its first use.
+pub(super) async fn connector() -> io::Result<TlsConnector> {
+    static TLS: OnceCell<Watched<TlsConnector>> = OnceCell::const_new();
+    let load = || {
+        Watched::roots(None, |roots| Ok(Arc::new(trusting(roots)?.with_no_client_auth()).into()))
+    };
+    Ok(TLS.get_or_try_init(async || spawn_blocking(load).await?).await?.current())
 }
 
 /// Starts a TLS client configuration that trusts these CA or self-signed certificates.
-pub(crate) fn trusting(
-    trusted: Vec<CertificateDer<'static>>,
-) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
-    let verifier = Verifier::new(trusted)?;
-    Ok(crypto::client_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
+pub(crate) fn trusting(trusted: Vec<CertificateDer<'static>>) -> io::Result<Trusting> {
+    let verifier = Arc::new(Verifier::new(trusted)?);
+    Ok(crypto::client_builder().dangerous().with_custom_certificate_verifier(verifier))
 }
+
+/// A TLS client configuration that lacks only the client certificate.
+pub(crate) type Trusting = ConfigBuilder<ClientConfig, WantsClientCert>;
 
 /// Adds the fix to the error for an untrusted certificate.
 pub(super) fn explain(error: io::Error) -> io::Error {

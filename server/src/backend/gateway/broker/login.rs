@@ -2,16 +2,20 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use async_nats::ConnectOptions;
-use rollcall_config_files::{environment, pem, read_text, secret_lines};
+use rollcall_config_files::watched::{Loaded, Watched};
+use rollcall_config_files::{crypto, environment, pem, read_text, secret_lines};
 use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::sign::CertifiedKey;
 
 use crate::config::{Broker, InvalidConfig};
-use crate::net::http_client::trust;
+use crate::net::http_client::trust::{Trusting, trusting};
+use crate::net::tls::earliest_expiry;
 
 /// The credentials and TLS settings for one connection. An error names the setting at fault.
-pub(super) fn options(broker: &Broker) -> Result<ConnectOptions, InvalidConfig> {
+pub(super) fn options(broker: &Broker, tls: Option<&Tls>) -> Result<ConnectOptions, InvalidConfig> {
     let mut options = ConnectOptions::new();
     let Some(url) = &broker.url else {
         let reason = "must be given with the other broker settings";
@@ -35,8 +39,8 @@ pub(super) fn options(broker: &Broker) -> Result<ConnectOptions, InvalidConfig> 
     if let Some(file) = &broker.creds {
         options = read("broker_creds", file, |it| credentials(options, &read_text(it)?))?;
     }
-    if requires_tls(broker) {
-        options = options.require_tls(true).tls_client_config(tls(broker)?);
+    if let Some(tls) = tls {
+        options = options.require_tls(true).tls_client_config(tls.config());
     }
     Ok(if broker.tls_first { options.tls_first() } else { options })
 }
@@ -74,24 +78,47 @@ pub(super) fn explain(error: &str, broker: &Broker) -> String {
     }
 }
 
-fn tls(broker: &Broker) -> Result<ClientConfig, InvalidConfig> {
-    let builder = match &broker.ca {
-        Some(ca) => read("broker_ca", ca, |ca| trust::trusting(pem::certificates(ca)?))?,
-        None => trust::trusting(rustls_native_certs::load_native_certs().certs)
-            .map_err(|error| invalid("broker_ca", format!("must be given: {error}")))?,
-    };
-    match (&broker.cert, &broker.key) {
-        (Some(cert), Some(key)) => {
-            let chain = read("broker_cert", cert, pem::certificates)?;
-            read("broker_key", key, |key| {
-                builder
-                    .with_client_auth_cert(chain, pem::private_key(key)?)
-                    .map_err(io::Error::other)
-            })
+/// The last good version of the broker's CA file and client certificate.
+pub(super) struct Tls {
+    roots: Watched<Trusting>,
+    identity: Option<Watched<Arc<CertifiedKey>>>,
+}
+
+impl Tls {
+    /// Returns `None` unless the settings name a broker and require TLS.
+    pub(super) fn load(broker: &Broker) -> Result<Option<Self>, InvalidConfig> {
+        if broker.url.is_none() || !requires_tls(broker) {
+            return Ok(None);
         }
-        (None, None) => Ok(builder.with_no_client_auth()),
-        _ => Err(invalid("broker_cert", "and broker_key must be given together")),
+        let roots = match &broker.ca {
+            Some(ca) => read("broker_ca", ca, |ca| Watched::roots(Some(ca), trusting))?,
+            None => Watched::roots(None, trusting)
+                .map_err(|error| invalid("broker_ca", format!("must be given: {error}")))?,
+        };
+        let identity = match (&broker.cert, &broker.key) {
+            (Some(cert), Some(key)) => Some(Watched::identity(cert, key, identity)?),
+            (None, None) => None,
+            _ => return Err(invalid("broker_cert", "and broker_key must be given together")),
+        };
+        Ok(Some(Self { roots, identity }))
     }
+
+    fn config(&self) -> ClientConfig {
+        match self.identity.clone() {
+            Some(identity) => self.roots.current().with_client_cert_resolver(Arc::new(identity)),
+            None => self.roots.current().with_no_client_auth(),
+        }
+    }
+}
+
+fn identity(cert: &Path, key: &Path) -> Result<Loaded<Arc<CertifiedKey>>, InvalidConfig> {
+    let provider = Arc::new(crypto::provider());
+    let chain = read("broker_cert", cert, pem::certificates)?;
+    let expires_at = earliest_expiry(&chain, &provider);
+    let certified = read("broker_key", key, |key| {
+        CertifiedKey::from_der(chain, pem::private_key(key)?, &provider).map_err(io::Error::other)
+    })?;
+    Ok(Loaded { value: Arc::new(certified), expires_at })
 }
 
 fn password(file: &Path) -> io::Result<String> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::{Client, Event, ServerAddr};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use tokio::time::sleep;
 
 use super::roster::Token;
@@ -22,6 +22,8 @@ pub(super) struct Servers {
     relay: Arc<Relay>,
     /// The server that was tried longest ago is first, and the current one last.
     queue: RefCell<VecDeque<ServerAddr>>,
+    /// Loaded for the first connection attempt.
+    tls: OnceCell<Option<login::Tls>>,
 }
 
 /// A connection to one server.
@@ -46,7 +48,7 @@ impl Servers {
         let url = context.config.tuning.broker.url.iter();
         let mut queue: VecDeque<_> = url.flat_map(|it| it.servers.clone()).collect();
         queue.rotate_left(token.0.checked_rem(queue.len() as u64).unwrap_or(0) as usize);
-        Self { context, relay, queue: RefCell::new(queue) }
+        Self { context, relay, queue: RefCell::new(queue), tls: OnceCell::new() }
     }
 
     /// Tries each server once, and the previous one last.
@@ -98,7 +100,8 @@ impl Servers {
             std::future::ready(())
         };
         let settings = &self.context.config.tuning.broker;
-        let client = login::options(settings)?
+        let tls = self.tls.get_or_try_init(async || login::Tls::load(settings)).await?;
+        let client = login::options(settings, tls.as_ref())?
             .name(format!("rollcall gateway {}", self.context.node()))
             .no_echo()
             .ignore_discovered_servers()

@@ -1,0 +1,42 @@
+//! Gives `object_store` HTTP clients that are replaced when the system's CA certificates change.
+
+use std::io;
+
+use futures::future::BoxFuture;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+};
+use object_store::{ClientOptions, Error, Result};
+use rollcall_config_files::watched::Watched;
+
+#[derive(Debug)]
+pub(crate) struct Connector;
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> Result<HttpClient> {
+        let options = options.clone();
+        // A new client reads the trust store itself.
+        let build =
+            move |_| ReqwestConnector::default().connect(&options).map_err(io::Error::other);
+        let client = Watched::roots(None, build)
+            .map_err(|error| Error::Generic { store: "HTTP client", source: error.into() })?;
+        Ok(HttpClient::new(CurrentClient(client)))
+    }
+}
+
+#[derive(Debug)]
+struct CurrentClient(Watched<HttpClient>);
+
+impl HttpService for CurrentClient {
+    // The trait is declared with `async_trait`, which expands to this signature.
+    fn call<'a, 'b>(
+        &'a self,
+        request: HttpRequest,
+    ) -> BoxFuture<'b, Result<HttpResponse, HttpError>>
+    where
+        'a: 'b,
+        Self: 'b,
+    {
+        Box::pin(async move { self.0.current().execute(request).await })
+    }
+}
