@@ -62,12 +62,7 @@ impl Postgres {
     async fn create(auth: &str, flags: &[String], wrapper: &[String]) -> Self {
         let (folder, port) = (new_directory(), free_port());
         give_to_nobody(folder.path());
-        let data = folder.path().join("data");
-        let mut init = program("initdb");
-        init.args(["--no-sync", "--username=rollcall", "--encoding=UTF8", "--locale=C"]);
-        init.args(format!("--auth={auth}").split(' '));
-        let made = init.arg("--pgdata").arg(data).current_dir(folder.path());
-        run_checked(made);
+        initialize(folder.path(), auth);
         Self::run(folder, port, flags, wrapper).await
     }
 
@@ -169,6 +164,21 @@ impl Postgres {
         self.0.end(Signal::QUIT);
     }
 
+    /// Moves the data to a new database system with `pg_upgrade`, and starts that on the same port.
+    pub async fn upgrade(&mut self) {
+        self.0.end(Signal::INT);
+        let directory = self.0.folder();
+        fs::rename(directory.join("data"), directory.join("old"))
+            .expect("the directory is writable");
+        initialize(directory, "trust");
+
+        let mut upgrade = program("pg_upgrade");
+        upgrade.args(["--username=rollcall", "--old-datadir=old", "--new-datadir=data", "--link"]);
+        upgrade.args(["--no-sync", "--old-options=-F", "--old-bindir"]).arg(folder());
+        run_checked(upgrade.current_dir(directory));
+        self.start_again().await;
+    }
+
     /// Restarts the server after a crash and waits until it accepts logins.
     pub async fn start_again(&mut self) {
         self.0.start_again();
@@ -176,10 +186,18 @@ impl Postgres {
     }
 }
 
+/// Creates a database system in the subdirectory `data`.
+fn initialize(directory: &Path, auth: &str) {
+    let mut init = program("initdb");
+    init.args(["--no-sync", "--username=rollcall", "--encoding=UTF8", "--locale=C"]);
+    init.args(format!("--auth={auth}").split(' '));
+    run_checked(init.arg("--pgdata").arg(directory.join("data")).current_dir(directory));
+}
+
 /// Runs a command and returns its output.
 fn run_checked(command: &mut Command) -> String {
     let done = command.output().expect("PostgreSQL is installed");
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    assert!(done.status.success(), "{done:?}");
     String::from_utf8_lossy(&done.stdout).into_owned()
 }
 

@@ -47,7 +47,7 @@ macro_rules! retry {
                 },
                 Worker::Postgres(worker) => match worker.$method($($argument),*).await {
                     Err(error) if attempts < ATTEMPTS => worker.recover(error).await,
-                    result => break result.map_err(|error| io::Error::other(error.to_string())),
+                    result => break result.map_err(|error| io::Error::other(worker.give_up(error))),
                 },
             }
             attempts += 1;

@@ -11,4 +11,5 @@ mod order;
 mod postgres_load;
 mod postgres_sessions;
 mod postgres_tls;
+mod postgres_upgrade;
 mod postgres_urls;

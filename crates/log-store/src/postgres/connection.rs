@@ -4,13 +4,14 @@
 
 mod prepared;
 mod session;
+mod timelines;
 
 use std::{
     collections::BTreeMap,
     future::poll_fn,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -31,6 +32,7 @@ use crate::{
     libpq::Dialer,
 };
 pub(super) use prepared::Connected;
+use timelines::{Replaced, Timeline, Timelines};
 
 /// The state shared by all PostgreSQL connections of one log.
 #[derive(Debug)]
@@ -43,11 +45,7 @@ pub(super) struct Access {
     checking: Mutex<()>,
     /// The index of the host that most recently accepted a connection.
     last: AtomicUsize,
-    /// The newest PostgreSQL timeline seen on any host. Each promoted standby starts a new one, so a server on an
-    /// older timeline has been replaced, even if it still accepts writes.
-    timeline: AtomicU32,
-    /// How many of [`TIMELINE_QUERIES`] (the SQL queries that read the timeline id) the server has denied.
-    denied: AtomicUsize,
+    timelines: Timelines,
     pub(super) verifier: Arc<HistoryVerifier>,
     pub(super) outages: Outages,
 }
@@ -55,8 +53,8 @@ pub(super) struct Access {
 impl Access {
     pub(super) fn new(dialer: Arc<Dialer>, name: Arc<str>) -> Self {
         let checked = (0..dialer.host_count()).map(|_| AtomicBool::new(false)).collect();
-        let (checking, last, timeline, denied, verifier, outages) = Default::default();
-        Self { dialer, name, checked, checking, last, timeline, denied, verifier, outages }
+        let (checking, last, timelines, verifier, outages) = Default::default();
+        Self { dialer, name, checked, checking, last, timelines, verifier, outages }
     }
 
     /// With several hosts, connects to each to learn the newest timeline, so that the newer of two primaries is
@@ -90,32 +88,17 @@ impl Access {
             }
         }
         session::configure(&client).await?;
-        let timeline = self.timeline_of(&client).await?;
-        if self.timeline.fetch_max(timeline, Ordering::Relaxed) > timeline {
+        let timeline = self.timelines.read(&client).await?;
+        if let Err(replaced) = self.timelines.check(timeline) {
             if self.dialer.host_count() == 1 {
                 // The only configured host has an older PostgreSQL timeline than one seen before, so the database
                 // was rolled back.
                 return Err(self.verifier.halt().into());
             }
-            return Err(RequestError::replaced());
+            return Err(replaced.into());
         }
         self.last.store(host, Ordering::Relaxed);
         Ok(Open { client: Connected::new(client), timeline, listens: false, _driver: driver })
-    }
-
-    /// The PostgreSQL server's timeline id, or the newest known one if the server does not reveal it.
-    async fn timeline_of(&self, client: &Socket) -> Result<u32, Error> {
-        for (index, query) in
-            TIMELINE_QUERIES.iter().enumerate().skip(self.denied.load(Ordering::Relaxed))
-        {
-            match client.query_typed_one(query, &[]).await {
-                Err(error) if error.code().is_some_and(|code| UNAVAILABLE.contains(code)) => {
-                    self.denied.fetch_max(index + 1, Ordering::Relaxed);
-                }
-                row => return Ok(row?.try_get::<_, i32>(0)?.cast_unsigned()),
-            }
-        }
-        Ok(self.timeline.load(Ordering::Relaxed))
     }
 
     /// The PostgreSQL hosts and ports, including those from the environment.
@@ -153,7 +136,7 @@ where
 #[derive(Debug)]
 struct Open {
     client: Connected,
-    timeline: u32,
+    timeline: Option<Timeline>,
     /// Whether `LISTEN` is in effect.
     listens: bool,
     /// The connection's I/O task, which is aborted on drop.
@@ -220,7 +203,7 @@ impl Client {
     ) -> Result<T, OpenError> {
         let deadline = Instant::now() + OPEN_TIMEOUT.max(self.access.dialer.timeout);
         loop {
-            let RequestError { why, help, .. } = match self.attempt(&act).await {
+            let error = match self.attempt(&act).await {
                 Ok(done) => return Ok(done),
                 Err(why) if why.help.is_none() && Instant::now() < deadline => {
                     self.recover(why).await;
@@ -228,11 +211,10 @@ impl Client {
                 }
                 Err(why) => why,
             };
-            let help = help.unwrap_or(
+            let help = error.help.unwrap_or(
                 "check that it is running, its address, and that a pooler has free connections",
             );
-            let why = format!("{}: {why}", self.access.dialer.describe(self.host));
-            return Err(OpenError::Postgres { why, help });
+            return Err(OpenError::Postgres { why: self.give_up(error), help });
         }
     }
 
@@ -246,7 +228,7 @@ impl Client {
             // Send no requests once the store has lost entries and the log is halted.
             self.access.verifier.before()?;
             let open = match &mut self.open {
-                Some(open) if open.timeline == self.access.timeline.load(Ordering::Relaxed) => open,
+                Some(open) if self.access.timelines.check(open.timeline).is_ok() => open,
                 none => none.insert(self.access.connect(self.host, &self.notify).await?),
             };
             if open.listens != self.listens {
@@ -279,7 +261,7 @@ impl Client {
         if why.help.is_some() && (is_new || hosts == 1) || is_new && self.failures > hosts + 1 {
             let (host, retry_ms) =
                 (self.access.dialer.describe(self.host), pause.as_millis() as u64);
-            tracing::warn!(%host, error = %why, fix = why.help, retry_ms, "PostgreSQL request failed");
+            tracing::warn!(%host, error = %why.why, fix = why.help, retry_ms, "PostgreSQL request failed");
         }
         self.host = (self.host + 1) % hosts;
         if why.is_timeout && self.failures.is_multiple_of(hosts) {
@@ -288,10 +270,25 @@ impl Client {
         // Report an outage only after every host has failed: the first error may come from an idle connection that
         // closed long ago.
         if self.failures > hosts {
-            let (work, why) = (self.work, format!("PostgreSQL ({}): {}", self.work, why.why));
+            let (work, why) =
+                (self.work, format!("PostgreSQL ({}): {}", self.work, self.describe_errors()));
             self.access.outages.send_if_modified(|all| all.insert(work, why).is_none());
         }
         sleep(pause).await;
+    }
+
+    /// Describes the failure that ends a series of attempts.
+    pub(super) fn give_up(&mut self, why: RequestError) -> String {
+        self.errors.insert(self.host, why.why);
+        self.describe_errors()
+    }
+
+    /// The last error of every host, because that of a standby or a stopped server would hide the primary's.
+    fn describe_errors(&self) -> String {
+        let describe = |(host, error): (&usize, &String)| {
+            format!("{}: {error}", self.access.dialer.describe(*host))
+        };
+        self.errors.iter().map(describe).collect::<Vec<_>>().join("; ")
     }
 
     fn clear_failures(&mut self) {
@@ -335,6 +332,12 @@ impl From<Lost> for RequestError {
     }
 }
 
+impl From<Replaced> for RequestError {
+    fn from(replaced: Replaced) -> Self {
+        Self { why: replaced.to_string(), help: None, is_timeout: false }
+    }
+}
+
 impl RequestError {
     fn timed_out() -> Self {
         Self { why: "request timed out".to_owned(), help: None, is_timeout: true }
@@ -344,19 +347,6 @@ impl RequestError {
         let why = "the connection pooler is in transaction or statement mode".to_owned();
         let help = "set PgBouncer's pool_mode = session for this database, or connect to PostgreSQL directly";
         Self { why, help: Some(help), is_timeout: false }
-    }
-
-    /// The error for a server that a promoted standby has replaced.
-    fn replaced() -> Self {
-        let why = "the server's timeline is older than one seen before; stop this server if a standby has replaced it, \
-                   or restart the gateway if this is a new database";
-        Self { why: why.to_owned(), help: None, is_timeout: false }
-    }
-}
-
-impl std::fmt::Display for RequestError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.why)
     }
 }
 
@@ -407,21 +397,6 @@ const HELP_BY_TEXT: [(&str, &str); 13] = [
 const EXPIRED: &str = "renew the certificate of the server or of its CA";
 const WRONG_NAME: &str =
     "connect with a host name that the certificate lists, or use sslmode=verify-ca";
-
-/// SQL queries that read a PostgreSQL primary's timeline id. The second reports a promotion only after the next
-/// checkpoint.
-const TIMELINE_QUERIES: [&str; 2] = [
-    "SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int",
-    "SELECT timeline_id FROM pg_control_checkpoint()",
-];
-
-/// The errors with which a managed PostgreSQL service may deny the functions that read the timeline id.
-const UNAVAILABLE: [SqlState; 4] = [
-    SqlState::INSUFFICIENT_PRIVILEGE,
-    SqlState::FEATURE_NOT_SUPPORTED,
-    SqlState::UNDEFINED_FUNCTION,
-    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-];
 
 /// The minimum request timeout, including the time to connect.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);

@@ -18,6 +18,10 @@ impl Worker {
         self.client.recover(error).await;
     }
 
+    pub(crate) fn give_up(&mut self, error: RequestError) -> String {
+        self.client.give_up(error)
+    }
+
     pub(crate) async fn read_records(
         &mut self,
         from: &str,
