@@ -42,7 +42,7 @@ macro_rules! retry {
         loop {
             match &mut $records.worker {
                 Worker::Etcd(worker) => match worker.$method($($argument),*).await {
-                    Err(error) if attempts < ATTEMPTS => worker.recover(&error).await,
+                    Err(error) if attempts < ATTEMPTS => worker.recover_with_more_time(&error).await,
                     result => break result.map_err(|error| io::Error::other(reason(&error))),
                 },
                 Worker::Postgres(worker) => match worker.$method($($argument),*).await {

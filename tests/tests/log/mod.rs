@@ -13,3 +13,4 @@ mod postgres_sessions;
 mod postgres_tls;
 mod postgres_upgrade;
 mod postgres_urls;
+mod slow_store;

@@ -19,7 +19,7 @@ pub(crate) fn settings(log_store: &impl LogStore, name: &str) -> Settings {
 
 /// Settings whose lease outlasts the test, so that no stall adds an expiry to the log. On PostgreSQL, all gateways of
 /// a log need the same lease.
-fn lasting(log_store: &impl LogStore, name: &str) -> Settings {
+pub(crate) fn lasting(log_store: &impl LogStore, name: &str) -> Settings {
     Settings { lease: Duration::from_secs(3600), ..settings(log_store, name) }
 }
 

@@ -302,7 +302,7 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// The upper limit of the adaptive request timeout, which grows while no etcd member responds. etcd itself abandons
 /// a request after 7 s.
-const TIMEOUT_MAX: Duration = Duration::from_secs(8);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 /// The delay between attempts, for example during an etcd election.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,10 +1,16 @@
 //! Follows the log in etcd from a position, delivering each entry once and without gaps despite connection
 //! failures.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rollcall_shared::id::NodeId;
-use tokio::{select, sync::mpsc::Sender, time::sleep};
-use tonic::Status;
+use tokio::{
+    select,
+    sync::mpsc::Sender,
+    time::{Instant, sleep},
+};
+use tonic::{Code, Status};
 
 use super::{
     Worker,
@@ -21,9 +27,10 @@ use crate::{
 /// Sends the entries after `after` to `events`. Returns if the next entry has been trimmed.
 pub(super) async fn deliver(worker: &mut Worker, after: u64, events: &Sender<Event>) {
     let mut progress = Progress::after(after);
+    let mut extra_time = ExtraTime::default();
     worker.client.record_position(after);
     loop {
-        let members = match watch(worker, &mut progress, events).await {
+        let members = match watch(worker, &mut progress, &mut extra_time, events).await {
             Ok(at) => gateways_at(worker, progress.at, at).await.map(|it| Some((at, it?))),
             Err(why) => Err(why),
         };
@@ -46,17 +53,20 @@ async fn gateways_at(
     after: u64,
     at: i64,
 ) -> Result<Option<Vec<Gateway>>, Status> {
-    let found = client.request(Range { at, ..keys.entries() }).await?;
-    let (mut gateways, mut has_base) = (Vec::new(), false);
-    for pair in found.pairs {
-        has_base |= pair.key == keys.base();
-        match keys.read(&pair.key) {
-            Some(Key::Log) if position(pair.changed_at) > after => return Ok(None),
-            Some(Key::Gateway(node)) => gateways.push(gateway(node, pair)),
-            Some(Key::Log) | None => {}
-        }
+    // Leave out the values, because the newest batch may be too large for the request timeout.
+    let found = client.request(Range { at, ..keys.entries().keys_only() }).await?.pairs;
+    let has_base = found.iter().any(|pair| pair.key == keys.base());
+    let is_new_batch = |pair: &Pair| pair.key == keys.log() && position(pair.changed_at) > after;
+    if !has_base || found.iter().any(is_new_batch) {
+        return Ok(None);
     }
-    Ok(has_base.then_some(gateways))
+
+    let found = client.request(Range { at, ..keys.gateways() }).await?.pairs;
+    let gateways = found.into_iter().filter_map(|pair| match keys.read(&pair.key)? {
+        Key::Gateway(node) => Some(gateway(node, pair)),
+        Key::Log => None,
+    });
+    Ok(Some(gateways.collect()))
 }
 
 /// Builds a gateway's description from its etcd key and value.
@@ -69,6 +79,7 @@ pub(super) fn gateway(node: NodeId, pair: Pair) -> Gateway {
 async fn watch(
     worker: &mut Worker,
     progress: &mut Progress,
+    extra_time: &mut ExtraTime,
     events: &Sender<Event>,
 ) -> Result<i64, Status> {
     let Range { key, end, .. } = worker.keys.entries();
@@ -84,12 +95,22 @@ async fn watch(
         return Err(worker.access.verifier.halt().into());
     }
     progress.to_skip = progress.delivered;
+    let opened_at = progress.at;
     loop {
+        let began = Instant::now();
+        let before = progress.at;
         let answer = select! {
             biased;
             answer = answers.message() => answer?,
-            error = detect_stall(worker, progress.at) => return Err(error),
+            error = detect_stall(worker, before, extra_time) => {
+                if error.code() == Code::DeadlineExceeded && before == opened_at {
+                    extra_time.handle_timeout();
+                }
+                return Err(error);
+            }
         };
+        let waited = began.elapsed();
+
         let answer = answer.ok_or_else(|| Status::unavailable("etcd closed the watch"))?;
         if answer.is_refused && answer.trimmed_to == 0 {
             return Err(Status::permission_denied(answer.why));
@@ -104,6 +125,9 @@ async fn watch(
             let Some((at, entry)) = progress.take(change, &worker.keys) else { continue };
             let _ = events.send(Event::Entry { at, entry }).await;
         }
+        if progress.at > before {
+            extra_time.handle_progress(waited);
+        }
     }
 }
 
@@ -111,7 +135,10 @@ async fn watch(
 ///
 /// The watch must be read meanwhile. On a slow disk, etcd answers this check no sooner than it delivers the next
 /// entry, and a new watch costs several such requests.
-async fn detect_stall(worker: &mut Worker, delivered: u64) -> Status {
+async fn detect_stall(worker: &mut Worker, delivered: u64, extra_time: &mut ExtraTime) -> Status {
+    if !extra_time.0.is_zero() {
+        sleep(extra_time.0).await;
+    }
     let mut newest = 0;
     loop {
         sleep(worker.client.timeout).await;
@@ -122,6 +149,25 @@ async fn detect_stall(worker: &mut Worker, delivered: u64) -> Status {
             Ok(at) => newest = position(at),
             Err(error) => return error,
         }
+        if newest <= delivered {
+            *extra_time = ExtraTime::default();
+        }
+    }
+}
+
+/// Delays the check for a stuck watch. etcd chooses the size of a watch's responses, so a slow connection needs more
+/// time for them. The request timeout does not provide it, because the small requests that reopen a watch reset it.
+#[derive(Debug, Default)]
+struct ExtraTime(Duration);
+
+impl ExtraTime {
+    /// A watch has timed out without delivering a new entry.
+    fn handle_timeout(&mut self) {
+        self.0 = (self.0 * 4).clamp(Duration::from_secs(1), Duration::from_secs(64));
+    }
+
+    fn handle_progress(&mut self, waited: Duration) {
+        self.0 = self.0.min(waited * 4);
     }
 }
 

@@ -5,6 +5,7 @@ use tonic::{Code, Status};
 
 use super::{
     Worker,
+    client::TIMEOUT_MAX,
     messages::{Compact, Compare, Put, Range, Step, Txn},
 };
 use crate::{error::COMPACTION_ADVICE, records::Write};
@@ -12,6 +13,16 @@ use crate::{error::COMPACTION_ADVICE, records::Write};
 impl Worker {
     pub(crate) async fn recover(&mut self, error: &Status) {
         self.client.recover(error).await;
+    }
+
+    /// Like [`Self::recover`], but doubles the timeout at once. A record's few attempts would end before every member
+    /// has timed out often enough.
+    pub(crate) async fn recover_with_more_time(&mut self, error: &Status) {
+        let doubled = (self.client.timeout * 2).min(TIMEOUT_MAX);
+        self.client.recover(error).await;
+        if error.code() == Code::DeadlineExceeded {
+            self.client.timeout = doubled;
+        }
     }
 
     pub(crate) async fn read_records(

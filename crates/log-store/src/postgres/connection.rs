@@ -314,7 +314,7 @@ pub(crate) struct RequestError {
     why: String,
     /// Advice for the operator, or `None` if the error may be transient.
     help: Option<&'static str>,
-    is_timeout: bool,
+    pub(super) is_timeout: bool,
 }
 
 impl From<Error> for RequestError {

@@ -41,9 +41,22 @@ pub(super) async fn deliver(worker: &mut Worker, after: u64, events: &Sender<Eve
     let (mut at, mut quick_notifications) = (i64::try_from(after).unwrap_or(i64::MAX), 0);
     verifier.record_position(at);
     client.listens = true;
+    let mut size = ReadSize::MAX;
     loop {
-        let read = async |client: &mut Connected| read(client, name, verifier, at).await;
-        let (newest, entries) = client.retry_forever(read).await;
+        let began = Instant::now();
+        let read = async |client: &mut Connected| read(client, name, verifier, at, size).await;
+        let (newest, entries) = match client.attempt(read).await {
+            Ok(found) => found,
+            Err(error) => {
+                if error.is_timeout {
+                    size.handle_timeout();
+                }
+                client.recover(error).await;
+                continue;
+            }
+        };
+        let took = began.elapsed();
+
         // Each position has exactly one entry, so a gap means that the log was trimmed.
         if entries.first().map_or(newest, |(next, _)| next - 1) > at {
             return;
@@ -54,6 +67,7 @@ pub(super) async fn deliver(worker: &mut Worker, after: u64, events: &Sender<Eve
             let _ = events.send(Event::Entry { at: position(at), entry }).await;
         }
         if at < newest {
+            size.handle_full_read(took);
             continue;
         }
         let delay = demand.borrow().delay;
@@ -74,14 +88,35 @@ pub(super) async fn deliver(worker: &mut Worker, after: u64, events: &Sender<Eve
     }
 }
 
+/// How many bytes one read asks for. The timeout has a maximum, so a slow connection needs smaller reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ReadSize(i64);
+
+impl ReadSize {
+    const MIN: Self = Self(16 << 10);
+    const MAX: Self = Self(4 << 20);
+
+    fn handle_timeout(&mut self) {
+        self.0 = (self.0 / 8).max(Self::MIN.0);
+    }
+
+    /// Only a read that left entries behind shows how fast the connection is.
+    fn handle_full_read(&mut self, took: Duration) {
+        if took < QUICK_READ {
+            self.0 = (self.0 * 2).min(Self::MAX.0);
+        }
+    }
+}
+
 /// Reads the newest position and the next entries after `after`, from one consistent snapshot.
 async fn read(
     client: &mut Connected,
     name: &str,
     verifier: &HistoryVerifier,
     after: i64,
+    size: ReadSize,
 ) -> Result<(i64, Vec<(i64, Entry)>), RequestError> {
-    let values: Values<'_, 1> = [(&after, Type::INT8)];
+    let values: Values<'_, 2> = [(&after, Type::INT8), (&size.0, Type::INT8)];
     let (newest, rows) = identity::query(client, name, verifier, READ, &values).await?;
     let mut entries = Vec::new();
     for row in &rows {
@@ -102,18 +137,42 @@ fn entry(row: &Row) -> Result<Entry, Error> {
     })
 }
 
-/// SQL that reads the next entries, up to the one that reaches 4 MiB. It always includes the first, whose absence would
-/// mean a trimmed log.
+/// SQL that reads the next entries, up to the one that reaches `$7` bytes, with 64 for each row's other fields. It always
+/// includes the first, whose absence would mean a trimmed log.
 ///
 /// `octet_length` does not fetch a large value. `LIMIT` bounds the rows that are examined, however long the backlog is.
 const READ: &str = "\
     SELECT head, at, id, node, said FROM verified LEFT JOIN \
-    (SELECT *, sum(octet_length(said)) OVER (ORDER BY at ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier_bytes \
+    (SELECT *, sum(coalesce(octet_length(said), 0) + 64) \
+            OVER (ORDER BY at ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier_bytes \
         FROM rollcall.entry WHERE directory = $1 AND at > $6 ORDER BY at LIMIT 4096) next \
-    ON coalesce(earlier_bytes, 0) < 4 * 1024 * 1024 ORDER BY at";
+    ON coalesce(earlier_bytes, 0) < $7 ORDER BY at";
+
+/// A read that takes less is followed by one of twice the size.
+const QUICK_READ: Duration = Duration::from_secs(1);
 
 /// After this many consecutive notifications that each arrived within [`Demand::delay`], the log counts as busy.
 const BUSY_AFTER: u32 = 16;
 
 /// How long to wait for a notification before querying the log anyway.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_shrink_in_an_outage_and_regain_their_size_only_if_they_are_quick() {
+        let mut size = ReadSize::MAX;
+        for _ in 0..20 {
+            size.handle_timeout();
+        }
+        size.handle_full_read(QUICK_READ);
+        assert_eq!(size, ReadSize::MIN);
+
+        for _ in 0..20 {
+            size.handle_full_read(Duration::ZERO);
+        }
+        assert_eq!(size, ReadSize::MAX);
+    }
+}
