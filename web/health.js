@@ -23,6 +23,13 @@ export function assess(picture, now = Date.now()) {
   return ofCluster(picture, now);
 }
 
+/** The headline for a server whose memory or disk is running out. */
+function shortage({ warnings }) {
+  const codes = (warnings ?? []).map(({ code }) => code);
+  if (codes.includes("low_memory")) return "Low on memory";
+  return codes.includes("low_disk") ? "Low on disk space" : undefined;
+}
+
 /** The verdict on the cluster, as the server sees it that answered last. */
 function ofCluster(picture, now) {
   const { status, noQuorum } = picture;
@@ -40,7 +47,7 @@ function ofCluster(picture, now) {
     return { tone: "warn", words: `Electing: ${present.length} of ${total}, no leader yet`, hint: "Writes and reads wait until a leader is elected." };
   }
   const words = `${current} of ${total}, server ${leader} leads`;
-  const fault = status.archive_faults?.length ? "Archive fault" : status.write_faults?.length ? "Writes refused" : undefined;
+  const fault = status.archive_faults?.length ? "Archive fault" : status.write_faults?.length ? "Writes refused" : shortage(status);
   const problems = [status.archive_faults, status.write_faults, status.warnings].flatMap((all) => all ?? []);
   const text = problems.map(({ message }) => `${message.replaceAll("`", "")}.`).join("\n");
   const banner = text ? { title: fault ?? "Warning", text } : undefined;

@@ -3,6 +3,8 @@
 //! [`commands`] has one module per subcommand. [`settings`] resolves flags, environment variables and the
 //! configuration file. [`output`] owns standard output, logs and exit statuses.
 
+#[cfg(target_os = "linux")]
+mod allocator;
 mod commands;
 mod help;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -30,11 +32,9 @@ use output::{logging, panics};
 use settings::Invocation;
 use settings::flags::{self, GlobalArgs};
 
-#[cfg(all(target_os = "linux", feature = "jemalloc"))]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    rollcall_server::memory::Allocator::declare(allocator::live_bytes, allocator::release);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if cfg!(target_feature = "crt-static") {
         name_service::use_built_in_sources();

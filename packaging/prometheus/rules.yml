@@ -174,6 +174,16 @@ groups:
             Replaced and expired objects outlive `erase_within_s` and take space. A running or overdue backup suspends sweeps;
             otherwise check the logs of {{ $labels.instance }}.
 
+      - alert: RollcallMemoryLow
+        expr: rollcall_memory_used_bytes / rollcall_memory_limit_bytes > 0.7
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
+          description: >-
+            At 80% of a cgroup's limit, the server refuses writes that add data. Add memory or delete data, and run
+            `rollcall check-config` for budgets that fit; see docs/operations/storage.md.
+
       - alert: RollcallDiskNearlyFull
         # A data directory can grow to 4 * max(snapshot size, `journal_bytes`); this assumes the default of 64 MiB.
         expr: >-

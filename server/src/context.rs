@@ -13,6 +13,8 @@ use tokio::sync::watch;
 use crate::access::Access;
 use crate::config::{Config, archive};
 use crate::error::{StartError, first};
+use crate::free_space::FreeSpace;
+use crate::memory::{Memory, budgets};
 use crate::net::cluster_secret::ClusterSecret;
 use crate::net::peer_pool::PeerPool;
 use crate::net::pipe::Pipes;
@@ -45,6 +47,8 @@ pub(crate) struct Context {
     /// This server's client URLs. Empty if clients use the address that they connected to.
     pub(crate) urls: Vec<String>,
     pub(crate) metrics: Metrics,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) free_space: FreeSpace,
     pub(crate) webhooks: Arc<Webhooks>,
     pub(crate) throttled_log: ThrottledLog,
     pub(crate) pusher_activity: Activity,
@@ -77,7 +81,23 @@ impl Context {
         log_warnings(&access);
         let store = archive::open(&config).map_err(StartError::Config)?;
         archive::log(&config, &access.rooms, store.as_ref());
+
+        let memory = Memory::new(config.tuning.memory_guard);
+        let too_large = memory.usage().and_then(|usage| {
+            budgets::warning(
+                usage.limit,
+                &config.tuning,
+                &access.rooms,
+                webhooks::backlogs(&endpoints),
+            )
+        });
+        if let Some(text) = too_large {
+            tracing::warn!("{text}");
+        }
+
         Ok(Self {
+            memory,
+            free_space: FreeSpace::default(),
             access: watch::Sender::new(Arc::new(access)),
             origin: format!("server/{}", config.id),
             webhooks: Arc::new(Webhooks::new(endpoints)),

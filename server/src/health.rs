@@ -7,6 +7,11 @@ use rollcall_shared::wire::{self, Health, MemberState, MemberStatus, Role, Statu
 
 pub use crate::compat::Checkup;
 
+/// The code of the warning that this server's memory is running out.
+pub(crate) const LOW_MEMORY: &str = "low_memory";
+/// The code of the warning that this server's disk is running out.
+pub(crate) const LOW_DISK: &str = "low_disk";
+
 /// Assesses the cluster's health from `status`. `answered` says whether the server has just answered a lookup
 /// successfully.
 pub(crate) fn check(status: Status, answered: bool) -> wire::Checkup {
@@ -29,11 +34,14 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     let leader = status.leader.or_else(|| reported_leader(status).filter(|_| others_serve));
     if let Some(leader) = leader.filter(|_| !left_alone) {
         let faults = status.archive_faults.as_deref().unwrap_or_default();
+        let warns = |code| status.warnings.iter().flatten().any(|warning| warning.code == code);
         let (health, state) = match (answered || others_serve, current == total) {
             (false, _) => (Health::Unavailable, "Lookups unavailable"),
             // Released programs take `health` for the state of the servers alone.
             (true, true) if !faults.is_empty() => (Health::Healthy, "Archive fault"),
             (true, true) if !refusals.is_empty() => (Health::Healthy, "Writes refused"),
+            (true, true) if warns(LOW_MEMORY) => (Health::Healthy, "Low on memory"),
+            (true, true) if warns(LOW_DISK) => (Health::Healthy, "Low on disk space"),
             (true, true) => (Health::Healthy, "Healthy"),
             (true, false) => (Health::Degraded, "Degraded"),
         };

@@ -16,6 +16,7 @@ mod context;
 mod error;
 #[doc(hidden)]
 pub mod export;
+mod free_space;
 pub mod health;
 #[doc(hidden)]
 pub mod import;
@@ -23,6 +24,8 @@ mod key_refresh;
 mod limits;
 #[doc(hidden)]
 pub mod logs;
+#[doc(hidden)]
+pub mod memory;
 mod net;
 pub mod operator_key;
 #[doc(hidden)]

@@ -27,6 +27,7 @@ use crate::config::{Config, archive};
 use crate::context::Context;
 use crate::error::{RunError, StartError, first};
 use crate::limits::connections::{self, ConnectionSlots};
+use crate::memory::{Limits, budgets};
 use crate::net::cluster_secret::ClusterSecret;
 use crate::net::outbound_files;
 use crate::runtime::clock;
@@ -131,6 +132,12 @@ impl Server {
         warnings.extend(gateway::password_warning(config));
         let store = archive::open(config).ok().flatten();
         warnings.extend(store.iter().flat_map(|it| archive::warnings(config, it)));
+
+        let endpoints = webhooks::load(config, &access.pusher).unwrap_or_default();
+        if let Some(limit) = Limits::find().read() {
+            let backlogs = webhooks::backlogs(&endpoints);
+            warnings.extend(budgets::warning(limit, &config.tuning, &access.rooms, backlogs));
+        }
         warnings
     }
 
@@ -183,6 +190,7 @@ impl Server {
         }
         let joined_log = gateway::JoinedLog::acquire(&mut config, &urls).await?;
         let context = Arc::new(Context::new(config, urls)?);
+        context.memory.watch();
         let source: Box<dyn Source> = match joined_log {
             Some(joined_log) => Box::new(Gateway::new(Arc::clone(&context), joined_log)),
             None => Box::new(Box::pin(Member::open(Arc::clone(&context))).await?),
@@ -293,6 +301,7 @@ impl Server {
             never = crate::key_refresh::run(&context) => match never {},
             never = reload_changed_files(&context) => match never {},
             never = outbound_files::reload_changed(RELOAD_INTERVAL) => match never {},
+            never = context.free_space.watch(context.config.data_dir.as_deref()) => match never {},
             never = context.throttled_log.report_suppressed() => match never {},
             never = context.expire_pusher_activity() => match never {},
             never = context.peer_pool.close_unused() => match never {},

@@ -7,6 +7,7 @@ mod archive_faults;
 mod archived;
 pub(crate) mod audit;
 pub(crate) mod authorize;
+mod capacity;
 mod clock_warnings;
 pub(crate) mod disconnects;
 pub(crate) mod error_texts;

@@ -24,7 +24,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use config::{Webhook, load};
+pub(crate) use config::{Webhook, backlogs, load};
 pub(crate) use monitor::{Monitor, add_metrics};
 
 use crate::backend::{Backend, WebhookView};

@@ -9,7 +9,7 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | Input and output | `command` as stored, `operation` as described, `change` |
-//! | Applying writes | `writes` in a session, `calls` without one, `edits`, `erase`; `admission` decides what fits |
+//! | Applying writes | `writes` in a session, `calls` without one, `edits`, `erase`; `admission` decides what fits, and `growth` estimates what a write adds |
 //! | Sessions and retries | This file, `session`, `held`, `call_results`, `keys` |
 //! | Online users | `database`, `rooms`, `reserved` |
 //! | Room data | `messages`, `state`, their `rules`, and the `archive` of both |
@@ -28,6 +28,7 @@ pub mod command;
 mod database;
 mod edits;
 mod erase;
+mod growth;
 mod held;
 pub mod import;
 mod import_progress;

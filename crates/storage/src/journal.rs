@@ -62,6 +62,8 @@ impl Default for Settings {
 pub struct Journal<F: Folder> {
     folder: F,
     settings: Settings,
+    /// See [`Journal::limit_threshold`].
+    max_threshold: u64,
     salts: Salts,
     /// The state after all appended records, including those that are not durable yet.
     stored: Stored,
@@ -324,7 +326,13 @@ impl<F: Folder> Journal<F> {
 
     /// The journal size at which a snapshot is due.
     pub fn threshold(&self) -> u64 {
-        self.settings.threshold(self.snapshot_bytes())
+        self.settings.threshold(self.snapshot_bytes()).min(self.max_threshold)
+    }
+
+    /// Makes a snapshot due after at most `bytes` of records, however large the last one is. Recovery holds both the
+    /// snapshot and the records in memory.
+    pub fn limit_threshold(&mut self, bytes: Option<u64>) {
+        self.max_threshold = bytes.unwrap_or(u64::MAX).max(1);
     }
 
     /// Whether the journal has reached twice the snapshot threshold. The remaining disk space is then left for the

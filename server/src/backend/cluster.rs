@@ -64,7 +64,11 @@ pub(crate) struct Member {
 impl Member {
     /// Opens the configured data directory, or starts with an empty state if there is none.
     pub(crate) async fn open(context: Arc<Context>) -> Result<Self, StartError> {
-        let (settings, seed) = replica_config(&context.config)?;
+        let (mut settings, seed) = replica_config(&context.config)?;
+        if let Some(bytes) = context.memory.step_bytes() {
+            settings.compaction.bytes = settings.compaction.bytes.min(bytes);
+        }
+
         let opened = match &context.config.data_dir {
             Some(path) => Some(open_data_dir(path, &settings, &context.config, seed).await?),
             None => None,
@@ -130,7 +134,10 @@ impl Source for Member {
             ..
         } = *self;
         let storage: Box<dyn Storage> = match opened {
-            Some(opened) => Box::new(Disk::start(opened, published.context.metrics.storage())?),
+            Some(opened) => {
+                let Context { metrics, memory, .. } = &*published.context;
+                Box::new(Disk::start(opened, metrics.storage(), Arc::clone(memory))?)
+            }
             None => Box::<Memory>::default(),
         };
         let (to_node, from_peers) = mpsc::channel(peers::FROM_PEERS);
@@ -279,7 +286,7 @@ async fn open_data_dir(
     if config.members.is_empty() && founding::is_guarded(config, read.stored()) {
         founding::check(config).boxed().await.map_err(StartError::Config)?;
     }
-    read.open(config.tuning.journal_bytes, seed)
+    read.open(config.tuning.journal_bytes, settings.compaction.bytes, seed)
         .map_err(|error| StartError::Storage(path.to_owned(), error))
 }
 

@@ -79,6 +79,10 @@ pub struct Tuning {
     /// Delay and refuse writes beyond the cluster's capacity. If false, an overload can outlast its cause
     #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
     pub(crate) admission_control: bool,
+    /// Refuse writes that add data, and take snapshots early, when this server uses 80% of its cgroup's memory limit.
+    /// If false, the kernel may kill it, also at every restart. A program that embeds the server only gets warnings
+    #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
+    pub(crate) memory_guard: bool,
     /// Retain this many changes for subscribers that resume with `since`
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,
           value_parser = count(0..=100_000_000))]

@@ -77,6 +77,11 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     Some(status_field("VmRSS:")?.parse::<u64>().ok()? * 1024)
 }
 
+/// The part of this process's resident memory that the kernel cannot reclaim without swap.
+pub(crate) fn anonymous_bytes() -> Option<u64> {
+    Some(status_field("RssAnon:")?.parse::<u64>().ok()? * 1024)
+}
+
 /// Whether SIGHUP is ignored, as under `nohup`. Installing a handler would undo that.
 #[must_use]
 pub fn sighup_is_ignored() -> bool {

@@ -86,6 +86,11 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     None
 }
 
+/// Anonymous memory is not reported on macOS.
+pub(crate) fn anonymous_bytes() -> Option<u64> {
+    None
+}
+
 /// Whether SIGHUP is ignored, as under `nohup`. Installing a handler would undo that.
 #[must_use]
 #[expect(unsafe_code, reason = "no safe wrapper reads a signal's action")]

@@ -44,6 +44,13 @@ pub(crate) fn registration_limit() -> Error {
     because(ErrorCode::Overloaded, error_reason::REGISTRATION_LIMIT, message)
 }
 
+/// The error for a write that adds data while the memory is full.
+pub(crate) fn memory_full() -> Error {
+    let message = "this server is close to its memory limit and refuses writes that add data (`memory_guard`); \
+                   this attempt was not applied, delete data or give the server more memory";
+    because(ErrorCode::Overloaded, error_reason::MEMORY_FULL, message).retry_after_ms(1000)
+}
+
 /// The error for a request over the rate limit that `setting` configures.
 pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
     let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);

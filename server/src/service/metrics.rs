@@ -26,6 +26,7 @@ impl Service {
         self.add_archive_faults(&mut now, &cluster);
         self.add_backups(&mut now);
         self.add_limits(&mut now);
+        self.add_memory(&mut now);
         webhooks::add_metrics(&mut now, &self.context.webhooks.monitor.status(&*self.backend));
         self.context.metrics.render(&now, open_metrics)
     }

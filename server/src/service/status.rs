@@ -116,6 +116,7 @@ impl Service {
     /// The problems that need an operator, but refuse no writes.
     fn warnings(&self, format_switch: Option<&FormatSwitch>) -> Vec<StatusWarning> {
         let mut warnings = self.clock_warnings();
+        warnings.extend(self.capacity_warnings());
         warnings.extend(self.rule_warnings());
         warnings.extend(format_switch.map(super::format_switch::warning));
         warnings

@@ -48,6 +48,9 @@ impl Service {
         if self.context.metrics.is_overloaded(clock::now()) {
             add("write_backlog", "The cluster is overloaded: it receives more writes than it can apply; run `rollcall top` to find the busiest users".to_owned());
         }
+        if self.lacks_memory_for(FREE_BYTES) {
+            add("memory_guard", "State and messages cannot grow, because this server is close to its memory limit; add memory or delete data".to_owned());
+        }
         if database.registrations() >= cluster.bounds.registrations {
             add("max_registrations", "Joins are refused; raise max_registrations".to_owned());
         }

@@ -152,7 +152,7 @@ impl Metrics {
             the connection rate), http_connections, max_connections, requests, control_frames, \
             refused_tokens, registrations, sessions, subscriptions, names, buffer_bytes, publish, \
             messages, room_state_bytes, state_bytes, state_share, message_bytes, archive_bytes, user_presence, \
-            user_bytes, user_loads, shared_presence, shared_bytes, shared_loads or write_backlog";
+            user_bytes, user_loads, shared_presence, shared_bytes, shared_loads, write_backlog or memory_guard";
         to.register("limited", help, self.limited.clone());
         let help = "Refusals of the Pusher protocol, by action (connection, subscription, sign_in, frame or \
             request) and reason (key, signature, origin, protocol, invalid, limit or unavailable)";

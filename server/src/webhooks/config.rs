@@ -47,6 +47,13 @@ pub(crate) fn load(config: &Config, apps: &Apps) -> Result<Vec<Webhook>, Vec<Sta
     Ok(all)
 }
 
+/// The name and `backlog_bytes` of each endpoint that has this setting.
+pub(crate) fn backlogs(webhooks: &[Webhook]) -> impl Iterator<Item = (&str, u64)> {
+    let native =
+        webhooks.iter().filter(|webhook| matches!(webhook.encoding, Encoding::Standard(_)));
+    native.map(|webhook| (webhook.endpoint.name.as_str(), webhook.endpoint.backlog_bytes))
+}
+
 fn of_app(app: &Arc<App>) -> impl Iterator<Item = Webhook> {
     app.webhooks.iter().map(|webhook| {
         let endpoint = Endpoint {

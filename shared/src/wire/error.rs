@@ -60,6 +60,9 @@ pub mod error_reason {
     /// `overloaded`, or `rate_limited` over HTTP: the cluster receives more writes than it can apply. This attempt was
     /// not applied. Retry on the same server after `retry_after_ms`.
     pub const WRITE_BACKLOG: &str = "write_backlog";
+    /// `overloaded`: this server is close to its memory limit, and the write would add data. This attempt was not
+    /// applied. A retry succeeds after data has been deleted or the limit has been raised.
+    pub const MEMORY_FULL: &str = "memory_full";
     /// `too_large`: the write fits only after stored data has been deleted or a limit has been raised.
     pub const STORAGE_FULL: &str = "storage_full";
     /// `no_quorum`: this server has no contact with a leader or its log store. Another server may.

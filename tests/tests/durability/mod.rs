@@ -16,6 +16,7 @@ mod frames;
 mod full;
 mod kills;
 mod load;
+mod memory;
 mod readmit;
 mod slow;
 mod stalls;

@@ -130,3 +130,14 @@ tests:
         eval_time: 8m
         exp_samples:
           - { labels: '{alertname="RollcallBackupOverdue", job="failing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'rollcall_memory_used_bytes{job="low"}', values: 180x8 }
+      - { series: 'rollcall_memory_limit_bytes{job="low"}', values: 256x8 }
+      - { series: 'rollcall_memory_used_bytes{job="enough"}', values: 175x8 }
+      - { series: 'rollcall_memory_limit_bytes{job="enough"}', values: 256x8 }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RollcallMemoryLow"})
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{job="low"}', value: 1 }

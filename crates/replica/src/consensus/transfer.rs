@@ -187,10 +187,14 @@ impl Staging {
     fn take_piece(
         &mut self,
         id: SnapshotId,
-        piece: Piece,
+        mut piece: Piece,
         log: &Log,
         interrupted: &mut Interrupted,
     ) -> Result<Progress, Violation> {
+        if let Some(own) = log.snapshot() {
+            piece.share_data(&own.directory);
+        }
+
         let index = id.index;
         match &mut self.incoming {
             Some(incoming) if incoming.id == id => {

@@ -7,6 +7,7 @@ mod attached;
 mod counts;
 pub(super) mod erased;
 mod evictions;
+mod growth;
 mod import;
 mod index;
 mod marks;
@@ -383,6 +384,11 @@ impl Messages {
             .flat_map(move |it| it.public().revisions.after(after.max(it.erased())));
         let in_memory = revisions.inspect(count_visit).map(|it| self.listed(it.0));
         self.attached_after(scope, after).chain(in_memory)
+    }
+
+    /// The message in memory with this revision, of any room.
+    pub(super) fn retained(&self, revision: Revision) -> Option<&Arc<StoredMessage>> {
+        self.index.get(revision)
     }
 
     /// The public message of a room or user with this revision, if it is in memory or has a patch.

@@ -77,6 +77,20 @@ pub struct Piece {
     pub next: Option<Cursor>,
 }
 
+impl Piece {
+    /// Makes the state values and messages that `own` already has share its memory. A server holds its own state until
+    /// it has received the whole snapshot, and may lack the memory for two.
+    pub(crate) fn share_data(&mut self, own: &Directory) {
+        for item in &mut self.items {
+            if let Item::Message(message) = item {
+                message.share_data(own.database().messages());
+            } else if let Item::Record(Record::StateEntry(id, entry)) = item {
+                entry.share_value(id, own.database().state());
+            }
+        }
+    }
+}
+
 /// One item of a snapshot. The variant order is part of the stored and wire formats, so add new variants at the
 /// end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -7,6 +7,7 @@
 mod commit;
 mod demand;
 mod expiry;
+mod growth;
 mod import;
 mod pins;
 mod prefixes;
@@ -134,6 +135,11 @@ impl RoomStates {
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len() - self.stubs.hidden
+    }
+
+    /// The size of the state of all rooms that are not archived.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The number of entries in memory that a stub hides.
@@ -439,6 +445,14 @@ impl Room {
 }
 
 impl StoredEntry {
+    /// Shares the value's memory with the entry `id` of `own`, if the two values are equal.
+    pub(super) fn share_value(&mut self, id: &EntryId, own: &RoomStates) {
+        let own = own.entries.get(id).map(|entry| entry.value.to_data());
+        if let Some(value) = own.filter(|value| value.as_str() == self.value.as_str()) {
+            self.value = value;
+        }
+    }
+
     pub(super) const fn expires_at_ms(&self) -> Option<u64> {
         self.expires_at_ms
     }

@@ -25,7 +25,7 @@ impl Replica {
             let op = entry.op.clone();
             // `Entry::bytes` estimates the size in memory but omits long names, so the encoded size can be larger.
             let bytes = entry.bytes().max(encoded_bytes(entry) as u64);
-            let is_point = self.compactor.count(next, bytes);
+            let stored = self.directory.database().stored_bytes();
             let cost = if matches!(op, Op::Command(Command::Load(_))) { LOAD_COST } else { 1 };
             self.budget.spend(cost, bytes);
             self.applied = next;
@@ -40,6 +40,9 @@ impl Replica {
                     self.apply(next, command);
                 }
             }
+
+            let freed = stored.saturating_sub(self.directory.database().stored_bytes());
+            let is_point = self.compactor.count(next, bytes, freed as u64);
             // Take no snapshot until the cluster is in use, because a server with an empty disk may still need the
             // log's bootstrap entry, INIT (R26).
             if is_point && self.directory.applied() > Index(0) {
@@ -164,7 +167,7 @@ impl Replica {
     pub(super) fn install(&mut self, snapshot: &Snapshot) {
         self.directory = snapshot.directory.clone();
         self.applied = snapshot.index;
-        self.compactor.installed();
+        self.compactor.reset();
         self.committed = self.committed.max(snapshot.index);
         let revision = self.directory.revision();
         self.outputs.push_back(Output::Installed { revision });

@@ -1,4 +1,5 @@
-//! Decides when the replica takes a snapshot: to bound the log, and to erase discarded messages from the disk.
+//! Decides when the replica takes a snapshot: to bound the log, to release the memory of deleted data, and to erase
+//! discarded messages from the disk.
 
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub(super) struct Compactor {
     every_bytes: u64,
     /// The total size of the log entries applied since a snapshot was last due.
     bytes: u64,
+    /// The size of the room data that those entries have removed. The last snapshot still holds it in memory.
+    freed: u64,
     pub(super) erasure: Deadline,
 }
 
@@ -37,27 +40,32 @@ impl Compactor {
     pub(super) fn new(every_entries: u64, compaction: Compaction) -> Self {
         let erasure = Deadline::new(compaction.erase_within);
         let every_entries = every_entries.max(1);
-        Self { every_entries, every_bytes: compaction.bytes, bytes: 0, erasure }
+        Self { every_entries, every_bytes: compaction.bytes, bytes: 0, freed: 0, erasure }
     }
 
-    /// Counts the `bytes` of the next applied entry, and returns whether a snapshot is due at its index.
+    /// Counts the `bytes` of the next applied entry and the bytes that it has `freed`, and returns whether a snapshot is
+    /// due at its index.
     ///
     /// Snapshot indexes depend only on the log, so all servers choose the same ones (R11). The exception is a
     /// server that starts from an extra snapshot, taken to erase messages. It matches the others again from the
     /// next multiple of `every_entries`.
-    pub(super) const fn count(&mut self, index: Index, bytes: u64) -> bool {
+    pub(super) fn count(&mut self, index: Index, bytes: u64, freed: u64) -> bool {
         self.bytes += bytes;
-        let is_point = self.bytes >= self.every_bytes || index.0.is_multiple_of(self.every_entries);
+        self.freed += freed;
+
+        let is_point = self.bytes >= self.every_bytes
+            || self.freed >= self.every_bytes.max(MIN_FREED_BYTES)
+            || index.0.is_multiple_of(self.every_entries);
         if is_point {
-            self.bytes = 0;
+            self.reset();
         }
         is_point
     }
 
-    /// Resets the count of log bytes that triggers the next snapshot, after a snapshot from another server is
-    /// installed.
-    pub(super) const fn installed(&mut self) {
+    /// Resets the counts of bytes that trigger the next snapshot, also after one from another server is installed.
+    pub(super) const fn reset(&mut self) {
         self.bytes = 0;
+        self.freed = 0;
     }
 }
 
@@ -89,3 +97,6 @@ impl Replica {
         true
     }
 }
+
+/// Less memory than this is not worth a snapshot.
+const MIN_FREED_BYTES: u64 = 1 << 20;

@@ -96,6 +96,7 @@ impl<F: Folder> Journal<F> {
             before: State::of(&stored),
             folder,
             settings,
+            max_threshold: u64::MAX,
             salts,
             stored: Stored { restored: None, ..stored.clone() },
             format: segment.format(),

@@ -89,6 +89,8 @@ impl Admission {
             operations.push(operation.map_err(|error| Rejected(Some(index), error))?);
         }
         let admitted = Admitted { operations };
+        let operations = admitted.writes().map(Write::operation);
+        self.service.check_memory(operations).map_err(|error| Rejected(None, error))?;
         let writes = admitted.writes();
         limits::charge_writes(&self.service, link, writes, key, now)
             .map_err(|it| Rejected(None, it))?;

@@ -9,7 +9,7 @@ use rollcall_replica::archive::{Obstacle, RoomKey};
 use rollcall_replica::command::{Call, Cause, Import, ImportItem, Uncommitted};
 use rollcall_replica::directory::import::{Size, Unfit};
 use rollcall_replica::gate::Share;
-use rollcall_replica::operation::{Outcome, Rejection};
+use rollcall_replica::operation::{Operation, Outcome, Rejection};
 use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -97,6 +97,7 @@ impl<'a> Importer<'a> {
         let rooms = imports.len();
         let mut imports = imports.into_iter();
         let Some(first) = imports.next() else { return Ok(stored) };
+        self.service.check_memory([Operation::Import])?;
         // This precedes the writes, because the request may be cancelled after any of them.
         tracing::info!(
             name: AUDIT,

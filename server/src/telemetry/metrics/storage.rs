@@ -78,6 +78,11 @@ impl StorageMetrics {
         self.lacks_space.load(Ordering::Relaxed)
     }
 
+    /// The sizes of the current snapshot and of the journal written since, in bytes.
+    pub(crate) fn sizes(&self) -> (u64, u64) {
+        (self.snapshot_bytes.get(), self.journal_bytes.get())
+    }
+
     /// Sets the sizes of the current snapshot and of the journal written since, in bytes.
     pub(crate) fn set_sizes(&self, snapshot: u64, journal: u64) {
         self.snapshot_bytes.set(snapshot);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::Since;
 use crate::command::Principal;
 use crate::directory::StoredMessage;
-use crate::directory::messages::Reactions;
+use crate::directory::messages::{Messages, Reactions};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct MessageItem {
@@ -48,6 +48,14 @@ struct MessageExtras {
 }
 
 impl MessageItem {
+    /// Shares the data's memory with the same message of `own`, if their data is equal.
+    pub(super) fn share_data(&mut self, own: &Messages) {
+        let own = own.retained(self.revision).map(|stored| &stored.message.data);
+        if let Some(data) = own.filter(|data| data.as_str() == self.data.as_str()) {
+            self.data = data.clone();
+        }
+    }
+
     pub(in crate::directory) fn new(stored: &StoredMessage) -> Self {
         let message = stored.message.clone();
         let recipients = stored.recipients().to_vec();

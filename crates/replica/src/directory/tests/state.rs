@@ -3,6 +3,7 @@
 
 mod archive;
 mod erasure;
+mod growth;
 mod increments;
 mod model;
 mod shares;

@@ -1,11 +1,13 @@
-//! Tests of snapshots that are triggered by the log's size or by the erasure of discarded messages.
+//! Tests of snapshots that are triggered by the log's size, by deletions or by the erasure of discarded messages.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_shared::meta::Data;
 
 use super::*;
 use crate::Compaction;
+use crate::command::{Commit, EntryId, Mutation, Publication};
 use crate::consensus::ids::Index;
 
 const COMPACTION: Compaction = Compaction { bytes: 100_000, erase_within: Duration::from_secs(4) };
@@ -90,4 +92,68 @@ fn only_messages_cause_an_erasure() {
     world.advance(9_000);
     assert_eq!(snapshots(&world), erased);
     assert!((1..=3).all(|id| world.replica(id).next_erasure().is_none()));
+}
+
+/// Sets the entry `key` of the room `room` to a value of 100 kB, or deletes it.
+fn change(world: &mut World, link: LinkId, request: u64, key: u64, letter: Option<&str>) {
+    let id = EntryId { room: "room".parse().unwrap(), key: key.to_string().parse().unwrap() };
+    let mutation = letter.map_or(Mutation::Delete, |letter| Mutation::Set {
+        value: Data::trusted(&format!("{:?}", letter.repeat(100_000))),
+        is_bytes: false,
+        ttl_s: None,
+        is_ephemeral: false,
+    });
+    let commit = Arc::new(Commit { changes: vec![(id, mutation)], ..Commit::default() });
+    submit(world, link, request, Write::Commit { commit, at_ms: 0, after: None });
+}
+
+fn submit(world: &mut World, link: LinkId, request: u64, write: Write) {
+    let input = ClientInput::Write { link, request: RequestId(request), write, issued_at_s: None };
+    world.deliver(1, Input::Client(input));
+    world.advance(20);
+}
+
+#[test]
+fn deletions_cause_a_snapshot_that_releases_the_deleted_values() {
+    let (mut world, link) = start();
+    let held = |world: &World| {
+        let snapshots = [1, 2, 3].map(|id| world.core(id).stored().log.snapshot().unwrap());
+        snapshots.map(|snapshot| snapshot.directory.database().state().len())
+    };
+    (1..=12).for_each(|key| change(&mut world, link, key, key, Some("x")));
+    assert_eq!(held(&world), [12; 3]);
+
+    (1..=12).for_each(|key| change(&mut world, link, 12 + key, key, None));
+    assert_eq!(held(&world), [1; 3], "the eleventh deletion completes a MiB");
+}
+
+#[test]
+fn a_received_snapshot_shares_the_data_that_the_server_already_has() {
+    let (mut world, link) = start();
+    let data = Data::trusted(&"1".repeat(1000));
+    let username = "room/ann".parse().unwrap();
+    let publication = Publication { username, user: None, data, options: Default::default() };
+    submit(&mut world, link, 1, Write::Publish { publication, sent_at_ms: 0, after: None });
+    change(&mut world, link, 2, 1, Some("x"));
+    change(&mut world, link, 3, 2, Some("x"));
+
+    let data = |world: &World, id| {
+        let database = world.replica(id).database();
+        let room = "room".parse().unwrap();
+        let values = database.state().entries(&room, None, None).map(|entry| entry.value);
+        let message = database.messages().after(Default::default()).next().unwrap();
+        values.chain([message.message.data.clone()]).collect::<Vec<_>>()
+    };
+    let follower = if world.leader() == Some(2) { 3 } else { 2 };
+    let before = data(&world, follower);
+
+    world.crash(follower);
+    (4..8).for_each(|request| change(&mut world, link, request, 2, Some("y")));
+    world.start(follower);
+    world.advance(1_000);
+
+    let after = data(&world, follower);
+    assert_eq!(after, data(&world, 1));
+    let is_shared = |at: usize| std::ptr::eq(before[at].as_str(), after[at].as_str());
+    assert_eq!([0, 1, 2].map(is_shared), [true, false, true]);
 }

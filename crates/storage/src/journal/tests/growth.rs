@@ -128,6 +128,22 @@ fn one_snapshot_is_written_at_a_time() {
     assert_eq!(process.journal.snapshots.files.len(), 1);
 }
 
+#[test]
+fn a_limited_threshold_makes_a_snapshot_due_early() {
+    let mut run = Run::new(11, Settings::scaled(1 << 20));
+    let mut process = run.open().unwrap();
+    while process.journal.bytes() < 20_000 {
+        write_group(&mut run, &mut process);
+    }
+    assert!(!process.journal.is_snapshot_due() || process.journal.is_erasing());
+
+    process.journal.limit_threshold(Some(10_000));
+    assert!(process.journal.is_snapshot_due() && process.journal.is_oversized());
+
+    process.journal.limit_threshold(Some(1 << 30));
+    assert_eq!(process.journal.threshold(), 1 << 20);
+}
+
 fn write_group(run: &mut Run, process: &mut Process) {
     for _ in 0..5 {
         run.append(process).unwrap();

@@ -22,6 +22,7 @@ use tokio::time::Sleep;
 
 use super::{Storage, StorageFailed};
 use crate::backend::folder::{DiskFile, DiskFolder};
+use crate::memory::Memory;
 use crate::telemetry::metrics::StorageMetrics;
 
 /// A data directory that is open for writing.
@@ -93,13 +94,21 @@ impl Read {
         &self.recovered.stored
     }
 
-    /// Opens the journal for writing. `seed` must be random.
+    /// Opens the journal for writing, with segments of at most `segment_bytes`. `seed` must be random.
     ///
     /// # Errors
     /// A disk operation fails.
-    pub(crate) fn open(self, journal_bytes: u64, seed: u64) -> Result<Opened, OpenError> {
+    pub(crate) fn open(
+        self,
+        journal_bytes: u64,
+        segment_bytes: u64,
+        seed: u64,
+    ) -> Result<Opened, OpenError> {
         let Self { folder, recovered } = self;
-        let settings = Settings::scaled(journal_bytes);
+        let settings = Settings {
+            snapshot_after: journal_bytes,
+            ..Settings::scaled(journal_bytes.min(4 * segment_bytes))
+        };
         let (journal, stored, _) = Journal::resume(folder.clone(), recovered, settings, seed)?;
         Ok(Opened { stored, journal, folder })
     }
@@ -202,7 +211,11 @@ impl Disk {
     ///
     /// # Errors
     /// A thread cannot be spawned.
-    pub(crate) fn start(opened: Opened, metrics: StorageMetrics) -> std::io::Result<Self> {
+    pub(crate) fn start(
+        opened: Opened,
+        metrics: StorageMetrics,
+        memory: Arc<Memory>,
+    ) -> std::io::Result<Self> {
         let Opened { journal, folder, .. } = opened;
         let shared = Arc::new(Shared::new(metrics));
         let (tasks, task_queue) = std::sync::mpsc::sync_channel(snapshot_thread::TASKS);
@@ -210,7 +223,7 @@ impl Disk {
         let snapshot_task = move || snapshot_thread::run(&snapshot_shared, &folder, &task_queue);
         thread::Builder::new().name("snapshot".into()).spawn(snapshot_task)?;
         let writer_shared = Arc::clone(&shared);
-        let writer = move || writer::run(&writer_shared, journal, tasks);
+        let writer = move || writer::run(&writer_shared, &memory, journal, tasks);
         thread::Builder::new().name("journal".into()).spawn(writer)?;
         Ok(Self {
             shared,

@@ -12,11 +12,17 @@ use rollcall_storage::{Failed, Journal};
 use super::snapshot_thread::Task;
 use super::{Inbox, Shared, TaskResult};
 use crate::backend::folder::DiskFolder;
+use crate::memory::Memory;
 
 /// Writes records until the node drops the storage or the disk fails.
-pub(super) fn run(shared: &Shared, journal: Journal<DiskFolder>, tasks: SyncSender<Task>) {
+pub(super) fn run(
+    shared: &Shared,
+    memory: &Memory,
+    journal: Journal<DiskFolder>,
+    tasks: SyncSender<Task>,
+) {
     let mut writer = Writer::new(shared, journal, tasks);
-    if let Err(why) = writer.run() {
+    if let Err(why) = writer.run(memory) {
         shared.fail(&why, writer.journal.folder().path());
     }
 }
@@ -55,7 +61,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn run(&mut self) -> Result<(), Failed> {
+    fn run(&mut self, memory: &Memory) -> Result<(), Failed> {
         // This queue is bounded, because the replica limits how many records may wait for the disk.
         let mut records = VecDeque::new();
         loop {
@@ -69,6 +75,7 @@ impl<'a> Writer<'a> {
                     self.shared.wait(self.retry_snapshot_at)
                 }
             };
+            self.journal.limit_threshold(memory.journal_bytes());
             records.append(&mut inbox.records);
             for result in inbox.task_results {
                 self.handle_task_result(result);

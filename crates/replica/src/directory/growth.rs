@@ -1,0 +1,90 @@
+//! Estimates what a write would add to the rooms' data in memory, so that a server can refuse it before the log.
+//!
+//! Unlike `admission`, this decides no log entry's result, so a release may change it.
+
+use rollcall_shared::id::{Revision, RoomName};
+
+use super::timeline::Timeline;
+use super::{Database, StoredMessage};
+use crate::command::Publication;
+use crate::operation::Operation;
+
+impl Database {
+    /// The size of the state entries and messages in memory, as their budgets count it.
+    #[must_use]
+    pub fn stored_bytes(&self) -> usize {
+        self.state().bytes() + self.messages().bytes()
+    }
+
+    /// By about how much `operation` would raise [`Self::stored_bytes`]. It is 0 for a write that replaces, deletes or
+    /// evicts as much as it adds.
+    #[must_use]
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub fn growth(&self, operation: Operation<'_>) -> usize {
+        match operation {
+            Operation::Commit { commit, .. } => {
+                let messages = self.published_growth(&commit.messages);
+                messages.saturating_add_signed(self.state().growth(&commit.changes))
+            }
+            Operation::Publish { messages, .. } => self.published_growth(messages),
+            Operation::Send { username, to, data, options, .. } => {
+                let timeline = if to.is_some() { Timeline::Direct } else { Timeline::Public };
+                let message = Publication {
+                    // The recipient's room retains a direct message.
+                    username: to.unwrap_or(username).clone(),
+                    user: None,
+                    data: data.clone(),
+                    options: options.clone(),
+                };
+                self.message_growth(message, timeline)
+            }
+            Operation::Edit { edit, .. } => {
+                let old = self.messages().find(&edit.room, edit.revision);
+                let old_bytes = old.map_or(0, |stored| stored.message.data.as_str().len());
+                self.history_growth(&edit.room, edit.data.as_str().len().saturating_sub(old_bytes))
+            }
+            Operation::React { reaction, .. } if reaction.on => {
+                let bytes = reaction.key.as_str().len() + reaction.by.as_str().len();
+                self.history_growth(&reaction.room, bytes)
+            }
+            // An import's size is not part of its operation, and every import adds data.
+            Operation::Import => StoredMessage::FIXED_BYTES,
+            Operation::React { .. }
+            | Operation::Connect { .. }
+            | Operation::Disconnect { .. }
+            | Operation::EndSession { .. }
+            | Operation::Close
+            | Operation::Sequence
+            | Operation::Delete { .. }
+            | Operation::DeleteForUser
+            | Operation::Revoke
+            | Operation::Restrict
+            | Operation::SetWebhooks
+            | Operation::AckWebhook
+            | Operation::SkipWebhook
+            | Operation::Reserve
+            | Operation::Archive(_)
+            | Operation::Erase => 0,
+        }
+    }
+
+    fn published_growth(&self, messages: &[Publication]) -> usize {
+        messages.iter().map(|message| self.message_growth(message.clone(), Timeline::Public)).sum()
+    }
+
+    fn message_growth(&self, message: Publication, timeline: Timeline) -> usize {
+        let replaces = message.options.last_only;
+        let stored = StoredMessage::new(message, Revision(0), 0);
+        if stored.transient || !self.messages().can_retain(&stored) {
+            return 0;
+        }
+
+        let key = stored.history_key();
+        let replaced = if replaces { self.messages().resident_bytes(&key, timeline) } else { 0 };
+        self.messages().growth(&key, timeline, stored.bytes().saturating_sub(replaced))
+    }
+
+    fn history_growth(&self, room: &RoomName, added: usize) -> usize {
+        self.messages().growth(room.prefix().as_str(), Timeline::Public, added)
+    }
+}

@@ -1,0 +1,156 @@
+//! Watches this process's memory, so that a server refuses growth before the kernel kills it. Not a stable API.
+//!
+//! `limit` finds the limit, `pressure` decides what the samples mean, and `budgets` checks the settings against it.
+
+pub(crate) mod budgets;
+mod limit;
+mod pressure;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::platform::anonymous_bytes;
+pub(crate) use limit::{Limit, Limits};
+pub(crate) use pressure::{Level, Usage};
+use pressure::{Pressure, Sample};
+
+/// What only a program knows about its global allocator.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Allocator {
+    live_bytes: fn() -> u64,
+    release: fn(),
+}
+
+impl Allocator {
+    /// Declares how to measure the live allocations, and how to return freed memory to the kernel. Without this, a
+    /// server cannot tell data from memory that is free for reuse, so it warns but refuses nothing.
+    pub fn declare(live_bytes: fn() -> u64, release: fn()) {
+        ALLOCATOR.get_or_init(|| Self { live_bytes, release });
+    }
+}
+
+/// The memory of this process, as last sampled.
+pub(crate) struct Memory {
+    limits: Limits,
+    /// Lets a write pass without the lock.
+    is_full: AtomicBool,
+    pressure: Mutex<Pressure>,
+}
+
+impl Memory {
+    /// Takes the first sample. `may_refuse` is the setting `memory_guard`.
+    pub(crate) fn new(may_refuse: bool) -> Arc<Self> {
+        let pressure = Mutex::new(Pressure::new(may_refuse));
+        let memory = Self { limits: Limits::find(), is_full: AtomicBool::new(false), pressure };
+        memory.sample(memory.limits.read());
+        Arc::new(memory)
+    }
+
+    /// Keeps sampling until this is dropped. It needs a thread, because loading the state blocks the caller's.
+    pub(crate) fn watch(self: &Arc<Self>) {
+        if self.usage().is_none() {
+            return;
+        }
+        let memory = Arc::downgrade(self);
+        if let Err(error) = thread::Builder::new().name("memory".into()).spawn(move || run(&memory))
+        {
+            tracing::warn!(%error, "cannot watch the memory; raise the limit of threads");
+        }
+    }
+
+    /// `None` if the limit is unknown, as on macOS.
+    pub(crate) fn usage(&self) -> Option<Usage> {
+        self.pressure().usage()
+    }
+
+    /// Whether [`Self::admits`] must see each write.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    /// Whether a write may add `growth` to the `stored` bytes of state and messages.
+    pub(crate) fn admits(&self, stored: usize, growth: usize) -> bool {
+        self.pressure().admits(stored, growth)
+    }
+
+    /// The most that a journal segment and the log between two snapshots may hold.
+    pub(crate) fn step_bytes(&self) -> Option<u64> {
+        self.pressure().step_bytes()
+    }
+
+    /// The journal size at which a snapshot must start, so that a restart fits into memory.
+    pub(crate) fn journal_bytes(&self) -> Option<u64> {
+        self.pressure().journal_bytes()
+    }
+
+    /// Takes a sample, and returns the time until the next.
+    fn sample(&self, limit: Option<Limit>) -> Duration {
+        let Some(mut sample) = limit.and_then(measure) else { return LIMIT_INTERVAL };
+        let should_release = self.pressure().should_release(sample);
+        if should_release && let Some(allocator) = ALLOCATOR.get() {
+            (allocator.release)();
+            sample = measure(sample.limit).unwrap_or(sample);
+            self.pressure().released(sample);
+        }
+
+        let mut pressure = self.pressure();
+        let before = pressure.usage().map_or(Level::Normal, |usage| usage.level);
+        let usage = pressure.update(sample);
+        self.is_full.store(usage.level == Level::Full, Ordering::Relaxed);
+        let pause = pressure.pause();
+        drop(pressure);
+
+        if usage.level != before {
+            log(usage);
+        }
+        pause.min(LIMIT_INTERVAL)
+    }
+
+    fn pressure(&self) -> MutexGuard<'_, Pressure> {
+        self.pressure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn run(memory: &Weak<Memory>) {
+    let mut limit = None;
+    let mut read_at = Instant::now();
+    while let Some(memory) = memory.upgrade() {
+        // A container can be resized, and a process moved to another cgroup.
+        if limit.is_none() || read_at.elapsed() >= LIMIT_INTERVAL {
+            limit = memory.limits.read().or(limit);
+            read_at = Instant::now();
+        }
+
+        let pause = memory.sample(limit);
+        drop(memory);
+        thread::sleep(pause);
+    }
+}
+
+fn measure(limit: Limit) -> Option<Sample> {
+    let live = ALLOCATOR.get().map(|allocator| (allocator.live_bytes)());
+    Some(Sample { limit, live, resident: anonymous_bytes().or(live)? })
+}
+
+fn log(Usage { used, limit, level }: Usage) {
+    let used_mib = used >> 20;
+    let limit_mib = limit.bytes() >> 20;
+    match level {
+        Level::Normal => tracing::info!(used_mib, limit_mib, "memory is no longer low"),
+        Level::Low => {
+            tracing::warn!(used_mib, limit_mib, "memory is low; add memory or delete data")
+        }
+        Level::Full => tracing::warn!(
+            used_mib,
+            limit_mib,
+            "memory is nearly full; refusing writes that add data until memory is added or data is deleted"
+        ),
+    }
+}
+
+static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
+/// How often the limit is read again.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(1);

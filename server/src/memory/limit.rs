@@ -1,0 +1,225 @@
+//! Finds the memory that this process may use, from the files of Linux: the lowest limit of its cgroup (v1 or v2) and
+//! that cgroup's ancestors, or the machine's memory.
+
+use std::fmt;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+/// The memory that this process may use, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Limit {
+    Cgroup(u64),
+    Machine(u64),
+}
+
+impl Limit {
+    pub(crate) const fn bytes(self) -> u64 {
+        match self {
+            Self::Cgroup(bytes) | Self::Machine(bytes) => bytes,
+        }
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cgroup(bytes) => write!(f, "the cgroup's memory limit of {} MiB", bytes >> 20),
+            Self::Machine(bytes) => write!(f, "the machine's memory of {} MiB", bytes >> 20),
+        }
+    }
+}
+
+/// The places that state the limit.
+#[derive(Debug)]
+pub(crate) struct Limits {
+    proc: PathBuf,
+    mounts: Vec<Mount>,
+}
+
+/// A mounted cgroup hierarchy that may have the memory controller.
+#[derive(Debug)]
+struct Mount {
+    version: Version,
+    /// The cgroup that is visible at `point`. A container's is often its own.
+    root: PathBuf,
+    point: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Version {
+    V1,
+    V2,
+}
+
+impl Limits {
+    pub(crate) fn find() -> Self {
+        Self::under(Path::new("/proc"))
+    }
+
+    fn under(proc: &Path) -> Self {
+        let mounts = text(&proc.join("self/mountinfo")).lines().filter_map(Mount::parse).collect();
+        Self { proc: proc.to_owned(), mounts }
+    }
+
+    /// The current limit, or `None` on a system without these files.
+    pub(crate) fn read(&self) -> Option<Limit> {
+        let machine = field(&self.proc.join("meminfo"), "MemTotal:")? * 1024;
+        let groups = text(&self.proc.join("self/cgroup"));
+        let lowest = self.mounts.iter().filter_map(|mount| mount.limit(&groups)).min();
+
+        // Version 1 writes a huge number for "no limit".
+        let binding = lowest.filter(|bytes| (1..machine).contains(bytes));
+        Some(binding.map_or(Limit::Machine(machine), Limit::Cgroup))
+    }
+}
+
+impl Mount {
+    /// Parses a line of `mountinfo`.
+    fn parse(line: &str) -> Option<Self> {
+        let (mount, file_system) = line.split_once(" - ")?;
+        let version = match file_system.split(' ').collect::<Vec<_>>()[..] {
+            ["cgroup2", ..] => Version::V2,
+            ["cgroup", _, options] if names_memory(options) => Version::V1,
+            _ => return None,
+        };
+
+        let unescape = |path: &str| path.replace("\\040", " ").replace("\\134", "\\").into();
+        let mut paths = mount.split(' ').skip(3).map(unescape);
+        Some(Self { version, root: paths.next()?, point: paths.next()? })
+    }
+
+    /// The lowest limit in this hierarchy for a process whose file `cgroup` has the text `groups`.
+    fn limit(&self, groups: &str) -> Option<u64> {
+        let group = groups.lines().find_map(|line| self.version.group(line))?;
+        let relative = Path::new(group).strip_prefix(&self.root).ok()?;
+        // The process is outside its cgroup namespace, so the mount does not show its cgroup.
+        if relative.components().any(|part| part == Component::ParentDir) {
+            return None;
+        }
+
+        let read = |file| {
+            let texts = relative.ancestors().map(|group| text(&self.point.join(group).join(file)));
+            texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
+        };
+        match self.version {
+            Version::V2 => read("memory.max"),
+            Version::V1 => {
+                // This also covers the ancestors above the mount's root.
+                let statistics = self.point.join(relative).join("memory.stat");
+                field(&statistics, "hierarchical_memory_limit")
+                    .or_else(|| read("memory.limit_in_bytes"))
+            }
+        }
+    }
+}
+
+impl Version {
+    /// The path in a line of the file `cgroup`, if the line is about this version's memory controller.
+    fn group(self, line: &str) -> Option<&str> {
+        let (_, rest) = line.split_once(':')?;
+        let (controllers, path) = rest.split_once(':')?;
+        let matches = match self {
+            Self::V1 => names_memory(controllers),
+            Self::V2 => controllers.is_empty(),
+        };
+        matches.then_some(path)
+    }
+}
+
+fn names_memory(list: &str) -> bool {
+    list.split(',').any(|name| name == "memory")
+}
+
+/// The number after `name` on a line of a file.
+fn field(file: &Path, name: &str) -> Option<u64> {
+    let text = text(file);
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+/// A file's content, which is empty if it is missing. The name of an unrelated mount need not be UTF-8.
+fn text(file: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MACHINE: Option<Limit> = Some(Limit::Machine(8 << 30));
+    const V1: &str = "cgroup cgroup rw,cpu,memory";
+    const V2: &str = "cgroup2 cgroup2 rw,nsdelegate";
+    const UNLIMITED: &str = "9223372036854771712\n";
+
+    /// The limit of a process in `groups`, with the cgroup `root` mounted at a directory that has `files`.
+    fn limit(kind: &str, root: &str, groups: &str, files: &[(&str, &str)]) -> Option<Limit> {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            let file = directory.path().join(name);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
+        };
+        let top = directory.path().display();
+        let mounts = format!(
+            "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+             30 22 0:25 / {top}/unified rw - cgroup2 cgroup2 rw\n\
+             31 22 0:26 {root} {top}/c\\040g rw,nosuid shared:9 - {kind}\n"
+        );
+        write("self/mountinfo", &mounts);
+        write("self/cgroup", groups);
+        write("meminfo", "MemTotal:        8388608 kB\nMemFree:  1 kB\n");
+        files.iter().for_each(|(name, text)| write(&format!("c g/{name}"), text));
+        Limits::under(directory.path()).read()
+    }
+
+    #[test]
+    fn version_2_takes_the_lowest_limit_of_a_cgroup_and_its_ancestors() {
+        let of = |parent, own| {
+            let files = [
+                ("a.slice/memory.max", parent),
+                ("a.slice/b:c.service/memory.max", own),
+                ("other/memory.max", "1\n"),
+            ];
+            limit(V2, "/", "0::/a.slice/b:c.service\n", &files)
+        };
+        assert_eq!(of("max\n", "4096\n"), Some(Limit::Cgroup(4096)));
+        assert_eq!(of("4096\n", "max\n"), Some(Limit::Cgroup(4096)));
+        assert_eq!(of("4096\n", "8192\n"), Some(Limit::Cgroup(4096)));
+        assert_eq!(of("max\n", "max\n"), MACHINE);
+        assert_eq!(of("max\n", "17179869184\n"), MACHINE, "the limit exceeds the machine");
+        assert_eq!(of("", "garbage"), MACHINE);
+    }
+
+    #[test]
+    fn a_container_sees_its_own_cgroup_at_the_mount_point() {
+        let files = [("memory.max", "4096\n")];
+        assert_eq!(limit(V2, "/", "0::/\n", &files), Some(Limit::Cgroup(4096)));
+        assert_eq!(limit(V2, "/a\\134x2d", "0::/a\\x2d\n", &files), Some(Limit::Cgroup(4096)));
+        assert_eq!(limit(V2, "/", "0::/../other\n", &files), MACHINE);
+        assert_eq!(limit(V2, "/docker/a", "0::/docker/b\n", &files), MACHINE);
+    }
+
+    #[test]
+    fn version_1_includes_ancestors_that_are_not_mounted() {
+        let groups = "5:pids:/other\n4:cpu,memory:/docker/a\n0::/\n";
+        let of = |inherited: &str| {
+            let statistics = format!("cache 5\nhierarchical_memory_limit {inherited}total_rss 1\n");
+            let files = [("memory.limit_in_bytes", UNLIMITED), ("memory.stat", &statistics)];
+            limit(V1, "/docker/a", groups, &files)
+        };
+        assert_eq!(of("4096\n"), Some(Limit::Cgroup(4096)));
+        assert_eq!(of(UNLIMITED), MACHINE);
+
+        let files = [
+            ("docker/memory.limit_in_bytes", "8192\n"),
+            ("docker/a/memory.limit_in_bytes", UNLIMITED),
+        ];
+        assert_eq!(limit(V1, "/", groups, &files), Some(Limit::Cgroup(8192)));
+        assert_eq!(limit("cgroup cgroup rw,pids", "/", groups, &files), MACHINE);
+    }
+
+    #[test]
+    fn a_system_without_the_files_has_no_known_limit() {
+        assert_eq!(Limits::under(tempfile::tempdir().unwrap().path()).read(), None);
+    }
+}

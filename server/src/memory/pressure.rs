@@ -1,0 +1,247 @@
+//! Decides from samples of the memory when to warn, to refuse growth and to take snapshots early. It does no I/O.
+//!
+//! The fifth of the limit above [`FULL_PERCENT`] is for what a full server still does: it keeps replaced values for its
+//! history and for a snapshot that is being written, and a restart holds the journal beside the state.
+
+use std::time::Duration;
+
+use super::limit::Limit;
+
+/// One measurement, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) limit: Limit,
+    /// The live allocations, if the program counts them.
+    pub(super) live: Option<u64>,
+    /// The resident memory without files, and so without the page cache.
+    pub(super) resident: u64,
+}
+
+/// How much of its limit the process uses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usage {
+    pub(crate) used: u64,
+    pub(crate) limit: Limit,
+    pub(crate) level: Level,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    Normal,
+    /// The status has a warning.
+    Low,
+    /// Growth is refused.
+    Full,
+}
+
+pub(super) struct Pressure {
+    may_refuse: bool,
+    latest: Option<Sample>,
+    level: Level,
+    /// The size of the state and messages when the memory became full. The history and snapshots still hold deleted
+    /// data until later writes displace it, so writes may refill this size before the memory has fallen.
+    ceiling: Option<usize>,
+    /// The least [`Sample::unused`] since freed memory was last released.
+    least_unused: i64,
+}
+
+impl Pressure {
+    pub(super) const fn new(may_refuse: bool) -> Self {
+        Self { may_refuse, latest: None, level: Level::Normal, ceiling: None, least_unused: 0 }
+    }
+
+    pub(super) fn usage(&self) -> Option<Usage> {
+        self.latest.map(|sample| sample.usage(self.level))
+    }
+
+    pub(super) fn update(&mut self, sample: Sample) -> Usage {
+        let reaches = |level, percent| {
+            let margin = if self.level >= level { HYSTERESIS_PERCENT } else { 0 };
+            sample.used() >= sample.percent(percent - margin)
+        };
+        self.level = if self.guards(sample) && reaches(Level::Full, FULL_PERCENT) {
+            Level::Full
+        } else if reaches(Level::Low, LOW_PERCENT) {
+            Level::Low
+        } else {
+            Level::Normal
+        };
+
+        if self.level != Level::Full {
+            self.ceiling = None;
+        }
+        self.least_unused = self.least_unused.min(sample.unused());
+        self.latest = Some(sample);
+        sample.usage(self.level)
+    }
+
+    pub(super) fn admits(&mut self, stored: usize, growth: usize) -> bool {
+        let Some(sample) = self.latest.filter(|_| self.level == Level::Full) else { return true };
+        let ceiling = *self.ceiling.get_or_insert(stored);
+        let has_reserve = sample.resident < sample.percent(MAX_PERCENT);
+        growth == 0 || (has_reserve && stored + growth <= ceiling)
+    }
+
+    /// Whether the allocator should return freed memory now. The kernel counts it, and an allocator keeps it for
+    /// seconds or for good, often where only one thread can reuse it.
+    pub(super) fn should_release(&self, sample: Sample) -> bool {
+        let is_close = sample.resident >= sample.percent(FULL_PERCENT - HYSTERESIS_PERCENT);
+        let has_freed = sample.unused() - self.least_unused >= sample.percent(1).cast_signed();
+        self.guards(sample) && is_close && has_freed
+    }
+
+    /// Takes the sample after a release.
+    pub(super) fn released(&mut self, sample: Sample) {
+        self.least_unused = sample.unused();
+    }
+
+    /// The time until the next sample: less than the fastest growth needs to fill the memory.
+    pub(super) fn pause(&self) -> Duration {
+        let Some(sample) = self.guarded() else { return Duration::MAX };
+        let free = sample.percent(FULL_PERCENT).saturating_sub(sample.resident);
+        Duration::from_millis(free / FASTEST_BYTES_MS).max(MIN_PAUSE)
+    }
+
+    pub(super) fn step_bytes(&self) -> Option<u64> {
+        self.guarded().map(Sample::step_bytes)
+    }
+
+    /// A journal can reach twice the size at which its snapshot starts.
+    pub(super) fn journal_bytes(&self) -> Option<u64> {
+        let sample = self.guarded()?;
+        let free = sample.percent(MAX_PERCENT).saturating_sub(sample.used());
+        Some((free / 2).max(2 * sample.step_bytes()))
+    }
+
+    fn guarded(&self) -> Option<Sample> {
+        self.latest.filter(|sample| self.guards(*sample))
+    }
+
+    /// A machine has swap and other processes, so its size does not tell when the kernel kills this one.
+    const fn guards(&self, sample: Sample) -> bool {
+        self.may_refuse && sample.live.is_some() && matches!(sample.limit, Limit::Cgroup(_))
+    }
+}
+
+impl Sample {
+    fn usage(self, level: Level) -> Usage {
+        Usage { used: self.used(), limit: self.limit, level }
+    }
+
+    /// The live allocations, without pages that were never touched, and with fragmentation beyond what is usual.
+    fn used(self) -> u64 {
+        let least = self.resident.saturating_sub(self.percent(FRAGMENTATION_PERCENT));
+        self.live.unwrap_or(self.resident).clamp(least, self.resident)
+    }
+
+    /// The resident memory that holds no allocation. It is negative if allocated pages are untouched.
+    fn unused(self) -> i64 {
+        self.live.map_or(0, |live| self.resident.cast_signed() - live.cast_signed())
+    }
+
+    fn step_bytes(self) -> u64 {
+        (self.limit.bytes() / 64).max(1 << 20)
+    }
+
+    const fn percent(self, percent: u64) -> u64 {
+        self.limit.bytes() / 100 * percent
+    }
+}
+
+/// The alert `RollcallMemoryLow` has the same threshold.
+const LOW_PERCENT: u64 = 70;
+const FULL_PERCENT: u64 = 80;
+/// The most that the server plans to use. The rest is for the kernel's buffers and the program's code.
+const MAX_PERCENT: u64 = 92;
+/// A level ends this far below its start.
+const HYSTERESIS_PERCENT: u64 = 2;
+const FRAGMENTATION_PERCENT: u64 = 10;
+/// How fast the memory can grow, in bytes per millisecond, as during a start.
+const FASTEST_BYTES_MS: u64 = 1 << 20;
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A hundredth of the limit.
+    const UNIT: u64 = 10 << 20;
+
+    fn sample(live: u64, resident: u64) -> Sample {
+        Sample {
+            limit: Limit::Cgroup(100 * UNIT),
+            live: Some(live * UNIT),
+            resident: resident * UNIT,
+        }
+    }
+
+    #[test]
+    fn a_level_ends_below_its_start() {
+        use Level::{Full, Low, Normal};
+        let mut pressure = Pressure::new(true);
+        let used = [69, 70, 75, 79, 80, 78, 77, 79, 68, 67, 69];
+        let levels = used.map(|used| pressure.update(sample(used, used)).level);
+        assert_eq!(levels, [Normal, Low, Low, Low, Full, Full, Low, Low, Low, Normal, Normal]);
+    }
+
+    #[test]
+    fn untouched_and_freed_memory_do_not_count_but_heavy_fragmentation_does() {
+        let level = |live, resident| Pressure::new(true).update(sample(live, resident)).level;
+        assert_eq!(level(150, 60), Level::Normal);
+        assert_eq!(level(75, 85), Level::Low);
+        assert_eq!(level(40, 90), Level::Full);
+    }
+
+    #[test]
+    fn without_the_setting_a_cgroup_or_a_count_of_allocations_it_only_warns() {
+        let full = sample(95, 99);
+        let machine = Sample { limit: Limit::Machine(100 * UNIT), ..full };
+        for (may_refuse, sample) in
+            [(false, full), (true, machine), (true, Sample { live: None, ..full })]
+        {
+            let mut pressure = Pressure::new(may_refuse);
+            assert_eq!(pressure.update(sample).level, Level::Low);
+            assert!(pressure.admits(1000, 1000) && !pressure.should_release(sample));
+            assert_eq!((pressure.journal_bytes(), pressure.step_bytes()), (None, None));
+        }
+    }
+
+    #[test]
+    fn a_full_server_admits_as_much_as_was_deleted() {
+        let mut pressure = Pressure::new(true);
+        pressure.update(sample(81, 81));
+        assert!(pressure.admits(1000, 0) && !pressure.admits(1000, 1));
+        assert!(pressure.admits(900, 100) && !pressure.admits(900, 101));
+        assert!(pressure.admits(1200, 0) && !pressure.admits(1100, 1), "the ceiling never rises");
+
+        pressure.update(sample(85, 93));
+        assert!(pressure.admits(900, 0) && !pressure.admits(900, 1));
+
+        pressure.update(sample(75, 75));
+        assert!(pressure.admits(2000, 1000));
+        pressure.update(sample(80, 80));
+        assert!(!pressure.admits(3000, 1) && pressure.admits(2999, 1));
+    }
+
+    #[test]
+    fn freed_memory_is_released_only_near_the_limit_and_only_once() {
+        let mut pressure = Pressure::new(true);
+        assert!(!pressure.should_release(sample(10, 70)));
+        assert!(pressure.should_release(sample(70, 85)));
+        pressure.released(sample(70, 82));
+        assert!(!pressure.should_release(sample(70, 82)));
+        assert!(pressure.should_release(sample(68, 82)));
+    }
+
+    #[test]
+    fn the_journal_and_the_pause_shrink_with_the_free_memory() {
+        let mut pressure = Pressure::new(true);
+        let mut at = |used| {
+            pressure.update(sample(used, used));
+            (pressure.journal_bytes().unwrap(), pressure.pause().as_millis())
+        };
+        assert_eq!(at(12), (40 * UNIT, 680));
+        assert_eq!(at(80), (6 * UNIT, 10));
+        assert_eq!(at(99), (100 * UNIT / 32, 10));
+    }
+}
