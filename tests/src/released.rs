@@ -106,19 +106,23 @@ impl Recording {
     }
 
     /// Checks that each webhook endpoint receives all the events that were undelivered in the recorded test data.
-    /// The requests must carry the cluster id from that data.
+    /// The requests must carry the cluster id from that data, except for the `gap` that follows a restore.
     pub async fn assert_webhooks(&self, server: &Server) {
         let [app, small, channels] = &self.receivers;
         for (name, receiver) in [("app", app), ("small", small)] {
             let expected = list(&self.expected["webhooks"][name]);
             let last = revision(&expected[expected.len() - 1]);
-            let events = match expected[0].get("at_ms") {
+            let is_of_restore = |event: &Value| event["type"] == "gap" && revision(event) > last;
+            let mut events = match expected[0].get("at_ms") {
                 Some(_) => receiver.timed_events_through(last).await,
                 None => receiver.events_through(last).await,
             };
+            events.pop_if(|event| is_of_restore(event));
             assert_eq!(events, expected, "{name}");
             for request in receiver.requests(HEALTHY, 1).await {
-                assert_eq!(request.json()["cluster"], self.expected["cluster"], "{name}");
+                let body = request.json();
+                let is_recorded = body["cluster"] == self.expected["cluster"];
+                assert_eq!(is_recorded, !is_of_restore(&body["events"][0]), "{name}: {body}");
             }
             caught_up(server, name).await;
         }

@@ -8,11 +8,12 @@ use std::{
 
 use rollcall_tests::{
     command::{Finished, Running, run_with},
-    server::{CONFIG, Server, new_directory, parse_ready_line},
+    server::{CONFIG, Server, StorageMode, new_directory, parse_ready_line},
     tls::Tls,
-    webhooks::{HEALTHY, Mode, Receiver, SECRET, caught_up, status_when},
-    wire::Client,
+    webhooks::{HEALTHY, Mode, Receiver, Request, SECRET, caught_up, status_when},
+    wire::{Client, eventually, revision},
 };
+use serde_json::json;
 
 const JOINS: &[&str] = &["user.connected"];
 
@@ -88,6 +89,51 @@ async fn a_request_without_a_response_times_out_before_the_next_is_sent() {
     assert!(attempts[1].at - started >= Duration::from_secs(2), "sent before the timeout");
     let failures = status_when(&server, "app", |_| true).await["failures"].as_u64().unwrap();
     assert!((1..=started.elapsed().as_secs() / 2).contains(&failures), "{failures} timeouts");
+}
+
+#[tokio::test]
+async fn each_restore_of_one_backup_warns_and_sends_a_gap_that_is_no_duplicate() {
+    let (receiver, home) = (Receiver::start(HEALTHY), new_directory());
+    let config = home.path().join("hooks.toml");
+    let audit = Receiver::start(Mode::Down).table("audit", JOINS);
+    fs::write(&config, receiver.table("app", JOINS) + &audit).unwrap();
+    let flags = ["--webhooks", config.to_str().unwrap()];
+    let run = async |line: String| {
+        let finished = run_with(&line.split(' ').collect::<Vec<_>>(), &[], home.path()).await;
+        assert_eq!(finished.code, Some(0), "{line}: {}", finished.stderr);
+        finished.stderr
+    };
+
+    let server = Server::with(&flags);
+    caught_up(&server, "app").await;
+    run(format!("backup file --server {}", server.url())).await;
+    let lost = Client::new(&server).await.register("lost", 1).await;
+    receiver.events_through(lost).await;
+    drop(server);
+
+    for folder in ["first", "second"] {
+        let warning = run(format!("restore file --data-dir {folder}")).await;
+        assert!(warning.contains("app,audit") && warning.contains("rehearsal"), "{warning}");
+        let server = Server::with_storage(StorageMode::In(home.path().join(folder)), &flags);
+        caught_up(&server, "app").await;
+        let cluster = Client::new(&server).await.call("Hello", json!({})).await["cluster"].take();
+        let body = eventually("the new cluster sends a request", async || {
+            let requests = receiver.requests(HEALTHY, 1).await;
+            let mut bodies = requests.iter().map(Request::json);
+            bodies.find(|body| body["cluster"] == cluster).ok_or_else(String::new)
+        })
+        .await;
+        let gap = &body["events"][0];
+        assert!(gap["type"] == "gap" && revision(gap) > lost, "{body}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_without_webhooks_prints_no_warning() {
+    let (server, home) = (Server::start(), new_directory());
+    run_with(&["backup", "file", "--server", &server.url()], &[], home.path()).await;
+    let restored = run_with(&["restore", "file"], &[], home.path()).await;
+    assert_eq!((restored.code, restored.stderr.as_str()), (Some(0), ""));
 }
 
 #[tokio::test]

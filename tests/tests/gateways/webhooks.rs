@@ -1,4 +1,5 @@
-//! Undelivered webhook events keep their original `cluster` id after every procedure that starts a new cluster.
+//! Undelivered webhook events keep their original `cluster` id after every procedure that starts a new cluster, and
+//! a `gap` with the new id follows them.
 
 use std::fs;
 
@@ -67,10 +68,15 @@ async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(
     let mut delivered = Vec::new();
     for body in receiver.requests(HEALTHY, 1).await.iter().map(|request| request.json()) {
         let events = body["events"].as_array().unwrap().iter();
-        delivered.extend(events.map(|event| (body["cluster"].clone(), revision(event))));
+        let brief = |event: &Value| json!([body["cluster"], event["type"], revision(event)]);
+        delivered.extend(events.map(brief));
     }
     delivered.dedup();
-    assert_eq!(delivered, expected);
+    // Each message is the first change of its cluster, and the first cluster was not restored.
+    let with_gaps = expected.iter().flat_map(|(cluster, sent)| {
+        [json!([cluster, "gap", sent - 1]), json!([cluster, "message", sent])]
+    });
+    assert_eq!(delivered, with_gaps.skip(1).collect::<Vec<_>>());
 }
 
 /// Publishes one message, and returns the cluster id and revision by which a webhook receiver deduplicates its

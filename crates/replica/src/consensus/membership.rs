@@ -70,6 +70,7 @@ impl Consensus {
             let ahead = Revision(directory.revision().0.saturating_add(REVISIONS_AHEAD));
             first_revision = first_revision.max(ahead);
         }
+        let restored = restored.map(|state| state.with_webhook_gaps(first_revision));
         let (restored_too, bounds) = (restored.is_some(), self.config.bounds);
         let init = Init { cluster, boots, first_revision, restored: restored_too, bounds, format };
         let loads = restored.iter().flat_map(Directory::pieces).map(Command::Load);

@@ -33,6 +33,13 @@ pub struct Endpoint {
     pub backlog_bytes: u64,
 }
 
+impl Endpoint {
+    /// Whether the endpoint's format has gap notices. Only the names of protocol adapters' endpoints contain a colon.
+    fn is_native(&self) -> bool {
+        !self.name.contains(':')
+    }
+}
+
 /// The backlogs of all endpoints, by name. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Webhooks {
@@ -211,6 +218,28 @@ impl Directory {
         for backlog in Arc::make_mut(&mut self.database.webhooks.backlogs) {
             backlog.set_origin(cluster);
         }
+        self
+    }
+
+    /// Prepares a restored state for the cluster that starts at the revision `first`. Receivers may have seen changes
+    /// that this state lacks, so each native endpoint gets a gap notice behind its undelivered events.
+    ///
+    /// The notice takes the revision `first`, which no change has. Call this after [`Self::taken_from`], so that it has
+    /// the new cluster's id.
+    #[must_use]
+    pub fn with_webhook_gaps(mut self, first: Revision) -> Self {
+        let webhooks = &mut self.database.webhooks;
+        if webhooks.backlogs.is_empty() {
+            return self;
+        }
+
+        let notice = Arc::new(Recorded::restore_gap(first, webhooks.date_ms));
+        let backlogs = Arc::make_mut(&mut webhooks.backlogs);
+        for backlog in backlogs.iter_mut().filter(|backlog| backlog.endpoint().is_native()) {
+            backlog.push_gap(Arc::clone(&notice));
+        }
+        // Loading refuses a record that is newer than the state.
+        self.database.set_revision(first);
         self
     }
 

@@ -175,7 +175,8 @@ impl Base {
         let mut directory = directory
             .in_format(Format(self.format))
             .with_grace(Duration::from_millis(self.session_grace_ms));
-        let restored = restored.map(|it| it.clone().limited_to(directory.format()));
+        let restored = restored
+            .map(|state| state.clone().limited_to(directory.format()).with_webhook_gaps(first));
         for (index, piece) in (1..).zip(restored.iter().flat_map(Directory::pieces)) {
             directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
         }

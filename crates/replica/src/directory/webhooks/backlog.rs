@@ -219,6 +219,13 @@ impl Backlog {
         self.trim();
     }
 
+    /// Queues a gap notice without evicting an event. The configured limit returns when the sender next registers it.
+    pub(super) fn push_gap(&mut self, notice: Arc<Recorded>) {
+        let limit = &mut Arc::make_mut(&mut self.endpoint).backlog_bytes;
+        *limit = (*limit).max(self.bytes + notice.bytes());
+        self.push(EventTypes::default(), notice);
+    }
+
     pub(super) fn configure(&mut self, endpoint: Endpoint) {
         self.endpoint = Arc::new(endpoint);
         self.progress.missing_since_ms = None;

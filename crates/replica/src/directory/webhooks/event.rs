@@ -233,6 +233,19 @@ impl Recorded {
         }
     }
 
+    /// The placeholder for the changes that a restore has lost. It is queued without event types, like a skipped leave,
+    /// which every format with webhooks can store.
+    pub(super) fn restore_gap(revision: Revision, at_ms: Option<u64>) -> Self {
+        Self {
+            revision,
+            username: Username::new("restore").expect("the name is valid"),
+            device: Device::default(),
+            edges: Edges::default(),
+            detail: Detail::Disconnected { expired: true },
+            at_ms,
+        }
+    }
+
     /// The webhook events of this change that `endpoint` receives, if any. An empty set stands for a gap notice.
     ///
     /// A name under a reserved username prefix matches only if the endpoint's prefix filter also starts with that

@@ -91,10 +91,24 @@ pub(super) fn install(
         getrandom::u64().map_err(|it| DataError::Io(data_dir.into(), io::Error::other(it)))?;
     // A failure from here on may still leave a restored state, so the objects must stay.
     let folder = uploads.map(|uploads| uploads.keep().to_string());
+    warn_of_webhooks(&directory);
     backup::restore(locked, salt, head, directory)
         .map_err(|why| DataError::Refused(data_dir.to_owned(), why.into()))?;
     let archive = (objects > 0).then_some(RestoredArchive { location, objects, folder });
     Ok((Restored { users, revision, next_number: head.next_number }, archive))
+}
+
+/// A rehearsal with production's configuration would report the restored users' leaves to production's receivers.
+fn warn_of_webhooks(directory: &Directory) {
+    let backlogs = directory.database().webhooks().iter();
+    let names: Vec<_> = backlogs.map(|backlog| backlog.endpoint().name.as_str()).collect();
+    if !names.is_empty() {
+        tracing::warn!(
+            endpoints = %names.join(","),
+            "the restored cluster will send events to these webhook endpoints, including the leaves of restored \
+             users; for a rehearsal, start it without webhooks and without backup_every_s"
+        );
+    }
 }
 
 fn exists(location: &Location) -> bool {
