@@ -171,6 +171,10 @@ class Backend(unittest.TestCase):
                 self.assertEqual([(it.room, it.members) for it in self.client.get_rooms().rooms], [("hall", 1)])
                 self.assertEqual(self.client.get_user("hall/backend").addresses, member.addresses)
                 self.assertIsNone(self.client.get_user("hall/bob"))
+                page = self.client.get_presence(prefix="hall/")
+                self.assertEqual((page.users, page.more), ((self.client.get_user("hall/backend"),), False))
+                self.assertGreaterEqual(page.revision, member.addresses[0].revision)
+                self.assertEqual(self.client.get_presence(prefix="hall/", after="hall/backend").users, ())
 
         asyncio.run(check())
 

@@ -32,6 +32,7 @@ class Signing(unittest.TestCase):
     def test_a_token_has_iat_and_exp_and_pyjwt_accepts_it(self):
         rights = {"rooms": ["docs/7"], "send": ["chat/*"], "write": {"docs/7": ["votes/{sub}"]}, "revoke": False}
         rights.update(edit=["chat/*"], react=[], room_groups=[{"rooms": ["a"], "send": True, "write": ["*"]}])
+        rights.update(revoke_users=["acme:*"], metrics=True)
         token = sign_token(secret=SECRET + "\r\n", subject=42, rights=rights, ttl_s=90, audience="a", claims={"n": "ë"})
         claims = jwt.decode(token, SECRET, ["HS256"], audience="a")
         self.assertEqual(claims.pop("exp") - claims.pop("iat"), 90)

@@ -130,6 +130,10 @@ class Sync(unittest.TestCase):
             self.server.script.append((200, result))
             call()
 
+    def test_get_presence_names_the_upgrade_that_an_older_server_needs(self):
+        error = self.error(self.serve(refusal(400, "invalid_argument", field="room")).get_presence)
+        self.assertEqual((error.code, "1.0.0" in error.message), ("unknown_type", True))
+
     def test_a_long_rate_limit_fails_at_once(self):
         client = self.serve(refusal(429, "rate_limited", retry_after_ms=600_000))
         self.assertEqual(self.error(client.publish, 1, room="r").code, "rate_limited")

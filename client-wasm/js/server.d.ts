@@ -134,6 +134,8 @@ export type Message<Data = AppMessage> = With<Wire.Message, { name: string; data
 export type HistoryPage<Data = AppMessage> = With<Received<"Messages">, { messages: Message<Data>[] }>;
 export type User = With<Wire.User, { addresses: With<Wire.Address, { meta?: AppMeta }>[] }>;
 export type MemberPage = { members: (User & { name: string })[]; more: boolean; revision: Wire.Revision };
+/** To keep a list current, apply the events of `cluster` after the `revision` of its first page. */
+export type PresencePage = { users: User[]; more: boolean; revision: Wire.Revision; cluster: string };
 export type { StatePage };
 /** A page of state with the fields that the options `lifetimes` and `usage` add. Times are in Unix milliseconds. */
 export interface StatePageWithLifetimes<Value = AppValue> extends StatePage<Value> {
@@ -248,6 +250,8 @@ export class RollcallServer {
   unreact(reaction: Reaction): Promise<Received<"Edited">>;
   /** Lists the members of exactly this room. `after` is the last name of the previous page. */
   getMembers(options: Input<{ room: string; after?: string; limit?: number }>): Promise<MemberPage>;
+  /** Lists the online users with a prefix, by default everyone. `after` is the last username of the previous page. */
+  getPresence(options?: Input<{ prefix?: string; after?: string; limit?: number }>): Promise<PresencePage>;
   /** Looks up a full username, such as `general/ann`. The result is `undefined` if the user is offline. */
   getUser(username: string): Promise<User | undefined>;
   /** Replaces a message's data. After a lost response, the edit is repeated. */
@@ -259,7 +263,7 @@ export class RollcallServer {
     subject: string | number | bigint,
     options?: { ttl_s?: number | undefined },
   ): Promise<{ issued_before: number }>;
-  /** Refuses every JWT of the subject, including future ones, for `ttl_s`: by default 30 days. Needs `revoke`. */
+  /** Refuses every JWT of the subject, including future ones, for `ttl_s`: by default 30 days. */
   block(
     subject: string | number | bigint,
     options?: { ttl_s?: number | undefined },

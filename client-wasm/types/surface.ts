@@ -476,6 +476,8 @@ export type WelcomeIs = Holds<
         publish_users?: string[];
         rooms?: string[];
         revoke?: boolean;
+        revoke_users?: string[];
+        metrics?: boolean;
         send?: string[];
         edit?: string[];
         react?: string[];

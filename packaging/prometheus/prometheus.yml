@@ -10,7 +10,7 @@ scrape_configs:
   - job_name: rollcall
     # With http, the token would be sent unencrypted.
     scheme: https
-    # An admin token is required unless the targets are `listen_inside` addresses (docs/operations/monitoring.md).
+    # `listen_inside` targets need no token. Others need one with the `metrics` permission (docs/operations/monitoring.md).
     authorization: { credentials_file: /etc/prometheus/rollcall.token }
     # For a private CA or a self-signed certificate:
     # tls_config: { ca_file: /etc/prometheus/rollcall-ca.pem }

@@ -21,8 +21,8 @@ use crate::settings::values::{self, seconds};
 ///
 /// Every server closes the subject's connections and refuses its JWTs whose `iat` claim is missing or earlier than
 /// the revocation. Tokens issued afterwards are valid, so withdraw the user's access in your application first,
-/// or use `rollcall block`. Static tokens are not affected. Pass a token with the `revoke` or `admin` permission (--token), or run the
-/// command on a server's machine as the server's user.
+/// or use `rollcall block`. Static tokens are not affected. Pass a token with the `revoke_users`, `revoke` or
+/// `admin` permission (--token), or run the command on a server's machine as the server's user.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Revoke {

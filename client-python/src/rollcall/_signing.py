@@ -21,7 +21,7 @@ SECRET_BYTES = 32
 SUBJECT_BYTES = 255
 LONGEST_TTL_S = 30 * 86_400
 """The default duration of a revocation. A token that lived longer would become valid again."""
-FLAGS = ("numbers", "revoke", "admin")
+FLAGS = ("numbers", "revoke", "metrics", "admin")
 
 
 class GroupRooms(TypedDict):
@@ -53,6 +53,8 @@ class Rights(TypedDict, total=False):
     publish_users: Sequence[str]
     numbers: bool
     revoke: bool
+    revoke_users: Sequence[str]
+    metrics: bool
     admin: bool
 
 

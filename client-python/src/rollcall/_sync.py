@@ -28,6 +28,7 @@ from ._types import (
     History,
     Member,
     MemberList,
+    PresencePage,
     Publication,
     ReactionForm,
     RollcallError,
@@ -264,6 +265,20 @@ class SyncRollcall:
         found = users(read_users(page["users"]))
         members = tuple(Member(it.username.removeprefix(f"{room}/"), it.addresses, room=room) for it in found)
         return MemberList(members, page["more"], page["revision"])
+
+    def get_presence(self, *, prefix: Name = "", after: Name | None = None, limit: int = 50) -> PresencePage:
+        """Lists the online users with a prefix, by default everyone. `after` is the previous page's last username."""
+        prefix = arguments.name("prefix", prefix)
+        after = arguments.optional_name("after", after)
+        try:
+            page = self._read("/v1/presence", "users", prefix=prefix, after=after, limit=limit)
+        except RollcallError as error:
+            # An older server ignores `prefix`, and asks for a room.
+            if error.field != "room":
+                raise
+            why = "the cluster cannot list users by prefix; upgrade all servers to 1.0.0 or later"
+            raise RollcallError("unknown_type", why) from None
+        return PresencePage(users(read_users(page["users"])), page["more"], page["revision"], page["cluster"])
 
     def get_user(self, username: Name) -> User | None:
         """Looks up a user, who is `None` if offline."""

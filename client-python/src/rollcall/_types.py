@@ -421,6 +421,19 @@ class MemberList:
     revision: int
 
 
+@dataclass(frozen=True)
+class PresencePage:
+    """A page of online users, sorted by name.
+
+    To keep a list current, apply the events of `cluster` after the `revision` of its first page.
+    """
+
+    users: tuple[User, ...]
+    more: bool
+    revision: int
+    cluster: str
+
+
 RoomEvent = Joined | Updated | Left | Said
 """An event of a room."""
 

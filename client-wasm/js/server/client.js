@@ -194,8 +194,20 @@ export class RollcallServer {
     const query = readPayload("getMembers", options, ["room", "after", "limit"]);
     if ("after" in query) query.after = `${query.room}/${toName("after", query.after)}`;
     /** @type {{ users: User[], more: boolean, revision: number }} */
-    const { users, ...page } = await this.#read("/v1/presence", "users", query);
-    return { members: users.map((user) => ({ name: nameIn(query.room, user.username), ...user })), ...page };
+    const { users, more, revision } = await this.#read("/v1/presence", "users", query);
+    return { members: users.map((user) => ({ name: nameIn(query.room, user.username), ...user })), more, revision };
+  }
+
+  /** @param {unknown} [options] */
+  async getPresence(options) {
+    const { prefix = "", ...page } = readPayload("getPresence", options, ["prefix", "after", "limit"]);
+    try {
+      return await this.#read("/v1/presence", "users", { prefix, ...page });
+    } catch (error) {
+      // An older server ignores `prefix`, and asks for a room.
+      if (/** @type {Failure} */ (error).field !== "room") throw error;
+      throw failure("unknown_type", "the cluster cannot list users by prefix; upgrade all servers to 1.0.0 or later");
+    }
   }
 
   /** @param {unknown} username */

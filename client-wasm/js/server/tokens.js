@@ -348,11 +348,12 @@ const ALGORITHMS = [
     parameters: { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" },
   },
 ];
-const FLAGS = ["numbers", "revoke", "admin"];
+const FLAGS = ["numbers", "revoke", "metrics", "admin"];
 const GROUP_FIELDS = ["rooms", "send", "edit", "react", "write"];
-const RIGHTS = [...GROUP_FIELDS, "room_groups", "register", "look_up", "watch", "publish", "publish_users", ...FLAGS];
+const PATTERNS = ["register", "look_up", "watch", "publish", "publish_users", "revoke_users"];
+const RIGHTS = [...GROUP_FIELDS, "room_groups", ...PATTERNS, ...FLAGS];
 /** The permissions whose absence can widen a token. */
-const DEFAULTED_RIGHTS = ["rooms", "room_groups", "register", "look_up", "watch", "numbers"];
+const DEFAULTED_RIGHTS = ["rooms", "room_groups", "register", "look_up", "watch", "numbers", "metrics"];
 /** Rate limits and idempotency keys belong to a subject. The slash keeps this one apart from ordinary user ids. */
 const OWN_SUBJECT = "rollcall/server";
 const OWN_RIGHTS = { publish: ["*"], publish_users: ["*"], watch: ["*"], look_up: ["*"], register: [], revoke: true };

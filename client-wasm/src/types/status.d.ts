@@ -102,6 +102,8 @@ export interface Welcome {
     publish_users?: string[];
     rooms?: string[];
     revoke?: boolean;
+    revoke_users?: string[];
+    metrics?: boolean;
     send?: string[];
     edit?: string[];
     react?: string[];

@@ -604,6 +604,8 @@ export type Rights = {
   edit?: string[];
   /** Usernames that the client may look up. */
   look_up: string[];
+  /** Whether the client may read `/metrics` without `admin`. */
+  metrics?: boolean;
   /** Whether the client may allocate sequence numbers. */
   numbers: boolean;
   /** Rooms that the client may publish to and delete messages from. */
@@ -616,6 +618,8 @@ export type Rights = {
   register: string[];
   /** Whether the client may revoke tokens. */
   revoke?: boolean;
+  /** Token subjects (users) that the client may revoke and block without `revoke`. */
+  revoke_users?: string[];
   /** Further rooms that the client may join and read, grouped by its permissions as a member. */
   room_groups?: RoomGroup[];
   /** Rooms that the client may join and read, as literal names. */

@@ -38,6 +38,10 @@ pub(super) struct Claimed {
     #[serde(deserialize_with = "null_as_empty")]
     revoke: Option<bool>,
     #[serde(deserialize_with = "null_as_empty")]
+    revoke_users: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
+    metrics: Option<bool>,
+    #[serde(deserialize_with = "null_as_empty")]
     send: Option<Vec<String>>,
     #[serde(deserialize_with = "null_as_empty")]
     edit: Option<Vec<String>>,
@@ -180,7 +184,10 @@ pub(crate) struct Permissions {
     /// Rooms that the token's holder may join and read, including those of `groups`. Nested rooms are not included.
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
     groups: Vec<RoomGroup>,
-    pub(crate) revoke: bool,
+    revoke: bool,
+    /// Patterns for the users (token subjects) that this token may revoke and block without `revoke`.
+    revoke_users: Vec<String>,
+    pub(crate) metrics: bool,
     /// Patterns for the rooms in which a member may send any message, whatever the rule's `members_send`.
     send: Vec<String>,
     /// Patterns for the rooms in which a member may change its own messages, whatever the rule's `members_edit`.
@@ -206,6 +213,9 @@ impl Permissions {
             rooms.get_or_insert_default().extend(groups.iter().flat_map(RoomGroup::rooms).cloned());
         }
         let omitted = [register.is_none(), look_up.is_none(), watch.is_none(), numbers.is_none()];
+        let metrics = claimed.metrics.unwrap_or_default();
+        // A scraper's token must not open every room where the defaults are permissive.
+        let has_defaults = rooms.is_none() && !metrics;
         let write = claimed.write.into_iter().flatten();
         let stated = Self {
             register: register.unwrap_or_default(),
@@ -216,6 +226,8 @@ impl Permissions {
             publish: claimed.publish.unwrap_or_default(),
             publish_users: claimed.publish_users.unwrap_or_default(),
             revoke: claimed.revoke.unwrap_or_default(),
+            revoke_users: claimed.revoke_users.unwrap_or_default(),
+            metrics,
             send: claimed.send.unwrap_or_default(),
             edit: claimed.edit.unwrap_or_default(),
             react: claimed.react,
@@ -223,7 +235,7 @@ impl Permissions {
             write: write.map(|(room, keys)| (room, keys.unwrap_or_default())).collect(),
             ignored: claimed.ignored,
             pattern_warning,
-            defaulted: omitted.map(|is_omitted| is_omitted && rooms.is_none()),
+            defaulted: omitted.map(|is_omitted| is_omitted && has_defaults),
             rooms,
         };
         stated.with_defaults(defaults)
@@ -272,6 +284,11 @@ impl Permissions {
     /// The room with this name, if the token's `rooms` permission lists it.
     pub(crate) fn room(&self, name: &str) -> Option<&RoomName> {
         self.rooms.as_ref()?.get(name)
+    }
+
+    /// Whether the token may revoke, block and unblock the subject `user`.
+    pub(crate) fn may_revoke(&self, subject: &str, user: &str) -> bool {
+        self.admin || self.revoke || matches_any(&self.revoke_users, subject, user)
     }
 
     /// Whether the `send` permission covers a room.
@@ -324,6 +341,8 @@ impl Permissions {
         .rooms(self.rooms.as_ref().map(ungrouped))
         .room_groups((!groups.is_empty()).then_some(groups))
         .revoke(self.revoke.then_some(true))
+        .revoke_users(if_any(&self.revoke_users))
+        .metrics(self.metrics.then_some(true))
         .send(if_any(&self.send))
         .edit(if_any(&self.edit))
         .react(self.react.clone())
@@ -399,13 +418,14 @@ mod tests {
             "watch",
             "publish",
             "publish_users",
+            "revoke_users",
             "rooms",
             "send",
             "edit",
             "react",
             "write",
         ];
-        let flags = ["numbers", "admin", "revoke"];
+        let flags = ["numbers", "admin", "revoke", "metrics"];
         let empty =
             lists.map(|it| (it, json!([]))).into_iter().chain(flags.map(|it| (it, json!(false))));
         for (name, nothing) in empty {

@@ -209,8 +209,9 @@ const INVALID_ENTRY: &str = "invalid entry. Expected keys, secret_file (or the v
     issuer, audience, client_id, subject_claim, rights_claim, rooms_claim, iat_backdated_s, allow_http_keys, \
     default_rights, public_rooms, or [auth.tokens]";
 const TOKEN_FORMAT: &str = "Expected \"<SHA-256>\" = { sub = \"ops\", rights = { watch = [\"*\"] } }. The rights \
-    are register, look_up, watch, publish, publish_users, send (lists of patterns), write (a table of such lists), \
-    rooms (names without a final slash), room_groups (a list of tables), and numbers, revoke, admin (booleans)";
+    are register, look_up, watch, publish, publish_users, revoke_users, send (lists of patterns), write (a table of \
+    such lists), rooms (names without a final slash), room_groups (a list of tables), and numbers, revoke, metrics, \
+    admin (booleans)";
 const PERMISSIVE: &str = "[auth] uses permissive default rights: a token that does not restrict them can join and \
     read every room; set default_rights = \"none\" for private rooms, or \"permissive\" to silence this warning";
 

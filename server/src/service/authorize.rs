@@ -53,10 +53,11 @@ pub(super) fn decide(service: &Service, link: &Link, request: &Request) -> Resul
 
 /// Checks and logs the permission to revoke a subject's tokens, which is not a WebSocket request.
 pub(super) fn check_revoke(service: &Service, link: &Link, subject: &Subject) -> Result<(), Error> {
-    if link.state().grant.as_ref().is_some_and(|it| it.rights.revoke || it.rights.admin) {
+    let is_allowed = |grant: &Grant| grant.rights.may_revoke(grant.name(), subject.as_str());
+    if link.state().grant.as_ref().is_some_and(is_allowed) {
         return Ok(());
     }
-    let error = forbidden("sub", subject.as_str(), "`revoke` or `admin`");
+    let error = forbidden("sub", subject.as_str(), "`revoke_users` for it, `revoke` or `admin`");
     Err(denied(service, link, "Revoke", None, error))
 }
 

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use rollcall_replica::archive::Archived;
 use rollcall_replica::{ClientInput, Database, ReadId, StoredMessage};
-use rollcall_shared::id::{RoomName, Username};
+use rollcall_shared::id::{Prefix, RoomName, Username};
 use rollcall_shared::wire::{
-    Error, GetMessages, GetRooms, GetState, Room, Rooms, Subscribe, page_size,
+    Error, Filter, GetMessages, GetRooms, GetState, Room, RoomPresence, Rooms, Subscribe, page_size,
 };
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -61,12 +61,41 @@ pub(super) enum Query {
     Members(GetMembers),
 }
 
-/// A page of a room's members.
+/// A page of online users.
 #[derive(Clone)]
 pub(crate) struct GetMembers {
-    pub(crate) room: RoomName,
+    pub(crate) of: Population,
     pub(crate) after: Option<Username>,
     pub(crate) limit: Option<u32>,
+}
+
+/// The users that [`GetMembers`] lists.
+#[derive(Clone)]
+pub(crate) enum Population {
+    Room(RoomName),
+    Prefix(Prefix),
+    All,
+}
+
+impl GetMembers {
+    /// The subscription whose permissions the page needs.
+    pub(super) fn filter(&self) -> Filter {
+        match &self.of {
+            Population::Room(room) => Filter::Room(room.clone()),
+            Population::Prefix(prefix) => Filter::Prefix(prefix.clone()),
+            Population::All => Filter::All,
+        }
+    }
+
+    fn read(&self, database: &Database) -> Result<RoomPresence, Error> {
+        let after = self.after.as_ref();
+        let limit = page_size(self.limit)?;
+        Ok(match &self.of {
+            Population::Room(room) => database.presence_page(room, after, limit),
+            Population::Prefix(prefix) => database.users_page(prefix.as_str(), after, limit),
+            Population::All => database.users_page("", after, limit),
+        })
+    }
 }
 
 enum Reader {
@@ -288,9 +317,9 @@ impl Read {
                 }
                 Ok(Response::State(state))
             }),
-            Query::Members(GetMembers { room, after, limit }) => page_size(limit).map(|limit| {
-                Response::Members(database.presence_page(&room, after.as_ref(), limit))
-            }),
+            Query::Members(page) => page
+                .read(database)
+                .map(|page| Response::Members(page.cluster(hub.service.backend.cluster().id))),
             Query::Subscribe(_) => Err(error_texts::unexpected()),
         };
         hub.service.respond(&link, ticket, result);
@@ -345,7 +374,7 @@ impl Query {
             Self::Users(names) => isolation.look_up("usernames", names),
             Self::Messages(page) => isolation.read_history(&page.target),
             Self::State(page) => isolation.read_room(&page.room, false),
-            Self::Members(page) => isolation.read_room(&page.room, true),
+            Self::Members(page) => isolation.subscribe(&page.filter(), false, true),
             Self::Rooms(page) => isolation.get_rooms(page),
             // A subscription's access to reserved names is checked later, when it starts.
             Self::Subscribe(_) => Ok(()),

@@ -201,10 +201,12 @@ fn rooms(known: &mut Known) -> Value {
 }
 
 fn presence(known: &mut Known) -> Value {
-    Operation::returning::<RoomPresence>(known, "getPresence", "List a room's members.")
-        .room()
+    let summary = "List a room's members, or the online users with a prefix.";
+    Operation::returning::<RoomPresence>(known, "getPresence", summary)
+        .query::<RoomName>("room", "The room. Specify either `room` or `prefix`.")
         .query::<Username>("after", "The last username of the previous page.")
         .limit()
+        .query::<String>("prefix", "A prefix of usernames. An empty one lists everyone.")
         .value
 }
 

@@ -105,6 +105,10 @@ objects! {
         pub react: Option<Vec<String>>,
         /// Further rooms that the client may join and read, grouped by its permissions as a member.
         pub room_groups: Option<Vec<RoomGroup>>,
+        /// Token subjects (users) that the client may revoke and block without `revoke`.
+        pub revoke_users: Option<Vec<String>>,
+        /// Whether the client may read `/metrics` without `admin`.
+        pub metrics: Option<bool>,
     }
 
     /// Rooms that a client may join and read, with the permissions that it has in each as a member.

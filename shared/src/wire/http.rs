@@ -44,15 +44,19 @@ objects! {
         pub by: Option<Username>,
     }
 
-    /// A page of a room's members.
+    /// A page of a room's members, or of the online users with a prefix.
     #[non_exhaustive]
     pub struct RoomPresence {
-        /// The room's members on this page, sorted by username.
+        /// The users on this page, sorted by username, each with all of its devices.
         pub users: Vec<User>,
-        /// Whether more members follow this page.
+        /// Whether more users follow this page.
         pub more: bool,
-        /// The revision at which this page of members was read.
+        /// The revision at which this page was read. To keep a list current, apply the events after the revision of
+        /// its first page.
         pub revision: Revision,
+        /// The id of the cluster incarnation that `revision` belongs to, as in a webhook request. Servers before 1.0.0
+        /// omit it.
+        pub cluster: Option<String>,
     }
 
     /// A request to revoke all tokens of one token subject (user).

@@ -144,6 +144,7 @@ test("each call needs its own field in the result", async () => {
     ["rooms", (client) => client.getRooms()],
     ["rooms", (client) => client.getCounts({ counts: [{ room: "a" }] })],
     ["users", (client) => client.getMembers({ room: "a" })],
+    ["users", (client) => client.getPresence()],
     ["users", (client) => client.getUser("ann")],
     ["revision", (client) => client.react({ ...target, by: "ann", key: "+" })],
     ["revision", (client) => client.editMessage({ ...target, data: 1 })],
@@ -161,6 +162,17 @@ test("each call needs its own field in the result", async () => {
     await assert.rejects(call(answering({ ...all, [field]: undefined })), /check the URL/, String(call));
   }
   await assert.rejects(answering({ revision: null }).deleteMessage(target), { code: "outcome_unknown" });
+});
+
+test("getPresence names the upgrade that an older server needs", async () => {
+  const { client } = scripted([refusal(400, "invalid_argument", { field: "room" })]);
+  await assert.rejects(client.getPresence(), { code: "unknown_type", message: /1\.0\.0/ });
+});
+
+test("a client with revoke_users blocks only those subjects", async () => {
+  const tenant = connect({ subject: "acme", rights: { revoke_users: ["acme:*"], metrics: false } });
+  assert.ok((await tenant.block("acme:eve")).expires_at_ms > 0);
+  await assert.rejects(tenant.block("other:eve"), { code: "forbidden" });
 });
 
 test("a caller's key makes a repeated call apply once, and only a call without one is unordered", async () => {

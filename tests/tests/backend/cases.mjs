@@ -64,6 +64,12 @@ export async function runCases({ name: room, server, lossy, closed, silent, secr
     (await api.getMembers({ room: "lobby", after: "ann" })).members.map((it) => it.name),
     ["bob"],
   );
+  const online = await api.getPresence({ prefix: "lobby/", limit: 1 });
+  equal(
+    [online.users[0].username, online.more, typeof online.cluster, online.revision > 0],
+    ["lobby/ann", true, "string", true],
+  );
+  equal((await api.getPresence({ after: "lobby/ann" })).users[0].username, "lobby/bob");
   equal([(await api.getUser("lobby/ann")).addresses.length, await api.getUser("lobby/eve?")], [1, undefined]);
 
   for (const signer of [{ secret }, ...keys]) {

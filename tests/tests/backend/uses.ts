@@ -38,7 +38,9 @@ export const agree: true[] = [] as unknown as [
   Same<Keys<Argument<"clearState">>, Keys<Api.ClearStateData["query"]>>,
   Same<Keys<Argument<"getMessages">> | "reaction_summary", Keys<Api.GetMessagesData["query"]>>,
   Same<Keys<Argument<"getRooms">>, Keys<Api.GetRoomsData["query"]>>,
-  Same<Keys<Argument<"getMembers">>, Keys<Api.GetPresenceData["query"]>>,
+  Same<Keys<Argument<"getMembers">> | "prefix", Keys<Api.GetPresenceData["query"]>>,
+  Same<Keys<Argument<"getPresence">> | "room", Keys<Api.GetPresenceData["query"]>>,
+  Same<keyof Result<"getPresence">, keyof Api.RoomPresence>,
   Same<Keys<Argument<"editMessage">> | "encoding", keyof Api.MessagePatch | "room" | "revision">,
 ];
 
@@ -61,7 +63,7 @@ export const ids: number[] = (await api.getMessages<Order>({ room: "a" })).messa
 await signToken({
   secret,
   subject: 7,
-  rights: { rooms: ["a"], send: ["a"], write: { a: ["votes/{sub}"] }, revoke: true },
+  rights: { rooms: ["a"], send: ["a"], write: { a: ["votes/{sub}"] }, revoke: true, revoke_users: ["a:*"] },
 });
 for (const event of (await verifyWebhook<Order>(request, { secret })).events) {
   if (event.type === "message") event.data.id satisfies number;

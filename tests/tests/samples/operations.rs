@@ -11,7 +11,8 @@ use crate::samples::{
 async fn monitoring_and_access_pages() {
     let cluster = Production::start().await;
     cluster.run_page("docs/operations/monitoring.md").await;
-    cluster.shell("echo $ROLLCALL_TOKEN > rollcall.token").await;
+    let scraper = cluster.token("prometheus", r#"{"metrics": true}"#).await;
+    cluster.shell(&format!("echo {scraper} > rollcall.token")).await;
     let documented =
         format!("global:\n  scrape_interval: 15s\n{}", sample("monitoring", "scrape_configs"));
     let packaged = include_str!("../../../packaging/prometheus/prometheus.yml");

@@ -8,6 +8,7 @@ mod export;
 mod matrix;
 mod members;
 mod muting;
+mod narrow;
 mod revocation;
 mod rooms;
 mod shares;

@@ -72,6 +72,34 @@ async fn rooms_members_and_sequence_numbers_are_served() {
 }
 
 #[tokio::test]
+async fn users_are_listed_by_prefix_with_the_cluster_and_revision() {
+    let server = Server::start();
+    let mut client = Client::new(&server).await;
+    let cluster = client.call("Hello", json!({})).await["cluster"].take();
+    for name in ["a/ann", "a/b/cy", "ab", "b/ann"] {
+        client.register(name, 1).await;
+    }
+    let last = client.call("ConnectUser", json!({ "username": "a/ann", "device": "phone" })).await;
+
+    for (query, names, more) in [
+        ("prefix=", json!(["a/ann", "a/b/cy", "ab", "b/ann"]), false),
+        ("prefix=a/", json!(["a/ann", "a/b/cy"]), false),
+        ("prefix=a&limit=2", json!(["a/ann", "a/b/cy"]), true),
+        ("prefix=a&limit=2&after=a/b/cy", json!(["ab"]), false),
+        ("prefix=b&after=a", json!(["b/ann"]), false),
+        ("prefix=c", json!([]), false),
+        ("room=a&prefix=", json!(["a/ann"]), false),
+    ] {
+        let page = get(&server, &format!("/v1/presence?{query}")).await.expect(200);
+        check_answer("RoomPresence", &page);
+        assert_eq!(json!([column(&page["users"], "username"), page["more"]]), json!([names, more]));
+        assert_eq!((&page["cluster"], revision(&page)), (&cluster, revision(&last)), "{query}");
+    }
+    let page = get(&server, "/v1/presence?prefix=&limit=1").await.expect(200);
+    assert_eq!(column(&page["users"][0]["addresses"], "device"), json!(["default", "phone"]));
+}
+
+#[tokio::test]
 async fn idempotency_key_applies_once_across_servers_and_a_failover() {
     let mut cluster = Cluster::start(3).await;
     for id in cluster.running() {
@@ -197,6 +225,10 @@ async fn a_bad_query_names_its_parameter() {
         ("GET /v1/messages?room=a&before=-1", "before"),
         ("GET /v1/rooms?limit=0", "limit"),
         ("GET /v1/presence?room=a&limit=1001", "limit"),
+        ("GET /v1/presence", "room"),
+        ("GET /v1/presence?room=", "room"),
+        ("GET /v1/presence?room=a&prefix=a", "room"),
+        ("GET /v1/presence?prefix=a%0A", "prefix"),
         ("DELETE /v1/messages/x?room=a", "revision"),
         ("POST /v1/sequence", "count"),
         ("GET /v1/events?room=a&prefix=b", "room"),

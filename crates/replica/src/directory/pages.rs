@@ -5,7 +5,7 @@ use rollcall_shared::json::Json;
 use rollcall_shared::limits;
 use rollcall_shared::wire::{self, Address};
 
-use super::{Database, Scope, StoredMessage};
+use super::{Database, Scope, StoredMessage, User};
 
 impl Database {
     /// The newest `limit` messages of a room or user below revision `before`, oldest first. `show`
@@ -66,7 +66,26 @@ impl Database {
         after: Option<&Username>,
         limit: usize,
     ) -> wire::RoomPresence {
-        let members = self.members(room, after).map(|(username, user)| {
+        self.page_of_users(self.members(room, after), limit)
+    }
+
+    /// Like [`Self::presence_page`], for the first `limit` of [`Database::visible`].
+    #[must_use]
+    pub fn users_page(
+        &self,
+        prefix: &str,
+        after: Option<&Username>,
+        limit: usize,
+    ) -> wire::RoomPresence {
+        self.page_of_users(self.visible(prefix, after), limit)
+    }
+
+    fn page_of_users<'a>(
+        &self,
+        users: impl Iterator<Item = (&'a Username, &'a User)>,
+        limit: usize,
+    ) -> wire::RoomPresence {
+        let users = users.map(|(username, user)| {
             let addresses = user.devices().iter().map(|(device, registration)| Address {
                 device: device.clone(),
                 presence: registration.presence.clone(),
@@ -74,7 +93,7 @@ impl Database {
             });
             wire::User { username: username.clone(), addresses: addresses.collect() }
         });
-        let (users, more) = take_page(members, limit);
+        let (users, more) = take_page(users, limit);
         wire::RoomPresence::new(users, more, self.revision())
     }
 

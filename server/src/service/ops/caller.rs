@@ -32,9 +32,10 @@ use crate::limits::writes::Group;
 use crate::logs::AUDIT;
 use crate::runtime::clock;
 use crate::service::archived::Waiter;
+use crate::service::authorize::narrow;
 use crate::service::link::{Link, Sink, Ticket};
 use crate::service::output::Response;
-use crate::service::reads::{GetMembers, Query};
+use crate::service::reads::{GetMembers, Population, Query};
 use crate::service::shard::Shard;
 use crate::service::url_choice::UrlChoice;
 use crate::service::{error_texts, login};
@@ -93,11 +94,23 @@ impl Caller {
         results::response(&shard.service, self.commit(shard, call).await?, Details::default())
     }
 
-    /// Reads one page of a room's members. The caller needs permission to subscribe to the room.
-    pub(crate) async fn members(&self, shard: &Shard, page: GetMembers) -> Result<Response, Error> {
-        let request = Request::Subscribe(Filter::Room(page.room.clone()).into());
+    /// Reads one page of online users. The caller needs permission to subscribe to them.
+    pub(crate) async fn members(
+        &self,
+        shard: &Shard,
+        mut page: GetMembers,
+    ) -> Result<Response, Error> {
+        let filter = page.filter();
+        let request = Request::Subscribe(filter.clone().into());
         let ticket = first_ticket(request.kind());
-        self.check(shard, |link| shard.admission.admit_read(link, &request, ticket.started))?;
+        let narrowed = self.check(shard, |link| {
+            shard.admission.admit_read(link, &request, ticket.started)?;
+            Ok::<_, Error>(link.state().grant.as_ref().and_then(|grant| narrow(grant, &filter)))
+        })?;
+        if let Some(Filter::Room(room)) = narrowed {
+            page.of = Population::Room(room);
+        }
+
         self.read(shard, |link| shard.read(link, ticket, Query::Members(page.clone()))).await
     }
 

@@ -121,16 +121,17 @@ pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Nex
 
 pub(super) async fn internal(exchange: Exchange, request: Request, next: Next) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
-    match operators::privilege(request.headers(), remote, service) {
+    let is_scrape = request.uri().path() == operators::METRICS;
+    let grant = match operators::privilege(request.headers(), remote, service) {
+        Privilege::Reader => return next.run(request).await,
+        Privilege::Operator(grant) => grant,
+        Privilege::Public(Ok(Some(grant))) if is_scrape && grant.rights.metrics => grant,
         Privilege::Public(login) => {
             return operators::unauthorized(&request, remote, service, login);
         }
-        Privilege::Reader => {}
-        Privilege::Operator(grant) => {
-            if let Err(error) = exchange.check_token(&grant).await {
-                return ApiError::from(error).into_response();
-            }
-        }
+    };
+    if let Err(error) = exchange.check_token(&grant).await {
+        return ApiError::from(error).into_response();
     }
     next.run(request).await
 }

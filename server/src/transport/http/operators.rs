@@ -64,11 +64,14 @@ pub(super) fn unauthorized(
     login: Result<Option<Grant>, Error>,
 ) -> Reply {
     let (path, headers) = (request.uri().path(), request.headers());
+    let needed = if path == METRICS { "`metrics` or `admin`" } else { "`admin`" };
     let advice = if is_known_host(headers, service) {
-        "operator access required: send `Authorization: Bearer …` with a token that has the `admin` \
-         permission, or with the server's operator key\n"
+        format!(
+            "operator access required: send `Authorization: Bearer …` with a token that has the {needed} \
+             permission, or with the server's operator key\n"
+        )
     } else {
-        "unknown host name: use the server's address, or add the name with --advertise\n"
+        "unknown host name: use the server's address, or add the name with --advertise\n".to_owned()
     };
     let mut reply = match login.as_ref().err().cloned().filter(login::is_expired_or_revoked) {
         Some(error) => ApiError::from(error).into_response(),
@@ -87,7 +90,7 @@ pub(super) fn unauthorized(
     if let Ok(grant) = login
         && (!is_local || headers.contains_key(AUTHORIZATION))
     {
-        let message = format!("{path} needs the operator key or a token that grants `admin`");
+        let message = format!("{path} needs the operator key or a token that grants {needed}");
         let (subject, error) =
             (grant.and_then(|it| it.subject), Error::new(ErrorCode::Forbidden, message));
         service.context.refusals.record(
@@ -161,6 +164,8 @@ pub(super) fn is_known_host(headers: &HeaderMap, service: &Service) -> bool {
     known.any(is_known)
 }
 
+/// The only operator path that the `metrics` permission opens.
+pub(super) const METRICS: &str = "/metrics";
 /// Domain suffixes that public DNS does not resolve. Kubernetes uses `.svc`.
 const LOCAL: [&str; 5] = [".local", ".internal", ".localhost", ".home.arpa", ".svc"];
 

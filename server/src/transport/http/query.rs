@@ -21,6 +21,11 @@ impl Query<'_> {
         }
     }
 
+    /// Whether the query has a parameter, even with an empty value.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.encoded(name).next().is_some()
+    }
+
     /// Refuses any parameter that is not one of `names` with a value.
     pub(super) fn allow_only(&self, names: &[&str]) -> Result<(), Error> {
         let is_known = |pair: &&str| {

@@ -1,8 +1,8 @@
-//! `/v1/rooms`, `/v1/presence` and `/v1/counts`: the occupied rooms, their members and their new messages.
+//! `/v1/rooms`, `/v1/presence` and `/v1/counts`: the occupied rooms, the online users and the new messages.
 
 use axum::body::Body;
 use hyper::{HeaderMap, Uri};
-use rollcall_shared::wire::{GetRooms, Request, page_size};
+use rollcall_shared::wire::{Error, GetRooms, Request, page_size};
 
 use super::body;
 use super::error::ApiError;
@@ -10,7 +10,7 @@ use super::exchange::{Api, ok};
 use super::query::Query;
 use crate::net::reply::Reply;
 use crate::protocol::json::bodies;
-use crate::service::reads::GetMembers;
+use crate::service::reads::{GetMembers, Population};
 
 pub(super) async fn list(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let query = Query(&uri);
@@ -30,10 +30,22 @@ pub(super) async fn count(api: Api, headers: HeaderMap, body: Body) -> Result<Re
 pub(super) async fn members(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let query = Query(&uri);
     let page = GetMembers {
-        room: query.required("room")?,
+        of: population(&query)?,
         after: query.name("after")?,
         limit: query.value("limit")?,
     };
     page_size(page.limit)?;
     ok(api.run(|caller, shard| caller.members(shard, page)).await?)
+}
+
+/// Listing everyone takes an explicit `prefix=`, so that a forgotten room is still an error.
+fn population(query: &Query<'_>) -> Result<Population, Error> {
+    let problem = match (query.name("room")?, query.name("prefix")?) {
+        (Some(room), None) => return Ok(Population::Room(room)),
+        (None, Some(prefix)) => return Ok(Population::Prefix(prefix)),
+        (None, None) if query.has("prefix") => return Ok(Population::All),
+        (None, None) => "room is missing; add it or prefix to the query, or prefix= for all users",
+        (Some(_), Some(_)) => "room and prefix exclude each other; remove one",
+    };
+    Err(Error::in_field("room", problem))
 }

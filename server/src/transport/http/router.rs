@@ -16,8 +16,8 @@ use super::destructive::{self, Scope};
 use super::exchange::Exchange;
 use super::{
     archive, backup, cors, drain, error, events, files, guards, handshake, members, messages,
-    monitoring, polling, pusher, pusher_console, pusher_socket, refusals, revocations, rooms,
-    sequence, state, survey, top, upgrade, users, webhooks, who,
+    monitoring, operators, polling, pusher, pusher_console, pusher_socket, refusals, revocations,
+    rooms, sequence, state, survey, top, upgrade, users, webhooks, who,
 };
 use crate::limits::handshakes::Lane;
 use crate::net::remote::Channel;
@@ -95,7 +95,7 @@ fn routes() -> Routes {
         .operator("/v1/erasures", destructive(Scope::ERASURE, post(super::erasures::create)))
         .operator("/webhooks/skip", destructive(Scope::SINGLE, post(webhooks::skip)))
         .internal("/archive", get(archive::status))
-        .internal("/metrics", get(monitoring::metrics))
+        .internal(operators::METRICS, get(monitoring::metrics))
         .internal("/top/rooms", get(top::rooms))
         .internal("/v1/state/rooms", get(state::largest_rooms))
         .public("/v1/status", get(monitoring::status))

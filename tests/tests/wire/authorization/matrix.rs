@@ -20,7 +20,7 @@ use super::{SECRET, STRICT, backend, log_in, member, revoke, send, sign, token};
 /// - `r`, `l`, `w`, `n`: the permissive default of the `register`, `look_up`, `watch` and `numbers` permissions
 /// - `R`, `W`: `register` and `watch` for all names
 /// - `P`: `publish` for `team`; `U`: `publish_users` for bob
-/// - `e`: `rooms` without `team`; `V`: `revoke`; `A`: `admin`; `O`: the operator key
+/// - `e`: `rooms` without `team`; `V`: `revoke`; `v`: `revoke_users` for `acme:*`; `A`: `admin`; `O`: the operator key
 ///
 /// `{since}` stands for a revision. A permitted request succeeds, unless it names something that does not exist.
 const REQUESTS: &[(&str, &str)] = &[
@@ -95,6 +95,10 @@ const REQUESTS: &[(&str, &str)] = &[
     ("l", "GET /v1/users/team2/bob"),
     ("mw", "GET /v1/presence?room=team"),
     ("w", "GET /v1/presence?room=scores/1"),
+    ("mw", "GET /v1/presence?prefix=team/"),
+    ("w", "GET /v1/presence?prefix=team/n"),
+    ("W", "GET /v1/presence?prefix=team"),
+    ("W", "GET /v1/presence?prefix="),
     ("mw", "GET /v1/messages?room=team"),
     ("mw", r#"POST /v1/counts {"counts": [{"room": "team"}]}"#),
     ("P", r#"POST /v1/reactions {"room": "team", "revision": 404, "by": "ann", "key": "+"}"#),
@@ -125,6 +129,9 @@ const REQUESTS: &[(&str, &str)] = &[
     ("VA", r#"POST /v1/revocations {"sub": "mallory"}"#),
     ("VA", r#"POST /v1/blocks {"sub": "mallory"}"#),
     ("VA", "DELETE /v1/blocks?sub=mallory"),
+    ("vVA", r#"POST /v1/revocations {"sub": "acme:eve"}"#),
+    ("vVA", r#"POST /v1/blocks {"sub": "acme:eve"}"#),
+    ("vVA", "DELETE /v1/blocks?sub=acme:eve"),
 ];
 
 #[test]
@@ -154,6 +161,7 @@ async fn permission_matrix_holds_with_permissive_defaults() {
         (Some("smn"), token("ann", &json!({ "rooms": ["team"], "numbers": true }))),
         (Some("se"), member("ann", &["*", "team*", "{sub}"])),
         (Some("se"), token("ann", &json!({ "rooms": null }))),
+        (Some("s"), token("ann", &json!({ "metrics": true }))),
         (None, String::new()),
     ];
     check(&server, &tokens).await;
@@ -177,6 +185,7 @@ async fn permission_matrix_holds_with_no_defaults_and_public_rooms() {
         (Some("psP"), token("ann", &json!({ "publish": ["team"] }))),
         (Some("psU"), token("ann", &json!({ "publish_users": ["b*"] }))),
         (Some("psV"), token("ann", &json!({ "revoke": true }))),
+        (Some("psv"), token("ann", &json!({ "revoke_users": ["acme:*"] }))),
         (Some("psA"), token("ann", &json!({ "admin": true }))),
         (Some("prlwnRWPUAO"), operator_key(&server).await),
         (None, revoked),

@@ -47,6 +47,7 @@ async fn expect_forbidden(server: &Server, client: &mut Client, headers: &str) {
         "GET /v1/messages?room=",
         "DELETE /v1/messages/1?room=",
         "GET /v1/presence?room=",
+        "GET /v1/presence?prefix=",
         "GET /v1/rooms?prefix=",
         "GET /v1/events?room=",
         "GET /v1/events?prefix=",
@@ -130,6 +131,11 @@ async fn wide_filters_room_lists_and_webhooks_omit_channels() {
         (json!({ "prefix": "$", "after": "$pusher/1" }), json!(["$pusher0"])),
     ] {
         assert_eq!(column(&root.call("GetRooms", page).await["rooms"], "room"), rooms);
+    }
+    for prefix in ["", "$pusher"] {
+        let request = format!("GET /v1/presence?prefix={prefix}");
+        let page = api::send(&server, &request, "Authorization: Bearer root\r\n", "").await;
+        assert_eq!(column(&page.expect(200)["users"], "username"), json!(visible));
     }
     assert_eq!(receiver.events_through(last).await.len(), 2);
 }
