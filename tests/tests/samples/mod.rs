@@ -13,6 +13,7 @@ mod quotes;
 mod readme;
 mod rust_client;
 mod transcript;
+mod who_is_online;
 
 use std::{os::unix::fs::symlink, path::Path};
 
@@ -33,6 +34,7 @@ const PAGES: &[&[&str]] = &[
     &["docs/quickstart.md"],
     &["docs/concepts.md"],
     &["docs/comparison.md"],
+    &["docs/guides/who-is-online.md"],
     &["docs/guides/chat.md"],
     &["docs/guides/shared-list.md"],
     &["docs/guides/webrtc-signaling.md"],
