@@ -1,8 +1,15 @@
 //! Tests of the example pages that the server embeds. Each runs in two browsers while the leader is killed.
 
+use std::{io, net::SocketAddr};
+
 use futures::join;
 use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::Server, wire::Client};
 use serde_json::{Value, json};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    sync::watch,
+};
 
 use crate::end_to_end::{accessibility::assert_accessible, navigation::Observer};
 
@@ -238,6 +245,50 @@ async fn cursors_follow_the_pointer_and_stay_out_of_history() {
     assert_only_connection_errors(&pages).await;
     ann.goto("about:blank").await;
     bob.wait_equal("no cursor after ann left", cursors, "").await;
+}
+
+#[tokio::test]
+async fn examples_explain_a_connection_timeout_and_join_later() {
+    let server = Server::with(&["--http-fallback=false", "--heartbeat-ms", "120000"]);
+    let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let origin = format!("http://{}", proxy.local_addr().expect("the socket is bound"));
+    let (unblock, is_blocked) = watch::channel(true);
+    let address = server.address();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = proxy.accept().await {
+            tokio::spawn(forward(client, address, is_blocked.clone()));
+        }
+    });
+
+    let open = async |name: &str| {
+        let url = format!("{origin}/examples/{name}.html");
+        let page = Browser::open(&format!("{name}-timeout"), &url).await;
+        let is_explained = "return document.body.innerText.includes('Still trying: ')";
+        page.wait_true("the explanation", is_explained).await;
+        page
+    };
+    let pages: [Browser; 2] = join!(open("list"), open("cursors")).into();
+
+    unblock.send_replace(false);
+    for page in &pages {
+        page.wait_equal("the join", &lines("#here, #error:not(:empty)"), "1 online").await;
+        let errors = page.console_errors().await;
+        assert!(!errors.iter().any(|error| error.contains("Uncaught")), "{errors:?}");
+    }
+}
+
+/// Forwards a connection, unless it is a WebSocket and those are blocked.
+async fn forward(
+    mut client: TcpStream,
+    server: SocketAddr,
+    is_blocked: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let mut start = [0; 7];
+    client.peek(&mut start).await?;
+    if start == *b"GET /ws" && *is_blocked.borrow() {
+        return Ok(());
+    }
+    copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await.map(drop)
 }
 
 #[tokio::test]
