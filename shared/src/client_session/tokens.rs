@@ -133,7 +133,11 @@ impl Session {
     #[must_use]
     pub fn reconnect_cause(&self) -> Option<&Error> {
         if self.primary.is_none() && self.lacks_token() {
-            return self.tokens.failure.as_ref().or(self.refusal.as_ref());
+            // The outage that outlasts a token usually makes the callback fail too. Reporting that signs users out.
+            let has_only_expired =
+                self.tokens.current.as_ref().is_some_and(|it| it.is_accepted && !it.is_refused);
+            let is_cause = |failure: &&Error| !has_only_expired || failure.reason.is_some();
+            return self.tokens.failure.as_ref().filter(is_cause).or(self.refusal.as_ref());
         }
         self.refusal.as_ref()
     }

@@ -73,6 +73,25 @@ fn a_due_token_reconnects_while_the_callback_fails_until_it_expires() {
 }
 
 #[test]
+fn a_failed_callback_is_the_reconnect_cause_only_at_first_and_after_a_refusal() {
+    let cause = |rig: &Rig| rig.session.reconnect_cause().map(|it| it.code.as_str().to_owned());
+    let reported = Some("unauthenticated".to_owned());
+    let mut first = Rig::with("ws://a", Token::Ask);
+    first.supply(Err("down"));
+    assert_eq!(cause(&first), reported);
+
+    let refused = crate::close::CloseCode::Unauthenticated.code();
+    for (close_code, expected) in [(1006, None), (refused, reported)] {
+        let mut rig = Rig::signed_in(r#","token_expires_in_ms":200000,"heartbeat_ms":300000"#);
+        rig.lose(1, close_code);
+        rig.advance(200_000);
+        rig.supply(Err("down"));
+        assert!(rig.session.pending_token().is_some());
+        assert_eq!(cause(&rig), expected, "{close_code}");
+    }
+}
+
+#[test]
 fn a_refused_refresh_falls_back_to_the_previous_token() {
     let mut rig = Rig::signed_in(HOUR);
     rig.lose(1, 1006);
