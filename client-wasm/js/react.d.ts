@@ -43,11 +43,12 @@ export function useRoom<Data = AppMessage, Value = AppValue, Given = PlainObject
 
 /**
  * Reads and writes one key of a room's state, and renders only when that entry, `status` or `error` changes. It shares
- * the subscription of a `useRoom` with `state` and otherwise equal options. Throws for a key outside `statePrefixes`.
+ * the subscription of a `useRoom` with `state` and otherwise equal options. Throws for a key that is `null` or outside
+ * `statePrefixes`, unless the room is `null`.
  */
 export function useRoomKey<Value = AppValue, Key extends StateKey<Value> = StateKey<Value>>(
   room: string | null | undefined,
-  key: Key,
+  key: Key | null | undefined,
   options?: KeyOptions,
 ): KeyState<ValueAt<Value, Key>>;
 
@@ -112,7 +113,7 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
 export type KeyOptions = Omit<RoomOptions, "meta" | "onMessage">;
 
 export interface KeyState<Value = AppValue> extends Pick<FeedState, "status" | "error" | "retry"> {
-  /** The entry with this client's pending writes applied. It is `undefined` if absent, and until connected. */
+  /** The entry with this member's pending writes applied. It is `undefined` if absent, and until connected. */
   value: Value | undefined;
   /** The revision of the confirmed entry, or 0 if it is absent. Pass it as `ifRevision`. */
   revision: number;
@@ -162,7 +163,7 @@ export interface FeedState<Data = AppMessage> {
   /** Like `room.delete`. */
   deleteMessage: Room<Data>["delete"];
   status: FeedStatus;
-  /** Why the last attempt or `meta` update failed. While `reconnecting`: the refusal or token failure, if any. */
+  /** Why the last attempt or `meta` update failed. While `reconnecting`: a refusal, or a later token failure. */
   error: RollcallError | null;
   /**
    * Starts again if `status` is `error`, and tries a new token after a refused one. `useFeed` and `useUnread` also add
@@ -180,9 +181,9 @@ type StateObject<Value> = AppTypes extends { state: infer Keys }
 export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedState<Data> {
   members: readonly Member[];
   /**
-   * The handle of `join`, or `null` until the room is joined and after an error. Without `as`, it is the handle of
-   * `listen`, which has no `send`, `update` and `name`. The hook leaves the room, so do not call `leave()` or iterate
-   * it.
+   * The handle of `join`, or `null` until the room is joined, while hidden and after an error. Without `as`, it is the
+   * handle of `listen`, which has no `send`, `update` and `name`. The hook leaves the room, so do not call `leave()` or
+   * iterate it.
    */
   handle: Room<Data, Value> | null;
   /** Like `room.send`. Waits for a join in progress, except with `store: false`. */
@@ -210,7 +211,7 @@ export interface RoomState<Data = AppMessage, Value = AppValue> extends FeedStat
   /** The room's entries by key. It is empty until connected, and without the option `state`. */
   state: StateObject<Value>;
   /**
-   * `state` with this client's pending writes applied. Bind inputs to it: it changes during `setState`, and rolls back
+   * `state` with this member's pending writes applied. Bind inputs to it: it changes during `setState`, and rolls back
    * if that fails.
    */
   optimisticState: StateObject<Value>;

@@ -34,7 +34,10 @@ export interface OfflineYjsOptions extends YjsHookOptions {
 export type OfflineYjsState = ({ doc: Doc; provider: YjsProvider | null } | { doc: null; provider: null }) &
   Omit<YjsState, "doc" | "provider">;
 
-/** `doc` and `provider` are `null` until the room is joined. After `retry()`, the same `doc` has a new `provider`. */
+/**
+ * `doc` and `provider` are `null` until the room is joined. After `retry()` or after the component was hidden, the same
+ * `doc` has a new `provider`.
+ */
 export type YjsState = ({ doc: Doc; provider: YjsProvider } | { doc: null; provider: null }) & {
   status: FeedStatus;
   /** Whether the cluster has stored every local edit. */

@@ -67,6 +67,12 @@ impl Watch {
         self.inbox.queue().gaps()
     }
 
+    /// Internal: whether the subscription is waiting to resume on a new connection.
+    #[wasm_bindgen(js_name = isResuming, skip_typescript)]
+    pub fn is_resuming(&self) -> bool {
+        self.driver.read(|core| !core.session.is_subscribed(self.id)).unwrap_or(true)
+    }
+
     /// Resolves to the next change.
     #[wasm_bindgen(skip_typescript)]
     pub fn next(&self) -> Promise {

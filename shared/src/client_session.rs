@@ -521,6 +521,13 @@ impl Session {
         self.watches.view(watch)
     }
 
+    /// Whether a server delivers a subscription's events. None does until it has resumed after a lost connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_subscribed(&self, watch: WatchId) -> bool {
+        self.watches.link_of(watch).is_some()
+    }
+
     /// Describes a subscription's latest snapshot, for initializing or updating its [`WatchQueue`]. Read it when the
     /// subscribe call is done, and at each [`Event::Resync`].
     #[must_use]

@@ -44,5 +44,12 @@ export function bindHandle(handle, assignable = []) {
  */
 export const unwrap = (handle) => Object(handle)[TARGET]?.() ?? handle;
 
+/** For the React hooks: the key of a state's `PendingCommits`. A client of an earlier release lacks it. */
+export const PENDING_COMMITS = Symbol.for("rollcall.pendingCommits");
+/** Likewise, the key of a message list's method that loads the range of an earlier list. */
+export const RESTORE = Symbol.for("rollcall.restore");
+/** Likewise, the key of a handle's getter for whether its subscription waits to resume on a new connection. */
+export const IS_RESUMING = Symbol.for("rollcall.isResuming");
+
 /** The handle may come from another bundle. */
 const TARGET = Symbol.for("rollcall.handle");

@@ -3,9 +3,11 @@
 // Imported by package name, so that Node.js (component tests) gets its own entry.
 import { Rollcall } from "rollcall-client";
 import { Feed, metaKey } from "./feed.js";
+import { nameOf } from "./source.js";
+import { Writes } from "./writes.js";
 
 /** @import { ConnectOptions, Meta } from "rollcall-client" */
-/** @import { Source } from "./feed.js" */
+/** @import { Source } from "./source.js" */
 /**
  * The `meta` option of a mounted hook.
  * @typedef {{ owner: object, feed: Feed, meta: Meta, json: string, isReleased: boolean }} Claim
@@ -14,6 +16,7 @@ import { Feed, metaKey } from "./feed.js";
 export class Connection {
   /** @type {Rollcall | null} */
   client = null;
+  writes = new Writes();
 
   #external;
   #options;
@@ -23,6 +26,14 @@ export class Connection {
   #feeds = new Map();
   /** @type {Set<() => void>} */
   #listeners = new Set();
+  /** @type {Map<string, Set<() => void>>} By feed, the functions that render its mounted hooks, hidden or not. */
+  #holders = new Map();
+  /** @type {Rollcall | undefined} The client whose user is followed. It outlasts `client` while hooks are hidden. */
+  #followed;
+  /** @type {unknown} The user of the last token. */
+  #tokenUser;
+  /** @type {{ tokenUser: unknown, subject: unknown } | undefined} The closed client's, until the next has connected. */
+  #lastLogin;
   /** @type {Claim[]} Oldest first. */
   #claims = [];
   /** Whether the last call of `getToken` returned no token. */
@@ -43,6 +54,8 @@ export class Connection {
     this.#options.getToken = async (/** @type {{ refresh: boolean }} */ request) => {
       const token = await getToken(request);
       this.#isSignedOut = !token;
+      this.#tokenUser = userOf(token);
+      if (this.#lastLogin && this.#lastLogin.tokenUser !== this.#tokenUser) this.#forgetLastLogin();
       return token;
     };
   }
@@ -79,15 +92,39 @@ export class Connection {
    * @param {Source} source
    */
   feed(key, source) {
-    const feed =
-      this.#feeds.get(key) ??
-      new Feed(
-        source,
-        () => this.#open(),
-        () => this.#feeds.delete(key),
-      );
+    const known = this.#feeds.get(key);
+    if (known) return known;
+
+    const onClose = () => {
+      this.#feeds.delete(key);
+      if (this.#feeds.size === 0 && !this.client) this.#follow(undefined);
+    };
+    const feed = new Feed(source, () => this.#open(), onClose, {
+      writes: this.writes,
+      isHeld: () => this.#holders.has(key),
+      onReset: () => this.#holders.get(key)?.forEach((render) => render()),
+      onForbidden: () => this.#dropRoom(source),
+    });
     this.#feeds.set(key, feed);
     return feed;
+  }
+
+  /**
+   * Makes these feeds pause instead of closing, until the returned function is called.
+   * @param {string[]} keys
+   * @param {() => void} render Called when a feed pauses or discards its values.
+   */
+  hold(keys, render) {
+    for (const key of keys) this.#holders.set(key, (this.#holders.get(key) ?? new Set()).add(render));
+    return () => {
+      for (const key of keys) {
+        const holders = this.#holders.get(key);
+        if (!holders?.delete(render) || holders.size > 0) continue;
+        this.#holders.delete(key);
+        // A hook whose list of rooms has changed holds the others again right after this.
+        queueMicrotask(() => this.find(key)?.isPaused && this.find(key)?.release());
+      }
+    };
   }
 
   /**
@@ -145,7 +182,7 @@ export class Connection {
       (client) => {
         if (this.#opening !== opening) return;
         this.client = client;
-        client.on("userchanged", this.#onUserChanged);
+        this.#follow(client);
         for (const listener of this.#listeners) listener();
       },
       (error) => {
@@ -163,22 +200,70 @@ export class Connection {
     return (this.#opening = opening);
   }
 
+  /** @param {Rollcall | undefined} client */
+  #follow(client) {
+    this.#followed?.off("userchanged", this.#onUserChanged);
+    this.#followed = client;
+    client?.on("userchanged", this.#onUserChanged);
+    if (!client || !this.#lastLogin) return;
+
+    const compare = () => {
+      client.off("welcome", compare);
+      if (client !== this.client) return;
+      if (this.#lastLogin && this.#lastLogin.subject !== client.welcome?.subject) this.#forgetLastLogin();
+      this.#lastLogin = undefined;
+    };
+    if (client.welcome) compare();
+    else client.on("welcome", compare);
+  }
+
   #onUserChanged = () => {
+    this.writes.clear();
     for (const feed of this.#feeds.values()) feed.changeUser();
   };
 
+  /** The user has changed while the provider was hidden. Its new client emits no `userchanged`. */
+  #forgetLastLogin() {
+    this.#lastLogin = undefined;
+    for (const feed of this.#feeds.values()) feed.failWaitingCalls();
+    this.#onUserChanged();
+  }
+
+  /** @param {Source} refused Hidden hooks with other options would be refused too. */
+  #dropRoom({ room, as }) {
+    if (room === undefined) return;
+    for (const feed of this.#feeds.values()) {
+      if (nameOf(feed.source.room) === nameOf(room) && nameOf(feed.source.as) === nameOf(as)) feed.dropKept();
+    }
+  }
+
   #close() {
     clearTimeout(this.#retryTimer);
-    this.client?.off("userchanged", this.#onUserChanged);
+    const welcome = this.client?.welcome;
+    if (welcome && !this.#external) this.#lastLogin ??= { tokenUser: this.#tokenUser, subject: welcome.subject };
     if (!this.#external) {
       this.#opening?.then(
         (client) => client.close(),
         () => {},
       );
     }
-    for (const feed of this.#feeds.values()) feed.close();
+    for (const feed of this.#feeds.values()) feed.release();
+    if (this.#feeds.size === 0) this.#follow(undefined);
     this.#opening = undefined;
     this.client = null;
+  }
+}
+
+/**
+ * Tells users apart before a server does, which can take as long as an outage. Any other token counts as its own user.
+ * @param {string | null | undefined} token
+ */
+function userOf(token) {
+  try {
+    const claims = String(token).split(".")[1].replace(/-/g, "+").replace(/_/g, "/");
+    return JSON.parse(atob(claims)).sub ?? token;
+  } catch {
+    return token || null;
   }
 }
 

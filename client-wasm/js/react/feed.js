@@ -1,62 +1,34 @@
 // One handle as an external store for React: immutable snapshots, shared by its subscribers.
+//
+// React ends the subscriptions of hidden components. A feed that only they use pauses: it leaves its room, and keeps its
+// last values until the next join has refreshed them.
 
-import { AMENDMENTS, amendList } from "../common/amendments.js";
 import { TEMPORARY_CODES, failure, invalid } from "../common/arguments.js";
-import { TOKEN_TOO_LARGE, TOKEN_UNAVAILABLE, lacksToken } from "../common/token_failures.js";
+import { RESTORE } from "../common/handle.js";
+import { TOKEN_UNAVAILABLE, lacksToken } from "../common/token_failures.js";
 import { findLoss } from "../common/values.js";
-import { withoutBacklog } from "../common/without_backlog.js";
-import { LostRooms, lossesOf } from "./lost_rooms.js";
-import { NO_STATE, StateCopy } from "./state_copy.js";
+import { lossesOf } from "./lost_rooms.js";
+import { RoomSet } from "./room_set.js";
+import { CONNECTING, IDLE, hasValues } from "./snapshot.js";
+import { openHandle } from "./source.js";
+import { NO_STATE } from "./state_copy.js";
+import { Writes } from "./writes.js";
 
-/** @import { MessageList, Meta, Rollcall, RollcallError, RollcallEvents, Room, RoomLoss } from "rollcall-client" */
-/** @import { RoomsFeed, Unread, UnreadCounts } from "rollcall-client" */
-/** @import { RoomMessage, RoomState } from "rollcall-client/react" */
-/** @import { StateSnapshot } from "./state_copy.js" */
-/**
- * Without `room` and `kind`: notifications. With `kind`, `options` are those of the call.
- * @typedef {{
- *   room?: string,
- *   user?: string,
- *   as?: string,
- *   history: number,
- *   device?: string,
- *   keepOnReload?: boolean,
- *   state?: boolean,
- *   statePrefixes?: readonly string[],
- *   reactions?: boolean | "summary",
- *   presence?: boolean,
- *   kind?: "feed" | "unread",
- *   options?: any,
- * }} Source
- */
-/**
- * @typedef {Pick<
- *   RoomState,
- *   "members" | "messages" | "status" | "error" | "truncated" | "handle" | "hasOlder" | "hasNewer"
- * > & { keys: StateSnapshot, counts: UnreadCounts, lost: Record<string, RollcallError> }} Snapshot
- */
+/** @import { MessageList, Meta, Rollcall, RollcallError, RollcallEvents, Room, Unread } from "rollcall-client" */
+/** @import { RoomMessage } from "rollcall-client/react" */
+/** @import { Snapshot } from "./snapshot.js" */
+/** @import { Registration, Source } from "./source.js" */
+/** @import { StateCopy } from "./state_copy.js" */
+/** @import { StateGroup } from "./state_group.js" */
 /**
  * With `key`, `onChange` is called only for that key, `status` and `error`.
  * @typedef {{ key?: string, onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber
  */
-/** @typedef {Parameters<Room["update"]>[0]} Registration */
-
-/** @type {Snapshot} */
-export const IDLE = {
-  members: [],
-  messages: [],
-  status: "idle",
-  error: null,
-  keys: NO_STATE,
-  truncated: false,
-  handle: null,
-  hasOlder: false,
-  hasNewer: false,
-  counts: toObject([]),
-  lost: toObject([]),
-};
-/** @type {Snapshot} */
-export const CONNECTING = { ...IDLE, status: "connecting" };
+/**
+ * What a feed needs of its provider. `isHeld` is whether a mounted hook, which may be hidden, still renders the feed.
+ * `onReset` renders those hooks again.
+ * @typedef {{ writes: Writes, isHeld: () => boolean, onReset: () => void, onForbidden: () => void }} Host
+ */
 
 /**
  * Makes metadata comparable by value. Invalid metadata differs from all valid metadata.
@@ -70,6 +42,7 @@ export class Feed {
   #source;
   #connect;
   #onClose;
+  #host;
   /** @type {Set<Subscriber>} */
   #subscribers = new Set();
   /** The next snapshot, apart from what is read from the handle. */
@@ -86,42 +59,66 @@ export class Feed {
   #handle;
   /** @type {MessageList | undefined} */
   #list;
-  /** @type {readonly string[]} The rooms that a source with `kind` wants. */
-  #rooms = [];
-  /** @type {readonly string[]} Those that the handle has been given. */
-  #syncedRooms = this.#rooms;
-  #lostRooms = new LostRooms(
-    () => this.#next,
-    (rooms) => this.#syncRooms(rooms),
-  );
+  /** The rooms of a source with `kind`. */
+  #rooms = new RoomSet({
+    read: () => this.#next,
+    set: (changes) => this.#set(changes),
+    report: (error) => this.#report(error),
+    retry: (work) => this.#retryIn("retry", MAX_RETRY_MS / 2, work),
+  });
   /** @type {Promise<Room>} */
   #attempt;
   /** The calls that wait for a join in progress. */
   #waiting = 0;
   #isOpening = false;
   #isClosed = false;
+  #isPaused = false;
+  /** Counts the pauses, each of which abandons the attempt in progress. */
+  #pauses = 0;
+  /** Counts the changes of user that the client cannot know of. */
+  #logins = 0;
+  /** @type {Snapshot | undefined} The values from before a pause. */
+  #kept;
+  /** Whether the handle has yet to load the messages of `#kept`. */
+  #isRestoring = false;
   /** The snapshot of the last notification. */
   #notified = CONNECTING;
-  #state = new StateCopy();
+  /** @type {StateGroup | undefined} */
+  #group;
+  /** @type {StateCopy | undefined} */
+  #state;
   /** @type {"none" | "published" | "deferred"} The writes of this task since React last read the snapshot. */
   #writes = "none";
-  /** @type {Partial<Record<"close" | "retry" | "publish", ReturnType<typeof setTimeout>>>} */
+  /** @type {Partial<Record<"close" | "retry" | "restore" | "publish", ReturnType<typeof setTimeout>>>} */
   #timers = {};
 
   /**
    * @param {Source} source
    * @param {() => Promise<Rollcall>} connect
    * @param {() => void} onClose
+   * @param {Host} host
    */
-  constructor(source, connect, onClose) {
+  constructor(source, connect, onClose, host = createHost()) {
     this.#source = source;
     this.#connect = connect;
     this.#onClose = onClose;
+    this.#host = host;
+    this.#group = source.state ? host.writes.groupOf(source.room, source.as) : undefined;
+    this.#state = this.#group?.createCopy(source.statePrefixes, {
+      onOutdated: () => this.#set({}),
+      onUpdate: () => this.#publishNow(),
+      onWrite: () => this.#publishWrite(),
+    });
+    if (this.#state?.update()) this.#takeSnapshot();
     this.#attempt = this.#start(MIN_RETRY_MS);
   }
 
   get source() {
     return this.#source;
+  }
+
+  get isPaused() {
+    return this.#isPaused;
   }
 
   /** Whether a call reaches the handle at once. */
@@ -138,26 +135,51 @@ export class Feed {
 
   /** @param {string} key */
   readKey(key) {
-    return { ...this.#state.read(key), status: this.snapshot.status, error: this.snapshot.error };
+    return { ...this.#state?.read(key), status: this.snapshot.status, error: this.snapshot.error };
   }
 
   /** @param {Subscriber} subscriber */
   subscribe(subscriber) {
     clearTimeout(this.#timers.close);
     this.#subscribers.add(subscriber);
-    const unwatch = subscriber.key === undefined ? undefined : this.#state.watch(subscriber.key, subscriber.onChange);
+    const unwatch = subscriber.key === undefined ? undefined : this.#state?.watch(subscriber.key, subscriber.onChange);
+    if (this.#isPaused) {
+      this.#isPaused = false;
+      this.#attempt = this.#start(MIN_RETRY_MS);
+    }
     return () => {
       unwatch?.();
       this.#subscribers.delete(subscriber);
       // The delay lets a remounted component take over the feed, or one with other options the registration.
-      if (this.#subscribers.size === 0 && !this.#isClosed) this.#timers.close = setTimeout(() => this.close());
+      if (this.#subscribers.size === 0 && !this.#isClosed) this.#timers.close = setTimeout(() => this.release());
     };
+  }
+
+  /** Leaves the room, and closes unless a hidden hook still renders the feed. */
+  release() {
+    if (!this.#host.isHeld()) return this.close();
+    if (this.#isPaused) return;
+
+    this.#publish();
+    this.#kept = hasValues(this.snapshot) ? { ...this.snapshot, handle: null } : undefined;
+    this.#isRestoring = true;
+    this.#isPaused = true;
+    this.#pauses++;
+
+    for (const timer of Object.values(this.#timers)) clearTimeout(timer);
+    this.#detach();
+    if (!this.#kept) this.#state?.clear();
+    this.#registration = {};
+    this.#metaOption = undefined;
+    this.#next = CONNECTING;
+    this.#publishReset();
   }
 
   close() {
     this.#isClosed = true;
     for (const timer of Object.values(this.#timers)) clearTimeout(timer);
     this.#detach();
+    if (this.#state) this.#group?.deleteCopy(this.#state);
     for (const event of CAUSE_EVENTS) this.#client?.off(event, this.#readCause);
     this.#onClose();
   }
@@ -168,20 +190,35 @@ export class Feed {
     this.#detach();
     this.#registration = this.#metaOption ? { meta: this.#metaOption.meta } : {};
     this.#next = CONNECTING;
-    this.#state.clear();
-    this.#publish();
+    this.#kept = undefined;
+    this.#state?.clear();
+    this.#publishReset();
     // The client fails a pending attempt if another user made it.
-    if (this.#isOpening) return;
+    if (this.#isOpening || this.#isPaused) return;
     clearTimeout(this.#timers.retry);
     this.#attempt = this.#start(MIN_RETRY_MS);
   }
 
+  /** Fails the calls that wait for the join, because they may be based on the previous user's values. */
+  failWaitingCalls() {
+    this.#logins++;
+  }
+
+  /** Discards the values from before a pause. */
+  dropKept() {
+    if (!this.#kept) return;
+    this.#kept = undefined;
+    if (this.#state?.phase !== "live") this.#state?.clear();
+    this.#publishReset();
+  }
+
   retry() {
+    if (this.#isPaused) return;
     // Ends the client's pause after a refused or missing token. Another refusal arrives as an event.
     if (this.#cause?.code === "unauthenticated") this.#client?.refreshToken().catch(() => {});
     // A hook that could not add a room is still connected.
-    if (this.#next.status !== "error") return void this.#syncRooms(this.#lostRooms.names());
-    this.#state.clear();
+    if (this.#next.status !== "error") return this.#rooms.retry();
+    this.#state?.clear();
     this.#set(CONNECTING);
     this.#attempt = this.#start(MIN_RETRY_MS);
   }
@@ -219,12 +256,16 @@ export class Feed {
    */
   async run(work) {
     if (this.#handle && this.isReady) return work(this.#handle);
+    const logins = this.#logins;
     let handle;
     this.#waiting++;
     try {
       handle = await this.#attempt;
     } finally {
       this.#waiting--;
+    }
+    if (logins !== this.#logins) {
+      throw Object.assign(failure("unauthenticated", "the signed-in user changed before the join"), { field: "sub" });
     }
     return work(handle);
   }
@@ -242,11 +283,7 @@ export class Feed {
 
   /** @param {readonly string[]} rooms */
   setRooms(rooms) {
-    if (JSON.stringify(rooms) === JSON.stringify(this.#rooms)) return;
-    const freesSpace = rooms.length < this.#rooms.length;
-    this.#rooms = rooms;
-    if (this.#next.status === "error") this.retry();
-    else this.#syncRooms(freesSpace ? this.#lostRooms.names(TOKEN_TOO_LARGE) : []);
+    if (this.#rooms.setWanted(rooms) && this.#next.status === "error") this.retry();
   }
 
   /**
@@ -271,8 +308,8 @@ export class Feed {
       (error) => error,
     );
     if (handle !== this.#handle || registration !== this.#registration) return;
-    if (error !== this.#next.error) this.#set({ error });
-    if (TEMPORARY_CODES.includes(error?.code)) this.#retryIn(MIN_RETRY_MS, () => this.#sendRegistration());
+    if (error !== this.#next.error) this.#report(error);
+    if (TEMPORARY_CODES.includes(error?.code)) this.#retryIn("retry", MIN_RETRY_MS, () => this.#sendRegistration());
   }
 
   #checkMember() {
@@ -284,41 +321,81 @@ export class Feed {
   /** @param {number} retryMs */
   #start(retryMs) {
     this.#isOpening = true;
-    const attempt = this.#open();
+    const pauses = this.#pauses;
+    const attempt = this.#open(() => this.#isClosed || pauses !== this.#pauses);
     attempt.catch((error) => {
+      if (error.code === "forbidden") this.#host.onForbidden();
+      if (isRefusal(error)) this.dropKept();
+      if (pauses !== this.#pauses) return;
+
       this.#isOpening = false;
       const awaitsToken = this.#source.kind !== undefined && error.reason === TOKEN_UNAVAILABLE;
       const isTemporary = awaitsToken || TEMPORARY_CODES.includes(error.code);
       if (!isTemporary || this.#client?.state === "closed") return this.#fail(error);
-      this.#set({ error });
-      this.#retryIn(retryMs, () => (this.#attempt = this.#start(Math.min(2 * retryMs, MAX_RETRY_MS))));
+      // A hook with values is reconnecting, for which an outage is no error.
+      this.#report(this.#kept && error.code !== "unauthenticated" ? null : error);
+      this.#retryIn("retry", retryMs, () => (this.#attempt = this.#start(Math.min(2 * retryMs, MAX_RETRY_MS))));
     });
     return attempt;
   }
 
-  async #open() {
+  /** @param {() => boolean} isAbandoned */
+  async #open(isAbandoned) {
     const client = await this.#connect();
-    if (client !== this.#client && !this.#isClosed) for (const event of CAUSE_EVENTS) client.on(event, this.#readCause);
-    this.#client = client;
-    this.#readCause();
+    if (!isAbandoned()) this.#setClient(client);
     const registration = this.#registration;
-    this.#syncedRooms = this.#rooms;
-    const handle = this.#isClosed ? undefined : await openHandle(client, this.#source, registration, this.#rooms);
-    if (!handle || this.#isClosed) {
+    const rooms = this.#rooms.wanted;
+    const handle = isAbandoned() ? undefined : await openHandle(client, this.#source, registration, rooms);
+    if (!handle || isAbandoned()) {
       await handle?.leave();
-      throw failure("closed", "the component was unmounted before it had joined the room");
+      throw failure("closed", "the component was unmounted or hidden before it had joined the room");
     }
+
     this.#isOpening = false;
     this.#handle = handle;
     client.on("state", this.#onState);
     if (this.#source.kind === "unread") this.#followCounts(/** @type {any} */ (handle));
-    else if (this.#source.kind === "feed") this.#followRooms(/** @type {any} */ (handle));
+    else if (this.#source.kind === "feed") this.#rooms.followMessages(/** @type {any} */ (handle));
     else this.#followList(handle);
+    if (this.#source.kind !== "unread") handle.on("message", (message) => this.#announce(message));
+    if (this.#state) this.#group?.attach(this.#state, handle, client);
     handle.on("error", (error) => (error.field === "sub" ? this.changeUser() : this.#fail(error)));
+
     this.#set({ status: "connected", error: null });
     if (registration !== this.#registration) this.#sendRegistration();
-    this.#syncRooms();
+    if (this.#source.kind) this.#rooms.attach(/** @type {any} */ (handle), rooms);
+    if (this.#kept) this.#restore(handle, this.#kept);
     return handle;
+  }
+
+  /** @param {Rollcall} client A provider that was hidden has a new one. */
+  #setClient(client) {
+    for (const event of client === this.#client ? [] : CAUSE_EVENTS) {
+      this.#client?.off(event, this.#readCause);
+      client.on(event, this.#readCause);
+    }
+    this.#client = client;
+    this.#readCause();
+  }
+
+  /**
+   * Loads the messages that the hooks showed before a pause.
+   * @param {Room} handle
+   * @param {Snapshot} kept
+   */
+  async #restore(handle, kept) {
+    const { kind, options } = this.#source;
+    try {
+      if (kind === "feed") await this.#rooms.restore(kept.messages, options.user, this.#client?.welcome?.subject);
+      else await Object(this.#list)[RESTORE]?.(kept);
+    } catch (error) {
+      if (handle === this.#handle && TEMPORARY_CODES.includes(Object(error).code)) {
+        return this.#retryIn("restore", MIN_RETRY_MS, () => this.#restore(handle, kept));
+      }
+    }
+    if (handle !== this.#handle) return;
+    this.#isRestoring = false;
+    this.#set({});
   }
 
   /** @param {RoomMessage} message */
@@ -343,29 +420,6 @@ export class Feed {
     list.onChange(copy);
     copy();
     for (const type of /** @type {const} */ (["joined", "updated", "left"])) handle.on(type, () => this.#set({}));
-    handle.on("message", (message) => this.#announce(message));
-    if (!this.#source.state) return;
-    this.#state.attach(handle.state);
-    handle.state.optimistic.onChange(({ keys, cause }) => {
-      if (handle !== this.#handle) return;
-      this.#state.outdate(keys);
-      if (cause === "write") this.#publishWrite();
-      else this.#set({});
-    });
-  }
-
-  /** @param {RoomsFeed<any, any, RoomLoss>} handle */
-  #followRooms(handle) {
-    handle.on("message", (message) => {
-      if (message.store !== false) this.#set({ messages: [...this.#next.messages.slice(1 - MAX_MESSAGES), message] });
-      this.#announce(message);
-    });
-    for (const type of AMENDMENTS) {
-      handle.on(/** @type {"deleted"} */ (type), (event) =>
-        this.#set({ messages: amendList(this.#next.messages, event) }),
-      );
-    }
-    handle.on("lost", ({ room, error }) => this.#dropRooms([room], [[room, error]]));
   }
 
   /** @param {Unread} handle */
@@ -375,67 +429,12 @@ export class Feed {
   }
 
   /**
-   * @param {readonly string[]} rooms
-   * @param {[string, RollcallError][]} losses
-   */
-  #dropRooms(rooms, losses = []) {
-    const messages = this.#next.messages.filter((message) => !rooms.includes(Object(message).room));
-    this.#set({
-      messages,
-      lost: toObject([...Object.entries(this.#next.lost).filter(([room]) => !rooms.includes(room)), ...losses]),
-    });
-  }
-
-  /**
-   * Removes the errors of the rooms that are live again, or no longer wanted.
-   * @param {readonly string[]} live
-   */
-  #clearLosses(live) {
-    const losses = Object.entries(this.#next.lost);
-    const kept = losses.filter(([room]) => this.#rooms.includes(room) && !live.includes(room));
-    if (kept.length < losses.length) this.#set({ lost: toObject(kept) });
-  }
-
-  /**
-   * Makes the handle's rooms those of the last render.
-   * @param {string[]} retried The lost rooms to add again.
-   */
-  async #syncRooms(retried = []) {
-    const handle = /** @type {Unread | undefined} */ (/** @type {unknown} */ (this.#handle));
-    const rooms = this.#rooms;
-    if (!handle || (rooms === this.#syncedRooms && retried.length === 0)) return;
-    const before = new Set(this.#syncedRooms);
-    const after = new Set(rooms);
-    const removed = [...before].filter((room) => !after.has(room));
-    const added = rooms.filter((room) => !before.has(room) || retried.includes(room));
-    this.#syncedRooms = rooms;
-    const isCurrent = () => Object.is(handle, this.#handle);
-    try {
-      await Promise.all([
-        handle.remove(removed).then(() => isCurrent() && removed.length > 0 && this.#dropRooms(removed)),
-        handle.add(added),
-      ]);
-      if (isCurrent()) this.#clearLosses(handle.rooms);
-      // An overlapping change may have failed.
-      const synced = new Set(this.#syncedRooms);
-      if (isCurrent() && this.#next.error && this.#rooms.every((room) => synced.has(room))) this.#set({ error: null });
-    } catch (thrown) {
-      const error = /** @type {RollcallError} */ (thrown);
-      if (!isCurrent()) return;
-      // The other rooms stay live, and the next attempt adds these again.
-      this.#syncedRooms = this.#syncedRooms.filter((room) => !added.includes(room));
-      this.#set({ error });
-      if (TEMPORARY_CODES.includes(error.code)) this.#retryIn(MAX_RETRY_MS / 2, () => this.#syncRooms());
-    }
-  }
-
-  /**
    * React resets a controlled input, and with it the caret, unless its value changes during the input event. So the
    * first write is published at once. That schedules a render, whose `read` includes the task's later writes.
    */
   #publishWrite() {
     if (this.#writes === "none") {
-      this.#publish();
+      this.#show();
       this.#writes = "published";
       queueMicrotask(() => {
         this.read();
@@ -443,13 +442,15 @@ export class Feed {
       });
     } else {
       this.#writes = "deferred";
-      for (const onChange of this.#state.update()) onChange();
+      for (const onChange of this.#state?.takeWatchers() ?? []) onChange();
     }
   }
 
   #readCause = () => {
     // The application's own client may be of an earlier release.
     const cause = Object(this.#client).reconnectCause?.();
+    // A new token usually replaces an expired one at once.
+    if (cause?.code === "unauthenticated" && isRefusal(cause) && cause.field !== "exp") this.dropKept();
     if (cause?.message === this.#cause?.message) return;
     this.#cause = cause;
     this.#set({});
@@ -471,28 +472,43 @@ export class Feed {
     }
   };
 
+  /** @param {RollcallError | null} error The failure of a call that is not final. */
+  #report(error) {
+    const client = Object(this.#client);
+    this.#readCause();
+    // The client has no cause if `getToken` fails only during an outage.
+    const isOutage = client.welcome && client.state !== "connected" && client.reconnectCause && !this.#cause;
+    const isTokenFailure = error?.code === "unauthenticated" && !isRefusal(error);
+    this.#set({ error: isOutage && isTokenFailure ? null : error });
+  }
+
   /** @param {RollcallError} error */
   #fail(error) {
     this.#detach();
-    this.#set({ status: "error", error });
+    this.#next = { ...this.#next, status: "error", error };
+    this.dropKept();
+    this.#state?.end();
+    this.#set({});
   }
 
   #detach() {
-    this.#lostRooms.cancel();
+    clearTimeout(this.#timers.restore);
+    this.#rooms.detach();
     this.#client?.off("state", this.#onState);
     this.#list?.close();
-    this.#state.detach();
+    if (this.#state) this.#group?.detach(this.#state);
     this.#handle?.leave().catch(() => {}); // The session repeats a leave that failed.
     this.#handle = undefined;
   }
 
   /**
+   * @param {"retry" | "restore"} timer
    * @param {number} ms
    * @param {() => void} work
    */
-  #retryIn(ms, work) {
-    clearTimeout(this.#timers.retry);
-    if (!this.#isClosed) this.#timers.retry = setTimeout(work, ms * (0.5 + Math.random()));
+  #retryIn(timer, ms, work) {
+    clearTimeout(this.#timers[timer]);
+    if (!this.#isClosed) this.#timers[timer] = setTimeout(work, ms * (0.5 + Math.random()));
   }
 
   /**
@@ -506,10 +522,25 @@ export class Feed {
   }
 
   #publish() {
+    this.#group?.update(this.#state);
+    this.#publishNow();
+  }
+
+  /** Also reaches the hidden hooks, which have no subscription. */
+  #publishReset() {
+    this.#publish();
+    this.#host.onReset();
+  }
+
+  #publishNow() {
     clearTimeout(this.#timers.publish);
     this.#timers.publish = undefined;
-    if (this.#handle) this.#lostRooms.schedule();
-    const watchers = this.#state.update();
+    this.#rooms.scheduleLost();
+    this.#show();
+  }
+
+  #show() {
+    const watchers = this.#state?.takeWatchers() ?? [];
     this.#takeSnapshot();
     this.#writes = "none";
     this.#notify();
@@ -517,14 +548,22 @@ export class Feed {
   }
 
   #takeSnapshot() {
+    const awaitsState = this.#state?.phase === "waiting" && this.#next.status !== "error";
+    if (!this.#isRestoring && !awaitsState) this.#kept = undefined;
+
     const cause = this.#next.status === "error" ? undefined : this.#cause;
-    this.snapshot = {
+    const error = cause ?? this.#next.error ?? lossesOf(this.#next).find(({ error }) => lacksToken(error))?.error;
+    const current = {
       ...this.#next,
-      error: cause ?? this.#next.error ?? lossesOf(this.#next).find(({ error }) => lacksToken(error))?.error ?? null,
       members: this.#handle?.members ?? IDLE.members,
       truncated: this.#handle?.truncated ?? false,
       handle: this.#handle ?? null,
-      keys: this.#state.snapshot(),
+    };
+    this.snapshot = {
+      ...(this.#kept ?? current),
+      ...((this.#kept || awaitsState) && { status: this.#kept ? "reconnecting" : "connecting", handle: null }),
+      error: error ?? null,
+      keys: this.#state?.snapshot() ?? NO_STATE,
     };
   }
 
@@ -538,48 +577,15 @@ export class Feed {
 }
 
 /**
- * The object has no prototype, because users choose the keys.
- * @template Value
- * @param {[string, Value][]} entries
- * @returns {Record<string, Value>}
+ * Whether a server has refused the request. Only a server's `unauthenticated` names a field.
+ * @param {RollcallError} error
  */
-export function toObject(entries) {
-  return Object.setPrototypeOf(Object.fromEntries(entries), null);
-}
+const isRefusal = ({ code, field }) =>
+  code === "unauthenticated" ? field !== undefined : code !== "closed" && !TEMPORARY_CODES.includes(code);
 
-/**
- * Read-only handles lack `send` and `update`, which the feed calls only with `as`.
- * @param {Rollcall} client
- * @param {Source} source
- * @param {Registration} registration
- * @param {readonly string[]} rooms
- * @returns {Promise<Room>}
- */
-function openHandle(
-  client,
-  { room, user, as, history, device, keepOnReload, kind, options, ...following },
-  registration,
-  rooms,
-) {
-  if (kind) {
-    return /** @type {Promise<any>} */ (
-      kind === "unread"
-        ? client.unread(rooms, options)
-        : client.listen(rooms, withoutBacklog({ ...options, partial: true }))
-    );
-  }
-  if (room !== undefined && as !== undefined) {
-    const settings = { ...following, ...registration, as, history, device, keepOnReload, exact: true };
-    return client.join(room, withoutBacklog(settings));
-  }
-  return /** @type {Promise<Room>} */ (
-    room === undefined
-      ? client.notifications(withoutBacklog({ history, user }))
-      : client.listen(room, withoutBacklog({ ...following, history }))
-  );
-}
+/** @returns {Host} The host of a feed that no hook holds. */
+const createHost = () => ({ writes: new Writes(), isHeld: () => false, onReset() {}, onForbidden() {} });
 
 const CAUSE_EVENTS = /** @type {const} */ (["state", "error"]);
 const MIN_RETRY_MS = 500;
 const MAX_RETRY_MS = 5000;
-const MAX_MESSAGES = 1000;

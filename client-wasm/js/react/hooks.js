@@ -9,21 +9,23 @@ import {
   useId,
   useInsertionEffect,
   useMemo,
+  useReducer,
   useRef,
   useSyncExternalStore,
 } from "react";
 import { readOptions, requestToken, toName, toNames } from "../common/arguments.js";
 import { Connection } from "./connection.js";
 import { Context, toKey, useConnection } from "./context.js";
-import { CONNECTING, IDLE, metaKey, toObject } from "./feed.js";
+import { metaKey } from "./feed.js";
 import { createKeyStore } from "./key.js";
 import { RoomResults, followedKeys, runOnFeed } from "./room.js";
+import { CONNECTING, IDLE, toObject } from "./snapshot.js";
 
 /** @import { FeedState, MultiRoomOptions, MultiRoomState, NotificationOptions } from "rollcall-client/react" */
 /** @import { RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
 /** @import { KeyOptions, KeyState, UnreadState } from "rollcall-client/react" */
 /** @import { Unread, UnreadOptions } from "rollcall-client" */
-/** @import { Source } from "./feed.js" */
+/** @import { Source } from "./source.js" */
 /**
  * What a hook wants of one room.
  * @typedef {{
@@ -72,14 +74,16 @@ export function useRoom(room, options) {
 
 /**
  * @param {string | null | undefined} room
- * @param {string} key
+ * @param {string | null | undefined} key
  * @param {KeyOptions} [options]
  * @returns {KeyState}
  */
 export function useRoomKey(room, key, options) {
   const connection = useConnection();
   const wanted = readRoom("useRoomKey", room, { ...readOptions("useRoomKey", options, SOURCE_OPTIONS), state: true });
-  const name = followedKeys(wanted.source?.statePrefixes)?.toKey(key) ?? toName("key", key);
+  // Without a room, the key is often unknown too.
+  const name = wanted.source ? (followedKeys(wanted.source.statePrefixes)?.toKey(key) ?? toName("key", key)) : "";
+  useHold(connection, [wanted.key]);
   const store = useMemo(() => createKeyStore(connection, wanted, name), [connection, wanted.key, name]);
   return useSyncExternalStore(store.subscribe, store.read, store.initial);
 }
@@ -159,7 +163,7 @@ function useRoomStates(wanted) {
   return useMemo(
     () =>
       wanted.map(({ key, source }, at) => {
-        const results = known.get(key) ?? new RoomResults(() => connection.find(key), source?.statePrefixes);
+        const results = known.get(key) ?? new RoomResults(connection, key, source);
         known.set(key, results);
         return results.of(snapshots[at]);
       }),
@@ -255,6 +259,8 @@ function useChangingRooms(kind, rooms, options, onMessage) {
 function useFeeds(wanted) {
   const connection = useConnection();
   const latest = useLatest({ connection, wanted });
+  const keys = wanted.map(({ key }) => key);
+  useHold(connection, keys);
   const store = useMemo(() => {
     const initial = wanted.map(({ source }) => (source ? CONNECTING : IDLE));
     let snapshots = initial;
@@ -279,8 +285,19 @@ function useFeeds(wanted) {
         return snapshots;
       },
     };
-  }, [connection, toKey(wanted.map(({ key }) => key))]);
+  }, [connection, toKey(keys)]);
   return useSyncExternalStore(store.subscribe, store.read, store.initial);
+}
+
+/**
+ * Keeps the values of feeds while the component is mounted. `<Activity>` ends all effects of a hidden component, except
+ * the insertion effects.
+ * @param {Connection} connection
+ * @param {string[]} keys
+ */
+function useHold(connection, keys) {
+  const [, render] = useReducer((count) => count + 1, 0);
+  useInsertionEffect(() => connection.hold(keys, render), [connection, toKey(keys)]);
 }
 
 /**

@@ -1,11 +1,11 @@
 // What `useRoomKey` returns: one key of a feed's state, as an external store that ignores the other keys.
 
-import { CONNECTING, IDLE } from "./feed.js";
 import { createActions } from "./room.js";
+import { CONNECTING, IDLE } from "./snapshot.js";
 
 /** @import { KeyState } from "rollcall-client/react" */
 /** @import { Connection } from "./connection.js" */
-/** @import { Source } from "./feed.js" */
+/** @import { Source } from "./source.js" */
 
 /**
  * @param {Connection} connection
@@ -14,7 +14,7 @@ import { createActions } from "./room.js";
  */
 export function createKeyStore(connection, { source, key: feedKey }, key) {
   const find = () => connection.find(feedKey);
-  const { setState, retry } = createActions(find);
+  const { setState, retry } = createActions(connection, feedKey, source);
   const { status, error } = source ? CONNECTING : IDLE;
   /** @type {KeyState} */
   const initial = {
@@ -34,8 +34,8 @@ export function createKeyStore(connection, { source, key: feedKey }, key) {
       return connection.feed(feedKey, source).subscribe({ key, onChange, onMessage() {} });
     },
     read() {
-      const next = find()?.readKey(key) ?? initial;
-      if (FIELDS.some((field) => next[field] !== result[field])) result = { ...initial, ...next };
+      const next = { ...initial, ...find()?.readKey(key) };
+      if (FIELDS.some((field) => next[field] !== result[field])) result = next;
       return result;
     },
   };

@@ -3,7 +3,7 @@
 import { TOKEN_UNAVAILABLE } from "../common/token_failures.js";
 
 /** @import { RollcallError } from "rollcall-client" */
-/** @import { Snapshot } from "./feed.js" */
+/** @import { Snapshot } from "./snapshot.js" */
 
 /**
  * @param {Snapshot} snapshot

@@ -3,9 +3,12 @@
 import { failure } from "../common/arguments.js";
 import { FollowedKeys } from "../common/state_prefixes.js";
 
-/** @import { MessageList, Room } from "rollcall-client" */
+/** @import { MessageList, Room, SharedState } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
-/** @import { Feed, Snapshot } from "./feed.js" */
+/** @import { Connection } from "./connection.js" */
+/** @import { Feed } from "./feed.js" */
+/** @import { Snapshot } from "./snapshot.js" */
+/** @import { Source } from "./source.js" */
 
 export class RoomResults {
   #actions;
@@ -14,12 +17,13 @@ export class RoomResults {
   #last;
 
   /**
-   * @param {() => Feed | undefined} find
-   * @param {unknown} prefixes
+   * @param {Connection} connection
+   * @param {string} key
+   * @param {Source | null} source
    */
-  constructor(find, prefixes) {
-    this.#followed = followedKeys(prefixes);
-    this.#actions = createActions(find);
+  constructor(connection, key, source) {
+    this.#followed = followedKeys(source?.statePrefixes);
+    this.#actions = createActions(connection, key, source);
   }
 
   /** @param {Snapshot} snapshot */
@@ -62,10 +66,10 @@ export async function runOnFeed(find, work) {
   // A child's effect runs before its parent has subscribed.
   if (!find()?.isReady) await undefined;
   const feed = find();
-  if (!feed) {
+  if (!feed || feed.isPaused) {
     throw failure(
       "not_owner",
-      "the hook is not in this room: the room is null or has changed, or the component was unmounted",
+      "the hook is not in this room: the room is null or has changed, or the component was unmounted or hidden",
     );
   }
   return work(feed);
@@ -73,16 +77,24 @@ export async function runOnFeed(find, work) {
 
 /**
  * All functions reach the handle by the same path, so that the server applies their writes in the order of the calls.
- * @param {() => Feed | undefined} find
+ * @param {Connection} connection
+ * @param {string} feedKey
+ * @param {Source | null} source
  * @returns {Omit<RoomState, keyof Snapshot | "state" | "revisionOf" | "optimisticState" | "pendingKeys">}
  */
-export function createActions(find) {
+export function createActions(connection, feedKey, source) {
+  const find = () => connection.find(feedKey);
   /** @type {(work: (feed: Feed) => Promise<any>) => Promise<any>} */
   const withFeed = (work) => runOnFeed(find, work);
   /** @type {(work: (list: MessageList) => Promise<any>) => Promise<any>} */
   const withList = (work) => withFeed((feed) => feed.load(work));
   /** @type {(work: (handle: Room) => Promise<any>) => Promise<any>} */
   const withHandle = (work) => withFeed((feed) => feed.run(work));
+  /** @type {(changes: any, work: (state: SharedState<any>) => Promise<any>) => Promise<any>} */
+  const withState = (changes, work) =>
+    source?.state
+      ? connection.writes.write(source, { changes, work, mustWait: !find()?.isReady }, withHandle)
+      : withHandle(({ state }) => work(state));
   return {
     retry: () => find()?.retry(),
     send: (data, options) => withFeed((feed) => feed.send(data, options)),
@@ -97,16 +109,18 @@ export function createActions(find) {
     loadNewest: (limit) => withList((list) => list.loadNewest(toLimit(limit))),
     openAt: (revision, limit) => withList((list) => list.openAt(revision, limit)),
     setState(key, value, options) {
-      if (value !== undefined) return withHandle(({ state }) => state.set(key, value, options));
+      if (value !== undefined) return withState([{ key, set: value }], (state) => state.set(key, value, options));
       // A deletion ignores the lifetime, so that one options object can serve both cases.
       const others = { ...options };
       delete others.ttl_s;
       delete others.ephemeral;
-      return withHandle(({ state }) => state.delete(key, others));
+      return withState([{ key, delete: true }], (state) => state.delete(key, others));
     },
-    appendState: (key, text, options) => withHandle(({ state }) => state.append(key, text, options)),
-    incrementState: (key, by, options) => withHandle(({ state }) => state.increment(key, by, options)),
-    commit: (commit) => withHandle(({ state }) => state.commit(commit)),
+    appendState: (key, text, options) =>
+      withState([{ key, append: text }], (state) => state.append(key, text, options)),
+    incrementState: (key, by = 1, options) =>
+      withState([{ key, increment: by }], (state) => state.increment(key, by, options)),
+    commit: (commit) => withState(commit?.changes, (state) => state.commit(commit)),
   };
 }
 

@@ -1,9 +1,12 @@
 // The room state that React renders. It follows a handle key by key, and copies all keys only if they are read.
+// Its `StateGroup` decides when it does so.
 
+import { apply, isSame } from "../common/changes.js";
 import { compareCodePoints } from "../common/values.js";
 
 /** @import { SharedState } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
+/** @import { Write } from "./writes.js" */
 /** @typedef {{ key: string, value: any, revision: number }} Entry */
 /**
  * An immutable state, which all components share. `overlay` adds the pending writes to `state`. Each of the two builds
@@ -14,47 +17,118 @@ import { compareCodePoints } from "../common/values.js";
  *   overlay: () => RoomState["state"],
  * }} StateSnapshot
  */
+/**
+ * `writes` has the member's unanswered writes by key, and `findLive` a live copy that follows a key.
+ * @typedef {{ writes: ReadonlyMap<string, Write[]>, findLive: (key: string) => StateCopy | undefined }} Peers
+ */
 
 export class StateCopy {
+  /** @type {"waiting" | "live" | "ended"} Only a live copy reads its source, and an ended one shows no writes. */
+  phase = "waiting";
   /** @type {SharedState<any> | undefined} */
-  #source;
+  source;
+  /** @type {Set<string>} The keys that the next `update` reads again. */
+  outdated = new Set();
+
+  #peers;
   /** @type {Entry[]} The confirmed entries, sorted by key. */
   #entries = [];
   /** @type {Map<string, any>} The optimistic value of each key with pending writes. */
   #pending = new Map();
-  /** @type {Set<string>} The keys that the next `update` reads from the source. */
-  #outdated = new Set();
+  /** @type {Map<string, { value: any, included: Write[] }>} While waiting, the results of writes that `#entries` lack. */
+  #written = new Map();
+  /** @type {Set<string>} The keys whose watchers are still to be notified. */
+  #changed = new Set();
   /** @type {Map<string, Set<() => void>>} */
   #watchers = new Map();
   #snapshot = NO_STATE;
   #hasEntriesChanged = false;
   #hasPendingChanged = false;
 
-  /** @param {SharedState<any>} source */
-  attach(source) {
-    this.clear();
-    this.#source = source;
-    this.outdate(source.entries().map(([key]) => key));
+  /**
+   * @param {readonly string[]} prefixes Those of the followed keys.
+   * @param {Peers} peers
+   */
+  constructor(prefixes, peers) {
+    this.prefixes = prefixes;
+    this.#peers = peers;
+    this.outdate(peers.writes.keys());
+  }
+
+  /** @param {string} key */
+  follows(key) {
+    return this.prefixes.some((prefix) => key.startsWith(prefix));
+  }
+
+  goLive() {
+    this.phase = "live";
+    this.#written.clear();
+    this.outdate([...this.#entries.map(({ key }) => key), ...this.#pending.keys(), ...keysOf(this.source)]);
+  }
+
+  /** Keeps all values, including those of pending writes. */
+  pause() {
+    this.source = undefined;
+    if (this.phase !== "live") return;
+    this.phase = "waiting";
+    for (const [key, value] of this.#pending) {
+      this.#written.set(key, { value, included: this.#peers.writes.get(key)?.slice() ?? [] });
+    }
   }
 
   /** Keeps the confirmed entries. */
-  detach() {
-    this.#source = undefined;
-    this.#outdated = new Set(this.#watchers.keys());
+  end() {
+    this.source = undefined;
+    this.phase = "ended";
+    for (const key of this.#pending.keys()) this.#changed.add(key);
     this.#hasPendingChanged ||= this.#pending.size > 0;
     this.#pending.clear();
+    this.#written.clear();
   }
 
+  /** Discards all values, and waits to go live again. */
   clear() {
-    this.detach();
+    this.phase = "waiting";
     this.#entries = [];
+    this.#pending.clear();
+    this.#written.clear();
+    this.#changed = new Set(this.#watchers.keys());
     this.#snapshot = NO_STATE;
     this.#hasEntriesChanged = this.#hasPendingChanged = false;
+    this.outdate(this.#peers.writes.keys());
   }
 
-  /** @param {readonly string[]} keys */
+  /** @param {Iterable<string>} keys */
   outdate(keys) {
-    for (const key of keys) this.#outdated.add(key);
+    for (const key of keys) if (this.follows(key)) this.outdated.add(key);
+  }
+
+  /**
+   * Shows a new write. A live copy does not read its source for that, because it may have half a commit.
+   * @param {Write} write
+   */
+  showWrite(write) {
+    if (this.phase === "live") this.#setPending(write.key, apply(this.read(write.key).value, write));
+    else if (this.phase === "waiting") this.#updateWaiting(write.key);
+    this.outdated.add(write.key);
+  }
+
+  /**
+   * @param {Write} write
+   * @param {"applied" | "failed"} outcome
+   */
+  endWrite(write, outcome) {
+    const { key } = write;
+    this.outdated.add(key);
+    if (this.phase !== "waiting") return;
+
+    const written = this.#written.get(key);
+    if (written?.included.includes(write)) {
+      if (outcome === "failed") this.#written.delete(key);
+    } else if (outcome === "applied" && (written || this.#written.size < MAX_WRITTEN_KEYS)) {
+      const value = apply((written ?? find(this.#entries, key))?.value, write);
+      this.#written.set(key, { value, included: written?.included ?? [] });
+    }
   }
 
   /**
@@ -69,11 +143,21 @@ export class StateCopy {
     };
   }
 
-  /** Reads the outdated keys together, so that no reader sees half a commit. Returns their watchers. */
+  /** Reads the outdated keys together, so that no reader sees half a commit. Returns whether there were any. */
   update() {
-    const keys = [...this.#outdated];
-    this.#outdated.clear();
-    for (const key of keys) this.#updateKey(key);
+    const keys = [...this.outdated];
+    this.outdated.clear();
+    for (const key of keys) {
+      if (this.phase === "waiting") this.#updateWaiting(key);
+      else if (this.source) this.#updateLive(key, this.source);
+    }
+    return keys.length > 0;
+  }
+
+  /** Returns the watchers of the keys that have changed since the last call. */
+  takeWatchers() {
+    const keys = [...this.#changed];
+    this.#changed.clear();
     return keys.flatMap((key) => [...(this.#watchers.get(key) ?? [])]);
   }
 
@@ -96,26 +180,63 @@ export class StateCopy {
     return (this.#snapshot = { state, revision, pendingKeys, overlay: createOverlay(state, writes) });
   }
 
-  /** @param {string} key */
-  #updateKey(key) {
-    const source = this.#source;
-    if (!source) return;
+  /**
+   * @param {string} key
+   * @param {SharedState<any>} source
+   */
+  #updateLive(key, source) {
     this.#updateEntry({ key, value: source.get(key), revision: source.revision(key) });
-    const isPending = source.optimistic.isPending(key);
-    this.#hasPendingChanged ||= isPending || this.#pending.has(key);
-    if (isPending) this.#pending.set(key, source.optimistic.get(key));
-    else this.#pending.delete(key);
+    const unsent = this.#peers.writes.get(key)?.filter(({ commit }) => !commit.isSent) ?? [];
+    if (unsent.length === 0 && !source.optimistic.isPending(key)) this.#deletePending(key);
+    else this.#setPending(key, unsent.reduce(apply, source.optimistic.get(key)));
+  }
+
+  /** @param {string} key */
+  #updateWaiting(key) {
+    const written = this.#written.get(key);
+    const writes = this.#peers.writes.get(key)?.filter((write) => !written?.included.includes(write)) ?? [];
+    if (!written && writes.length === 0) return this.#deletePending(key);
+
+    // A live copy knows better what an append or increment starts from.
+    const live = this.#peers.findLive(key);
+    const start = (written ?? find(this.#entries, key))?.value;
+    this.#setPending(key, live ? live.read(key).value : writes.reduce(apply, start));
+  }
+
+  /**
+   * @param {string} key
+   * @param {unknown} value
+   */
+  #setPending(key, value) {
+    this.#pending.set(key, value);
+    this.#hasPendingChanged = true;
+    this.#changed.add(key);
+  }
+
+  /** @param {string} key */
+  #deletePending(key) {
+    if (this.#pending.delete(key)) this.#hasPendingChanged = true;
+    this.#changed.add(key);
   }
 
   /** @param {Entry} entry Its value is `undefined` if the key is absent. */
   #updateEntry(entry) {
     const at = positionOf(this.#entries, entry.key);
     const old = this.#entries[at]?.key === entry.key ? this.#entries[at] : undefined;
-    if (old?.value === entry.value && (old?.revision ?? 0) === entry.revision) return;
+    // After a rejoin, an unchanged value is another object.
+    if ((old?.revision ?? 0) === entry.revision && isSame(old?.value, entry.value)) return;
     this.#entries.splice(at, old ? 1 : 0, ...(entry.value === undefined ? [] : [entry]));
     this.#hasEntriesChanged = true;
   }
 }
+
+/**
+ * The keys that have an entry or a pending write.
+ * @param {SharedState<any> | undefined} source
+ * @returns {string[]}
+ */
+export const keysOf = (source) =>
+  source ? [...source.entries().map(([key]) => key), ...source.optimistic.pendingKeys] : [];
 
 /** @param {Entry[]} current */
 function copyEntries(current) {
@@ -179,6 +300,8 @@ function positionOf(entries, key) {
   return low;
 }
 
+/** A hook can stay hidden for days while other hooks write new keys. */
+const MAX_WRITTEN_KEYS = 10_000;
 const NO_ENTRIES = copyEntries([]);
 /** @type {StateSnapshot} */
 export const NO_STATE = { ...NO_ENTRIES, pendingKeys: [], overlay: NO_ENTRIES.state };

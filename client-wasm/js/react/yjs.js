@@ -1,18 +1,20 @@
 // The hook that shares a Yjs document and its provider between components.
 "use client";
 
-import { useEffect, useMemo, useSyncExternalStore } from "react";
+import { useEffect, useInsertionEffect, useMemo, useReducer, useSyncExternalStore } from "react";
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
 import { describe, invalid, readOptions } from "../common/arguments.js";
 import { toKey, useConnection } from "./context.js";
+import { hasValues } from "./snapshot.js";
 import { Claim } from "./yjs_claim.js";
 
 /** @import { CommitError, Rollcall, Room } from "rollcall-client" */
 /** @import { OfflineYjsOptions, OfflineYjsState, YjsHookOptions } from "rollcall-client/react-yjs" */
 /** @import { Failure } from "../common/arguments.js" */
 /** @import { Connection } from "./connection.js" */
-/** @import { Feed, Source } from "./feed.js" */
+/** @import { Feed } from "./feed.js" */
+/** @import { Source } from "./source.js" */
 
 /**
  * @param {string | null | undefined} room
@@ -43,6 +45,9 @@ export function useYjs(room, options) {
   const create = () => new DocumentStore(connection, source, { ...providerOptions, readOnly }, doc ?? immediate);
   const store = useMemo(create, [connection, doc, toKey([source, providerOptions, immediate])]);
   useEffect(() => void store.setReadOnly(readOnly), [store, readOnly]);
+  // `<Activity>` ends all other effects of a hidden component.
+  const [, render] = useReducer((count) => count + 1, 0);
+  useInsertionEffect(() => store.hold(render), [store]);
   return useSyncExternalStore(
     store.subscribe,
     () => store.snapshot,
@@ -52,7 +57,10 @@ export function useYjs(room, options) {
 
 const OPTIONS = ["as", "device", "presence", "doc", "immediate", "readOnly", "connect", "keepVersions", "subdocuments"];
 
-/** One hook's document. It opens with the first subscription, and closes after the last once its edits are stored. */
+/**
+ * One hook's document. It opens with the first subscription, and closes after the last once its edits are stored. A
+ * hidden hook then keeps it for as long as the feed keeps its values.
+ */
 class DocumentStore {
   /** @type {OfflineYjsState} */
   initial;
@@ -87,6 +95,9 @@ class DocumentStore {
   #provider = null;
   /** @type {CommitError | null} */
   #error = null;
+  #isHeld = false;
+  /** Whether `#provider` is from before the hook was hidden, and so saves nothing. */
+  #isKept = false;
 
   /**
    * @param {Connection} connection
@@ -130,6 +141,24 @@ class DocumentStore {
     };
   };
 
+  /** @param {() => void} render Renders the hook, also while it is hidden. */
+  hold(render) {
+    // The application keeps its own document.
+    if (!this.#source || this.#claim) return undefined;
+    this.#isHeld = true;
+    const release = this.#connection.hold([toKey(this.#source)], () => {
+      if (!this.#isKept) return;
+      if (!hasValues(this.#feed?.snapshot)) this.#discardAndWait();
+      this.#update();
+      render();
+    });
+    return () => {
+      this.#isHeld = false;
+      release();
+      if (this.#isKept && this.#releases.length === 0) setTimeout(() => this.#closeWhenSaved());
+    };
+  }
+
   /** @param {boolean} readOnly */
   async setReadOnly(readOnly) {
     this.#options.readOnly = readOnly;
@@ -142,16 +171,28 @@ class DocumentStore {
   /** Leaves the room. The provider sends its remaining edits once. */
   close() {
     this.#discard();
-    for (const release of this.#releases.splice(0)) release();
-    this.#client?.off("userchanged", this.#onUserChanged);
-    this.#feed = this.#client = undefined;
+    this.#unsubscribe();
+    this.#feed = undefined;
     if (this.#claim?.holder === this) this.#claim.holder = undefined;
     this.#update();
   }
 
+  #pause() {
+    this.#isKept = true;
+    this.#provider?.disconnect();
+    this.#handle = undefined;
+    this.#unsubscribe();
+  }
+
+  #unsubscribe() {
+    for (const release of this.#releases.splice(0)) release();
+    this.#client?.off("userchanged", this.#onUserChanged);
+    this.#client = undefined;
+  }
+
   #open() {
     const source = this.#source;
-    if (!source || this.#feed) return;
+    if (!source || this.#releases.length > 0) return;
     this.#refusal = this.#claim?.take(this, source.room);
     if (this.#refusal) return this.#update();
     this.#feed = this.#connection.feed(toKey(source), source);
@@ -167,6 +208,7 @@ class DocumentStore {
   async #closeWhenSaved() {
     while (!this.isMounted && this.#awaitsJoin) await new Promise((resolve) => (this.#wake = resolve));
     while (!this.isMounted && this.#provider?.saved === false && !this.#provider.readOnly) {
+      if (this.#isKept && this.#isHeld) break;
       try {
         // An editor may have disconnected the provider in its cleanup.
         this.#provider.connect();
@@ -180,6 +222,7 @@ class DocumentStore {
       }
     }
     if (this.isMounted) return;
+    if (this.#isHeld && this.#provider && hasValues(this.#feed?.snapshot)) return this.#pause();
     if (this.#hasEarlyEdits && !this.#provider && !this.#claim && !this.#options.readOnly) {
       console.warn(
         "rollcall: useYjs() was unmounted before it had joined the room; its edits are lost unless a local provider such as y-indexeddb has them",
@@ -191,8 +234,7 @@ class DocumentStore {
   /** A client that never connected cannot notice a change of user, so it might save the edits as the next one. */
   get #awaitsJoin() {
     return (
-      !this.#provider &&
-      !this.snapshot.saved &&
+      (this.#isKept ? !this.#provider?.saved : !this.#provider && !this.snapshot.saved) &&
       this.snapshot.status !== "error" &&
       !this.#options.readOnly &&
       Boolean(this.#client?.welcome)
@@ -202,11 +244,12 @@ class DocumentStore {
   #update = () => {
     const feed = this.#feed?.snapshot;
     const { client } = this.#connection;
-    if (feed && client && !this.#client) {
+    const isOpen = this.#releases.length > 0;
+    if (isOpen && client && !this.#client) {
       this.#claim?.follow(client, false);
       (this.#client = client).on("userchanged", this.#onUserChanged);
     }
-    if (feed?.handle && feed.handle !== this.#handle && !this.#refusal) this.#attach(feed.handle);
+    if (isOpen && feed?.handle && feed.handle !== this.#handle && !this.#refusal) this.#attach(feed.handle);
     const doc = this.#doc;
     const provider = this.#provider;
     const error = this.#refusal;
@@ -243,6 +286,7 @@ class DocumentStore {
     this.#provider?.destroy();
     const provider = (this.#provider = new YjsProvider(handle, doc, this.#options));
     this.#handle = handle;
+    this.#isKept = false;
     this.#error = null;
     /** @param {CommitError | null} error */
     const report = (error) => {
@@ -254,12 +298,14 @@ class DocumentStore {
   }
 
   /** A new user must neither see nor save the previous user's document. */
-  #onUserChanged = () => {
+  #onUserChanged = () => this.#discardAndWait();
+
+  #discardAndWait() {
     this.#discard();
     this.#refusal = this.#claim?.check(this.#source?.room);
     this.#doc?.on("update", this.#onEarlyUpdate);
     this.#update();
-  };
+  }
 
   #discard() {
     this.#doc?.off("update", this.#onEarlyUpdate);
@@ -268,6 +314,6 @@ class DocumentStore {
     this.#doc = this.#earlyDoc();
     this.#handle = undefined;
     this.#provider = this.#error = null;
-    this.#hasEarlyEdits = false;
+    this.#hasEarlyEdits = this.#isKept = false;
   }
 }

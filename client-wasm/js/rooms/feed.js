@@ -6,7 +6,7 @@
 import { AMENDMENTS } from "../common/amendments.js";
 import { invalid, readOptions, toName } from "../common/arguments.js";
 import { Backlog, isAmendment } from "./backlog.js";
-import { bindHandle } from "../common/handle.js";
+import { IS_RESUMING, bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 import { leftError } from "./membership.js";
 import { MessageList } from "./message_list.js";
@@ -271,6 +271,10 @@ export class Feed {
 
   get [WATCH]() {
     return this.#reader.watch;
+  }
+
+  get [IS_RESUMING]() {
+    return this.#reader.watch.isResuming();
   }
 
   /** Aborted by `leave()`. The Yjs provider reads it, and may be in another bundle. */

@@ -3,9 +3,9 @@
 // A load notes the events that arrive while it waits, and applies them again to its result. A page therefore never
 // undoes an event, and never ends next to a hole that the sliding list has left meanwhile.
 
-import { AMENDMENTS, amendList } from "../common/amendments.js";
+import { AMENDMENTS, amendList, identify } from "../common/amendments.js";
 import { checkRange, failure } from "../common/arguments.js";
-import { bindHandle } from "../common/handle.js";
+import { RESTORE, bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 
 /** @import { RoomEvent } from "./roster.js" */
@@ -120,6 +120,23 @@ export class MessageList {
     return this.messages.some((message) => message.revision === revision);
   }
 
+  /**
+   * Loads the range of a list whose handle has left, and takes over its direct messages.
+   * @param {Pick<View, "messages" | "hasNewer">} earlier
+   */
+  async [RESTORE](earlier) {
+    const stored = earlier.messages.filter(({ to }) => to === undefined);
+    if (earlier.messages.length === 0) return;
+    await this.#load("restore", PAGE, async (view) => {
+      const range = stored.length > 0 ? await this.#reread(stored, earlier.hasNewer, view) : view;
+      const known = new Set(range.messages.map(identify));
+      const own = range.hasNewer ? [] : view.messages;
+      const direct = [...earlier.messages, ...own].filter(({ to }) => to !== undefined);
+      const missing = direct.filter((message) => !known.has(identify(message)) && known.add(identify(message)));
+      return viewOf(merge(range.messages, missing), range.hasOlder, range.hasNewer);
+    });
+  }
+
   /** @param {() => void} listener */
   onChange(listener) {
     return this.#handlers.add("change", listener, "listener");
@@ -136,6 +153,33 @@ export class MessageList {
   async #newest(limit, view) {
     const { messages, more } = await this.#source.history({ limit });
     return viewOf(merge(messages, view?.messages ?? []), more, false);
+  }
+
+  /**
+   * Reads the history backwards to the first of these messages, from the last of them or from the newest message.
+   * @param {readonly RoomEvent[]} stored
+   * @param {boolean} hasNewer Whether to start at the last of them.
+   * @param {View} view The initial history.
+   */
+  async #reread(stored, hasNewer, view) {
+    const first = stored[0].revision;
+    const initial = view.messages.find(({ to }) => to === undefined)?.revision ?? Infinity;
+    if (!hasNewer && (initial <= first || !view.hasOlder)) return view;
+
+    /** @type {RoomEvent[]} */
+    let all = [];
+    let before = hasNewer ? stored[stored.length - 1].revision + 1 : undefined;
+    let more = true;
+    while (more && (before ?? Infinity) > first && all.length < MAX_MESSAGES) {
+      const limit = Math.min(Math.max(stored.length, all.length) + PAGE, MAX_MESSAGES / 2);
+      const page = await this.#source.history({ before, limit });
+      all = [...page.messages, ...all];
+      before = all[0]?.revision;
+      more = page.more;
+    }
+
+    const messages = all.filter(({ revision }) => revision >= first);
+    return viewOf(messages, more || messages.length < all.length, hasNewer);
   }
 
   /**

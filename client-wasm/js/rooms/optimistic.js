@@ -5,7 +5,7 @@
 // an echo, which is a later event with the same author and effect, has arrived. A set or deletion can be applied twice.
 
 import { describe, invalid } from "../common/arguments.js";
-import { decodeBytes } from "../common/bytes.js";
+import { apply, copyOf } from "../common/changes.js";
 import { bindHandle } from "../common/handle.js";
 import { compareCodePoints } from "../common/values.js";
 
@@ -233,33 +233,4 @@ function difference(before, after) {
   return typeof after === "string" && typeof start === "string" && after.startsWith(start)
     ? after.slice(start.length)
     : undefined;
-}
-
-/**
- * The caller may modify its value, and the view must show what other clients will read.
- * @param {Options} change
- * @returns {Options}
- */
-function copyOf(change) {
-  try {
-    return typeof change.set === "object" ? JSON.parse(JSON.stringify(change)) : decodeBytes({ ...change }, "set");
-  } catch {
-    // The request fails for the same reason, with an error that names the field.
-    return {};
-  }
-}
-
-/**
- * A change that the server will refuse because of the value's type changes nothing.
- * @param {unknown} value
- * @param {Write} write
- */
-function apply(value, { change: { set, append, increment, delete: isDeleted } }) {
-  if (set !== undefined) return set;
-  if (typeof append === "string" && (value === undefined || typeof value === "string")) return (value ?? "") + append;
-  if (typeof increment === "number" && (value === undefined || Number.isSafeInteger(value))) {
-    const sum = Number(value ?? 0) + increment;
-    return Number.isSafeInteger(sum) ? sum : value;
-  }
-  return isDeleted === true ? undefined : value;
 }

@@ -2,13 +2,15 @@
 
 import { checkJson, describe, invalid, readStrictOptions, toName } from "../common/arguments.js";
 import { decodeBytes } from "../common/bytes.js";
-import { bindHandle } from "../common/handle.js";
+import { isSame } from "../common/changes.js";
+import { PENDING_COMMITS, bindHandle } from "../common/handle.js";
 import { OptimisticState, PendingWrites } from "./optimistic.js";
 import { checkInteger, readCommit } from "./requests.js";
 import { FollowedKeys } from "../common/state_prefixes.js";
 import { compareCodePoints } from "../common/values.js";
 
 /** @import { Options } from "../common/arguments.js" */
+/** @import { CommitListener, PendingCommits } from "../common/changes.js" */
 /** @typedef {{ value: unknown, revision: number }} Entry */
 /**
  * @typedef {{
@@ -55,6 +57,14 @@ export class StateStore {
   #revision = 0;
   /** @type {Set<{ revision: number, wake: () => void }>} */
   #waiting = new Set();
+  /** @type {CommitListener | undefined} */
+  #onCommit;
+  /** @type {PendingCommits} */
+  #pendingCommits = {
+    observe: (listener) => (this.#onCommit = listener),
+    // The handle that has sent the commit reports its failure.
+    show: (changes, sending) => this.#showPending(changes, sending).catch(() => {}),
+  };
 
   /**
    * @param {StateUpdate} snapshot
@@ -75,6 +85,7 @@ export class StateStore {
           this.#followed,
           (commit) => this.#commit(readCommit(commit, room), send),
           new OptimisticState(pending, this.#followed),
+          this.#pendingCommits,
         ),
       );
     }
@@ -189,7 +200,9 @@ export class StateStore {
    * @param {(commit: Options) => Promise<{ revisions: number[] }>} send
    */
   async #commit(commit, send) {
-    const result = await this.#showPending(commit.changes ?? [], send(commit));
+    const sending = send(commit);
+    this.#onCommit?.(commit.changes ?? [], sending);
+    const result = await this.#showPending(commit.changes ?? [], sending);
     const isFollowed = (commit.changes ?? []).map(
       ({ room, key }) => this.#rooms.has(String(room)) && this.#followed.has(String(key)),
     );
@@ -258,14 +271,17 @@ class SharedState {
   #followed;
   #commit;
   #optimistic;
+  #pendingCommits;
 
   /**
    * @param {Map<string, Entry>} entries
    * @param {FollowedKeys} followed
    * @param {(commit: unknown) => Promise<{ revisions: number[], values?: number[] }>} commit
    * @param {OptimisticState} optimistic
+   * @param {PendingCommits} pendingCommits
    */
-  constructor(entries, followed, commit, optimistic) {
+  constructor(entries, followed, commit, optimistic, pendingCommits) {
+    this.#pendingCommits = pendingCommits;
     this.#followed = followed;
     this.#optimistic = optimistic;
     this.#entries = entries;
@@ -275,6 +291,10 @@ class SharedState {
 
   get optimistic() {
     return this.#optimistic;
+  }
+
+  get [PENDING_COMMITS]() {
+    return this.#pendingCommits;
   }
 
   get size() {
@@ -371,17 +391,6 @@ class SharedState {
     const { revisions, values } = await this.#commit({ conditions, changes: [{ key, ...change }] });
     return values ? { revision: revisions[0], value: values[0] } : { revision: revisions[0] };
   }
-}
-
-/**
- * @param {unknown} a
- * @param {unknown} b
- */
-function isSame(a, b) {
-  if (a instanceof Uint8Array && b instanceof Uint8Array) {
-    return a.length === b.length && a.every((byte, at) => byte === b[at]);
-  }
-  return a === b || JSON.stringify(a) === JSON.stringify(b);
 }
 
 /** A commit has succeeded even if the connection fails before its event arrives, so its caller waits only this long. */

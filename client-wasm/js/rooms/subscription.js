@@ -15,6 +15,7 @@ import { hopelessRooms, lacksToken } from "../common/token_failures.js";
  *   return(): unknown,
  *   fork(): Watch,
  *   detach(): void,
+ *   isResuming(): boolean,
  *   removeRoom(room: string): void,
  * }} Watch
  */

@@ -322,6 +322,32 @@ async fn forward_without_upgrade(client: TcpStream, server: SocketAddr) -> io::R
 }
 
 #[tokio::test]
+async fn hooks_with_different_options_agree_on_a_room() {
+    run_in_jsdom("writes.mjs").await;
+}
+
+#[tokio::test]
+async fn hooks_keep_their_values_while_hidden_or_offline() {
+    run_in_jsdom("hiding.mjs").await;
+}
+
+async fn run_in_jsdom(script: &str) {
+    let secret = "0123456789abcdef0123456789abcdef";
+    let config = "[auth]\nsecret_file = 'secret'\n";
+    let server = Server::with_auth(config, &[("secret", secret)], &["--heartbeat-ms", "120000"]);
+    let project = project();
+
+    // jsdom needs Node.js 24.
+    let pinned = target("tools/javascript/node_modules/node-24/bin/node");
+    let mut node = Command::new(if pinned.exists() { pinned } else { "node".into() });
+    node.args(["--test", "--test-timeout=300000", script])
+        .current_dir(project.path().join("hooks"));
+    node.envs([("SERVER", server.url().as_str()), ("SECRET", secret)]);
+    let output = node.kill_on_drop(true).output().await.expect("node starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[tokio::test]
 async fn the_published_types_accept_correct_code_only() {
     let project = project();
     for settings in ["tsconfig.json", "declared.json"] {

@@ -18,6 +18,7 @@ async fn counts_and_lists_equal_those_of_a_fresh_client() {
 
 const CONFIG: &str = "[auth]\nsecret_file = 'secret'\n\
                       [[rooms]]\nprefix = 'read/'\nmembers_write = 'all'\n\
+                      [[rooms]]\nprefix = 'board/'\nmembers_write = 'all'\n\
                       [[rooms]]\nprefix = 'small/'\nroom_message_bytes = 4096\n\
                       [[rooms]]\nprefix = 'brief/'\nmessage_age_s = 1\n";
 const SECRET: &str = "0123456789abcdef0123456789abcdef";

@@ -40,6 +40,7 @@ interface Profile {
 }
 
 export function useProfile(meta: Profile) {
+  useRoomKey(null, null);
   const { value, revision, set } = useRoomKey<Profile>("general", "profile");
   // @ts-expect-error: the wrong value type
   void set({ color: 1 });

@@ -3,6 +3,7 @@
 import process from "node:process";
 import { Rollcall } from "../../../../target/npm/rollcall-client/node.js";
 import { Feed } from "../../../../target/npm/rollcall-client/react/feed.js";
+import { Board } from "./board.mjs";
 import { Line } from "./line.mjs";
 
 export class Device {
@@ -13,6 +14,7 @@ export class Device {
   feed;
   /** The store of `useRoom` for each of the user's first rooms. */
   lists = new Map();
+  board;
   #user;
   #client;
 
@@ -20,8 +22,8 @@ export class Device {
     this.#user = user;
   }
 
-  /** Loads the page. Each list starts with `history` messages. */
-  async open(history) {
+  /** Loads the page. Each list starts with `history` messages, and the board has a hook for each of `boardOptions`. */
+  async open(history, boardOptions) {
     this.line = new Line();
     this.#client = await Rollcall.connect({
       servers: [process.env.SERVER],
@@ -39,6 +41,7 @@ export class Device {
     this.unread = this.#mount({ kind: "unread", options: { markers, max: MAX_COUNT } });
     this.feed = this.#mount({ kind: "feed", options: { history: WHOLE_HISTORY, reactions: true } });
     for (const room of listedRooms) this.lists.set(room, this.#mount({ room, as: name, history, reactions }));
+    this.board = new Board(this.#client, this.#user, boardOptions);
     this.showRooms();
     await Promise.all(this.#stores.map((store) => until(store, ({ status }) => status === "connected")));
   }
@@ -62,6 +65,7 @@ export class Device {
   unload() {
     this.line.closedAtMs = Date.now();
     this.#client?.close();
+    this.board?.unload();
     for (const store of this.#stores) store?.close();
   }
 

@@ -10,7 +10,7 @@ import { World, api } from "./world.mjs";
 
 const [FIRST_SEED, LAST_SEED = FIRST_SEED] = (process.env.DEVICE_SEEDS ?? "1-4").split("-").map(Number);
 const ROUNDS = 2;
-const STEPS_PER_ROUND = 60;
+const STEPS_PER_ROUND = 85;
 const TIMEOUT_MS = 60_000;
 
 assert.ok(FIRST_SEED <= LAST_SEED, "DEVICE_SEEDS must be a number, or a range such as 1-100");
@@ -21,7 +21,7 @@ describe("two devices agree with a fresh client", { concurrency: 4 }, () => {
 async function run(t, seed) {
   const world = new World(seed);
   try {
-    await Promise.all(world.devices.map((device) => device.open(5)));
+    await Promise.all(world.devices.map((device) => device.open(5, world.boardOptions.get(device))));
     for (let round = 0; round < ROUNDS; round++) {
       for (let step = 0; step < STEPS_PER_ROUND; step++) await world.step();
       // A later reload would hide a room that stays silent.
@@ -32,6 +32,7 @@ async function run(t, seed) {
         assert.deepEqual((await api.getMessages({ room: world.expiringRoom })).messages, []),
       );
       await eventually(() => compareWithFreshClient(world));
+      await eventually(() => compareBoards(world));
     }
     assert.deepEqual(world.errors, []);
   } catch (error) {
@@ -59,7 +60,7 @@ async function eventually(check) {
 async function compareWithFreshClient(world) {
   const fresh = new Device(world);
   try {
-    await fresh.open(WHOLE_HISTORY);
+    await fresh.open(WHOLE_HISTORY, []);
     for (const room of world.rooms) {
       const { marker, error } = fresh.unread.snapshot.counts[room];
       assert.ifError(error);
@@ -69,6 +70,18 @@ async function compareWithFreshClient(world) {
     }
   } finally {
     fresh.unload();
+  }
+}
+
+async function compareBoards({ boardRoom, devices }) {
+  const { entries } = await api.getState({ room: boardRoom });
+  for (const { feed, key, keys } of devices.flatMap(({ board }) => board.hooks).filter(({ isShown }) => isShown)) {
+    const { status, error, keys: shown } = feed.read();
+    const expected = entries.filter((entry) => keys.includes(entry.key)).map((entry) => [entry.key, entry.value]);
+    assert.deepEqual(
+      { [key]: [status, error, shown.pendingKeys, Object.entries(shown.overlay())] },
+      { [key]: ["connected", null, [], expected] },
+    );
   }
 }
 

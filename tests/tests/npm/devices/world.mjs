@@ -2,6 +2,7 @@
 
 import process from "node:process";
 import { RollcallServer } from "../../../../target/npm/rollcall-client/server.js";
+import { KEYS } from "./board.mjs";
 import { Device } from "./device.mjs";
 
 export const api = new RollcallServer({ servers: process.env.SERVER, secret: process.env.SECRET, timeout: 60_000 });
@@ -28,10 +29,12 @@ export class World {
     this.expiringRoom = `brief/${seed}`;
     this.listedRooms = [`kept/${seed}`, `small/${seed}`, this.expiringRoom];
     this.rooms = [...this.listedRooms];
+    this.boardRoom = `board/${seed}`;
+    this.boardOptions = new Map(this.devices.map((device) => [device, HOOKS.map(() => this.#pickOptions())]));
   }
 
   signToken() {
-    return api.signToken({ subject: this.name, rights: { rooms: [this.markers, ...this.rooms] } });
+    return api.signToken({ subject: this.name, rights: { rooms: [this.markers, this.boardRoom, ...this.rooms] } });
   }
 
   /** Every step draws the same amount of numbers, so that timing cannot change a seed's later steps. */
@@ -40,8 +43,11 @@ export class World {
     const room = this.#pick(this.#pick([this.listedRooms, this.rooms]));
     const revision = this.#pick(this.#sent.get(room)?.slice(-15) ?? []);
     const size = this.#pick([1, 2, 3, 4, 8]);
-    this.log.push(`${name} device=${this.devices.indexOf(device)} room=${room} revision=${revision} size=${size}`);
-    await this[name]({ device, room, revision, size });
+    const at = this.#pick(HOOKS);
+    const hook = device.board.hooks[at];
+    const details = `room=${room} revision=${revision} size=${size} hook=${hook.key}`;
+    this.log.push(`${name} device=${this.devices.indexOf(device)} ${details}`);
+    await this[name]({ device, room, revision, size, hook });
   }
 
   async publish({ room, size }) {
@@ -97,6 +103,24 @@ export class World {
     this.#load(device, room, (list) => list.loadNewer(size));
   }
 
+  hide({ hook }) {
+    hook.hide();
+  }
+
+  show({ hook }) {
+    hook.show();
+  }
+
+  /** Hiding ends the writes that wait for the join, and a reload ends all. */
+  write({ device, hook }) {
+    device.board.write(hook)?.catch(({ code }) => ENDED.includes(code) || this.errors.push(code));
+  }
+
+  async commit({ size }) {
+    const changes = KEYS.map((key) => ({ room: this.boardRoom, key, increment: 1 }));
+    await Promise.all(Array.from({ length: size }, () => api.commit({ changes })));
+  }
+
   cut({ device }) {
     device.line.cut();
   }
@@ -123,7 +147,7 @@ export class World {
     await device.recover();
     this.markAll({ device, room });
     device.unload();
-    await device.open(size);
+    await device.open(size, this.boardOptions.get(device));
   }
 
   failTokens({ device }) {
@@ -167,6 +191,11 @@ export class World {
     this.#sent.set(room, [...(this.#sent.get(room) ?? []), ...revisions]);
   }
 
+  #pickOptions() {
+    const statePrefixes = this.#pick([undefined, ["a"], ["b"], ["c"], ["a", "b"], ["b", "c"]]);
+    return { statePrefixes, history: this.#pick([0, 5]), presence: this.#pick([true, false]) };
+  }
+
   #pick(choices) {
     this.#state = (Math.imul(this.#state, 1664525) + 1013904223) >>> 0;
     return choices[Math.floor((this.#state / 2 ** 32) * choices.length)];
@@ -190,6 +219,10 @@ const WEIGHTS = {
   openAt: 2,
   loadOlder: 2,
   loadNewer: 2,
+  hide: 4,
+  show: 5,
+  write: 5,
+  commit: 4,
   cut: 1,
   gap: 2,
   recover: 3,
@@ -198,4 +231,6 @@ const WEIGHTS = {
   addRoom: 1,
 };
 const STEPS = Object.entries(WEIGHTS).flatMap(([name, weight]) => Array(weight).fill(name));
+const HOOKS = [0, 1, 2, 3];
+const ENDED = ["closed", "not_owner", "outcome_unknown"];
 const SLOW_CLOSE_MS = 1500;

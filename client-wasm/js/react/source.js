@@ -1,0 +1,61 @@
+// What a feed reads, and the call that opens its handle.
+
+import { withoutBacklog } from "../common/without_backlog.js";
+
+/** @import { Rollcall, Room } from "rollcall-client" */
+/**
+ * Without `room` and `kind`: notifications. With `kind`, `options` are those of the call.
+ * @typedef {{
+ *   room?: string,
+ *   user?: string,
+ *   as?: string,
+ *   history: number,
+ *   device?: string,
+ *   keepOnReload?: boolean,
+ *   state?: boolean,
+ *   statePrefixes?: readonly string[],
+ *   reactions?: boolean | "summary",
+ *   presence?: boolean,
+ *   kind?: "feed" | "unread",
+ *   options?: any,
+ * }} Source
+ */
+/** @typedef {Parameters<Room["update"]>[0]} Registration */
+
+/**
+ * Read-only handles lack `send` and `update`, which the feed calls only with `as`.
+ * @param {Rollcall} client
+ * @param {Source} source
+ * @param {Registration} registration
+ * @param {readonly string[]} rooms
+ * @returns {Promise<Room>}
+ */
+export function openHandle(
+  client,
+  { room, user, as, history, device, keepOnReload, kind, options, ...following },
+  registration,
+  rooms,
+) {
+  if (kind) {
+    return /** @type {Promise<any>} */ (
+      kind === "unread"
+        ? client.unread(rooms, options)
+        : client.listen(rooms, withoutBacklog({ ...options, partial: true }))
+    );
+  }
+  if (room !== undefined && as !== undefined) {
+    const settings = { ...following, ...registration, as, history, device, keepOnReload, exact: true };
+    return client.join(room, withoutBacklog(settings));
+  }
+  return /** @type {Promise<Room>} */ (
+    room === undefined
+      ? client.notifications(withoutBacklog({ history, user }))
+      : client.listen(room, withoutBacklog({ ...following, history }))
+  );
+}
+
+/**
+ * The text of a name, as the client sends it. An invalid name fails there.
+ * @param {any} name
+ */
+export const nameOf = (name) => String(name?.toJSON?.() ?? name);

@@ -1,0 +1,307 @@
+// The copies of one room's state that one member's feeds render. Each feed has its own subscription, so a commit
+// reaches them at different times. The copies are therefore updated together, when their handles agree.
+
+import { IS_RESUMING, PENDING_COMMITS } from "../common/handle.js";
+import { nameOf } from "./source.js";
+import { StateCopy, keysOf } from "./state_copy.js";
+
+/** @import { Rollcall, Room } from "rollcall-client" */
+/** @import { CommitListener, PendingCommits } from "../common/changes.js" */
+/** @import { Write } from "./writes.js" */
+/**
+ * How a copy's feed is notified. It must call `update` soon after `onOutdated`, and publish at once after the others.
+ * @typedef {{ onOutdated: () => void, onUpdate: () => void, onWrite: () => void }} Listener
+ */
+/** @typedef {{ onCommit: (sender: StateCopy, request: Parameters<CommitListener>) => void, onEmpty: () => void }} Owner */
+
+export class StateGroup {
+  /** @type {Map<string, Write[]>} The unanswered writes by key, oldest first. */
+  writes = new Map();
+
+  #owner;
+  /** @type {Map<StateCopy, Listener>} */
+  #copies = new Map();
+  /** @type {Map<StateCopy, Room>} */
+  #handles = new Map();
+  /** @type {Rollcall | undefined} */
+  #client;
+  /** Counts the handles' state events and the client's reconnects. */
+  #changes = 0;
+  /** Their number at the end of the last fence. */
+  #fenced = 0;
+  #isFencing = false;
+  #reconnects = 0;
+  /** @type {ReturnType<typeof setTimeout> | undefined} Set while changes are held back. */
+  #timer;
+
+  /** @param {Owner} owner */
+  constructor(owner) {
+    this.#owner = owner;
+  }
+
+  /**
+   * @param {unknown} prefixes The option `statePrefixes`. The feed reports an invalid one.
+   * @param {Listener} listener
+   */
+  createCopy(prefixes, listener) {
+    const copy = new StateCopy(Array.isArray(prefixes) ? prefixes.map(nameOf) : [""], this);
+    this.#copies.set(copy, listener);
+    return copy;
+  }
+
+  /** @param {StateCopy} copy */
+  deleteCopy(copy) {
+    this.#copies.delete(copy);
+    if (this.#copies.size === 0) clearTimeout(this.#timer);
+    this.#checkEmpty();
+  }
+
+  /**
+   * @param {StateCopy} copy
+   * @param {Room} handle
+   * @param {Rollcall} client
+   */
+  attach(copy, handle, client) {
+    const { state } = handle;
+    const isAttached = () => copy.source === state;
+    copy.source = state;
+    this.#handles.set(copy, handle);
+    this.#setClient(client);
+
+    const commits = commitsOf(copy);
+    commits?.observe((...request) => isAttached() && this.#owner.onCommit(copy, request));
+    const requests = [...this.writes.values()].flat().map(({ commit }) => commit.request);
+    for (const request of new Set(requests)) if (request) commits?.show(...request);
+
+    handle.on("state", () => this.#changes++);
+    state.optimistic.onChange(({ keys, cause }) => {
+      if (!isAttached()) return;
+      copy.outdate(keys);
+      // `addWrites` shows a write if there are several copies.
+      if (cause !== "write" || (commits && this.#copies.size > 1)) return this.#copies.get(copy)?.onOutdated();
+      this.update(copy);
+      this.#copies.get(copy)?.onWrite();
+    });
+  }
+
+  /** @param {StateCopy} copy */
+  detach(copy) {
+    copy.pause();
+    if (!this.#handles.delete(copy)) return;
+    if (this.#handles.size === 0) this.#setClient(undefined);
+    // The others may have waited for it.
+    for (const [other, listener] of this.#copies) {
+      if (other.source && (other.phase === "waiting" || other.outdated.size > 0)) listener.onOutdated();
+    }
+  }
+
+  /** @param {string} key */
+  findLive(key) {
+    return [...this.#handles.keys()].find((copy) => copy.phase === "live" && copy.follows(key));
+  }
+
+  /**
+   * @param {Write[]} writes Those of one commit.
+   * @param {StateCopy} [sender] The copy whose handle sends them.
+   */
+  addWrites(writes, sender) {
+    for (const write of writes) this.writes.set(write.key, [...(this.writes.get(write.key) ?? []), write]);
+    if (sender && this.#copies.has(sender) && this.#copies.size === 1) return;
+
+    // A waiting copy reads the live ones.
+    const copies = [...this.#copies.keys()].filter((copy) => writes.some(({ key }) => copy.follows(key)));
+    copies.sort((a, b) => Number(b.phase === "live") - Number(a.phase === "live"));
+    for (const copy of copies) for (const write of writes) if (copy.follows(write.key)) copy.showWrite(write);
+    for (const copy of copies) this.#copies.get(copy)?.onWrite();
+  }
+
+  /**
+   * Adds a commit to the other handles, each of which finds out when its own entries include it.
+   * @param {Parameters<CommitListener>} request
+   * @param {StateCopy} sender
+   */
+  mirror(request, sender) {
+    for (const copy of this.#handles.keys()) if (copy !== sender) commitsOf(copy)?.show(...request);
+  }
+
+  /**
+   * @param {Write[]} writes Those of one commit.
+   * @param {"applied" | "failed"} outcome
+   */
+  endWrites(writes, outcome) {
+    for (const write of writes) {
+      const rest = this.writes.get(write.key)?.filter((other) => other !== write) ?? [];
+      if (rest.length > 0) this.writes.set(write.key, rest);
+      else this.writes.delete(write.key);
+    }
+
+    for (const [copy, listener] of this.#copies) {
+      // A handle reports the end of the commits that it has.
+      if (copy.phase === "live" && writes[0].commit.request) continue;
+      const followed = writes.filter(({ key }) => copy.follows(key));
+      for (const write of followed) copy.endWrite(write, outcome);
+      if (followed.length > 0) listener.onOutdated();
+    }
+    this.#checkEmpty();
+  }
+
+  /**
+   * Updates all copies that can be, and makes their feeds publish.
+   * @param {StateCopy} [caller] Its feed publishes by itself.
+   */
+  update(caller, isStalled = false) {
+    const ready = this.#findReady(isStalled);
+    const waiting = [...this.#copies.keys()].filter((copy) => copy.phase !== "live" && !ready.includes(copy));
+
+    const joined = ready.filter((copy) => copy.phase !== "live");
+    for (const copy of joined) copy.goLive();
+    const changed = [...ready, ...waiting].filter((copy) => copy.update() || joined.includes(copy));
+    for (const copy of changed) if (copy !== caller) this.#copies.get(copy)?.onUpdate();
+  }
+
+  /**
+   * The copies whose handles have the same whole commits. One that is not live yet is left out until it has caught up.
+   * @param {boolean} isStalled
+   */
+  #findReady(isStalled) {
+    const attached = [...this.#handles.keys()];
+    const live = attached.filter((copy) => copy.phase === "live");
+    if (!isStalled && !haveSameRevisions(live)) return this.#holdBack([]);
+
+    const ready = [...live];
+    for (const copy of attached) {
+      if (copy.phase !== "live" && ready.every((other) => hasCaughtUp(copy, other))) ready.push(copy);
+    }
+    if (!isStalled && this.#fenced !== this.#changes && !hasWitness(ready)) {
+      this.#fence();
+      return this.#holdBack(hasWitness(live) ? live : []);
+    }
+
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    return ready;
+  }
+
+  /** @param {StateCopy[]} ready The copies that need not wait. */
+  #holdBack(ready) {
+    const changes = this.#changes;
+    this.#timer ??= setTimeout(() => this.#checkStall(changes), STALL_MS);
+    return ready;
+  }
+
+  /**
+   * Stops waiting for a subscription that has stalled. On a slow or broken line, the rest of the commit is still to come.
+   * @param {number} changes Their number when the timer was set.
+   */
+  async #checkStall(changes) {
+    const timer = this.#timer;
+    const isCaughtUp = await this.#ping().catch(() => false);
+    if (timer !== this.#timer) return;
+    this.#timer = undefined;
+    this.update(undefined, isCaughtUp && changes === this.#changes);
+  }
+
+  /** Waits for the other parts of the commits that have arrived. A server sends no response between those parts. */
+  async #fence() {
+    if (this.#isFencing) return;
+    this.#isFencing = true;
+    try {
+      while (!(await this.#ping())) await new Promise((resolve) => setTimeout(resolve, RESUME_POLL_MS));
+      await drain([...this.#handles.values()]);
+    } catch {
+      // The timer tries again.
+      return;
+    } finally {
+      this.#isFencing = false;
+    }
+    this.#fenced = this.#changes;
+    this.update();
+  }
+
+  /** Resolves to whether the response has followed the earlier events of all subscriptions. Each resumes by itself. */
+  async #ping() {
+    const reconnects = this.#reconnects;
+    const isResuming = [...this.#handles.values()].some((handle) => Object(handle)[IS_RESUMING]);
+    await this.#client?.ping();
+    return !isResuming && reconnects === this.#reconnects;
+  }
+
+  /** @param {Rollcall | undefined} client */
+  #setClient(client) {
+    if (client === this.#client) return;
+    for (const event of CONNECTION_EVENTS) {
+      this.#client?.off(event, this.#onReconnect);
+      client?.on(event, this.#onReconnect);
+    }
+    this.#client = client;
+  }
+
+  #onReconnect = () => {
+    this.#changes++;
+    this.#reconnects++;
+  };
+
+  #checkEmpty() {
+    if (this.#copies.size === 0 && this.writes.size === 0) this.#owner.onEmpty();
+  }
+}
+
+/**
+ * @param {StateCopy} copy
+ * @returns {PendingCommits | undefined}
+ */
+const commitsOf = (copy) => Object(copy.source)[PENDING_COMMITS];
+
+/**
+ * Whether the handles agree on the keys that have changed.
+ * @param {StateCopy[]} copies
+ */
+function haveSameRevisions(copies) {
+  if (copies.length < 2) return true;
+  return [...new Set(copies.flatMap((copy) => [...copy.outdated]))].every((key) => {
+    const revisions = copies.filter((copy) => copy.follows(key)).map((copy) => copy.source?.revision(key));
+    return revisions.every((revision) => revision === revisions[0]);
+  });
+}
+
+/**
+ * Whether a new handle agrees with another on all common keys. Its snapshot may lack a pending write that has been
+ * answered, or include an increment or append that it adds again.
+ * @param {StateCopy} copy
+ * @param {StateCopy} other
+ */
+function hasCaughtUp(copy, other) {
+  const keys = [...keysOf(copy.source), ...keysOf(other.source)];
+  return keys.every((key) => {
+    if (!copy.follows(key) || !other.follows(key)) return true;
+    const [a, b] = [copy, other].map(({ source }) => source?.optimistic.get(key));
+    const isSameValue = a === b || (typeof a === "object" && typeof b === "object");
+    return isSameValue && copy.source?.revision(key) === other.source?.revision(key);
+  });
+}
+
+/**
+ * Whether one copy follows the keys of all. Otherwise, agreement does not show that a commit has arrived whole.
+ * @param {StateCopy[]} copies
+ */
+const hasWitness = (copies) =>
+  copies.length < 2 || copies.some((copy) => copies.every(({ prefixes }) => prefixes.every((it) => copy.follows(it))));
+
+/**
+ * Waits until the handles have applied the events that arrived in this task, which takes some microtasks each. A timer
+ * would let in the first part of the next commit.
+ * @param {Room[]} handles
+ */
+async function drain(handles) {
+  const position = () => handles.map(({ cursor }) => cursor).join();
+  for (let last; last !== position();) {
+    last = position();
+    for (let turn = 0; turn < MICROTASKS_PER_EVENT; turn++) await undefined;
+  }
+}
+
+const CONNECTION_EVENTS = /** @type {const} */ (["state", "failover"]);
+/** Several times what an event needs. */
+const MICROTASKS_PER_EVENT = 64;
+const RESUME_POLL_MS = 100;
+const STALL_MS = 5000;

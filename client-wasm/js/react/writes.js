@@ -1,0 +1,191 @@
+// The unanswered state writes of one provider. They belong to a room and a member, whichever hook has made them.
+
+import { encodeBytes } from "../common/bytes.js";
+import { copyOf } from "../common/changes.js";
+import { nameOf } from "./source.js";
+import { StateGroup } from "./state_group.js";
+
+/** @import { Room, SharedState } from "rollcall-client" */
+/** @import { Options } from "../common/arguments.js" */
+/** @import { CommitListener } from "../common/changes.js" */
+/** @import { Source } from "./source.js" */
+/** @import { StateCopy } from "./state_copy.js" */
+/**
+ * `start` sends a commit that waits for a join, and `request` is set once a handle has reported it.
+ * @typedef {{
+ *   room: unknown,
+ *   as: unknown,
+ *   isSent: boolean,
+ *   start?: (state: SharedState<any>) => void,
+ *   request?: Parameters<CommitListener>,
+ * }} Commit
+ */
+/** @typedef {{ room: string, key: string, change: Options, commit: Commit }} Write */
+
+export class Writes {
+  /** @type {Map<string, StateGroup>} */
+  #groups = new Map();
+  /** @type {Map<Commit, Write[]>} The commits that are shown as pending. */
+  #shown = new Map();
+  /** @type {Set<Commit>} Those that wait for a join, oldest first. */
+  #waiting = new Set();
+  /** @type {Commit | undefined} The commit that a handle is about to report. */
+  #starting;
+
+  /**
+   * @param {unknown} room
+   * @param {unknown} as
+   */
+  groupOf(room, as) {
+    const id = idOf({ room, as });
+    const group =
+      this.#groups.get(id) ??
+      new StateGroup({
+        onCommit: (sender, request) => this.#share({ room, as, isSent: true }, sender, request),
+        onEmpty: () => this.#groups.get(id) === group && this.#groups.delete(id),
+      });
+    this.#groups.set(id, group);
+    return group;
+  }
+
+  /**
+   * Makes a hook's write. One that must wait for the join shows as pending meanwhile.
+   * @template T
+   * @param {Source} source
+   * @param {{ changes: unknown, work: (state: SharedState<any>) => Promise<T>, mustWait: boolean }} write
+   * @param {(use: (handle: Room) => Promise<void>) => Promise<void>} withHandle
+   * @returns {Promise<T>}
+   */
+  write({ room, as }, { changes, work, mustWait }, withHandle) {
+    return new Promise((resolve, reject) => {
+      /** @type {Commit} */
+      const commit = { room, as, isSent: false, start: (state) => resolve(work(state)) };
+      if (mustWait) {
+        this.#waiting.add(commit);
+        this.#show(commit, changes);
+      }
+
+      const sending = withHandle(async ({ state }) => {
+        for (const earlier of this.#conflicts(commit, changes)) this.#send(earlier, state);
+        this.#send(commit, state);
+      });
+      sending.catch((error) => {
+        if (!commit.isSent) this.#end(commit, "failed");
+        reject(error);
+      });
+    });
+  }
+
+  /** Hides the writes of the previous user. */
+  clear() {
+    for (const commit of this.#shown.keys()) this.#end(commit, "failed");
+  }
+
+  /**
+   * The waiting commits that must be sent before this one, up to the last that writes one of its keys. This one may be
+   * based on them, so they would undo it if they waited for their own hook's join.
+   * @param {Commit} commit
+   * @param {unknown} changes
+   */
+  #conflicts(commit, changes) {
+    const earlier = [];
+    for (const other of commit.isSent ? [] : this.#waiting) {
+      if (other === commit) break;
+      if (idOf(other) === idOf(commit)) earlier.push(other);
+    }
+    if (earlier.length === 0) return [];
+
+    const keys = new Set((this.#shown.get(commit) ?? toWrites(commit, changes)).map(({ key }) => key));
+    const overlaps = earlier.map((other) => this.#shown.get(other)?.some(({ key }) => keys.has(key)));
+    return earlier.slice(0, overlaps.lastIndexOf(true) + 1);
+  }
+
+  /**
+   * @param {Commit} commit
+   * @param {SharedState<any>} state
+   */
+  #send(commit, state) {
+    if (commit.isSent) return;
+    commit.isSent = true;
+    this.#waiting.delete(commit);
+
+    this.#starting = commit;
+    commit.start?.(state);
+    this.#starting = undefined;
+    // Its arguments are invalid, or the client is of an earlier release.
+    if (!commit.request) this.#end(commit, "failed");
+  }
+
+  /**
+   * Shows a handle's commit in the member's other feeds.
+   * @param {Commit} direct Stands for the commit if the application has called the handle itself.
+   * @param {StateCopy} sender
+   * @param {Parameters<CommitListener>} request
+   */
+  #share(direct, sender, request) {
+    const commit = this.#starting ?? direct;
+    this.#starting = undefined;
+    const [changes, sending] = request;
+    commit.request = request;
+
+    const writes = this.#shown.get(commit) ?? this.#show(commit, changes, sender);
+    for (const [group] of this.#byGroup(writes)) group.mirror(request, sender);
+    sending.then(
+      () => this.#end(commit, "applied"),
+      () => this.#end(commit, "failed"),
+    );
+  }
+
+  /**
+   * @param {Commit} commit
+   * @param {unknown} changes
+   * @param {StateCopy} [sender]
+   */
+  #show(commit, changes, sender) {
+    const writes = toWrites(commit, changes);
+    this.#shown.set(commit, writes);
+    for (const [group, own] of this.#byGroup(writes)) group.addWrites(own, sender);
+    return writes;
+  }
+
+  /**
+   * @param {Commit} commit
+   * @param {"applied" | "failed"} outcome
+   */
+  #end(commit, outcome) {
+    const writes = this.#shown.get(commit) ?? [];
+    this.#shown.delete(commit);
+    this.#waiting.delete(commit);
+    for (const [group, own] of this.#byGroup(writes)) group.endWrites(own, outcome);
+  }
+
+  /** @param {Write[]} writes A commit can change several rooms. */
+  #byGroup(writes) {
+    return [...new Set(writes.map(({ room }) => room))].map((room) => {
+      const own = writes.filter((write) => write.room === room);
+      return /** @type {const} */ ([this.groupOf(room, own[0].commit.as), own]);
+    });
+  }
+}
+
+/** @param {{ room: unknown, as: unknown }} member Without `as`, the hooks that only read. */
+const idOf = ({ room, as }) => JSON.stringify([nameOf(room), as === undefined ? null : nameOf(as)]);
+
+/**
+ * @param {Commit} commit
+ * @param {any} changes As the application gave them, or as they are sent.
+ * @returns {Write[]}
+ */
+function toWrites(commit, changes) {
+  try {
+    return changes.map((/** @type {Options} */ change) => ({
+      room: nameOf(change.room ?? commit.room),
+      key: nameOf(change.key),
+      change: copyOf(encodeBytes(change, "set")),
+      commit,
+    }));
+  } catch {
+    // The handle reports invalid changes.
+    return [];
+  }
+}

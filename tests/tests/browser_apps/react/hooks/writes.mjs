@@ -1,0 +1,178 @@
+// Hooks with different options on one room. react.rs starts the server.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout as pause } from "node:timers/promises";
+import { createElement as h } from "react";
+import { useRoom, useRoomKey } from "rollcall-client/react";
+import { Page, until } from "./page.mjs";
+
+const as = "ann";
+const isSlowJoin = ({ type, payload }) => type === "Subscribe" && payload.messages === 7;
+
+/** An input that reads its value from one hook, and writes through another. */
+function editor(page, writerOptions) {
+  const onChange = ({ target }) => page.hooks.writer.setState("w", target.value);
+  const view = ({ value = "" }) => h("input", { value, onChange });
+  return page.provider(
+    {},
+    page.probe("writer", () => useRoom(page.room, { as, ...writerOptions })),
+    page.probe("key", () => useRoomKey(page.room, "w", { as }), view),
+  );
+}
+
+for (const options of [{ state: true, history: 20 }, { statePrefixes: ["other"] }, { state: true, device: "d" }]) {
+  test(`typing through a hook with ${JSON.stringify(options)} keeps every character`, async (context) => {
+    const page = new Page(context);
+    await page.set({ w: "AZ" });
+    page.render(editor(page, options));
+    await page.connected("writer", "key");
+    assert.notEqual(page.hooks.writer.handle, null);
+    page.line.paceMs = 15;
+    for (const character of "hello") {
+      page.type(character);
+      await pause(25);
+    }
+    await until(() => !page.hooks.key.isPending);
+    assert.deepEqual([page.hooks.key.value, await page.stored("w")], ["AZhello", "AZhello"]);
+    const lengths = page.renders.key.map(({ value = "" }) => value.length);
+    assert.deepEqual(lengths, lengths.toSorted());
+  });
+}
+
+test("a write shows in the member's feeds that follow its key, and a refusal undoes it in all", async (context) => {
+  const page = new Page(context);
+  const hooks = { a: { as }, b: { as, statePrefixes: ["n"] }, c: { as, statePrefixes: ["t"] }, bob: { as: "bob" } };
+  const probe = ([name, options]) => page.probe(name, () => useRoom(page.room, { state: true, ...options }));
+  const shown = () => Object.keys(hooks).map((name) => ({ ...page.hooks[name].optimisticState }));
+  await page.set({ n: 1 });
+  page.render(page.provider({}, ...Object.entries(hooks).map(probe)));
+  await page.connected(...Object.keys(hooks));
+
+  const changes = [
+    { key: "n", increment: 2 },
+    { key: "t", append: "x" },
+  ];
+  const refused = page.hooks.c.handle.state.commit({ changes, conditions: [{ key: "n", revision: 0 }] });
+  await undefined;
+  assert.deepEqual(shown(), [{ n: 3, t: "x" }, { n: 3 }, { t: "x" }, { n: 1 }]);
+  await assert.rejects(refused, { code: "conflict" });
+  await until(() => page.hooks.a.pendingKeys.length === 0);
+  assert.deepEqual(shown(), [{ n: 1 }, { n: 1 }, {}, { n: 1 }]);
+
+  page.line.paceMs = 5;
+  page.renders.b.length = 0;
+  await page.hooks.a.commit({ changes });
+  await until(() => page.hooks.b.state.n === 3 && page.hooks.b.pendingKeys.length === 0);
+  assert.deepEqual([...new Set(page.renders.b.map(({ optimisticState }) => optimisticState.n))], [3]);
+});
+
+for (const [first, second] of [
+  [{}, { history: 1 }],
+  [{ statePrefixes: ["a"] }, {}],
+  [{ statePrefixes: ["a"] }, { statePrefixes: ["b"] }],
+]) {
+  test(`no render shows half a commit to ${JSON.stringify([first, second])}`, async (context) => {
+    const page = new Page(context);
+    await page.set({ a: 0, b: 0 });
+    const a = page.probe("a", () => useRoomKey(page.room, "a", { as, ...first }));
+    const b = page.probe("b", () => useRoomKey(page.room, "b", { as, ...second }));
+    page.render(page.provider({}, a, b));
+    await page.connected("a", "b");
+    const halves = [];
+    page.onCommit = () => void (page.hooks.a.value !== page.hooks.b.value && halves.push(page.hooks.a.value));
+    page.line.paceMs = 5;
+    for (let count = 1; count <= 8; count++) {
+      await page.set({ a: count, b: count });
+      if (count % 4 < 2) await until(() => page.hooks.b.value === count);
+    }
+    await until(() => page.hooks.b.value === 8);
+    assert.deepEqual(halves, []);
+  });
+}
+
+test("a commit shows in the member's hooks of every room that it changes", async (context) => {
+  const page = new Page(context);
+  page.rooms.push(`${page.room}-other`);
+  const probes = page.rooms.map((room, at) => page.probe(at, () => useRoom(room, { as, state: true })));
+  page.render(page.provider({}, ...probes));
+  await page.connected(0, 1);
+  const writing = page.hooks[0].commit({ changes: page.rooms.map((room) => ({ room, key: "n", increment: 1 })) });
+  await undefined;
+  assert.deepEqual([page.hooks[0].optimisticState.n, page.hooks[1].optimisticState.n], [1, 1]);
+  await writing;
+  await until(() => page.hooks[1].state.n === 1 && page.hooks[1].pendingKeys.length === 0);
+});
+
+test("no render shows half a commit while one of two subscriptions has resumed", async (context) => {
+  const page = new Page(context);
+  const probe = (key) => page.probe(key, () => useRoomKey(page.room, key, { as, statePrefixes: [key] }));
+  page.render(page.provider({}, probe("a"), probe("b")));
+  await page.connected("a", "b");
+  const shown = new Set();
+  page.onCommit = () => void shown.add(`${page.hooks.a.value} ${page.hooks.b.value}`);
+
+  page.line.cut();
+  await page.set({ a: 1, b: 1 });
+  page.line.withholds = ({ type, payload }) => type === "Subscribe" && payload.state_prefixes[0] === "b";
+  page.line.isCut = false;
+  await page.connected("a", "b");
+  for (let trip = 0; trip < 10; trip++) await page.hooks.client.ping();
+  page.line.release();
+  await until(() => shown.has("1 1"));
+  assert.deepEqual([...shown], ["undefined undefined", "1 1"]);
+});
+
+test("a subscription that stalls does not freeze the others for good", async (context) => {
+  const page = new Page(context);
+  page.render(editor(page, { state: true, history: 1 }));
+  await page.connected("writer", "key");
+  let events = 0;
+  page.line.drops = (frame) => frame.includes("only once") && ++events === 2;
+  await page.set({ w: "only once" });
+  await until(() => page.hooks.key.value ?? page.hooks.writer.state.w);
+  assert.equal(events, 2);
+});
+
+test("a joining feed blocks no other, shows their writes, and does not undo them", async (context) => {
+  const page = new Page(context);
+  await page.set({ w: "AZ" });
+  page.line.withholds = isSlowJoin;
+  page.render(editor(page, { state: true, history: 7 }));
+  await page.connected("key");
+  await page.set({ w: "remote" });
+  await until(() => page.hooks.key.value === "remote");
+
+  page.type("a");
+  await page.hooks.key.set(`${page.hooks.key.value}b`);
+  await until(() => !page.hooks.key.isPending);
+  const { status, state, optimisticState } = page.hooks.writer;
+  assert.deepEqual([status, state.w, optimisticState.w], ["connecting", undefined, "remoteab"]);
+
+  page.line.release();
+  await page.connected("writer");
+  await page.hooks.writer.setState("other", 1);
+  assert.deepEqual([page.hooks.writer.state.w, await page.stored("w")], ["remoteab", "remoteab"]);
+});
+
+test("a refused join is its own hook's error, and undoes the writes that waited for it", async (context) => {
+  const page = new Page(context);
+  await page.set({ w: "AZ" });
+  page.render(editor(page, { state: true }));
+  await page.connected("key");
+  page.render(editor(page, { state: true, history: -1 }));
+  const writing = page.hooks.writer.appendState("w", "!");
+  await assert.rejects(writing, { code: "invalid_argument" });
+  await until(() => page.hooks.writer.status === "error");
+  const { value, isPending, status, error } = page.hooks.key;
+  assert.deepEqual([value, isPending, status, error], ["AZ", false, "connected", null]);
+  assert.ok(page.renders.key.some(({ value }) => value === "AZ!"));
+});
+
+test("useRoomKey needs no key without a room", async (context) => {
+  const page = new Page(context);
+  const probes = [null, undefined].map((none) => page.probe(String(none), () => useRoomKey(none, none)));
+  page.render(page.provider({}, ...probes));
+  assert.deepEqual([page.hooks.null.status, page.hooks.undefined.status], ["idle", "idle"]);
+  await assert.rejects(page.hooks.null.set(1), { code: "not_owner" });
+});
