@@ -96,11 +96,40 @@ class LateTokens(unittest.TestCase):
             return calls[-1]
 
         async with await connect(get_token):
-            await asyncio.sleep(60)
+            await asyncio.sleep(49)
             self.assertEqual(len(calls), 4)
             await asyncio.sleep(900)
             self.assertEqual(sum(not call.done() for call in calls), 8)
         self.assertTrue(all(call.cancelled() for call in calls))
+
+    @simulated
+    async def test_clients_connect_soon_and_at_random_after_a_long_hang(self):
+        async def get_token():
+            return await asyncio.sleep(9000 if asyncio.get_running_loop().time() < 90 else 0, "token")
+
+        clients = [await connect(get_token) for _ in range(40)]
+        await asyncio.sleep(89)
+        waits_s = {client._token_wait_s for client in clients}
+        self.assertTrue(len(waits_s) > 5 and min(waits_s) >= 15 and max(waits_s) <= 20, waits_s)
+        await asyncio.sleep(31)
+        self.assertEqual({client.state for client in clients}, {"connected"})
+        await asyncio.gather(*(client.close() for client in clients))
+
+    @simulated
+    async def test_the_first_call_and_a_slow_one_behind_many_hung_calls_still_count(self):
+        hung = [(9000, None)] * 60
+        for script in ([(600, "late"), *hung], [*hung[:12], (85, "late"), *hung]):
+            async with await connect(scripted(*script)) as client:
+                await asyncio.sleep(610)
+                self.assertEqual(list(client.features), ["late"])
+
+    @simulated
+    async def test_a_slow_token_does_not_make_the_servers_count_as_busy(self):
+        async with await connect(scripted((900, None), (900, None), (2, "token"))) as client:
+            while client.state != "connected":
+                await asyncio.sleep(0.1)
+            now = asyncio.get_running_loop().time()
+            self.assertTrue(now < client._session._links._opening.standbys_at <= now + 3)
 
     @simulated
     async def test_a_late_result_never_replaces_a_newer_one(self):
@@ -118,10 +147,11 @@ class LateTokens(unittest.TestCase):
     @simulated
     async def test_a_wake_up_ends_the_long_wait(self):
         async with await connect(scripted(*[(900, None)] * 5, (0, "new"))) as client:
-            await asyncio.sleep(95)
-            self.assertEqual(client._fetches, 5)
+            while client._fetches < 5:
+                await asyncio.sleep(0.1)
             with patch("time.time", lambda: asyncio.get_running_loop().time() + 3600):
-                await asyncio.sleep(25)
+                client._tick()
+                await asyncio.sleep(14)
                 self.assertEqual(client.state, "connected")
 
     @simulated

@@ -4,6 +4,7 @@ import json
 import unittest
 from collections import defaultdict, deque
 from itertools import pairwise
+from math import inf
 from random import Random
 
 from rollcall._outputs import Close, Open, Send
@@ -61,6 +62,24 @@ class Client:
         self.session.received(self.now, link, json.dumps({"type": kind, "id": request["id"], "payload": payload}))
 
 
+def return_s(seed, size, outage_s):
+    """How long after a restart a client returns, if the first two servers stay silent."""
+    members = [{"node": node, "url": f"ws://{node}"} for node in range(1, size + 1)]
+    client = Client(seed, URLS[:1], members)
+    for attempt in client.run(10):
+        client.accept(attempt.link, int(attempt.url[-1]))
+    client.lose(*client.nodes)
+
+    restarted_at = 10 + outage_s
+    for attempt in client.run(restarted_at + 60):
+        if attempt.url in URLS[:2]:
+            continue
+        if client.now >= restarted_at:
+            return client.now - restarted_at
+        client.lose(attempt.link)
+    return inf
+
+
 class Budget(unittest.TestCase):
     def test_everyone_returns_although_abandoned_attempts_keep_their_place_in_the_queue(self):
         # Each server completes one handshake a second, so one attempt for each client would take 11 s.
@@ -89,6 +108,12 @@ class Budget(unittest.TestCase):
             running = [len(client.opening) for _ in client.run(300)]
             self.assertEqual((max(running[3:]), client.abandoned_after), (2, {5, 10, 20, 40, 80}))
         self.assertEqual(list(client.started.values())[:3], [0, 0.25, 0.5])
+
+    def test_two_silent_servers_do_not_hold_up_the_return_to_the_others(self):
+        # Two of three are gateways, which need no quorum. The client must first find out that they are silent.
+        for size, outage_s, longest_s in ((5, 0, 4), (5, 2, 2.5), (5, 30, 5.5), (7, 2, 2.5), (3, 30, 5.5)):
+            took_s = max(return_s(seed, size, outage_s) for seed in range(30))
+            self.assertLessEqual(took_s, longest_s, (size, outage_s))
 
     def test_a_long_outage_costs_few_attempts_and_no_long_pause(self):
         client = Client(1)

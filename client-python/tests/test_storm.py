@@ -34,7 +34,7 @@ class Cut(Play):
         return round(self.now - began, 6)
 
 
-def returned(seed: int, step_s: float) -> Cut:
+def returned(seed: int, step_s: float, round_trip_s: float = 0) -> Cut:
     """A session that has returned on its first attempt, whose socket and `Welcome` have each taken `step_s`."""
     play = Cut(seed)
     [(url, link)] = play.links.items()
@@ -43,6 +43,7 @@ def returned(seed: int, step_s: float) -> Cut:
     play.settle()
     play.wait(step_s)
     play.answer(link, "Hello", "Welcome", {**play.session.welcome, "node": int(url[-1])})
+    play.now += round_trip_s
     play.pong(link)
     return play
 
@@ -69,6 +70,13 @@ class StormTest(unittest.TestCase):
         for step_s, first_s, last_s in ((0.2, 2, 3), (0.3, 11, 60)):
             seconds = {ceil(returned(seed, step_s).next_attempt_s()) for seed in range(200)}
             self.assertEqual(seconds, set(range(first_s, last_s + 1)))
+
+    def test_a_return_that_the_round_trip_explains_is_not_slow(self) -> None:
+        cases = ((0.2, 0.55, 1, 3), (0.6, 1.2, 1, 3), (0.2, 0.65, 9, 60), (0.9, 2, 9, 60))
+        for round_trip_s, step_s, first_s, last_s in cases:
+            for seed in range(20):
+                waited_s = returned(seed, step_s, round_trip_s).next_attempt_s()
+                self.assertTrue(first_s <= waited_s <= last_s, (round_trip_s, step_s, seed, waited_s))
 
     def test_a_late_response_opens_the_standbys_at_once(self) -> None:
         play = returned(1, 1)

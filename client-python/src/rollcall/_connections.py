@@ -77,6 +77,11 @@ class Connections(Recovery, ABC):
             self.tokens.failed(now)
         self._report(error)
 
+    def dialing(self, now: float, link: int) -> None:
+        """An attempt has its token, and begins to open its socket."""
+        if (known := self._links.get(link)) is not None:
+            known.dialed_at = now
+
     def look_for_sign_in(self, now: float) -> None:
         """Ends the backoff of a client that waits for a token, because a new call suggests that there is one."""
         self.tokens.retry_at = -inf

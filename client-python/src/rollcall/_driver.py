@@ -37,8 +37,9 @@ from ._websocket import LARGEST_MESSAGE, open_websocket
 
 TOKEN_S = OPEN_S - 0.1
 """The first wait for `get_token`. It ends before the connection attempt does, so that the cause is reported."""
-LONGEST_TOKEN_S = 80.0
 MOST_TOKEN_CALLS = 8
+OLDEST_TOKEN_CALLS = 2
+"""These may be at the front of a queue, so they are kept. They may also hang, so the newest are kept for 90 s too."""
 MOST_REPEATS = 4
 """How often a token that lacks a newly opened room is discarded. An application may never stop opening rooms."""
 
@@ -263,6 +264,7 @@ class Driver:
             token = await self._token()
             if self._owner.is_forked():
                 return
+            self._session.dialing(self._now(), link)
             socket = await open_websocket(url, self._tls, self._proxy, self._owner)
             outbox = self._outboxes[link] = asyncio.Queue()
             writer = self._start(write(socket, outbox))
@@ -334,7 +336,7 @@ class Driver:
             return
         calls = self._token_calls = [call for call in self._token_calls if not call.done()]
         if len(calls) == MOST_TOKEN_CALLS:
-            calls.pop().cancel()
+            calls.pop(OLDEST_TOKEN_CALLS).cancel()
         call = self._start(self._try_fetch(keeps_token))
         calls.append(call)
         started_at = self._loop.time()
@@ -343,7 +345,7 @@ class Driver:
             await asyncio.wait([call], timeout=min(left_s, TOKEN_S))
         if not call.done() and self._token_calls:
             self._fail_fetch(f"no result within {self._token_wait_s:g} s")
-            self._token_wait_s = min(2 * self._token_wait_s, LONGEST_TOKEN_S)
+            self._token_wait_s = self._session.tokens.next_wait_s(self._token_wait_s)
 
     def _cancel_token_calls(self) -> None:
         while self._token_calls:

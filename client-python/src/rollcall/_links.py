@@ -41,6 +41,8 @@ class Link:
     node: int | None = None
     started_at: float = 0.0
     """When the connection attempt began."""
+    dialed_at: float = 0.0
+    """The same without the wait for a token, which says nothing about the server."""
     since: float = 0.0
     standby_s: float | None = None
     """The standby heartbeat interval, if the server offers one."""
@@ -178,7 +180,7 @@ class Links:
         while self._next_open(now) <= now:
             server = self._next_server()
             # Private addresses that hang take turns with the scouts, which would otherwise never get a place.
-            has_turn = server is not None and (server.is_known or self._last_was_known or now < self._scouts.due)
+            has_turn = server is not None and (server.is_known or self._last_was_known or now < self._next_scout())
             if server is None or now < server.retry_at or not has_turn:
                 server = self._take_scout(now)
             if server is not None:
@@ -187,12 +189,15 @@ class Links:
 
     def _next_server(self) -> Server | None:
         wanted = self._servers.wanted(self._connected())
-        return next((server for server in wanted if self._opening.has_place(server.is_known)), None)
+        return next((server for server in wanted if self._opening.has_place(server)), None)
+
+    def _next_scout(self) -> float:
+        return self._scouts.due if self._scouts.due < inf and self._opening.has_place(None) else inf
 
     def _next_open(self, now: float) -> float:
         server = self._next_server()
-        due = min(inf if server is None else server.retry_at, self._scouts.due)
-        if due == inf or not self._opening.has_place():
+        due = min(inf if server is None else server.retry_at, self._next_scout())
+        if due == inf:
             return inf
         if not self.ready():
             return max(due, self._opening.next_at)
@@ -218,12 +223,15 @@ class Links:
         if (patient := self.get(self._opening.begin_pass() or 0)) is not None:
             self.begin_step(patient, now)
 
+    def handle_round_trip(self, now: float, round_trip_s: float) -> None:
+        self._opening.handle_round_trip(now, round_trip_s)
+
     def release_standbys(self) -> None:
         self._opening.standbys_at = -inf
 
     def _open(self, server: Server, now: float) -> Link:
         server.link = self._last = self._last + 1
-        link = self._all[self._last] = Link(self._last, server, started_at=now, token_requested_at=now)
+        link = self._all[self._last] = Link(self._last, server, started_at=now, dialed_at=now, token_requested_at=now)
         self._last_was_known = server.is_known
         self._opening.start(now, link.id, server)
         self.begin_step(link, now)
@@ -249,8 +257,8 @@ class Links:
     def delay_standbys(self, link: Link, now: float) -> list[Link]:
         """Takes a new connection. Returns the attempts to close, so that busy servers skip them."""
         # A busy server takes the newest attempt first, so one that is quick proves nothing while an older one waits.
-        started_at = min(other.started_at for other in self.all() if other.id in (link.id, self._opening.patient))
-        is_busy = self.ready() == [link] and self._opening.delay_standbys(now, now - started_at)
+        dialed_at = min(other.dialed_at for other in self.all() if other.id in (link.id, self._opening.patient))
+        is_busy = self.ready() == [link] and self._opening.delay_standbys(now, now - dialed_at)
         return [other for other in self.all() if is_busy and other is not link]
 
     def remove(self, link: Link, now: float, away_s: float = 0.0) -> None:

@@ -1,8 +1,8 @@
 """The one budget for a client's connection attempts: servers, scouts and standbys. `_links.py` chooses the URLs.
 
 A client cannot tell a frozen server from a busy one. Its first pass assumes the former, and tries every server quickly.
-After that, it has two places. A patient attempt keeps its position in a busy server's queue, while the other place gets
-past frozen servers and lost packets.
+After that, it has a few places. A patient attempt keeps its position in a busy server's queue, while the other places
+get past frozen servers and lost packets.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from random import Random
 from ._servers import LONGEST_DELAY_S, MANY, Server, Servers, delay_s
 
 PLACES = 2
+LARGE_CLUSTER = 5
+"""A cluster of this size works with two silent servers, so a client without a connection gets a third place."""
 SHORTEST_PASS = 3
 """The fewest attempts of a first pass, because one URL may lead to several servers."""
 STAGGER_S = 0.25
@@ -25,6 +27,10 @@ TOGETHER_S = 1.0
 """Connections that close within this time have a common cause."""
 QUICK_CONNECT_S = 0.5
 """A longer time from the start of an attempt to its `Welcome` suggests that the server is busy."""
+CONNECT_ROUND_TRIPS = 6
+"""The most round trips up to a `Welcome`: DNS, TCP, two for TLS 1.2, the upgrade and `Hello`."""
+LONGEST_EXPLAINED_CONNECT_S = 3.0
+"""A round trip that would explain more may itself be the result of an overload."""
 STANDBY_DELAY_S = (1.0, 3.0)
 BUSY_STANDBY_DELAY_S = (10.0, 60.0)
 
@@ -48,6 +54,8 @@ class Opening:
         self._healthy_since: float | None = None
         self._closed_at = -inf
         self._is_newcomer = True
+        self._slow_return_s = inf
+        """How long a slow return took, until a `Pong` shows whether the line explains that."""
 
     @property
     def is_first_pass(self) -> bool:
@@ -82,11 +90,24 @@ class Opening:
             self._spent = inf
         self._closed_at = now
 
-    def has_place(self, is_known: bool = True) -> bool:
-        """Attempts at unknown URLs share one place, because private addresses may hang."""
-        known = sum(server.is_known for server in self._running.values())
-        has_unknown = known < len(self._running)
-        return self.is_first_pass or (known + has_unknown < PLACES and (is_known or not has_unknown))
+    def has_place(self, server: Server | None) -> bool:
+        """Whether an attempt at this server, or else a scout, may run.
+
+        Attempts at unknown URLs share one place, because private addresses may hang. Those at silent servers hold up
+        no server that has responded. In an overload, all servers soon count as silent.
+        """
+        if self.is_first_pass:
+            return True
+
+        known = [other for other in self._running.values() if other.is_known]
+        has_unknown = len(known) < len(self._running)
+        if server is not None and not server.is_known and has_unknown:
+            return False
+
+        if server is not None and server.is_known and not server.was_silent:
+            known = [other for other in known if not other.was_silent]
+        needs_more = self._healthy_since is None and self._servers.cluster_size() >= LARGE_CLUSTER
+        return len(known) + has_unknown < PLACES + needs_more
 
     def start(self, now: float, link: int, server: Server) -> None:
         if server.is_known and not self.is_first_pass and self._patient is None:
@@ -131,5 +152,15 @@ class Opening:
             self._is_newcomer = False
             return False
         is_busy = took_s > QUICK_CONNECT_S
+        self._slow_return_s = took_s if is_busy else inf
         self.standbys_at = now + self._random.uniform(*(BUSY_STANDBY_DELAY_S if is_busy else STANDBY_DELAY_S))
         return is_busy
+
+    def handle_round_trip(self, now: float, round_trip_s: float) -> None:
+        """Shortens the standbys' wait if the first round trip after a slow return explains that return.
+
+        A `Pong` does not wait in a server's queue of handshakes.
+        """
+        if self._slow_return_s <= min(CONNECT_ROUND_TRIPS * round_trip_s, LONGEST_EXPLAINED_CONNECT_S):
+            self.standbys_at = min(self.standbys_at, now + self._random.uniform(*STANDBY_DELAY_S))
+        self._slow_return_s = inf

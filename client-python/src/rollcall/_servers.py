@@ -60,6 +60,10 @@ class Servers:
     def member_count(self) -> int:
         return len(self._members)
 
+    def cluster_size(self) -> int:
+        """The number of servers, without counting a configured and an advertised URL as two."""
+        return max(len(self._members), sum(server.is_seed for server in self._all.values()))
+
     def scout(self, now: float, connected: set[int | None], attempt: int) -> Server | None:
         """Picks, in turn, a URL that may lead to several nodes: a configured one, or one that members share."""
         advertised = list(self._members.values())

@@ -360,6 +360,7 @@ class Session(Subscriptions):
         elif kind == "Pong" or any(probe.id == number for probe in link.path.probes):  # A refusal answers one too.
             link.take_pong(number)
             if (probe := link.path.handle_pong(self._now, number)) is not None:
+                self._links.handle_round_trip(self._now, self._now - probe.sent_at)
                 self._handle_proof(link, probe.sent_at)
         else:
             self._note_response(link, number)

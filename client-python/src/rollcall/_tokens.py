@@ -15,6 +15,8 @@ from ._types import RollcallError
 
 MIN_BLOCKED_DELAY_S = 5.0
 MAX_BLOCKED_DELAY_S = 30.0
+LONG_WAIT_S = (15.0, 20.0)
+"""A longer wait for the callback would delay the client after a hung call, and a late token counts anyway."""
 
 
 @dataclass
@@ -93,6 +95,10 @@ class Tokens:
         """The user is blocked. No token helps, so the next call only finds out whether the block has ended."""
         longest_s = min(MIN_BLOCKED_DELAY_S * max(self.refusals, 2), MAX_BLOCKED_DELAY_S)
         self.retry_at = now + self._random.uniform(MIN_BLOCKED_DELAY_S, longest_s)
+
+    def next_wait_s(self, wait_s: float) -> float:
+        """How long to wait for the callback after a call has taken longer than `wait_s`."""
+        return 2 * wait_s if 2 * wait_s <= max(LONG_WAIT_S) else round(self._random.uniform(*LONG_WAIT_S), 1)
 
     def forget_previous_user(self) -> None:
         if self._accepted is not self._newest:

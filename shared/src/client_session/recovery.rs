@@ -124,6 +124,7 @@ impl Session {
         }
         if let Some(sent_at) = ready.path.handle_pong(now, id) {
             self.last_measured = Some(link);
+            self.attempts.handle_round_trip(now, now.since(sent_at), &mut self.random);
             self.handle_proof(link, sent_at);
         }
     }

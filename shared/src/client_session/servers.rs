@@ -19,7 +19,7 @@ pub(super) struct Servers {
     /// The number of previously unknown members that servers have listed.
     learned: u32,
     /// The number of cluster members in the list that a server sent most recently.
-    listed: usize,
+    pub(super) listed: usize,
 }
 
 /// A server, or a URL whose node id is not known yet.
@@ -75,6 +75,10 @@ impl Server {
     /// [`super::scouts`]).
     fn is_scout(&self) -> bool {
         self.node.is_none() && self.seeds.is_empty()
+    }
+
+    fn is_wanted(&self, spare: bool) -> bool {
+        self.link.is_none() && ((self.node.is_some() && !self.removed) || spare)
     }
 
     fn has_url(&self, url: &str) -> bool {
@@ -136,12 +140,15 @@ impl Servers {
     }
 
     /// The time and index of the server to try next. `reached` is whether the session has a primary connection.
-    pub(super) fn next(&self, reached: bool, allows_unknown: bool) -> Option<(Instant, usize)> {
+    pub(super) fn next(
+        &self,
+        reached: bool,
+        has_place: impl Fn(Prospect) -> bool,
+    ) -> Option<(Instant, usize)> {
         let spare = self.needs_spare(reached);
-        let wanted = self.all.iter().enumerate().filter(|(_, server)| {
-            server.is_wanted(spare) && (allows_unknown || server.prospect() != Prospect::Unknown)
-        });
-        wanted.map(|(index, server)| (server.retry_at, index)).min()
+        let wanted = self.all.iter().enumerate().filter(|(_, server)| server.is_wanted(spare));
+        let allowed = wanted.filter(|(_, server)| has_place(server.prospect()));
+        allowed.map(|(index, server)| (server.retry_at, index)).min()
     }
 
     /// Records an attempt at the server that [`Servers::next`] has named.
@@ -342,12 +349,6 @@ impl Servers {
     }
 }
 
-impl Server {
-    fn is_wanted(&self, spare: bool) -> bool {
-        self.link.is_none() && ((self.node.is_some() && !self.removed) || spare)
-    }
-}
-
 /// The number of cluster members that a gateway server lists to clients, however many there are.
 const LISTED_GATEWAYS: usize = 3;
 /// Maximum number of pending scouts (extra connection attempts through the configured URLs).
@@ -380,13 +381,13 @@ mod tests {
 
     /// Opens a connection to the next server that is due, and returns its URL.
     fn open(servers: &mut Servers, link: u64, now: u64, reached: bool) -> Option<String> {
-        let (due, index) = servers.next(reached, true)?;
+        let (due, index) = servers.next(reached, |_| true)?;
         (due <= at(now)).then(|| servers.assign(index, LinkId(link)).url().to_string())
     }
 
     impl Servers {
         fn next_retry(&self, reached: bool) -> Option<Instant> {
-            Some(self.next(reached, true)?.0)
+            Some(self.next(reached, |_| true)?.0)
         }
     }
 

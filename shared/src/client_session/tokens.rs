@@ -228,10 +228,13 @@ impl Session {
             return;
         }
         if self.tokens.deadline.is_some() {
-            self.tokens.timeouts = (self.tokens.timeouts + 1).min(MAX_DOUBLINGS);
+            self.tokens.timeouts = self.tokens.timeouts.saturating_add(1);
             self.handle_token_result(&TokenCall::default(), Err(TIMED_OUT.to_owned()));
         } else {
-            let patience = CALLBACK_TIMEOUT * (1 << self.tokens.timeouts);
+            let patience = match self.tokens.timeouts {
+                timeouts @ ..=MAX_DOUBLINGS => CALLBACK_TIMEOUT * (1 << timeouts),
+                _ => Backoff::new(MIN_LONG_WAIT, MAX_LONG_WAIT).delay(1, &mut self.random),
+            };
             self.fetch_token(self.tokens.text().is_some(), patience);
         }
     }
@@ -241,7 +244,9 @@ impl Session {
         let tokens = &mut self.tokens;
         tokens.last_call = tokens.last_call.max(self.last_link) + 1;
         tokens.bypasses_cache = bypasses_cache;
-        tokens.calls.truncate(MAX_CALLS - 1);
+        if tokens.calls.len() == MAX_CALLS {
+            tokens.calls.remove(OLDEST_CALLS);
+        }
         tokens.calls.push(TokenCall { id: tokens.last_call, bypasses_cache, rooms: None });
         tokens.deadline = Some(self.now + patience.max(CALLBACK_TIMEOUT));
         let link = LinkId(tokens.last_call);
@@ -374,9 +379,15 @@ fn too_large(bytes: usize) -> Error {
 pub(super) const UNAUTHENTICATED: Code = Code::Refused(ErrorCode::Unauthenticated);
 pub(super) const TIMED_OUT: &str = "timed out";
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The wait for a slow callback grows to 80 s.
-const MAX_DOUBLINGS: u32 = 4;
+/// The wait for a slow callback doubles this often, and is then random. A longer one would delay the client after a
+/// hung call, and a late token counts anyway.
+const MAX_DOUBLINGS: u32 = 2;
+const MIN_LONG_WAIT: Duration = Duration::from_secs(15);
+const MAX_LONG_WAIT: Duration = Duration::from_secs(20);
 const MAX_CALLS: usize = 8;
+/// The oldest calls may be at the front of a queue, so they are kept. They may also hang, so the newest are kept too,
+/// for at least 90 s.
+const OLDEST_CALLS: usize = 2;
 /// The delay before retrying a failed token renewal while the current token is still valid.
 pub(super) const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MIN_BLOCKED_DELAY: Duration = Duration::from_secs(5);

@@ -180,6 +180,49 @@ fn standbys_spread_over_a_minute_only_after_a_slow_reconnect() {
 }
 
 #[test]
+fn a_return_that_the_round_trip_explains_is_not_slow() {
+    for (round_trip_ms, took_ms, expected_s) in [
+        (200, 800, 1..=3),
+        (200, 1150, 1..=3),
+        (600, 2400, 1..=3),
+        (200, 1300, 9..=60),
+        (900, 4000, 9..=60),
+    ] {
+        for seed in 0..20 {
+            let (mut rig, Attempt { link, node, .. }) = cut(seed);
+            rig.keep_pings = true;
+            rig.advance(took_ms - round_trip_ms);
+            rig.open(link);
+            rig.advance(round_trip_ms);
+            rig.join(link, node);
+            rig.advance(round_trip_ms);
+            rig.drain();
+            rig.pong(link);
+            let waited_s = wait_ms(&mut rig).div_ceil(1000);
+            assert!(expected_s.contains(&waited_s), "{waited_s} s after {took_ms} ms, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_trial_of_polling_and_a_silent_server_hold_up_no_other_server() {
+    let mut rig = settled(1);
+    rig.session.ready_mut(LinkId(1)).unwrap().path.fail();
+    (1..=3).for_each(|link| rig.lose(link, 1006));
+    rig.session.start_trial(rig.now());
+    assert_eq!(rig.session.start_trial(rig.now()), 1);
+    let mut refusals = 0;
+    while rig.now_ms < 26_000 {
+        rig.advance(10);
+        for (link, _) in rig.opened().into_iter().filter(|(_, url)| url != "ws://a") {
+            rig.lose(link, 1006);
+            refusals += usize::from(rig.now_ms > 16_000);
+        }
+    }
+    assert!(refusals >= 2, "{refusals}");
+}
+
+#[test]
 fn a_late_response_opens_the_standbys_at_once() {
     for seed in 0..20 {
         let mut rig = returned(seed, 1000);

@@ -1,5 +1,7 @@
 //! Tests of the shared token: when the callback runs, and callbacks that fail or return an expired token.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 pub(super) const HOUR: &str = r#","token_expires_in_ms":3600000,"heartbeat_ms":300000"#;
@@ -222,6 +224,43 @@ fn the_wait_for_a_token_doubles_and_a_late_one_never_replaces_a_newer_one() {
     assert_eq!((count(&mut rig, [r#""token":"two""#]), rig.session.poll_error()), ([1], None));
 }
 
+/// Runs until the session calls the token callback again, and returns how long that took.
+fn next_call_ms(rig: &mut Rig) -> u64 {
+    rig.drain();
+    let began_ms = rig.now_ms;
+    while count(rig, ["token "]) == [0] {
+        rig.advance(100);
+    }
+    rig.now_ms - began_ms
+}
+
+#[test]
+fn after_a_long_hang_the_next_call_comes_within_twenty_seconds_at_random() {
+    let seconds = (0..100).map(|seed| {
+        let mut rig = Rig::seeded("ws://a", Token::Ask, seed);
+        rig.advance(90_000);
+        next_call_ms(&mut rig);
+        // The harness pauses 100 ms after a failure.
+        (next_call_ms(&mut rig) - 100).div_ceil(1000)
+    });
+    let seconds: BTreeSet<_> = seconds.collect();
+    assert!(seconds.is_subset(&(15..=20).collect()) && seconds.len() >= 5, "{seconds:?}");
+}
+
+#[test]
+fn the_first_call_and_a_slow_one_behind_many_hung_calls_still_count() {
+    for is_first in [true, false] {
+        let mut rig = Rig::with("ws://a", Token::Ask);
+        rig.advance(600_000);
+        next_call_ms(&mut rig);
+        let call = if is_first { 1 } else { rig.token_call };
+        rig.advance(90_000);
+        assert_eq!(rig.session.tokens.calls.len(), 8);
+        answer_call(&mut rig, call, "late");
+        assert_eq!(rig.opened().len(), 1, "call {call}");
+    }
+}
+
 #[test]
 fn a_wake_up_ends_the_long_wait_for_a_token() {
     let wakes: [fn(&mut Rig); 2] = [
@@ -231,7 +270,7 @@ fn a_wake_up_ends_the_long_wait_for_a_token() {
     for wake in wakes {
         let mut rig = Rig::with("ws://a", Token::Ask);
         rig.session.handle_wall_clock(rig.now(), 0);
-        rig.advance(80_000);
+        rig.advance(56_000);
         assert_eq!(count(&mut rig, ["token "]), [5]);
         wake(&mut rig);
         for wait_ms in [5100, 10_100] {
