@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import os
+import re
 import socket
 import ssl
 import subprocess
@@ -11,7 +12,9 @@ import tempfile
 import threading
 import traceback
 import unittest
+import urllib.request
 import weakref
+from pathlib import Path
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
@@ -164,6 +167,21 @@ class Dialing(unittest.TestCase):
         log = proxy.stdout.read()
         for url in (URL, TLS_URL):
             self.assertGreaterEqual(log.count(f"CONNECT {urlsplit(url).netloc} "), 3)
+
+    def test_the_manuals_recipe_follows_the_environment(self):
+        manual = (Path(__file__).parents[2] / "docs/clients/python.md").read_text()
+        [recipe] = re.findall(r"`proxy=(None if .*?)`", manual)
+        host = urlsplit(URL).hostname
+        proxy = "http://{}:{}".format(*self.refusing())
+
+        def choose(**environment):
+            with patch.dict(os.environ, environment, clear=True):
+                return eval(recipe, {**vars(urllib.request), "host": host})
+
+        self.assertIsNone(choose())
+        self.assertEqual(choose(HTTPS_PROXY=proxy, NO_PROXY="example.com"), proxy)
+        self.assertIsNone(choose(https_proxy=proxy, no_proxy="*"))
+        self.assert_all_publish(URL, proxy=choose(HTTPS_PROXY=proxy, NO_PROXY=f"example.com, {host}"))
 
     def test_errors_name_the_proxy_and_never_its_password(self):
         _, (host, port) = self.start_proxy()
