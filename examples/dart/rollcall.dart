@@ -79,8 +79,7 @@ class Room {
     required this.fetchToken,
     required this.onEvent,
     this.memberName,
-  }) : _seeds = List.of(urls),
-       _servers = List.of(urls) {
+  }) : _servers = _Servers(List.of(urls)) {
     if (urls.isEmpty) throw ArgumentError('urls is empty');
     _timer = Timer(Duration.zero, _connect);
   }
@@ -93,12 +92,11 @@ class Room {
   /// A callback, because a paused stream would buffer without limit.
   final void Function(RoomEvent) onEvent;
 
-  final List<String> _seeds;
+  final _Servers _servers;
   final String _origin = 'client/${_randomId()}';
   final Queue<_Send> _outbox = Queue();
   final Set<String> _roster = {};
   final List<Json> _snapshotParts = [];
-  List<String> _servers;
   _Connection? _connection;
   Timer? _timer; // The next attempt or, while connected, the token refresh.
   String? _token;
@@ -157,9 +155,10 @@ class Room {
     _connection = connection;
     try {
       _token ??= await fetchToken().timeout(_tokenTimeout);
-      await connection.open(_servers.first);
+      await connection.open(_servers.url, _servers.openTimeout);
       final welcome = await _hello(connection);
       _handleWelcome(welcome);
+      _servers.learn(_list(welcome['members']), connection.openTime);
       _scheduleRefresh(connection, welcome);
       if (!_registered && !_closed) {
         await connection.request('ConnectUser', _member);
@@ -187,8 +186,9 @@ class Room {
       if (cause.code != 'unauthenticated') return _stop(cause);
       _token = null;
     }
-    _servers.add(_servers.removeAt(0));
-    _timer = Timer(_backoff(_failures++), _connect);
+    _servers.advance(isUnreachable: _token != null && !_connection!.isWelcomed);
+    final pause = _servers.isSpareNext ? Duration.zero : _backoff(_failures++);
+    _timer = Timer(pause, _connect);
     _emit(Reconnecting(cause));
   }
 
@@ -215,10 +215,6 @@ class Room {
     _cluster = welcome['cluster'] as String;
     _session = welcome['session'] as int;
     _username = '$name/$member';
-    final advertised = _list(welcome['members']).map((member) => member['url']);
-    final known = {..._seeds, ...advertised.whereType<String>()};
-    // Keeping the order makes failed servers the last to be tried again.
-    _servers = {..._servers.where(known.contains), ...known}.toList();
   }
 
   /// Decides whether a send of an expired session can be repeated safely.
@@ -345,6 +341,46 @@ class Room {
   void _emit(RoomEvent event) => Zone.current.runUnaryGuarded(onEvent, event);
 }
 
+/// Chooses the URL of each attempt.
+///
+/// If a server answers at a URL that none advertises, that may be a load
+/// balancer in front of private addresses. The advertised URLs are then only
+/// spares, of which one is tried briefly after each failed attempt.
+class _Servers {
+  _Servers(this._seeds) : _urls = List.of(_seeds);
+
+  bool isSpareNext = false;
+
+  final List<String> _seeds;
+  List<String> _urls;
+  List<String> _spares = [];
+  Duration _openTime = Duration.zero;
+
+  String get url => (isSpareNext ? _spares : _urls).first;
+
+  Duration get openTimeout =>
+      isSpareNext ? _openTime + _spareTimeout : _responseTimeout;
+
+  /// Takes the members of a Welcome that arrived through [url].
+  void learn(List<Json> members, Duration openTime) {
+    final current = url;
+    final advertised = {for (final member in members) member['url'] as String};
+    final known = {..._seeds, if (advertised.contains(current)) ...advertised};
+    // Keeping the order makes failed servers the last to be tried again.
+    _urls = {current, ..._urls.where(known.contains), ...known}.toList();
+    _spares = advertised.difference(known).toList()..shuffle();
+    _openTime = openTime;
+    isSpareNext = false;
+  }
+
+  /// Moves on after a connection or an attempt has failed.
+  void advance({required bool isUnreachable}) {
+    final failed = isSpareNext ? _spares : _urls;
+    failed.add(failed.removeAt(0));
+    isSpareNext = isUnreachable && !isSpareNext && _spares.isNotEmpty;
+  }
+}
+
 class _Send {
   _Send(this.data);
   final Object? data;
@@ -379,22 +415,28 @@ class _Connection {
   /// Subscribed, with no send in flight.
   bool ready = false;
   Duration? heartbeat;
+  Duration openTime = Duration.zero;
 
   final String _origin;
   final int Function() _nextId;
   final void Function(String type, Json payload) _onFrame;
   final HttpClient _http = HttpClient();
   final Map<int, Completer<Json>> _pending = {};
+  final Stopwatch _sincePing = Stopwatch()..start();
   WebSocket? _socket;
   Timer? _idle;
   Timer? _deadline;
+  Timer? _responseDeadline;
+  int? _unansweredProbe;
 
   bool get isWelcomed => heartbeat != null;
 
-  Future<void> open(String url) async {
+  Future<void> open(String url, Duration timeout) async {
     _checkOpen();
+    final watch = Stopwatch()..start();
     final opening = WebSocket.connect(url, customClient: _http);
-    final socket = await opening.timeout(_responseTimeout);
+    final socket = await opening.timeout(timeout);
+    openTime = watch.elapsed;
     _socket = socket;
     socket.listen(_receive, onError: close, onDone: _handleDone);
     if (closed.isCompleted) unawaited(socket.close());
@@ -432,6 +474,7 @@ class _Connection {
     closed.complete(cause);
     _idle?.cancel();
     _deadline?.cancel();
+    _responseDeadline?.cancel();
     _http.close(force: true);
     _socket?.close(WebSocketStatus.normalClosure).ignore();
     for (final response in _pending.values) {
@@ -447,22 +490,52 @@ class _Connection {
   Future<Json> _exchange(String type, int id, Json payload) {
     final response = _pending[id] = Completer();
     _transmit(type, id, payload);
+    if (_pending.length == 1) _restartResponseDeadline();
     final slow = Timer(_probeDelay, _probe);
-    final late = Timer(_responseTimeout, () => close(_Lost('$type timed out')));
-    return response.future.whenComplete(() {
-      slow.cancel();
-      late.cancel();
-    });
+    return response.future.whenComplete(slow.cancel);
+  }
+
+  void _restartResponseDeadline() {
+    _responseDeadline?.cancel();
+    if (_pending.isEmpty) return;
+    const cause = _Lost('response timed out');
+    _responseDeadline = Timer(_responseTimeout, () => close(cause));
   }
 
   void _transmit(String type, int id, Json payload) => _socket?.add(
-    jsonEncode({'type': type, 'origin': _origin, 'id': id, 'payload': payload}),
+    jsonEncode({
+      'type': type,
+      'origin': _origin,
+      'id': id,
+      'payload': payload,
+      // Only whole frames show that a slow network is making progress.
+      if (type == 'Hello') ...{'part_bytes': 4096, 'upload_progress': true},
+    }),
   );
 
   void _probe() {
     if (!isWelcomed || _deadline != null) return;
-    _transmit('Ping', _nextId(), {});
+    _unansweredProbe = _ping();
     _deadline = Timer(_probeTimeout, () => close(const _Lost('server silent')));
+  }
+
+  int _ping() {
+    final id = _nextId();
+    _sincePing.reset();
+    _transmit('Ping', id, {});
+    return id;
+  }
+
+  /// Gives requests more time after a frame that explains their delay. Other
+  /// events explain nothing once a Pong has arrived behind them.
+  void _noteProgress(String type, Object? id) {
+    final isTransfer = type == 'Users' || type == 'Receiving';
+    final isResponse = _pending.remove(id) != null;
+    if (id == _unansweredProbe) _unansweredProbe = null;
+    final isBacklog = id == null && _unansweredProbe != null;
+    if (isTransfer || isResponse || isBacklog) _restartResponseDeadline();
+    // The server's own pings wait behind a download, so their pongs are late.
+    if (isWelcomed && _sincePing.elapsed >= heartbeat!) _ping();
   }
 
   void _receive(Object? text) {
@@ -475,7 +548,8 @@ class _Connection {
       final frame = jsonDecode(text as String) as Json;
       final type = frame['type'] as String;
       if (type == 'GoingAway') return close(const _Lost('server going away'));
-      _pending.remove(frame['id'])?.complete(frame);
+      _pending[frame['id']]?.complete(frame);
+      _noteProgress(type, frame['id']);
       _onFrame(type, frame['payload'] as Json? ?? {});
     } catch (error) {
       close(error); // Skipping the frame could lose a message silently.
@@ -510,4 +584,5 @@ const int _maxQueuedSends = 256;
 const Duration _probeDelay = Duration(seconds: 1);
 const Duration _probeTimeout = Duration(seconds: 2);
 const Duration _responseTimeout = Duration(seconds: 5);
+const Duration _spareTimeout = Duration(seconds: 2);
 const Duration _tokenTimeout = Duration(seconds: 30);

@@ -2,6 +2,8 @@
 //!
 //! `cargo xtask test` skips this module if it cannot install Dart.
 
+mod networks;
+
 use std::{collections::BTreeMap, fs};
 
 use futures::StreamExt as _;
