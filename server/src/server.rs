@@ -69,7 +69,7 @@ impl Reloader {
                 .map_err(StartError::Config)?;
         }
         let endpoints = webhooks::load(config, &access.pusher).map_err(first)?;
-        outbound_files::reload().map_err(StartError::Config)?;
+        outbound_files::reload();
         archive::reload(self.0.archive.as_ref()).map_err(StartError::Config)?;
         self.0.webhooks.reload(endpoints);
         self.0.set_access(access);

@@ -9,18 +9,15 @@ use std::time::Duration;
 use rollcall_config_files::watched::{self, Reloaded, Scope};
 use tokio::task::spawn_blocking;
 
-use crate::config::InvalidConfig;
 use crate::telemetry::throttled_log::{ThrottledLog, throttled_warn};
 
-/// Reads all files now. Returns the first error; the other files still take effect.
-pub(crate) fn reload() -> Result<(), InvalidConfig> {
+/// Reads all files now. A broken one is only logged, because it must not keep a removed token valid.
+pub(crate) fn reload() {
     for Reloaded { files, error } in watched::reload(Scope::All) {
         if let Some(error) = error {
-            let reason = format!("cannot use {files}: {error}");
-            return Err(InvalidConfig { key: "outbound TLS", reason });
+            tracing::warn!(%files, %error, "{FAILED}");
         }
     }
-    Ok(())
 }
 
 /// Reloads files whenever they change. A file system can hang, so a helper thread reads them.
@@ -34,9 +31,11 @@ pub(crate) async fn reload_changed(interval: Duration) -> Infallible {
                 None => tracing::info!(%files, "reloaded outbound TLS files"),
                 Some(error) => throttled_warn!(
                     log, "files", &format!("{files}: {error}"), %files, %error,
-                    "cannot reload outbound TLS files; keeping previous ones"
+                    "{FAILED}"
                 ),
             }
         }
     }
 }
+
+const FAILED: &str = "cannot reload outbound TLS files; keeping previous ones";

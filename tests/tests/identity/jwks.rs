@@ -142,5 +142,5 @@ async fn a_changed_trust_store_takes_effect_and_a_broken_one_does_not() {
     server.wait_for_log("SSL_CERT_FILE (ca.pem) has no PEM certificate").await;
     provider.respond(200, &keys(&[&second]));
     log_in(&server, &second.token("bob")).await;
-    assert!(server.reload().await.contains("outbound TLS cannot use the system's CA certificates"));
+    assert!(server.reload().await.starts_with("configuration reloaded"));
 }
