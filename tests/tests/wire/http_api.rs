@@ -88,7 +88,7 @@ async fn users_are_listed_by_prefix_with_the_cluster_and_revision() {
         ("prefix=a&limit=2&after=a/b/cy", json!(["ab"]), false),
         ("prefix=b&after=a", json!(["b/ann"]), false),
         ("prefix=c", json!([]), false),
-        ("room=a&prefix=", json!(["a/ann"]), false),
+        ("room=a&prefix=b", json!(["a/ann"]), false),
     ] {
         let page = get(&server, &format!("/v1/presence?{query}")).await.expect(200);
         check_answer("RoomPresence", &page);
@@ -227,7 +227,6 @@ async fn a_bad_query_names_its_parameter() {
         ("GET /v1/presence?room=a&limit=1001", "limit"),
         ("GET /v1/presence", "room"),
         ("GET /v1/presence?room=", "room"),
-        ("GET /v1/presence?room=a&prefix=a", "room"),
         ("GET /v1/presence?prefix=a%0A", "prefix"),
         ("DELETE /v1/messages/x?room=a", "revision"),
         ("POST /v1/sequence", "count"),

@@ -40,12 +40,17 @@ pub(super) async fn members(api: Api, uri: Uri) -> Result<Reply, ApiError> {
 
 /// Listing everyone takes an explicit `prefix=`, so that a forgotten room is still an error.
 fn population(query: &Query<'_>) -> Result<Population, Error> {
-    let problem = match (query.name("room")?, query.name("prefix")?) {
-        (Some(room), None) => return Ok(Population::Room(room)),
-        (None, Some(prefix)) => return Ok(Population::Prefix(prefix)),
-        (None, None) if query.has("prefix") => return Ok(Population::All),
-        (None, None) => "room is missing; add it or prefix to the query, or prefix= for all users",
-        (Some(_), Some(_)) => "room and prefix exclude each other; remove one",
-    };
-    Err(Error::in_field("room", problem))
+    // Version 0.8.0 ignored `prefix` beside `room`.
+    if let Some(room) = query.name("room")? {
+        return Ok(Population::Room(room));
+    }
+
+    match query.name("prefix")? {
+        Some(prefix) => Ok(Population::Prefix(prefix)),
+        None if query.has("prefix") => Ok(Population::All),
+        None => Err(Error::in_field(
+            "room",
+            "room is missing; add it or prefix to the query, or prefix= for all users",
+        )),
+    }
 }
