@@ -69,9 +69,13 @@ async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(
     for body in receiver.requests(HEALTHY, 1).await.iter().map(|request| request.json()) {
         let events = body["events"].as_array().unwrap().iter();
         let brief = |event: &Value| json!([body["cluster"], event["type"], revision(event)]);
-        delivered.extend(events.map(brief));
+        for event in events.map(brief) {
+            // A request can be repeated.
+            if !delivered.contains(&event) {
+                delivered.push(event);
+            }
+        }
     }
-    delivered.dedup();
     // Each message is the first change of its cluster, and the first cluster was not restored.
     let with_gaps = expected.iter().flat_map(|(cluster, sent)| {
         [json!([cluster, "gap", sent - 1]), json!([cluster, "message", sent])]
