@@ -190,6 +190,30 @@ class Sharing(unittest.TestCase):
             expected = ({}, 2) if code == "conflict" else (dict.fromkeys(calls, "outcome_unknown"), 0)
             self.assertEqual((line.failures(), len(line.asked(link, "Commit"))), expected)
 
+    def test_a_full_memory_refuses_a_write_at_once_but_not_the_deletion_in_its_commit(self):
+        full = {"code": "overloaded", "reason": "memory_full", "message": "full", "retry": True, "retry_after_ms": 1000}
+        line = Line(hold=True)
+        refused = line.change("new", set=1)
+        line.change("old", delete=True)
+        for changes in (2, 1):
+            line.wait(0.2)
+            self.assertEqual(len(line.asked(line.link, "Commit")[0]["payload"]["changes"]), changes)
+            line.answer(line.link, "Commit", "Error", full)
+        line.wait(0.2)
+        self.assertEqual(line.failures(), {refused: "overloaded"})
+        self.assertTrue(line.asked(line.link, "Commit")[-1]["payload"]["changes"][0]["delete"])
+
+    def test_a_full_memory_leaves_the_outcome_of_a_lost_message_unknown(self):
+        full = {"code": "overloaded", "reason": "memory_full", "message": "full", "retry": True}
+        line = Line()
+        call = line.start("Publish", {"room": "a", "data": 1})
+        line.wait(0.1)
+        line.session.lost(line.now, line.link, 1006, "")
+        line.wait(1)
+        link = line.welcome(1, members=MEMBERS[:1], features=line.features)
+        line.answer(link, "Publish", "Error", full)
+        self.assertEqual(line.failures(), {call: "outcome_unknown"})
+
     def test_a_refusal_waits_for_the_attempt_on_another_server(self):
         play = Play()
         first = play.welcome(1, features=["state"])

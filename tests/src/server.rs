@@ -223,6 +223,14 @@ impl Server {
         self.plan.wrapper = wrapper;
     }
 
+    /// From its next start, the server sees a cgroup limit of 1 MiB, so its memory is always full. Nothing enforces it.
+    pub fn fake_full_memory(&mut self) {
+        let script = "mount -t tmpfs none /sys/fs/cgroup && mkdir /sys/fs/cgroup/memory \
+                      && echo 1048576 > /sys/fs/cgroup/memory/memory.limit_in_bytes \
+                      && echo 1048576 > /sys/fs/cgroup/memory.max && exec \"$@\"";
+        self.wrap(["unshare", "--mount", "sh", "-c", script, "sh"].map(str::to_owned).to_vec());
+    }
+
     /// Restarts the server, which must exit before it listens. Returns its exit code and log.
     pub async fn refuses_to_start(&mut self) -> (Option<i32>, String) {
         self.begin_restart();

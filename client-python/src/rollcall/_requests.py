@@ -119,10 +119,12 @@ class Request:
 
         A server checks a commit's permissions and sizes before it looks up the result of an earlier attempt, which
         another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result. The
-        same holds for a message from an expired session, where `not_found` is stored too.
+        same holds for a message from an expired session, where `not_found` is stored too, and for any write to a
+        server whose memory is full.
         """
         is_old_message = self.is_outdated and self.is_stored_message and error.code != "not_found"
-        if not (self.type == "Commit" or is_old_message) or error.code in ("conflict", "not_owner"):
+        is_doubtful = self.type == "Commit" or is_old_message or error.reason == "memory_full"
+        if not is_doubtful or error.code in ("conflict", "not_owner"):
             return error
         self.forget(link)
         if self.may_be_applied:

@@ -422,8 +422,10 @@ class Session(Subscriptions):
                 self._drop(link)  # The token expired or was revoked. The request is repeated with a new one.
                 return self._report(read_error(payload))
             is_early = payload["code"] == "not_owner" and request.feed is not None and request.feed.is_pipelined
+            # A retry against a full memory would hold back the later deletions that make space.
+            is_temporary = payload["retry"] and payload.get("reason") != "memory_full"
             # During a renewal, the server may have checked the request against the previous token.
-            if payload["retry"] or is_early or (payload["code"] == "forbidden" and link.is_renewing):
+            if is_temporary or is_early or (payload["code"] == "forbidden" and link.is_renewing):
                 return self._refuse(link, request, payload)
             error = request.take_refusal(link.id, read_error(payload))
             return None if error is None else self._complete(request, error)

@@ -125,7 +125,9 @@ class Batch(Request):
 
     def must_split(self, result: dict[str, Any] | RollcallError) -> bool:
         """Whether the commit was refused, perhaps because of only one of its changes."""
-        return isinstance(result, RollcallError) and len(self.writes) > 1 and result.code in REFUSALS_OF_A_CHANGE
+        if not isinstance(result, RollcallError) or len(self.writes) <= 1:
+            return False
+        return result.code in REFUSALS_OF_A_CHANGE or result.reason == "memory_full"
 
     def split(self, pending: list[int]) -> list[Batch]:
         size = SPLIT_CHANGES if len(pending) > SPLIT_CHANGES else 1

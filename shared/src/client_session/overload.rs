@@ -102,6 +102,11 @@ pub(super) fn is_backlog(error: &Error) -> bool {
     error.reason.as_deref() == Some("write_backlog")
 }
 
+/// Whether a server lacks the memory for a write. A retry would hold back the later deletions that make space.
+pub(super) fn is_memory_full(error: &Error) -> bool {
+    error.reason.as_deref() == Some("memory_full")
+}
+
 /// All later writes wait for a refused one, so its delay stays short: by default, at most 800 ms.
 pub(super) const MAX_BACKLOG_DOUBLINGS: u32 = 3;
 /// How long a server counts as busy after it has refused a write.

@@ -7,7 +7,7 @@ use super::calls::{Stage, follows_commits};
 use super::event::{CallId, Code, Error, Event, LinkId, Output, WatchId};
 use super::in_flight::{Owner, Pending, is_stored_message, is_transient};
 use super::link::Link;
-use super::overload::{MAX_BACKLOG_DOUBLINGS, is_backlog};
+use super::overload::{MAX_BACKLOG_DOUBLINGS, is_backlog, is_memory_full};
 use super::path::{MAX_TIMEOUT, Rank};
 use super::registrations::{self, Key, Outcome};
 use super::renewal::Refresh;
@@ -313,12 +313,14 @@ impl Session {
     ///
     /// A server checks a commit's permissions and sizes before it looks up the result of an earlier attempt, which
     /// another token or rule may have admitted. Only `conflict` and `not_owner` are always that stored result. The same
-    /// holds for a message from an expired session, where `not_found` is stored too.
+    /// holds for a message from an expired session, where `not_found` is stored too, and for any write to a server
+    /// whose memory is full.
     pub(super) fn handle_final_refusal(&mut self, link: LinkId, id: RequestId, mut error: Error) {
         let is_stored = matches!(error.code, Code::Refused(ErrorCode::Conflict) | NOT_OWNER);
         let is_missing = error.code == Code::Refused(ErrorCode::NotFound);
         if let Some(pending) = self.in_flight.get_mut(id)
             && (pending.request.kind() == RequestKind::Commit
+                || is_memory_full(&error)
                 || (pending.outdated && is_stored_message(&pending.request) && !is_missing))
             && !is_stored
         {

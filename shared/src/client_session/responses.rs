@@ -7,6 +7,7 @@ use super::Session;
 use super::event::{ChangeKind, Code, Error, Event, LinkId, WatchId};
 use super::in_flight::{Owner, Pending};
 use super::link::{Link, Renewal};
+use super::overload::is_memory_full;
 use super::path::Concern;
 use super::tokens::{UNAUTHENTICATED, is_block};
 use super::watch_event::WatchEvent;
@@ -197,8 +198,10 @@ impl Session {
             Some((error, _)) if error.code == NOT_OWNER && self.inbox_is_changing(id) => {
                 return self.handle_refusal(link, id, error, Duration::ZERO);
             }
-            Some((error, Some(after))) => return self.handle_refusal(link, id, error, after),
-            Some((error, None)) => return self.handle_final_refusal(link, id, error),
+            Some((error, Some(after))) if !is_memory_full(&error) => {
+                return self.handle_refusal(link, id, error, after);
+            }
+            Some((error, _)) => return self.handle_final_refusal(link, id, error),
             None => {}
         }
         let Some(pending) = self.in_flight.get_mut(id) else {

@@ -14,6 +14,7 @@ use super::calls::{Share, Stage};
 use super::event::{CallId, Code, Error};
 use super::in_flight::{Owner, Pending, is_transient};
 use super::link::Link;
+use super::overload::is_memory_full;
 use crate::json::{self, Json as _};
 use crate::limits;
 use crate::meta::Data;
@@ -129,7 +130,7 @@ impl Session {
         let (Request::Commit(commit), calls) = (&pending.request, &pending.shared_by) else {
             return;
         };
-        if result.as_ref().is_err_and(may_concern_one) {
+        if result.as_ref().is_err_and(|error| may_concern_one(error) || is_memory_full(error)) {
             let size = if calls.len() > SPLIT_CHANGES { SPLIT_CHANGES } else { 1 };
             return self.requeue_shared(pending, size);
         }

@@ -5,10 +5,13 @@ use std::path::{Path, PathBuf};
 
 use rollcall_tests::{
     api::{self, JSON},
+    cluster::Cluster,
     command::run,
     disk::SmallDisk,
     http::{Metrics, get_as_operator},
+    import::{entry, export_of, import},
     server::{Server, StorageMode, binary, new_directory, wrapped_command},
+    tokens::sha256,
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
@@ -77,6 +80,83 @@ async fn a_deletion_or_a_higher_limit_lets_writes_resume() {
     cgroup.resize(2 * LIMIT_MIB);
     wait_for_headline(&server, "Healthy").await;
     commit(&server, rooms, Some("a")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_server_at_three_quarters_of_its_limit_admits_growth() {
+    let cgroup = Cgroup::new(LIMIT_MIB);
+    let server = cgroup.start(&[]);
+    let rooms = fill(&server).await;
+
+    // Writes move the use in uneven steps, so this moves the limit instead.
+    eventually("the server uses three quarters of its limit", async || {
+        let metrics = Metrics::of(&server).await;
+        let used = metrics.value("rollcall_memory_used_bytes");
+        let share = used / metrics.value("rollcall_memory_limit_bytes");
+        if (0.735..0.76).contains(&share) {
+            return Ok(());
+        }
+        cgroup.resize(((used / 0.75) as u64).div_ceil(1 << 20));
+        Err(format!("it uses {share}"))
+    })
+    .await;
+
+    let changes =
+        json!([{ "room": format!("room{rooms}"), "key": "k", "set": "x".repeat(10_000) }]);
+    post(&server, "/v1/commits", &json!({ "changes": changes })).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_full_follower_applies_what_another_server_admits() {
+    let mut cluster = Cluster::on_disk(3, &[]).await;
+    let follower = cluster.others(cluster.leader().await)[0];
+    cluster.server_mut(follower).fake_full_memory();
+    cluster.restart(follower).await;
+    cluster.wait_ready().await;
+    let full = cluster.server(follower);
+    let other = cluster.server(cluster.others(follower)[0]);
+
+    assert_eq!(commit(full, 0, Some("a")).await.unwrap_err()["reason"], "memory_full");
+    commit(other, 0, Some("b")).await.unwrap();
+    assert_eq!(first_letter(full, 0).await, "b");
+}
+
+#[tokio::test]
+async fn a_full_server_revokes_tokens() {
+    let token = format!("{} = {{ sub = 'ops', rights = {{ admin = true }} }}", sha256("ops"));
+    let mut server = Server::with_auth(&format!("[auth.tokens]\n{token}"), &[], &[]);
+    server.fake_full_memory();
+    server.restart();
+    server.wait_for_log("memory is nearly full").await;
+
+    let headers = format!("{JSON}Authorization: Bearer ops\r\n");
+    eventually("the revocation succeeds", async || {
+        let body = r#"{"sub":"ann"}"#;
+        let response = api::send(&server, "POST /v1/revocations", &headers, body).await;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_full_server_refuses_an_import() {
+    let mut server = Server::start();
+    server.fake_full_memory();
+    server.restart();
+
+    let refusals = r#"rollcall_limited_total{limit="memory_guard"}"#;
+    let refused = eventually("the import is refused", async || {
+        let metrics = Metrics::of(&server).await;
+        let is_refused = metrics.has(refusals) && metrics.value(refusals) > 0.0;
+        if is_refused { Ok(()) } else { Err("no refusal yet".to_owned()) }
+    });
+    // The command retries, so the test does not wait for its end.
+    tokio::select! {
+        () = refused => {}
+        finished = import(&server, export_of(&[entry("a", "k", "v")]), &[], 1) => {
+            assert_contains(&finished.stderr, &["memory_guard"]);
+        }
+    }
 }
 
 #[tokio::test]

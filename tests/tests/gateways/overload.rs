@@ -5,11 +5,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use rollcall_tests::{
     api,
+    cluster::Cluster,
     command::run,
+    etcd::Etcd,
     http::{self, Metrics},
     postgres::Postgres,
     pusher::{self, Socket},
-    server::{CONFIG, Server},
+    server::{CONFIG, Server, StorageMode},
     wire::{Client, eventually, failed},
 };
 use serde_json::{Value, json};
@@ -119,4 +121,17 @@ async fn each_door_pushes_back_in_its_own_way() {
 
     let mut clients = join_all((0..4).map(|_| Client::new(&gateway))).await;
     a_reload_turns_it_off(&gateway, &config, &mut clients).await;
+}
+
+#[tokio::test]
+async fn a_gateway_whose_memory_is_full_refuses_growth_but_not_presence() {
+    let etcd = Etcd::start(1).await;
+    let mut cluster = Cluster::of_gateways(&[etcd.address("memory")], StorageMode::OnDisk).await;
+    cluster.server_mut(1).fake_full_memory();
+    cluster.restart(1).await;
+    cluster.wait_ready().await;
+
+    let error = api::publish(cluster.server(1), "", &message(100)).await.expect(503);
+    assert_eq!(error["reason"], "memory_full");
+    Client::new(cluster.server(1)).await.register("r/ann", 1).await;
 }

@@ -220,6 +220,34 @@ fn a_refusal_after_a_lost_attempt_leaves_the_outcome_unknown() {
     }
 }
 
+const MEMORY_FULL: &str = r#"{"code":"overloaded","message":"m","retry":true,"reason":"memory_full","retry_after_ms":1000}"#;
+
+#[test]
+fn a_full_memory_refuses_a_write_at_once_but_not_the_deletion_in_its_commit() {
+    let mut line = Line::exhausted();
+    line.set("new", 1);
+    line.change(json!({ "key": "old", "delete": true }));
+    line.rig.advance(100);
+    assert_eq!(count(&mut line.rig, ["Commit#2"]), [1]);
+
+    line.rig.reply(1, 2, "Error", MEMORY_FULL);
+    assert_eq!(count(&mut line.rig, ["done", "Commit"]), [0, 2]);
+    line.rig.reply(1, 3, "Error", MEMORY_FULL);
+    assert_eq!(count(&mut line.rig, ["overloaded"]), [1]);
+}
+
+#[test]
+fn a_full_memory_leaves_the_outcome_of_a_lost_message_unknown() {
+    let mut rig = Rig::connected();
+    _ = rig.session.call(rig.now(), super::crowds::message());
+    assert_eq!(count(&mut rig, ["SendMessage#2"]), [1]);
+    reconnect(&mut rig, 1, r#","resumed":true"#);
+    assert_eq!(count(&mut rig, ["SendMessage#2"]), [1]);
+
+    rig.reply(2, 2, "Error", MEMORY_FULL);
+    assert_eq!(count(&mut rig, ["outcome_unknown"]), [1]);
+}
+
 #[test]
 fn a_refusal_waits_for_the_attempt_on_another_server() {
     let mut rig = Rig::cluster(2);
