@@ -125,7 +125,7 @@ async fn a_large_client_hello_is_accepted_or_logged() {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(certificate.file("cert.pem")).unwrap()).unwrap();
         let mut config =
-            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+            crypto::client_builder().with_root_certificates(roots).with_no_client_auth();
         config.alpn_protocols = vec![vec![b'x'; 199]; padding_bytes / 200];
         config.alpn_protocols.push(b"http/1.1".to_vec());
         let socket = TcpStream::connect(server.address()).await.unwrap();
