@@ -32,6 +32,7 @@ fn a_commit_grows_by_what_it_adds_beyond_what_it_removes() {
     ];
     for (changes, expected) in cases {
         let mut app = App::with_state(Rule::default(), Vec::new());
+        app.apply(&Command::Format(Format(6)));
         app.change([sized("a:old", 1000), set("a:text", r#""x""#), set("a:count", "1")]);
         let commit = Arc::new(changing(changes));
         let write = Write::Commit { commit, at_ms: 0, after: None };
