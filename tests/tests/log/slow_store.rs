@@ -31,7 +31,7 @@ async fn a_postgresql_read_that_times_out_is_repeated_with_fewer_entries() {
 #[tokio::test]
 async fn an_etcd_watch_gets_more_time_for_a_large_entry() {
     let etcd = Etcd::start(1).await;
-    let log = open_slowly(&etcd, 3, 500_000).await;
+    let log = open_slowly(&etcd, 3, 700_000).await;
     let mut writer = Gateway::run(open(settings(&etcd, "it"), vec![]).await.unwrap());
     writer.append(vec![7; BATCH_BYTES_MAX]).await;
 

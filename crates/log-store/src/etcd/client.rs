@@ -65,6 +65,8 @@ pub(crate) struct Client {
     refusals: usize,
     /// The request timeout, which adapts to the observed latency.
     pub(crate) timeout: Duration,
+    /// Added to the timeout while responses may queue behind those of a watch.
+    pub(super) extra_time: Duration,
 }
 
 impl Client {
@@ -86,6 +88,7 @@ impl Client {
             timeouts: 0,
             refusals: 0,
             timeout: TIMEOUT_MIN,
+            extra_time: Duration::ZERO,
         }
     }
 
@@ -148,7 +151,7 @@ impl Client {
     /// Sends a request once, to the current member.
     pub(crate) async fn request<A: Rpc>(&mut self, request: A) -> Result<A::Answer, Status> {
         let (started, before) = (Instant::now(), self.access.verifier.before()?);
-        let answer = with_timeout(self.timeout, async {
+        let answer = with_timeout(self.timeout + self.extra_time, async {
             let mut answers = self.call(request).await?;
             let answer = answers.message().await?;
             // Read the end of the stream, which arrived with the response. Dropping the stream earlier would send

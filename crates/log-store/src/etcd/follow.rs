@@ -88,12 +88,12 @@ async fn watch(
     let from = revision(progress.at.max(1));
     let create = Create { key, end, from, in_parts: true };
     let mut answers = worker.client.open(Watch { create: Some(create) }).await?;
-    let mut seen = Seen { versions: worker.versions_at(from).await?, last: None };
-    // Check once that etcd has not been rolled back to an older state. A rollback would end the etcd watch that was
-    // just opened, so this one check covers every log entry that the watch delivers.
-    if !worker.satisfies(&worker.access.verifier.guard()).await? {
-        return Err(worker.access.verifier.halt().into());
-    }
+
+    worker.client.extra_time = extra_time.0;
+    let checked = check_watch(worker, from).await;
+    worker.client.extra_time = Duration::ZERO;
+    let mut seen = checked.inspect_err(|error| extra_time.handle_error(error))?;
+
     progress.to_skip = progress.delivered;
     let opened_at = progress.at;
     loop {
@@ -103,8 +103,8 @@ async fn watch(
             biased;
             answer = answers.message() => answer?,
             error = detect_stall(worker, before, extra_time) => {
-                if error.code() == Code::DeadlineExceeded && before == opened_at {
-                    extra_time.handle_timeout();
+                if before == opened_at {
+                    extra_time.handle_error(&error);
                 }
                 return Err(error);
             }
@@ -131,6 +131,16 @@ async fn watch(
     }
 }
 
+/// Checks once that etcd has not been rolled back to an older state. A rollback would end the watch that was just
+/// opened at `from`, so this one check covers every log entry that the watch delivers.
+async fn check_watch(worker: &mut Worker, from: i64) -> Result<Seen, Status> {
+    let versions = worker.versions_at(from).await?;
+    if !worker.satisfies(&worker.access.verifier.guard()).await? {
+        return Err(worker.access.verifier.halt().into());
+    }
+    Ok(Seen { versions, last: None })
+}
+
 /// Completes if a watch that stays silent after position `delivered` is stuck, and not merely idle.
 ///
 /// The watch must be read meanwhile. On a slow disk, etcd answers this check no sooner than it delivers the next
@@ -155,15 +165,17 @@ async fn detect_stall(worker: &mut Worker, delivered: u64, extra_time: &mut Extr
     }
 }
 
-/// Delays the check for a stuck watch. etcd chooses the size of a watch's responses, so a slow connection needs more
+/// Extends the timeouts of a watch. etcd chooses the size of a watch's responses, so a slow connection needs more
 /// time for them. The request timeout does not provide it, because the small requests that reopen a watch reset it.
 #[derive(Debug, Default)]
 struct ExtraTime(Duration);
 
 impl ExtraTime {
-    /// A watch has timed out without delivering a new entry.
-    fn handle_timeout(&mut self) {
-        self.0 = (self.0 * 4).clamp(Duration::from_secs(1), Duration::from_secs(64));
+    /// A watch has failed without delivering a new entry.
+    fn handle_error(&mut self, error: &Status) {
+        if error.code() == Code::DeadlineExceeded {
+            self.0 = (self.0 * 4).clamp(Duration::from_secs(1), Duration::from_secs(64));
+        }
     }
 
     fn handle_progress(&mut self, waited: Duration) {
