@@ -158,7 +158,7 @@ class Room {
       await connection.open(_servers.url, _servers.openTimeout);
       final welcome = await _hello(connection);
       _handleWelcome(welcome);
-      _servers.learn(_list(welcome['members']), connection.openTime);
+      _servers.learn(welcome, connection.openTime);
       _scheduleRefresh(connection, welcome);
       if (!_registered && !_closed) {
         await connection.request('ConnectUser', _member);
@@ -186,7 +186,8 @@ class Room {
       if (cause.code != 'unauthenticated') return _stop(cause);
       _token = null;
     }
-    _servers.advance(isUnreachable: _token != null && !_connection!.isWelcomed);
+    final isUnreached = _token != null && !_connection!.isWelcomed;
+    _servers.advance(isUnreachable: isUnreached || cause == _silence);
     final pause = _servers.isSpareNext ? Duration.zero : _backoff(_failures++);
     _timer = Timer(pause, _connect);
     _emit(Reconnecting(cause));
@@ -345,7 +346,7 @@ class Room {
 ///
 /// If a server answers at a URL that none advertises, that may be a load
 /// balancer in front of private addresses. The advertised URLs are then only
-/// spares, of which one is tried briefly after each failed attempt.
+/// spares, of which one is tried briefly after a failed attempt or silence.
 class _Servers {
   _Servers(this._seeds) : _urls = List.of(_seeds);
 
@@ -362,13 +363,18 @@ class _Servers {
       isSpareNext ? _openTime + _spareTimeout : _responseTimeout;
 
   /// Takes the members of a Welcome that arrived through [url].
-  void learn(List<Json> members, Duration openTime) {
+  void learn(Json welcome, Duration openTime) {
     final current = url;
+    final members = _list(welcome['members']);
     final advertised = {for (final member in members) member['url'] as String};
     final known = {..._seeds, if (advertised.contains(current)) ...advertised};
     // Keeping the order makes failed servers the last to be tried again.
     _urls = {current, ..._urls.where(known.contains), ...known}.toList();
     _spares = advertised.difference(known).toList()..shuffle();
+    // The URL may be another name of this server, and then fails with it.
+    for (final own in members.where((it) => it['node'] == welcome['node'])) {
+      if (_spares.remove(own['url'])) _spares.add(own['url'] as String);
+    }
     _openTime = openTime;
     isSpareNext = false;
   }
@@ -516,7 +522,7 @@ class _Connection {
   void _probe() {
     if (!isWelcomed || _deadline != null) return;
     _unansweredProbe = _ping();
-    _deadline = Timer(_probeTimeout, () => close(const _Lost('server silent')));
+    _deadline = Timer(_probeTimeout, () => close(_silence));
   }
 
   int _ping() {
@@ -579,6 +585,7 @@ String _randomId() =>
     base64Url.encode(List.generate(18, (_) => _random.nextInt(256)));
 
 final Random _random = Random.secure();
+const _Lost _silence = _Lost('server silent');
 const int _maxDataBytes = 128 * 1024;
 const int _maxQueuedSends = 256;
 const Duration _probeDelay = Duration(seconds: 1);

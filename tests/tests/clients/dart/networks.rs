@@ -52,7 +52,7 @@ async fn the_example_prefers_its_own_url_and_tries_advertised_ones_in_between() 
         ports.insert(cluster.address(id).port(), advertised.port());
     }
     let mut ann = start(&format!("ws://{balancer}/ws"), &json!(ports)).await;
-    paths.serve_one_send(&mut ann, Path::Balancer, target).await;
+    paths.serve_one_send(&mut ann, Path::Balancer, target).await.shutdown().await;
 
     // The balancer refuses, and the advertised addresses hang.
     let mut hanging = Vec::new();
@@ -65,7 +65,34 @@ async fn the_example_prefers_its_own_url_and_tries_advertised_ones_in_between() 
     }
 
     // The configured URL may also be another name of a server that has failed.
-    paths.serve_one_send(&mut ann, Path::Advertised, target).await;
+    paths.serve_one_send(&mut ann, Path::Advertised, target).await.shutdown().await;
+}
+
+#[tokio::test]
+async fn the_example_leaves_a_frozen_server_that_it_knows_by_another_name() {
+    let mut cluster = Cluster::strict(3, &[]).await;
+    let leader = cluster.leader().await;
+    let target = cluster.address(leader);
+    let paths = Paths { balancer: listen().await, advertised: listen().await };
+    let alias = paths.balancer.local_addr().expect("the socket is bound");
+    let advertised = paths.advertised.local_addr().expect("the socket is bound");
+    let mut ports = BTreeMap::from([(alias.port(), alias.port())]);
+    for id in cluster.running() {
+        let path = if id == leader { alias } else { advertised };
+        ports.insert(cluster.address(id).port(), path.port());
+    }
+    let mut ann = start(&format!("ws://{alias}/ws"), &json!(ports)).await;
+    let _connections = paths.serve_one_send(&mut ann, Path::Balancer, target).await;
+
+    cluster.stop(leader).await;
+    ann.send("send 2").await;
+
+    // Both other servers come before the frozen one's advertised URL.
+    for expected in [Path::Advertised, Path::Balancer, Path::Advertised] {
+        let (path, _) = within("Ann tries again", paths.accept()).await;
+        assert_eq!(path, expected);
+    }
+    cluster.cont(leader);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,8 +116,13 @@ impl Paths {
         (path, accepted.expect("the listener is open").0)
     }
 
-    /// Forwards one path and refuses the other until Ann has sent a message, and then closes her connection.
-    async fn serve_one_send(&self, ann: &mut Program, open: Path, target: SocketAddr) {
+    /// Forwards one path and refuses the other until Ann has sent a message. Returns the forwarding tasks.
+    async fn serve_one_send(
+        &self,
+        ann: &mut Program,
+        open: Path,
+        target: SocketAddr,
+    ) -> JoinSet<std::io::Result<(u64, u64)>> {
         let mut connections = JoinSet::new();
         let forward = async {
             loop {
@@ -108,7 +140,7 @@ impl Paths {
             () = forward => {}
             _ = events_until(ann, "sent") => {}
         }
-        connections.shutdown().await;
+        connections
     }
 }
 
