@@ -33,18 +33,23 @@ class Cut(Play):
             self.wait(self.session.deadline() - self.now)
         return round(self.now - began, 6)
 
+    def finish(self, url: str, step_s: float, round_trip_s: float = 0) -> None:
+        """Completes an attempt, and answers its first `Ping` after a round trip."""
+        link = self.links[url]
+        self.wait(step_s)
+        self.session.greet(self.now, link, None)
+        self.settle()
+        self.wait(step_s)
+        self.answer(link, "Hello", "Welcome", {**self.session.welcome, "node": int(url[-1])})
+        self.now += round_trip_s
+        self.pong(link)
+
 
 def returned(seed: int, step_s: float, round_trip_s: float = 0) -> Cut:
     """A session that has returned on its first attempt, whose socket and `Welcome` have each taken `step_s`."""
     play = Cut(seed)
-    [(url, link)] = play.links.items()
-    play.wait(step_s)
-    play.session.greet(play.now, link, None)
-    play.settle()
-    play.wait(step_s)
-    play.answer(link, "Hello", "Welcome", {**play.session.welcome, "node": int(url[-1])})
-    play.now += round_trip_s
-    play.pong(link)
+    [url] = play.links
+    play.finish(url, step_s, round_trip_s)
     return play
 
 
@@ -75,8 +80,15 @@ class StormTest(unittest.TestCase):
         cases = ((0.2, 0.55, 1, 3), (0.6, 1.2, 1, 3), (0.2, 0.65, 9, 60), (0.9, 2, 9, 60))
         for round_trip_s, step_s, first_s, last_s in cases:
             for seed in range(20):
-                waited_s = returned(seed, step_s, round_trip_s).next_attempt_s()
+                play = returned(seed, step_s, round_trip_s)
+                play.lose_all()
+                play.next_attempt_s()
+                play.finish(play.opened[-1], step_s, round_trip_s)
+                waited_s = play.next_attempt_s()
                 self.assertTrue(first_s <= waited_s <= last_s, (round_trip_s, step_s, seed, waited_s))
+
+    def test_a_round_trip_that_was_short_before_the_outage_explains_nothing(self) -> None:
+        self.assertGreaterEqual(min(returned(seed, 1, 0.5).next_attempt_s() for seed in range(20)), 9)
 
     def test_a_late_response_opens_the_standbys_at_once(self) -> None:
         play = returned(1, 1)

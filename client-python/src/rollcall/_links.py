@@ -265,6 +265,8 @@ class Links:
         """A link is gone, and its server is tried again later."""
         del self._all[link.id]
         link.failure = link.failure or "the server is not responding"
+        if link.is_ready:
+            self._opening.note_lost_round_trip(link.path.round_trips.latency_s)
         server = link.server
         server.link = None
         server.has_failed = True

@@ -35,6 +35,11 @@ STANDBY_DELAY_S = (1.0, 3.0)
 BUSY_STANDBY_DELAY_S = (10.0, 60.0)
 
 
+def _explains(round_trip_s: float, took_s: float) -> bool:
+    """Whether connecting to an idle server may take this long."""
+    return took_s <= min(CONNECT_ROUND_TRIPS * round_trip_s, LONGEST_EXPLAINED_CONNECT_S)
+
+
 class Opening:
     """Decides when an attempt may start, and how long it may take."""
 
@@ -56,6 +61,8 @@ class Opening:
         self._is_newcomer = True
         self._slow_return_s = inf
         """How long a slow return took, until a `Pong` shows whether the line explains that."""
+        self._lost_round_trip_s: float | None = None
+        """The longest round trip among the connections lost since the last return."""
 
     @property
     def is_first_pass(self) -> bool:
@@ -152,15 +159,23 @@ class Opening:
             self._is_newcomer = False
             return False
         is_busy = took_s > QUICK_CONNECT_S
-        self._slow_return_s = took_s if is_busy else inf
+        # An overloaded server delays its `Pong` too, so the line must have been long before the outage.
+        may_be_line = self._lost_round_trip_s is None or _explains(self._lost_round_trip_s, took_s)
+        self._lost_round_trip_s = None
+        self._slow_return_s = took_s if is_busy and may_be_line else inf
         self.standbys_at = now + self._random.uniform(*(BUSY_STANDBY_DELAY_S if is_busy else STANDBY_DELAY_S))
         return is_busy
+
+    def note_lost_round_trip(self, round_trip_s: float) -> None:
+        """Records the round trip of a lost connection, if it was measured."""
+        if round_trip_s < inf:
+            self._lost_round_trip_s = max(self._lost_round_trip_s or 0.0, round_trip_s)
 
     def handle_round_trip(self, now: float, round_trip_s: float) -> None:
         """Shortens the standbys' wait if the first round trip after a slow return explains that return.
 
         A `Pong` does not wait in a server's queue of handshakes.
         """
-        if self._slow_return_s <= min(CONNECT_ROUND_TRIPS * round_trip_s, LONGEST_EXPLAINED_CONNECT_S):
+        if _explains(round_trip_s, self._slow_return_s):
             self.standbys_at = min(self.standbys_at, now + self._random.uniform(*STANDBY_DELAY_S))
         self._slow_return_s = inf

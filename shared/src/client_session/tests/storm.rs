@@ -16,6 +16,7 @@ fn settled(seed: u64) -> Rig {
     rig
 }
 
+#[derive(Clone, Copy)]
 struct Attempt {
     link: u64,
     node: u64,
@@ -65,6 +66,18 @@ fn returned(seed: u64, step_ms: u64) -> Rig {
     rig.advance(step_ms);
     rig.join(link, node);
     rig
+}
+
+/// Completes an attempt in `took_ms`, and answers its first `Ping` after a round trip.
+fn finish_slowly(rig: &mut Rig, attempt: Attempt, round_trip_ms: u64, took_ms: u64) {
+    rig.keep_pings = true;
+    rig.advance(took_ms - round_trip_ms);
+    rig.open(attempt.link);
+    rig.advance(round_trip_ms);
+    rig.join(attempt.link, attempt.node);
+    rig.advance(round_trip_ms);
+    rig.drain();
+    rig.pong(attempt.link);
 }
 
 #[test]
@@ -189,18 +202,23 @@ fn a_return_that_the_round_trip_explains_is_not_slow() {
         (900, 4000, 9..=60),
     ] {
         for seed in 0..20 {
-            let (mut rig, Attempt { link, node, .. }) = cut(seed);
-            rig.keep_pings = true;
-            rig.advance(took_ms - round_trip_ms);
-            rig.open(link);
-            rig.advance(round_trip_ms);
-            rig.join(link, node);
-            rig.advance(round_trip_ms);
-            rig.drain();
-            rig.pong(link);
+            let (mut rig, first) = cut(seed);
+            finish_slowly(&mut rig, first, round_trip_ms, took_ms);
+            rig.lose(first.link, 1006);
+            let second = next_attempt(&mut rig, Pings::Answered);
+            finish_slowly(&mut rig, second, round_trip_ms, took_ms);
             let waited_s = wait_ms(&mut rig).div_ceil(1000);
             assert!(expected_s.contains(&waited_s), "{waited_s} s after {took_ms} ms, seed {seed}");
         }
+    }
+}
+
+#[test]
+fn a_round_trip_that_was_short_before_the_outage_explains_nothing() {
+    for seed in 0..20 {
+        let (mut rig, attempt) = cut(seed);
+        finish_slowly(&mut rig, attempt, 500, 2000);
+        assert!(wait_ms(&mut rig) >= 9000, "seed {seed}");
     }
 }
 
