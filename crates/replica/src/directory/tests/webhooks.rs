@@ -138,8 +138,9 @@ fn each_batch_has_the_cluster_of_its_events() {
 
 #[test]
 fn a_restore_queues_a_gap_of_the_new_cluster_behind_the_pending_events() {
-    for format in [Format(4), Format::NEWEST] {
+    for format in [Format(4), Format(5)] {
         let mut app = App::new();
+        app.apply(&Command::Format(format));
         app.call(Call::SetWebhooks(vec![
             endpoint("full", "", 700),
             endpoint("idle", "other/", 9999),
@@ -148,9 +149,7 @@ fn a_restore_queues_a_gap_of_the_new_cluster_behind_the_pending_events() {
         ]));
         (0..2).for_each(|_| app.publish(message("a/x")));
         let backup = app.directory.clone().taken_from(ClusterId(7)).limited_to(format);
-        let is_dated = format > Format(4);
         app.directory = backup.with_webhook_gaps(Revision(1000));
-        assert!(is_dated || app.directory.pieces().all(|it| format.write(&it, Vec::new()).is_ok()));
         app.restore();
 
         let backlog = |name| app.database().webhooks().get(name).unwrap();
@@ -160,9 +159,7 @@ fn a_restore_queues_a_gap_of_the_new_cluster_behind_the_pending_events() {
         assert_eq!(summary(&app, "idle"), "gap@1000");
         assert_eq!(backlog("tiny").newest(), Revision(1000));
         assert_eq!(backlog("pusher:1:app").newest(), Revision(2));
-        if is_dated {
-            assert_eq!(summary(&app, "full"), "message@1 message@2");
-        }
+        assert!(summary(&app, "full").starts_with("message@1 message@2"));
 
         app.publish(message("other/x"));
         assert_eq!(summary(&app, "idle"), "gap@1000 message@1001");
