@@ -7,6 +7,7 @@ import { nameOf } from "./source.js";
 import { Writes } from "./writes.js";
 
 /** @import { ConnectOptions, Meta } from "rollcall-client" */
+/** @import { OnReset } from "./feed.js" */
 /** @import { Source } from "./source.js" */
 /**
  * The `meta` option of a mounted hook.
@@ -26,7 +27,7 @@ export class Connection {
   #feeds = new Map();
   /** @type {Set<() => void>} */
   #listeners = new Set();
-  /** @type {Map<string, Set<() => void>>} By feed, the functions that render its mounted hooks, hidden or not. */
+  /** @type {Map<string, Set<OnReset>>} By feed, the functions that render its mounted hooks, hidden or not. */
   #holders = new Map();
   /** @type {Rollcall | undefined} The client whose user is followed. It outlasts `client` while hooks are hidden. */
   #followed;
@@ -52,11 +53,17 @@ export class Connection {
     this.#options = { ...options };
     if (!getToken) return;
     this.#options.getToken = async (/** @type {{ refresh: boolean }} */ request) => {
-      const token = await getToken(request);
-      this.#isSignedOut = !token;
-      this.#tokenUser = userOf(token);
-      if (this.#lastLogin && this.#lastLogin.tokenUser !== this.#tokenUser) this.#forgetLastLogin();
-      return token;
+      try {
+        const token = await getToken(request);
+        this.#isSignedOut = !token;
+        this.#tokenUser = userOf(token);
+        if (this.#lastLogin && this.#lastLogin.tokenUser !== this.#tokenUser) this.#forgetLastLogin();
+        return token;
+      } catch (error) {
+        // A token route also fails after a sign-out.
+        if (this.#lastLogin) this.#forgetLastLogin();
+        throw error;
+      }
     };
   }
 
@@ -102,7 +109,7 @@ export class Connection {
     const feed = new Feed(source, () => this.#open(), onClose, {
       writes: this.writes,
       isHeld: () => this.#holders.has(key),
-      onReset: () => this.#holders.get(key)?.forEach((render) => render()),
+      onReset: (cause) => this.#holders.get(key)?.forEach((render) => render(cause)),
       onForbidden: () => this.#dropRoom(source),
     });
     this.#feeds.set(key, feed);
@@ -112,7 +119,7 @@ export class Connection {
   /**
    * Makes these feeds pause instead of closing, until the returned function is called.
    * @param {string[]} keys
-   * @param {() => void} render Called when a feed pauses or discards its values.
+   * @param {OnReset} render Called when a feed pauses or discards its values.
    */
   hold(keys, render) {
     for (const key of keys) this.#holders.set(key, (this.#holders.get(key) ?? new Set()).add(render));
@@ -222,7 +229,7 @@ export class Connection {
     for (const feed of this.#feeds.values()) feed.changeUser();
   };
 
-  /** The user has changed while the provider was hidden. Its new client emits no `userchanged`. */
+  /** The user may have changed while the provider was hidden. Its new client emits no `userchanged`. */
   #forgetLastLogin() {
     this.#lastLogin = undefined;
     for (const feed of this.#feeds.values()) feed.failWaitingCalls();

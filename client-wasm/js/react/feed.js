@@ -24,10 +24,11 @@ import { Writes } from "./writes.js";
  * With `key`, `onChange` is called only for that key, `status` and `error`.
  * @typedef {{ key?: string, onChange: () => void, onMessage: (message: RoomMessage) => void }} Subscriber
  */
+/** @typedef {(cause?: RollcallError) => void} OnReset `cause` is the error that has ended the rejoin, if any. */
 /**
  * What a feed needs of its provider. `isHeld` is whether a mounted hook, which may be hidden, still renders the feed.
  * `onReset` renders those hooks again.
- * @typedef {{ writes: Writes, isHeld: () => boolean, onReset: () => void, onForbidden: () => void }} Host
+ * @typedef {{ writes: Writes, isHeld: () => boolean, onReset: OnReset, onForbidden: () => void }} Host
  */
 
 /**
@@ -204,12 +205,12 @@ export class Feed {
     this.#logins++;
   }
 
-  /** Discards the values from before a pause. */
-  dropKept() {
+  /** @param {RollcallError} [cause] Why the values from before a pause are discarded. */
+  dropKept(cause) {
     if (!this.#kept) return;
     this.#kept = undefined;
     if (this.#state?.phase !== "live") this.#state?.clear();
-    this.#publishReset();
+    this.#publishReset(cause);
   }
 
   retry() {
@@ -325,7 +326,7 @@ export class Feed {
     const attempt = this.#open(() => this.#isClosed || pauses !== this.#pauses);
     attempt.catch((error) => {
       if (error.code === "forbidden") this.#host.onForbidden();
-      if (isRefusal(error)) this.dropKept();
+      if (isRefusal(error)) this.dropKept(error);
       if (pauses !== this.#pauses) return;
 
       this.#isOpening = false;
@@ -334,7 +335,7 @@ export class Feed {
       if (!isTemporary || this.#client?.state === "closed") return this.#fail(error);
       // A hook with values is reconnecting, for which an outage is no error.
       this.#report(this.#kept && error.code !== "unauthenticated" ? null : error);
-      this.#retryIn("retry", retryMs, () => (this.#attempt = this.#start(Math.min(2 * retryMs, MAX_RETRY_MS))));
+      this.#retryIn("retry", retryMs, () => (this.#attempt = this.#start(backOff(retryMs))));
     });
     return attempt;
   }
@@ -383,14 +384,14 @@ export class Feed {
    * @param {Room} handle
    * @param {Snapshot} kept
    */
-  async #restore(handle, kept) {
+  async #restore(handle, kept, retryMs = MIN_RETRY_MS) {
     const { kind, options } = this.#source;
     try {
       if (kind === "feed") await this.#rooms.restore(kept.messages, options.user, this.#client?.welcome?.subject);
       else await Object(this.#list)[RESTORE]?.(kept);
     } catch (error) {
       if (handle === this.#handle && TEMPORARY_CODES.includes(Object(error).code)) {
-        return this.#retryIn("restore", MIN_RETRY_MS, () => this.#restore(handle, kept));
+        return this.#retryIn("restore", retryMs, () => this.#restore(handle, kept, backOff(retryMs)));
       }
     }
     if (handle !== this.#handle) return;
@@ -486,7 +487,7 @@ export class Feed {
   #fail(error) {
     this.#detach();
     this.#next = { ...this.#next, status: "error", error };
-    this.dropKept();
+    this.dropKept(error);
     this.#state?.end();
     this.#set({});
   }
@@ -526,10 +527,13 @@ export class Feed {
     this.#publishNow();
   }
 
-  /** Also reaches the hidden hooks, which have no subscription. */
-  #publishReset() {
+  /**
+   * Also reaches the hidden hooks, which have no subscription.
+   * @param {RollcallError} [cause]
+   */
+  #publishReset(cause) {
     this.#publish();
-    this.#host.onReset();
+    this.#host.onReset(cause);
   }
 
   #publishNow() {
@@ -556,7 +560,7 @@ export class Feed {
     const current = {
       ...this.#next,
       members: this.#handle?.members ?? IDLE.members,
-      truncated: this.#handle?.truncated ?? false,
+      truncated: this.#next.truncated || (this.#handle?.truncated ?? false),
       handle: this.#handle ?? null,
     };
     this.snapshot = {
@@ -585,6 +589,8 @@ const isRefusal = ({ code, field }) =>
 
 /** @returns {Host} The host of a feed that no hook holds. */
 const createHost = () => ({ writes: new Writes(), isHeld: () => false, onReset() {}, onForbidden() {} });
+
+const backOff = (/** @type {number} */ ms) => Math.min(2 * ms, MAX_RETRY_MS);
 
 const CAUSE_EVENTS = /** @type {const} */ (["state", "error"]);
 const MIN_RETRY_MS = 500;

@@ -15,7 +15,7 @@ import {
 } from "react";
 import { readOptions, requestToken, toName, toNames } from "../common/arguments.js";
 import { Connection } from "./connection.js";
-import { Context, toKey, useConnection } from "./context.js";
+import { CAN_HIDE, Context, toKey, useConnection } from "./context.js";
 import { metaKey } from "./feed.js";
 import { createKeyStore } from "./key.js";
 import { RoomResults, followedKeys, runOnFeed } from "./room.js";
@@ -297,7 +297,7 @@ function useFeeds(wanted) {
  */
 function useHold(connection, keys) {
   const [, render] = useReducer((count) => count + 1, 0);
-  useInsertionEffect(() => connection.hold(keys, render), [connection, toKey(keys)]);
+  useInsertionEffect(() => (CAN_HIDE ? connection.hold(keys, () => render()) : undefined), [connection, toKey(keys)]);
 }
 
 /**

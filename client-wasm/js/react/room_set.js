@@ -18,6 +18,7 @@ import { toObject } from "./snapshot.js";
  *   retry: (work: () => void) => void,
  * }} Store
  */
+/** @typedef {{ room: string } | { user: string }} Target */
 
 export class RoomSet {
   /** @type {readonly string[]} The rooms of the last render. */
@@ -29,8 +30,10 @@ export class RoomSet {
   /** @type {readonly string[]} The rooms that the handle has been given. */
   #synced = this.wanted;
   #lost;
-  /** @type {unknown[] | undefined} The amendments since the running `restore` began. Its pages may lack them. */
-  #journal;
+  /** @type {Set<unknown[]>} For each room that `restore` is reading, the amendments since it began. */
+  #journals = new Set();
+  /** @type {Set<string | undefined>} The rooms that a repeated `restore` skips. */
+  #restoredRooms = new Set();
   /** @type {Set<string>} The messages that `restore` has added, whose events may still arrive. */
   #restored = new Set();
 
@@ -54,6 +57,7 @@ export class RoomSet {
     this.#lost.cancel();
     this.#handle = undefined;
     this.#restored.clear();
+    this.#restoredRooms.clear();
   }
 
   /**
@@ -85,7 +89,7 @@ export class RoomSet {
     });
     for (const type of AMENDMENTS) {
       handle.on(/** @type {"deleted"} */ (type), (event) => {
-        this.#journal?.push(event);
+        for (const journal of this.#journals) journal.push(event);
         set({ messages: amendList(read().messages, event) });
       });
     }
@@ -100,30 +104,62 @@ export class RoomSet {
    */
   async restore(earlier, user, subject) {
     const handle = /** @type {RoomsFeed<any, any, RoomLoss>} */ (this.#handle);
-    const isRead = (/** @type {string | undefined} */ room) => room === undefined || handle.rooms.includes(room);
-    const rooms = [...new Set(earlier.map(roomOf))].filter(isRead);
-    const readRoom = async (/** @type {string | undefined} */ room) => {
-      const shown = earlier.filter((message) => roomOf(message) === room);
-      const target = room === undefined ? { user: String(user === true ? subject : user) } : { room };
-      const page = await handle.history({ ...target, limit: Math.min(shown.length + MAX_MISSED, MAX_MESSAGES) });
-      return page.messages.filter(({ revision }) => revision >= shown[0].revision);
+    const queue = [...new Set(earlier.map(roomOf))].filter((room) => !this.#restoredRooms.has(room));
+    /** @type {unknown} */
+    let failure;
+
+    const work = async () => {
+      while (queue.length > 0 && !failure && handle === this.#handle) {
+        const room = queue.pop();
+        const shown = earlier.filter((message) => roomOf(message) === room);
+        const target = room === undefined ? { user: String(user === true ? subject : user) } : { room };
+        await this.#restoreRoom(handle, target, shown).catch((error) => (failure = error));
+      }
     };
+    await Promise.all(Array.from({ length: CONCURRENT_READS }, work));
+    if (failure) throw failure;
+  }
+
+  /**
+   * Rejects only if the failure is temporary.
+   * @param {RoomsFeed<any, any, RoomLoss>} handle
+   * @param {Target} target
+   * @param {RoomMessage[]} shown
+   */
+  async #restoreRoom(handle, target, shown) {
+    const room = roomOf(shown[0]);
+    const isRead = () => handle === this.#handle && (room === undefined || handle.rooms.includes(room));
+    if (!isRead()) return;
 
     /** @type {unknown[]} */
-    const journal = (this.#journal = []);
-    const pages = await Promise.all(rooms.map(readRoom)).finally(() => {
-      if (this.#journal === journal) this.#journal = undefined;
-    });
-    if (handle !== this.#handle) return;
+    const journal = [];
+    this.#journals.add(journal);
+    try {
+      const messages = await reread(handle, target, shown);
+      if (isRead()) this.#merge(messages, journal);
+    } catch (error) {
+      if (TEMPORARY_CODES.includes(Object(error).code)) throw error;
+      if (isRead()) this.#store.set({ truncated: true });
+    } finally {
+      this.#journals.delete(journal);
+    }
+    if (isRead()) this.#restoredRooms.add(room);
+  }
 
+  /**
+   * @param {RoomMessage[]} stored
+   * @param {unknown[]} journal The amendments that they may lack.
+   */
+  #merge(stored, journal) {
     const current = this.#store.read().messages;
     const known = new Set(current.map(identify));
-    const missing = pages.flat().filter((message) => !known.has(identify(message)) && isRead(roomOf(message)));
+    const missing = stored.filter((message) => !known.has(identify(message)));
+    for (const message of missing) this.#restored.add(identify(message));
+
     /** @type {readonly RoomMessage[]} */
     let added = missing;
     for (const event of journal) added = amendList(added, event);
     const messages = [...added, ...current].sort((a, b) => a.revision - b.revision).slice(-MAX_MESSAGES);
-    this.#restored = new Set(missing.map(identify));
     this.#store.set({ messages });
   }
 
@@ -185,11 +221,32 @@ export class RoomSet {
 }
 
 /**
+ * Reads a room's history backwards, to the first of these messages or until it fills the list.
+ * @param {RoomsFeed<any, any, RoomLoss>} handle
+ * @param {Target} target
+ * @param {RoomMessage[]} shown
+ */
+async function reread(handle, target, shown) {
+  const first = shown[0].revision;
+  /** @type {RoomMessage[]} */
+  let all = [];
+  let more = true;
+  while (more && (all[0]?.revision ?? Infinity) > first && all.length < MAX_MESSAGES) {
+    const limit = Math.min(Math.max(shown.length, all.length) + EXPECTED_MISSED, MAX_MESSAGES);
+    const page = await handle.history({ ...target, before: all[0]?.revision, limit });
+    all = [...page.messages, ...all];
+    more = page.more;
+  }
+  return all.filter(({ revision }) => revision >= first);
+}
+
+/**
  * @param {RoomMessage} message
  * @returns {string | undefined} A notification has no room.
  */
 const roomOf = (message) => Object(message).room;
 
 const MAX_MESSAGES = 1000;
-/** A room that has received more during a pause loses as many of its oldest messages. */
-const MAX_MISSED = 100;
+/** A room that has received more messages during a pause takes more than one page. */
+const EXPECTED_MISSED = 100;
+const CONCURRENT_READS = 4;

@@ -37,6 +37,10 @@ export class StateCopy {
   #pending = new Map();
   /** @type {Map<string, { value: any, included: Write[] }>} While waiting, the results of writes that `#entries` lack. */
   #written = new Map();
+  /** @type {Map<string, Write[]>} While live, the applied writes that `#entries` may lack. */
+  #applied = new Map();
+  /** @type {Set<string>} While live, the keys that still show a failed write. */
+  #failed = new Set();
   /** @type {Set<string>} The keys whose watchers are still to be notified. */
   #changed = new Set();
   /** @type {Map<string, Set<() => void>>} */
@@ -63,11 +67,14 @@ export class StateCopy {
   goLive() {
     this.phase = "live";
     this.#written.clear();
+    this.#applied.clear();
+    this.#failed.clear();
     this.outdate([...this.#entries.map(({ key }) => key), ...this.#pending.keys(), ...keysOf(this.source)]);
   }
 
   /** Keeps all values, including those of pending writes. */
   pause() {
+    this.rollBack();
     this.source = undefined;
     if (this.phase !== "live") return;
     this.phase = "waiting";
@@ -132,6 +139,30 @@ export class StateCopy {
   }
 
   /**
+   * Records the outcome of a write for `rollBack`.
+   * @param {Write} write
+   * @param {"applied" | "failed"} outcome
+   */
+  recordOutcome(write, outcome) {
+    const { key } = write;
+    if (this.phase !== "live" || !this.#pending.has(key)) return;
+    if (outcome === "failed") this.#failed.add(key);
+    else this.#applied.set(key, [...(this.#applied.get(key) ?? []), write]);
+  }
+
+  /** Undoes the failed writes while the source may have half a commit. Returns whether there were any. */
+  rollBack() {
+    const keys = this.phase === "live" ? [...this.#failed] : [];
+    this.#failed.clear();
+    for (const key of keys) {
+      const writes = [...this.#unshown(key), ...(this.#peers.writes.get(key) ?? [])];
+      if (writes.length === 0) this.#deletePending(key);
+      else this.#setPending(key, writes.reduce(apply, find(this.#entries, key)?.value));
+    }
+    return keys.length > 0;
+  }
+
+  /**
    * @param {string} key
    * @param {() => void} watcher
    */
@@ -189,6 +220,19 @@ export class StateCopy {
     const unsent = this.#peers.writes.get(key)?.filter(({ commit }) => !commit.isSent) ?? [];
     if (unsent.length === 0 && !source.optimistic.isPending(key)) this.#deletePending(key);
     else this.#setPending(key, unsent.reduce(apply, source.optimistic.get(key)));
+
+    this.#failed.delete(key);
+    if (this.#pending.has(key)) this.#applied.set(key, this.#unshown(key));
+    else this.#applied.delete(key);
+  }
+
+  /**
+   * The applied writes that are newer than the key's entry.
+   * @param {string} key
+   */
+  #unshown(key) {
+    const shown = find(this.#entries, key)?.revision ?? 0;
+    return this.#applied.get(key)?.filter(({ revision = 0 }) => revision > shown) ?? [];
   }
 
   /** @param {string} key */

@@ -30,6 +30,8 @@ export class StateGroup {
   /** Their number at the end of the last fence. */
   #fenced = 0;
   #isFencing = false;
+  /** Resolves when the next fence may start. */
+  #nextFence = Promise.resolve();
   #reconnects = 0;
   /** @type {ReturnType<typeof setTimeout> | undefined} Set while changes are held back. */
   #timer;
@@ -136,6 +138,7 @@ export class StateGroup {
     }
 
     for (const [copy, listener] of this.#copies) {
+      for (const write of writes) copy.recordOutcome(write, outcome);
       // A handle reports the end of the commits that it has.
       if (copy.phase === "live" && writes[0].commit.request) continue;
       const followed = writes.filter(({ key }) => copy.follows(key));
@@ -156,7 +159,9 @@ export class StateGroup {
     const joined = ready.filter((copy) => copy.phase !== "live");
     for (const copy of joined) copy.goLive();
     const changed = [...ready, ...waiting].filter((copy) => copy.update() || joined.includes(copy));
-    for (const copy of changed) if (copy !== caller) this.#copies.get(copy)?.onUpdate();
+    // A broken line holds back the confirmed entries for as long as it lasts.
+    const undone = [...this.#handles.keys()].filter((copy) => copy.rollBack());
+    for (const copy of new Set([...changed, ...undone])) if (copy !== caller) this.#copies.get(copy)?.onUpdate();
   }
 
   /**
@@ -206,7 +211,9 @@ export class StateGroup {
     if (this.#isFencing) return;
     this.#isFencing = true;
     try {
-      while (!(await this.#ping())) await new Promise((resolve) => setTimeout(resolve, RESUME_POLL_MS));
+      await this.#nextFence;
+      this.#nextFence = pause(FENCE_INTERVAL_MS);
+      while (!(await this.#ping())) await pause(RESUME_POLL_MS);
       await drain([...this.#handles.values()]);
     } catch {
       // The timer tries again.
@@ -300,8 +307,13 @@ async function drain(handles) {
   }
 }
 
+/** @type {(ms: number) => Promise<void>} */
+const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
 const CONNECTION_EVENTS = /** @type {const} */ (["state", "failover"]);
 /** Several times what an event needs. */
 const MICROTASKS_PER_EVENT = 64;
+/** Limits the pings of each viewer of a busy room. */
+const FENCE_INTERVAL_MS = 50;
 const RESUME_POLL_MS = 100;
 const STALL_MS = 5000;

@@ -1,5 +1,6 @@
 // The unanswered state writes of one provider. They belong to a room and a member, whichever hook has made them.
 
+import { failure } from "../common/arguments.js";
 import { encodeBytes } from "../common/bytes.js";
 import { copyOf } from "../common/changes.js";
 import { nameOf } from "./source.js";
@@ -11,16 +12,19 @@ import { StateGroup } from "./state_group.js";
 /** @import { Source } from "./source.js" */
 /** @import { StateCopy } from "./state_copy.js" */
 /**
- * `start` sends a commit that waits for a join, and `request` is set once a handle has reported it.
+ * `start` sends a commit that waits for a join, and `request` is set once a handle has reported it. A blocked
+ * commit has its handle, but waits for an earlier commit.
  * @typedef {{
  *   room: unknown,
  *   as: unknown,
+ *   device?: unknown,
  *   isSent: boolean,
+ *   isBlocked?: boolean,
  *   start?: (state: SharedState<any>) => void,
  *   request?: Parameters<CommitListener>,
  * }} Commit
  */
-/** @typedef {{ room: string, key: string, change: Options, commit: Commit }} Write */
+/** @typedef {{ room: string, key: string, change: Options, commit: Commit, revision?: number }} Write */
 
 export class Writes {
   /** @type {Map<string, StateGroup>} */
@@ -31,6 +35,8 @@ export class Writes {
   #waiting = new Set();
   /** @type {Commit | undefined} The commit that a handle is about to report. */
   #starting;
+  /** @type {((value?: unknown) => void)[]} Each makes a blocked commit check again. */
+  #wakers = [];
 
   /**
    * @param {unknown} room
@@ -56,16 +62,14 @@ export class Writes {
    * @param {(use: (handle: Room) => Promise<void>) => Promise<void>} withHandle
    * @returns {Promise<T>}
    */
-  write({ room, as }, { changes, work, mustWait }, withHandle) {
+  write({ room, as, device }, { changes, work, mustWait }, withHandle) {
     return new Promise((resolve, reject) => {
       /** @type {Commit} */
-      const commit = { room, as, isSent: false, start: (state) => resolve(work(state)) };
-      if (mustWait) {
-        this.#waiting.add(commit);
-        this.#show(commit, changes);
-      }
+      const commit = { room, as, device, isSent: false, start: (state) => resolve(work(state)) };
+      if (mustWait) this.#addWaiting(commit, changes);
 
       const sending = withHandle(async ({ state }) => {
+        while ((commit.isBlocked = this.#isBlocked(commit, changes))) await this.#awaitTurn(commit, changes);
         for (const earlier of this.#conflicts(commit, changes)) this.#send(earlier, state);
         this.#send(commit, state);
       });
@@ -82,17 +86,65 @@ export class Writes {
   }
 
   /**
+   * @param {Commit} commit
+   * @param {unknown} changes
+   */
+  #addWaiting(commit, changes) {
+    this.#waiting.add(commit);
+    this.#show(commit, changes);
+  }
+
+  /** @param {Commit} commit */
+  #deleteWaiting(commit) {
+    if (this.#waiting.delete(commit)) for (const wake of this.#wakers.splice(0)) wake();
+  }
+
+  /**
+   * A handle must not send another device's commits, whose ephemeral entries would follow the wrong registration. Nor
+   * does a commit overtake a blocked one of its own device.
+   * @param {Commit} commit
+   * @param {unknown} changes
+   */
+  #isBlocked(commit, changes) {
+    return (
+      this.#earlier(commit).some(({ device, isBlocked }) => isBlocked && device === commit.device) ||
+      this.#conflicts(commit, changes).some(({ device }) => device !== commit.device)
+    );
+  }
+
+  /**
+   * @param {Commit} commit
+   * @param {unknown} changes
+   */
+  async #awaitTurn(commit, changes) {
+    const waking = new Promise((resolve) => this.#wakers.push(resolve));
+    if (!this.#waiting.has(commit)) this.#addWaiting(commit, changes);
+    await waking;
+    if (commit.isSent || this.#waiting.has(commit)) return;
+    throw Object.assign(failure("unauthenticated", "the signed-in user changed before the write"), { field: "sub" });
+  }
+
+  /**
+   * The member's waiting commits that precede this one.
+   * @param {Commit} commit
+   */
+  #earlier(commit) {
+    const earlier = [];
+    for (const other of commit.isSent ? [] : this.#waiting) {
+      if (other === commit) break;
+      if (idOf(other) === idOf(commit)) earlier.push(other);
+    }
+    return earlier;
+  }
+
+  /**
    * The waiting commits that must be sent before this one, up to the last that writes one of its keys. This one may be
    * based on them, so they would undo it if they waited for their own hook's join.
    * @param {Commit} commit
    * @param {unknown} changes
    */
   #conflicts(commit, changes) {
-    const earlier = [];
-    for (const other of commit.isSent ? [] : this.#waiting) {
-      if (other === commit) break;
-      if (idOf(other) === idOf(commit)) earlier.push(other);
-    }
+    const earlier = this.#earlier(commit);
     if (earlier.length === 0) return [];
 
     const keys = new Set((this.#shown.get(commit) ?? toWrites(commit, changes)).map(({ key }) => key));
@@ -107,7 +159,7 @@ export class Writes {
   #send(commit, state) {
     if (commit.isSent) return;
     commit.isSent = true;
-    this.#waiting.delete(commit);
+    this.#deleteWaiting(commit);
 
     this.#starting = commit;
     commit.start?.(state);
@@ -131,7 +183,10 @@ export class Writes {
     const writes = this.#shown.get(commit) ?? this.#show(commit, changes, sender);
     for (const [group] of this.#byGroup(writes)) group.mirror(request, sender);
     sending.then(
-      () => this.#end(commit, "applied"),
+      ({ revisions }) => {
+        for (const [at, write] of writes.entries()) write.revision = revisions[at];
+        this.#end(commit, "applied");
+      },
       () => this.#end(commit, "failed"),
     );
   }
@@ -155,7 +210,7 @@ export class Writes {
   #end(commit, outcome) {
     const writes = this.#shown.get(commit) ?? [];
     this.#shown.delete(commit);
-    this.#waiting.delete(commit);
+    this.#deleteWaiting(commit);
     for (const [group, own] of this.#byGroup(writes)) group.endWrites(own, outcome);
   }
 

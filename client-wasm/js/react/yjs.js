@@ -5,7 +5,7 @@ import { useEffect, useInsertionEffect, useMemo, useReducer, useSyncExternalStor
 import { YjsProvider } from "rollcall-client/yjs";
 import * as Y from "yjs";
 import { describe, invalid, readOptions } from "../common/arguments.js";
-import { toKey, useConnection } from "./context.js";
+import { CAN_HIDE, toKey, useConnection } from "./context.js";
 import { hasValues } from "./snapshot.js";
 import { Claim } from "./yjs_claim.js";
 
@@ -47,7 +47,7 @@ export function useYjs(room, options) {
   useEffect(() => void store.setReadOnly(readOnly), [store, readOnly]);
   // `<Activity>` ends all other effects of a hidden component.
   const [, render] = useReducer((count) => count + 1, 0);
-  useInsertionEffect(() => store.hold(render), [store]);
+  useInsertionEffect(() => (CAN_HIDE ? store.hold(render) : undefined), [store]);
   return useSyncExternalStore(
     store.subscribe,
     () => store.snapshot,
@@ -55,6 +55,7 @@ export function useYjs(room, options) {
   );
 }
 
+const DENIALS = ["forbidden", "unauthenticated"];
 const OPTIONS = ["as", "device", "presence", "doc", "immediate", "readOnly", "connect", "keepVersions", "subdocuments"];
 
 /**
@@ -130,6 +131,10 @@ class DocumentStore {
     return this.#onChange !== undefined;
   }
 
+  get #hasKeptEdits() {
+    return this.#isKept && this.#provider?.saved === false && !this.#provider.readOnly;
+  }
+
   /** @param {() => void} onChange */
   subscribe = (onChange) => {
     this.#onChange = onChange;
@@ -146,9 +151,11 @@ class DocumentStore {
     // The application keeps its own document.
     if (!this.#source || this.#claim) return undefined;
     this.#isHeld = true;
-    const release = this.#connection.hold([toKey(this.#source)], () => {
+    const release = this.#connection.hold([toKey(this.#source)], (cause) => {
       if (!this.#isKept) return;
-      if (!hasValues(this.#feed?.snapshot)) this.#discardAndWait();
+      // `retry()` can still save the edits, unless the user has lost access.
+      const awaitsRetry = this.isMounted && this.#hasKeptEdits && cause && !DENIALS.includes(cause.code);
+      if (!hasValues(this.#feed?.snapshot) && !awaitsRetry) this.#discardAndWait();
       this.#update();
       render();
     });
@@ -308,6 +315,9 @@ class DocumentStore {
   }
 
   #discard() {
+    if (this.#hasKeptEdits) {
+      console.warn("rollcall: useYjs() could not rejoin its room as the same user; its unsaved edits are lost");
+    }
     this.#doc?.off("update", this.#onEarlyUpdate);
     if (this.#claim) this.#provider?.destroy();
     else this.#doc?.destroy();

@@ -331,6 +331,11 @@ async fn hooks_keep_their_values_while_hidden_or_offline() {
     run_in_jsdom("hiding.mjs").await;
 }
 
+#[tokio::test]
+async fn hooks_keep_no_values_in_a_react_without_activity() {
+    run_in_jsdom("old_react.mjs").await;
+}
+
 async fn run_in_jsdom(script: &str) {
     let secret = "0123456789abcdef0123456789abcdef";
     let config = "[auth]\nsecret_file = 'secret'\n";

@@ -97,11 +97,13 @@ for (const hidden of ["hook", "provider"]) {
     // A provider that closes its client fails the writes in flight.
     if (hidden === "provider") await Promise.all(page.writes);
     await hide(page, show);
+    page.hasTokenRoute = hidden === "provider";
     page.line.cut();
     show(true);
     page.type("abc");
     assert.deepEqual([page.hooks.title.isPending, page.hooks.room.optimisticState.title], [true, "secret!abc"]);
     page.line.isCut = false;
+    page.hasTokenRoute = true;
     await Promise.all(page.writes);
     assert.equal(await page.stored("title"), "secret!abc");
   });
@@ -222,6 +224,111 @@ for (const user of [null, randomUUID()]) {
     assert.equal(await page.stored("title"), "secret");
   });
 }
+
+test("a provider that comes back with a getToken that throws drops its values", async (context) => {
+  const page = new Page(context);
+  const show = await openTitle(page, "provider");
+  await hide(page, show);
+  page.hasTokenRoute = false;
+  show(true);
+  await isDropped(page);
+  page.hasTokenRoute = true;
+  await page.connected("room", "title");
+});
+
+for (const code of ["username_taken", "forbidden"]) {
+  test(`useYjs loses no edit silently if its rejoin fails with ${code}`, async (context) => {
+    const page = new Page(context);
+    const warnings = context.mock.method(console, "warn", () => {});
+    const yjs = page.probe("yjs", () => useYjs(page.room, { as, device: "d" }));
+    const show = tabOf(page, "hook", {}, yjs);
+    show(true);
+    await page.connected("yjs");
+    const { doc } = page.hooks.yjs;
+    await hide(page, show);
+
+    const rights = { rooms: [page.room], register: ["hooks/*"] };
+    const rival = await Rollcall.connect({
+      ...OPTIONS,
+      token: await api.signToken({ subject: "rival", ttl_s: 600, rights }),
+    });
+    context.after(() => rival.close());
+    const taken = code === "username_taken" && (await rival.join(page.room, { as, device: "d" }));
+    if (!taken) page.rooms = [];
+    await page.hooks.client.refreshToken();
+    show(true);
+    doc.getText().insert(0, "draft");
+    await until(() => page.hooks.yjs.error?.code === code);
+    assert.deepEqual([doc.isDestroyed, warnings.mock.callCount()], taken ? [false, 0] : [true, 1]);
+    if (!taken) return;
+
+    await taken.leave();
+    page.hooks.yjs.retry();
+    await page.connected("yjs");
+    await page.hooks.yjs.provider.flush();
+    assert.equal((await readDocument(api, page.room)).getText().toString(), "draft");
+  });
+}
+
+/** Hides a `useFeed` that shows one message of each room. */
+async function hideFeed(page, count) {
+  const rooms = range(0, count).map((at) => `${page.room}-${at}`);
+  page.rooms.push(...rooms);
+  await api.publishBatch(rooms.map((room, data) => ({ room, data })));
+  const member = page.probe("member", () => useRoom(page.room, { as }));
+  const feed = page.probe("feed", () => useFeed(rooms, { history: count }));
+  const show = tabOf(page, "hook", {}, member, feed);
+  show(true);
+  await page.connected("member", "feed");
+  await until(() => page.hooks.feed.messages.length === count);
+  await hide(page, show);
+  return { rooms, show };
+}
+
+/** Passes the history calls of the page's next handles through `intercept`. */
+function interceptHistory(page, intercept) {
+  const { client } = page.hooks;
+  const { listen } = client;
+  client.listen = async (...args) => {
+    const handle = await listen.apply(client, args);
+    const { history } = handle;
+    handle.history = (options) => intercept(options, () => history.call(handle, options));
+    return handle;
+  };
+}
+
+test("useFeed reloads a few rooms at a time, and repeats only the failed one, with backoff", async (context) => {
+  const page = new Page(context);
+  const { rooms, show } = await hideFeed(page, 12);
+  const calls = [];
+  const reads = { now: 0, most: 0 };
+  const timesOf = (room) => calls.filter((call) => call.room === room).map(({ at }) => at);
+  interceptHistory(page, async ({ room }, read) => {
+    calls.push({ room, at: performance.now() });
+    if (room === rooms[5] && timesOf(room).length <= 3) throw Object.assign(new Error("busy"), { code: "overloaded" });
+    reads.most = Math.max(reads.most, ++reads.now);
+    return read().finally(() => reads.now--);
+  });
+  show(true);
+  await page.connected("feed");
+  assert.deepEqual([dataOf(page.hooks.feed), calls.length, reads.most], [range(0, 12), 15, 4]);
+  const times = timesOf(rooms[5]);
+  assert.ok(times[3] - times[2] > 900, `${times}`);
+});
+
+test("useFeed pages back to the messages that it showed, and reports a room that it cannot reload", async (context) => {
+  const page = new Page(context);
+  const { rooms, show } = await hideFeed(page, 2);
+  for (const from of [2, 82, 162]) await publish(rooms[0], range(from, from + 80));
+  interceptHistory(page, async ({ room }, read) => {
+    if (room === rooms[1]) throw Object.assign(new Error("refused"), { code: "forbidden" });
+    return read();
+  });
+  show(true);
+  await page.connected("feed");
+  const first = page.hooks.feed.messages.filter(({ room }) => room === rooms[0]);
+  assert.deepEqual([dataOf({ messages: first }), page.hooks.feed.truncated], [[0, ...range(2, 242)], true]);
+});
 
 test("a hidden list that shows old messages comes back at the same place", async (context) => {
   const page = new Page(context);

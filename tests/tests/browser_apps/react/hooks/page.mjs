@@ -33,8 +33,8 @@ export class Page {
   user = randomUUID();
   rooms = [this.room];
   ttl_s = 600;
-  /** The calls of `getToken` that have failed because the line is cut. */
-  tokenFailures = 0;
+  /** Whether the token route works. By default, it does unless the line is cut. */
+  hasTokenRoute;
   /** By name, the last result of each `probe`, and all its results. */
   hooks = {};
   renders = {};
@@ -45,10 +45,7 @@ export class Page {
   }
 
   getToken = async () => {
-    if (this.line.isCut) {
-      this.tokenFailures++;
-      throw new TypeError("Failed to fetch");
-    }
+    if (!(this.hasTokenRoute ?? !this.line.isCut)) throw new TypeError("Failed to fetch");
     const write = Object.fromEntries(this.rooms.map((room) => [room, ["*"]]));
     const rights = { rooms: this.rooms, register: ["hooks/*"], write };
     return this.user && api.signToken({ subject: this.user, ttl_s: this.ttl_s, rights });

@@ -123,6 +123,62 @@ test("no render shows half a commit while one of two subscriptions has resumed",
   assert.deepEqual([...shown], ["undefined undefined", "1 1"]);
 });
 
+async function openDisjoint(page, props = {}) {
+  const probe = (key) => page.probe(key, () => useRoomKey(page.room, key, { as, statePrefixes: [key] }));
+  await page.set({ a: "A" });
+  page.render(page.provider(props, probe("a"), probe("b")));
+  await page.connected("a", "b");
+}
+
+test("offline, a failed write rolls back to the last applied one while entries are held back", async (context) => {
+  const page = new Page(context);
+  await openDisjoint(page, { timeout: 5000 });
+  page.line.withholds = ({ type }) => type === "Ping";
+  await page.hooks.a.set("applied");
+  await until(() => page.line.withheld.length > 0);
+  page.line.cut();
+  await assert.rejects(page.hooks.a.set("failed"));
+  await until(() => page.hooks.a.value !== "failed");
+  assert.equal(page.hooks.a.value, "applied");
+
+  await assert.rejects(page.hooks.b.set("failed"));
+  await until(() => page.hooks.b.value === undefined && !page.hooks.b.isPending);
+});
+
+test("hooks with disjoint prefixes do not ping for every change", async (context) => {
+  const page = new Page(context);
+  await openDisjoint(page);
+  const startMs = performance.now();
+  let pings = 0;
+  // The round trip would space the pings too.
+  page.hooks.client.ping = async () => void pings++;
+  page.line.paceMs = 3;
+  await Promise.all(Array.from({ length: 200 }, (_, a) => page.set({ a })));
+  await page.set({ a: "last" });
+  await until(() => page.hooks.a.value === "last");
+  assert.ok(pings > 0 && pings <= 2 + (performance.now() - startMs) / 40, `${pings} pings`);
+});
+
+test("a write that waits for a join is not sent by another device, and keeps its order", async (context) => {
+  const page = new Page(context);
+  const probe = (device, history) => page.probe(device, () => useRoom(page.room, { as, state: true, device, history }));
+  page.line.withholds = isSlowJoin;
+  page.render(page.provider({}, probe("one", 7), probe("two", 0)));
+  await page.connected("two");
+  const { one, two } = page.hooks;
+  await two.setState("free", 1);
+  const writes = [one.setState("k", 1), two.setState("k", 2), two.setState("after", 3)];
+  await page.hooks.client.ping();
+  assert.deepEqual([await page.stored("k"), await page.stored("after")], [undefined, undefined]);
+  assert.equal(page.hooks.two.optimisticState.k, 2);
+
+  page.line.release();
+  await Promise.all(writes);
+  await until(() => page.hooks.two.pendingKeys.length === 0);
+  const { state, revisionOf } = page.hooks.two;
+  assert.deepEqual([state.k, revisionOf("k") < revisionOf("after")], [2, true]);
+});
+
 test("a subscription that stalls does not freeze the others for good", async (context) => {
   const page = new Page(context);
   page.render(editor(page, { state: true, history: 1 }));
