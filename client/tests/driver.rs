@@ -40,7 +40,6 @@ impl Server {
 
     async fn accept(&self) -> Link {
         let (tcp, _) = with_timeout(self.listener.accept()).await.unwrap();
-        #[expect(clippy::result_large_err, reason = "the signature is tungstenite's")]
         let choose = |request: &Request, mut response: Response| {
             let offered = request.headers().get("sec-websocket-protocol").unwrap();
             assert_eq!(offered, "rollcall.v1.json");

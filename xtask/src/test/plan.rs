@@ -80,12 +80,7 @@ fn installations() -> Vec<Step> {
         install("seaweedfs", "SeaweedFS (micromamba, in target/tools)", &[], tools::seaweedfs),
         install("dart", "the Dart SDK (micromamba, in target/tools)", &[], tools::dart),
         install("nginx", "nginx (apt-get, as root)", &[], tools::nginx),
-        install(
-            "proxies",
-            "caddy, haproxy (apt-get, as root), a recent caddy (micromamba)",
-            &[],
-            tools::proxies,
-        ),
+        install("proxies", "caddy, haproxy (apt-get, as root; micromamba)", &[], tools::proxies),
         install("tinyproxy", "tinyproxy-bin (apt-get, as root)", &[], tools::tinyproxy),
         install(
             "generator",
