@@ -396,7 +396,7 @@ export class Feed {
     }
     if (handle !== this.#handle) return;
     this.#isRestoring = false;
-    this.#set({});
+    this.#set(kind === "feed" && kept.truncated ? { truncated: true } : {});
   }
 
   /** @param {RoomMessage} message */

@@ -328,6 +328,11 @@ test("useFeed pages back to the messages that it showed, and reports a room that
   await page.connected("feed");
   const first = page.hooks.feed.messages.filter(({ room }) => room === rooms[0]);
   assert.deepEqual([dataOf({ messages: first }), page.hooks.feed.truncated], [[0, ...range(2, 242)], true]);
+
+  await hide(page, show);
+  show(true);
+  await page.connected("feed");
+  assert.equal(page.hooks.feed.truncated, true);
 });
 
 test("a hidden list that shows old messages comes back at the same place", async (context) => {
