@@ -103,6 +103,9 @@ impl Memory {
         let pause = pressure.pause();
         drop(pressure);
 
+        if before == Level::Full && usage.level != Level::Full {
+            tracing::info!("memory use has fallen; accepting writes that add data again");
+        }
         if usage.level != before {
             log(usage);
         }
