@@ -212,8 +212,13 @@ export interface Erasure extends DataTotals {
 }
 
 /** A client of the HTTP API. It holds no connection, so create one at import and share it. */
-export class RollcallServer {
-  constructor(options: ServerOptions);
+export const RollcallServer: {
+  new (options: ServerOptions): RollcallServer & Required<Pick<RollcallServer, "getPresence">>;
+  readonly prototype: RollcallServer;
+};
+
+/** Every client has the optional methods. They are optional so that older test doubles still have this type. */
+export interface RollcallServer {
   /** Publishes to a room or to a token subject, once. */
   publish(message: Publication, options?: PublishOptions): Promise<Published>;
   /** Publishes up to 100 messages in order, all or none. */
@@ -251,7 +256,7 @@ export class RollcallServer {
   /** Lists the members of exactly this room. `after` is the last name of the previous page. */
   getMembers(options: Input<{ room: string; after?: string; limit?: number }>): Promise<MemberPage>;
   /** Lists the online users with a prefix, by default everyone. `after` is the last username of the previous page. */
-  getPresence(options?: Input<{ prefix?: string; after?: string; limit?: number }>): Promise<PresencePage>;
+  getPresence?(options?: Input<{ prefix?: string; after?: string; limit?: number }>): Promise<PresencePage>;
   /** Looks up a full username, such as `general/ann`. The result is `undefined` if the user is offline. */
   getUser(username: string): Promise<User | undefined>;
   /** Replaces a message's data. After a lost response, the edit is repeated. */

@@ -99,7 +99,7 @@ export function membersOf(type) {
 }
 
 /** @param {ts.Type} type */
-export const signaturesOf = (type) => type.getCallSignatures();
+export const signaturesOf = (type) => type.getNonNullableType().getCallSignatures();
 
 /** @param {ts.Declaration} declaration */
 export const isPublic = (declaration) => !(ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.Private);

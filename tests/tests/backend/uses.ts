@@ -13,8 +13,9 @@ import type * as Api from "./api/types.gen";
 
 type Keys<T> = T extends unknown ? keyof T : never;
 type Same<A, B> = [A, B] extends [B, A] ? true : false;
-type Result<Name extends keyof RollcallServer> = Awaited<ReturnType<RollcallServer[Name]>>;
-type Argument<Name extends keyof RollcallServer> = NonNullable<Parameters<RollcallServer[Name]>[0]>;
+type Methods = Required<RollcallServer>;
+type Result<Name extends keyof Methods> = Awaited<ReturnType<Methods[Name]>>;
+type Argument<Name extends keyof Methods> = NonNullable<Parameters<Methods[Name]>[0]>;
 
 export const agree: true[] = [] as unknown as [
   Same<Keys<Publication> | "encoding", keyof Api.Publish>,
