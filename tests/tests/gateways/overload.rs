@@ -63,7 +63,13 @@ async fn operators_see_it(gateway: &Server) {
     gateway.wait_for_log("overloaded; refusing writes").await;
 }
 
-async fn pusher_loses_nothing(sender: &mut Socket, receiver: &mut Socket) {
+/// The sockets open only now, because one that is not read answers no heartbeat.
+async fn pusher_loses_nothing(gateway: &Server) {
+    let mut sender = Socket::open(gateway).await;
+    let mut receiver = Socket::open(gateway).await;
+    sender.join("private-a", None).await;
+    receiver.join("private-a", None).await;
+
     for number in 0..10 {
         sender.whisper("private-a", json!([number, "x".repeat(8_000)])).await;
     }
@@ -89,11 +95,9 @@ async fn each_door_pushes_back_in_its_own_way() {
     let store = format!("--log={}", postgres.address("it"));
     let config = pusher::app(1, "client_events = true");
     let gateway = Server::with_auth(&config, &[], &[&store]);
-    let mut sender = Socket::open(&gateway).await;
-    let mut receiver = Socket::open(&gateway).await;
-    sender.join("private-a", None).await;
-    receiver.join("private-a", None).await;
     let mut clients = join_all((0..4).map(|_| Client::new(&gateway))).await;
+    // This gives the gate a baseline from before the store turns slow.
+    clients[0].call("Publish", message(1)).await;
     postgres.execute(SLOW_STORE);
     let response = eventually("a write is refused", async || {
         let responses = join_all(clients.iter_mut().map(burst)).await;
@@ -111,7 +115,7 @@ async fn each_door_pushes_back_in_its_own_way() {
     };
     let doors = async {
         operators_see_it(&gateway).await;
-        pusher_loses_nothing(&mut sender, &mut receiver).await;
+        pusher_loses_nothing(&gateway).await;
         http_gets_429(&gateway).await;
     };
     tokio::select! {

@@ -115,8 +115,7 @@ impl Limit {
     /// Notes that a write waits for a place.
     pub(super) fn handle_reached(&mut self, now: Instant) {
         self.round.has_reached_limit = true;
-        let most = self.places_per_sync(now);
-        if self.places >= most {
+        if !self.waits_for_disks(now, self.echo_age) {
             self.round.blocked_since = None;
             return;
         }
@@ -124,7 +123,7 @@ impl Limit {
         // Doubling once per round would take longer than a write may wait.
         if now.since(*self.round.blocked_since.get_or_insert(now)) >= SLOW_ROUND {
             self.round.blocked_since = Some(now);
-            self.places = (2 * self.places).min(most);
+            self.places = (2 * self.places).min(DISK_PLACES);
         }
     }
 
@@ -252,29 +251,11 @@ impl Limit {
         is_in_contact && !cpu.is_busy(now) && self.places <= DISK_PLACES
     }
 
-    /// How far the limit may grow within a round, because one sync probably takes that many writes.
-    fn places_per_sync(&self, now: Instant) -> usize {
-        let is_gateway = self.cpu.is_none();
-        let has_slow_store = is_gateway && self.least_delay() >= RESTING_DELAY;
-
-        if self.waits_for_disks(now, self.echo_age) {
-            DISK_PLACES
-        } else if has_slow_store && self.saturated_rounds == 0 {
-            STORE_PLACES
-        } else {
-            0
-        }
-    }
-
     /// The delay beyond which a round is saturated even if heartbeats are on time.
     fn longest_delay(&self) -> Duration {
-        let bound = if self.is_at_capacity() {
-            2 * self.least_delay() + JITTER
-        } else {
-            // A burst waits for several syncs without any queue, above all if gateways take turns at a store.
-            8 * self.least_delay() + JITTER.max(self.timeout / 5)
-        };
-        bound.min(self.timeout * 3 / 5)
+        // A burst waits for several syncs without any queue, above all if gateways take turns at a store.
+        let syncs = if self.is_at_capacity() { 2 } else { 8 };
+        (syncs * self.least_delay() + JITTER).min(self.timeout * 3 / 5)
     }
 
     /// The limit while no write waits.
@@ -328,8 +309,6 @@ const MIN_PLACES: usize = 16;
 const MAX_PLACES: usize = 8_192;
 /// As much as the journal writes with one sync.
 const DISK_PLACES: usize = 4_096;
-/// As much as a gateway appends with one batch.
-const STORE_PLACES: usize = 1_024;
 /// While only syncs delay a round, the limit doubles at this interval.
 const SLOW_ROUND: Duration = Duration::from_millis(200);
 /// The further delay that is no sign of a queue.
