@@ -96,8 +96,10 @@ async fn each_door_pushes_back_in_its_own_way() {
     let config = pusher::app(1, "client_events = true");
     let gateway = Server::with_auth(&config, &[], &[&store]);
     let mut clients = join_all((0..4).map(|_| Client::new(&gateway))).await;
-    // This gives the gate a baseline from before the store turns slow.
-    clients[0].call("Publish", message(1)).await;
+    // The quickest of these is the gate's baseline. On a busy machine, a single one would excuse delays of seconds.
+    for _ in 0..30 {
+        clients[0].call("Publish", message(1)).await;
+    }
     postgres.execute(SLOW_STORE);
     let response = eventually("a write is refused", async || {
         let responses = join_all(clients.iter_mut().map(burst)).await;
