@@ -219,14 +219,20 @@ impl<const BYTES: usize, const OBJECT: bool> Serialize for Compact<BYTES, OBJECT
     }
 }
 
-/// Stored and replicated JSON is trusted. The server that received it from a client has validated it, and a build
+/// Stored and replicated JSON is checked for syntax at most. The server that received it has validated it, and a build
 /// with another rule must still load it.
 impl<'de, const BYTES: usize, const OBJECT: bool> Deserialize<'de> for Compact<BYTES, OBJECT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             return json::deserialize(deserializer);
         }
-        <&str>::deserialize(deserializer).map(Self::trusted)
+
+        let text = <&str>::deserialize(deserializer)?;
+        // Format 2 has two layouts, and only a failure to decode tells them apart.
+        if OBJECT && (!text.starts_with('{') || crate::json::exact::validate(text).is_err()) {
+            return Err(serde::de::Error::custom("stored metadata is not a JSON object"));
+        }
+        Ok(Self::trusted(text))
     }
 }
 

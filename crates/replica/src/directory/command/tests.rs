@@ -146,6 +146,9 @@ fn decoding_trusts_meta_and_rejects_a_separator_in_a_name() {
     };
     let read = |bytes: &[u8]| postcard::from_bytes::<Write>(bytes).is_ok();
     assert!(read(&connect(r#"{"a":1}"#)));
+    for other_layout in ["", "\0", "1", "{", "{}{}"] {
+        assert!(!read(&connect(other_layout)), "{other_layout}");
+    }
     for json in [r#"{"a":1.7976931348623158e308}"#, r#"{"a":"\ud800"}"#, r#"{ "a": 1e999 }"#] {
         let bytes = connect(json);
         let write: Write = postcard::from_bytes(&bytes).expect(json);
