@@ -137,7 +137,8 @@ impl Files {
             "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
         );
         replace(self.ours.path(), KEY, &KeyPair::generate().unwrap().serialize_pem());
-        assert!(gateway.reload().await.starts_with("configuration reloaded"));
+        let logged = gateway.reload().await;
+        assert!(logged.contains("reload failed") && logged.contains(".pem"), "{logged}");
         eventually("both files are reported", async || {
             let log = gateway.log();
             let warnings =
