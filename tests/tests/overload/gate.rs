@@ -211,6 +211,17 @@ fn a_stalled_disk_gets_no_more_than_one_sync_can_write() {
 }
 
 #[test]
+fn a_store_gets_a_whole_batch_only_if_it_is_slow_without_load_too() {
+    for (delay_ms, rounds, places) in [(100, 4, 1_024), (100, 1, 64), (5, 4, 64)] {
+        let mut bench = Bench::default();
+        (0..rounds).for_each(|_| bench.progress(delay_ms));
+        bench.send(0, 1..2_000);
+        (0..5).for_each(|_| bench.wait(200));
+        assert_eq!(bench.submitted.len(), places, "{rounds} rounds of {delay_ms} ms");
+    }
+}
+
+#[test]
 fn a_server_that_starts_in_an_outage_does_not_blame_its_disk() {
     let mut bench = Bench::default();
     bench.gate.handle_busy(bench.now(), Duration::ZERO);

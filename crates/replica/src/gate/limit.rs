@@ -36,6 +36,8 @@ pub(super) struct Limit {
     cut_at: Instant,
     /// The saturated rounds since the last one with places to spare.
     saturated_rounds: u32,
+    /// The rounds with places to spare since the last cut.
+    quiet_rounds: u32,
 }
 
 /// The writes applied since the last adjustment.
@@ -76,6 +78,7 @@ impl Limit {
             stuck_since: None,
             cut_at: Instant::default(),
             saturated_rounds: 0,
+            quiet_rounds: 0,
         }
     }
 
@@ -115,7 +118,8 @@ impl Limit {
     /// Notes that a write waits for a place.
     pub(super) fn handle_reached(&mut self, now: Instant) {
         self.round.has_reached_limit = true;
-        if !self.waits_for_disks(now, self.echo_age) {
+        let most = self.places_per_sync(now);
+        if self.places >= most {
             self.round.blocked_since = None;
             return;
         }
@@ -123,7 +127,7 @@ impl Limit {
         // Doubling once per round would take longer than a write may wait.
         if now.since(*self.round.blocked_since.get_or_insert(now)) >= SLOW_ROUND {
             self.round.blocked_since = Some(now);
-            self.places = (2 * self.places).min(DISK_PLACES);
+            self.places = (2 * self.places).min(most);
         }
     }
 
@@ -214,6 +218,7 @@ impl Limit {
         }
         if !is_pressed {
             self.saturated_rounds = 0;
+            self.quiet_rounds = self.quiet_rounds.saturating_add(1);
         }
 
         // A doubling shows in the delay only a round later, so it stops well before a growing queue is too long.
@@ -251,6 +256,21 @@ impl Limit {
         is_in_contact && !cpu.is_busy(now) && self.places <= DISK_PLACES
     }
 
+    /// How far the limit may grow within a round, because one sync probably takes that many writes.
+    fn places_per_sync(&self, now: Instant) -> usize {
+        let is_gateway = self.cpu.is_none();
+        let is_always_slow =
+            self.quiet_rounds >= QUIET_ROUNDS && self.least_delay() >= RESTING_DELAY;
+
+        if self.waits_for_disks(now, self.echo_age) {
+            DISK_PLACES
+        } else if is_gateway && is_always_slow {
+            STORE_PLACES
+        } else {
+            0
+        }
+    }
+
     /// The delay beyond which a round is saturated even if heartbeats are on time.
     fn longest_delay(&self) -> Duration {
         // A burst waits for several syncs without any queue, above all if gateways take turns at a store.
@@ -267,6 +287,7 @@ impl Limit {
     fn cut(&mut self, now: Instant, fewest: usize) {
         self.halve(fewest);
         self.cut_at = now;
+        self.quiet_rounds = 0;
         self.round = Round::after(0);
     }
 
@@ -309,6 +330,10 @@ const MIN_PLACES: usize = 16;
 const MAX_PLACES: usize = 8_192;
 /// As much as the journal writes with one sync.
 const DISK_PLACES: usize = 4_096;
+/// As much as a gateway appends with one batch.
+const STORE_PLACES: usize = 1_024;
+/// Fewer slow rounds may be chance, and a whole batch would stall a store that lacks bandwidth.
+const QUIET_ROUNDS: u32 = 4;
 /// While only syncs delay a round, the limit doubles at this interval.
 const SLOW_ROUND: Duration = Duration::from_millis(200);
 /// The further delay that is no sign of a queue.
