@@ -45,7 +45,8 @@ pub(super) fn json_value(text: &str) -> Result<Data, serde_json::Error> {
     let mut compact = text.trim_start_matches('\u{feff}').to_owned();
     exact::validate(&compact)?;
 
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     compact.retain(|c| {
         is_in_string ^= c == '"' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;

@@ -63,7 +63,8 @@ mod s3 {
 
     #[tokio::test]
     async fn a_distant_bucket_works_over_tls_only_with_a_trusted_certificate() {
-        let (bucket, site) = (Seaweed::start().await, Site::new());
+        let bucket = Seaweed::start().await;
+        let site = Site::new();
         let tls = Tls::before(bucket.process.address()).await;
         let line = SlowLine::new(Duration::from_millis(60), 10 << 20).open(tls.address());
         let endpoint = format!("https://{line}");
@@ -85,7 +86,8 @@ mod s3 {
 
     #[tokio::test]
     async fn a_changed_trust_store_takes_effect_and_a_broken_one_does_not() {
-        let (bucket, site) = (Seaweed::start().await, Site::new());
+        let bucket = Seaweed::start().await;
+        let site = Site::new();
         let tls = Tls::before(bucket.process.address()).await;
         let other = Tls::before(bucket.process.address()).await;
         let trust = |text: &str| {
@@ -140,7 +142,8 @@ mod s3 {
 
     #[tokio::test]
     async fn the_key_of_a_profile_is_read_again_after_a_refusal_and_on_reload() {
-        let (bucket, site) = (Seaweed::start().await, Site::new());
+        let bucket = Seaweed::start().await;
+        let site = Site::new();
         let (file, address) = (site.path("credentials"), bucket.process.address());
         let write = |secret: &str| {
             let key = format!("aws_access_key_id = rollcall\naws_secret_access_key = {secret}");

@@ -93,7 +93,8 @@ async fn a_request_without_a_response_times_out_before_the_next_is_sent() {
 
 #[tokio::test]
 async fn each_restore_of_one_backup_warns_and_sends_a_gap_that_is_no_duplicate() {
-    let (receiver, home) = (Receiver::start(HEALTHY), new_directory());
+    let receiver = Receiver::start(HEALTHY);
+    let home = new_directory();
     let config = home.path().join("hooks.toml");
     let audit = Receiver::start(Mode::Down).table("audit", JOINS);
     fs::write(&config, receiver.table("app", JOINS) + &audit).unwrap();

@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn timelines_are_compared_within_one_system() {
-        let (old, new) = (Some(7), Some(8));
+        let old = Some(7);
+        let new = Some(8);
         assert!(accepts(&[(old, 1), (old, 2)]));
         assert!(!accepts(&[(old, 2), (old, 1)]));
         assert!(accepts(&[(old, 3), (new, 1)]));

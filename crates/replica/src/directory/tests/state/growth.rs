@@ -90,7 +90,8 @@ fn only_a_longer_edit_and_a_new_reaction_grow_a_message() {
         Write::Edit { edit, editor: Editor::Publisher, after: None }
     };
     let react = |on| {
-        let (by, key) = ("ann".parse().unwrap(), "up".parse().unwrap());
+        let by = "ann".parse().unwrap();
+        let key = "up".parse().unwrap();
         let reaction = Box::new(Reaction { room: room.clone(), revision, by, key, on });
         Write::React { reaction, member: None, after: None }
     };
