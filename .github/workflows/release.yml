@@ -8,7 +8,7 @@ permissions:
   contents: read
 env:
   # Each crate follows its dependencies.
-  CRATES: rollcall-config-files rollcall-shared rollcall-client
+  CRATES: rollcall-io rollcall-shared rollcall-client
 defaults:
   run:
     # Naming the shell turns on `pipefail`.

@@ -169,7 +169,7 @@ fn resolve(arguments: &[OsString], separator: &str) -> Result<Invocation, Failur
             _ => error.to_string(),
         }
     });
-    let found = found.map(|error| rollcall_config_files::environment::explain(&error));
+    let found = found.map(|error| rollcall_io::environment::explain(&error));
     let found = found.chain(flags::ca_error(&invocation.matches));
     let errors: Vec<String> = invocation.errors.iter().cloned().chain(found).collect();
     if errors.is_empty() { Ok(invocation) } else { Err(Failure::Usage(errors.join(separator))) }

@@ -94,7 +94,7 @@ pub(crate) fn failure(failure: &Failure) -> ExitCode {
         }
         Failure::OutputClosed => return ExitCode::SUCCESS,
     };
-    let text = rollcall_config_files::environment::explain(&text);
+    let text = rollcall_io::environment::explain(&text);
     stderr_line(format_args!("error: {}", Escaped::lines(&text)));
     ExitCode::from(status)
 }

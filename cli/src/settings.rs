@@ -28,7 +28,7 @@ use std::sync::LazyLock;
 use clap::builder::StyledStr;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
-use rollcall_config_files::environment::boolean;
+use rollcall_io::environment::boolean;
 use rollcall_server::config::Broker;
 use rollcall_shared::id::NodeId;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rollcall_config_files::{crypto, dial};
+use rollcall_io::{crypto, dial};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -74,7 +74,7 @@ impl Roots {
             return Ok(Arc::clone(config));
         }
         let certificates = match &self.0.file {
-            Some(file) => rollcall_config_files::pem::certificates(file)
+            Some(file) => rollcall_io::pem::certificates(file)
                 .map_err(|cause| io::Error::other(format!("{}: {cause}", file.display())))?,
             None => rustls_native_certs::load_native_certs().certs,
         };

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rollcall_config_files::watched::{FileStamp, file_stamp};
+use rollcall_io::watched::{FileStamp, file_stamp};
 use rollcall_replica::archive::ConfiguredRules;
 use tokio_rustls::rustls::ServerConfig;
 

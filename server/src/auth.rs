@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::digest;
-use rollcall_config_files::watched::FileStamp;
+use rollcall_io::watched::FileStamp;
 use rollcall_replica::Database;
 use rollcall_shared::id::{RoomName, Subject, Username};
 use rollcall_shared::limits::TOKEN_BYTES;
@@ -234,7 +234,7 @@ impl Auth {
     /// # Errors
     /// Returns all errors found, not only the first.
     pub(crate) fn load(file: &Path) -> Result<Self, Vec<AuthError>> {
-        let text = rollcall_config_files::read_text(file).map_err(|error| vec![error.to_string()]);
+        let text = rollcall_io::read_text(file).map_err(|error| vec![error.to_string()]);
         text.and_then(|text| Self::parse(&text)).map_err(|errors| {
             errors
                 .into_iter()

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},

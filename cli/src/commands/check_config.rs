@@ -8,7 +8,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use rollcall_config_files::environment;
+use rollcall_io::environment;
 use rollcall_server::config::{Broker, Config, InvalidConfig};
 use rollcall_server::platform::become_owner;
 use rollcall_server::{Server, StartError};

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 use rollcall_server::export::Filter;
 use rollcall_shared::id::{Prefix, RoomName, Subject};
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use rollcall_config_files::units::Unit::Milliseconds;
+use rollcall_io::units::Unit::Milliseconds;
 use rollcall_server::config::{self, Config};
 use rollcall_server::{Reloader, RunError, Server, StartError};
 use rollcall_shared::id::NodeId;

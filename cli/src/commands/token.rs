@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use rollcall_config_files::environment;
+use rollcall_io::environment;
 use rollcall_server::auth::issue::{self, Judge, SigningKey, SigningSecret, Wish};
 use serde_json::Value;
 

@@ -7,8 +7,8 @@ use std::ffi::OsStr;
 use std::ops::Range;
 use std::path::Path;
 
-use rollcall_config_files::environment::QUOTES;
-use rollcall_config_files::units::missing_quotes;
+use rollcall_io::environment::QUOTES;
+use rollcall_io::units::missing_quotes;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
@@ -38,7 +38,7 @@ pub(super) fn refuse_url(path: &OsStr) -> Result<(), String> {
 /// Reads the valid entries of a configuration file, and collects errors for the rest.
 pub(super) fn read(path: &Path, settings: &[Setting], diagnostics: &mut Vec<String>) -> Vec<Entry> {
     let name = path.display().to_string();
-    match rollcall_config_files::read_text(path) {
+    match rollcall_io::read_text(path) {
         Ok(text) => parse(&name, &text, settings, diagnostics),
         Err(error) => {
             diagnostics.push(format!("the configuration file {name} cannot be read: {error}"));

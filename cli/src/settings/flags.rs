@@ -123,7 +123,7 @@ pub(crate) fn ca_error(matches: &clap::ArgMatches) -> Option<String> {
     if !is_needed || file.exists() && !file.is_file() {
         return None;
     }
-    let error = rollcall_config_files::pem::certificates(file).err()?;
+    let error = rollcall_io::pem::certificates(file).err()?;
     Some(format!("--ca {}: {error}", file.display()))
 }
 

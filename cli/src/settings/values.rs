@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 pub(crate) use rollcall_server::config::whole;
 use rollcall_server::config::{self, IpNet, MAX_MEMBERS};
 use rollcall_shared::id::{Device, NodeId, Prefix, Subject, Username};

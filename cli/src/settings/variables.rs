@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 
-use rollcall_config_files::environment::{self, CONTENT, TABLES};
+use rollcall_io::environment::{self, CONTENT, TABLES};
 use rollcall_server::config::BASE_PORT;
 
 use super::{Assignment, CONFIG, Environment, PREFIX, Setting, nearest, values};

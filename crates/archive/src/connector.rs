@@ -7,7 +7,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 use object_store::{ClientOptions, Error, Result};
-use rollcall_config_files::watched::Watched;
+use rollcall_io::watched::Watched;
 
 #[derive(Debug)]
 pub(crate) struct Connector;

@@ -153,7 +153,7 @@ impl Contents<'_> {
 impl File {
     fn text(&self) -> Result<String, String> {
         let Some(path) = &self.path else { return Ok(String::new()) };
-        rollcall_config_files::read_text(path).or_else(|error| {
+        rollcall_io::read_text(path).or_else(|error| {
             // A service is often barred from its home directory.
             let is_absent = error.kind() == ErrorKind::NotFound || !path.exists();
             if self.is_default && is_absent {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rollcall_config_files::environment::QUOTES;
+use rollcall_io::environment::QUOTES;
 
 use crate::location::Location;
 use crate::store::Store;

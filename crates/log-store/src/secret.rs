@@ -61,9 +61,8 @@ fn warning(password: &str) -> Option<&'static str> {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let text = rollcall_config_files::read_text(path)?;
-    let lines: Vec<_> =
-        rollcall_config_files::secret_lines(&text).iter().map(|(_, line)| *line).collect();
+    let text = rollcall_io::read_text(path)?;
+    let lines: Vec<_> = rollcall_io::secret_lines(&text).iter().map(|(_, line)| *line).collect();
     if lines.is_empty() && !text.trim().is_empty() {
         return Err(io::Error::other(
             "the file contains only comments; a password that starts with # must be the only line",

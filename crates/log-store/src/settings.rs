@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rollcall_config_files::watched::Watched;
+use rollcall_io::watched::Watched;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::{address::Address, error::OpenError, secret::Secret};

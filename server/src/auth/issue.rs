@@ -96,15 +96,14 @@ impl SigningKey {
     /// # Errors
     /// The file does not contain such a key, or cannot be written.
     pub fn open(file: &Path) -> io::Result<(Self, bool)> {
-        let is_created =
-            !file.exists() && rollcall_config_files::environment::variable(file).is_none();
+        let is_created = !file.exists() && rollcall_io::environment::variable(file).is_none();
         if is_created {
             let key = rcgen::KeyPair::generate().map_err(io::Error::other)?;
             write_new(file, 0o600, &key.serialize_pem())?;
         }
         let invalid_key =
             |_| io::Error::other("expected an ES256 private key in PEM format (PKCS #8)");
-        let PrivateKeyDer::Pkcs8(der) = rollcall_config_files::pem::private_key(file)? else {
+        let PrivateKeyDer::Pkcs8(der) = rollcall_io::pem::private_key(file)? else {
             return Err(io::Error::other(
                 "the signing key must be a P-256 key in PKCS #8 format; convert it with `openssl pkey -in FILE -out NEW_FILE`",
             ));
@@ -121,7 +120,7 @@ impl SigningKey {
     /// # Errors
     /// The file is not a JWKS, or cannot be written.
     pub fn publish(&self, file: &Path) -> io::Result<bool> {
-        let mut set = match rollcall_config_files::read_text(file) {
+        let mut set = match rollcall_io::read_text(file) {
             Ok(text) => super::keys::parse_key_set(&text).map_err(io::Error::other)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => JwkSet { keys: Vec::new() },
             Err(error) => return Err(error),

@@ -47,12 +47,12 @@ struct Jwks {
 impl KeySet {
     /// Reads a JWKS, JWK or PEM file. An empty JWKS is valid: it rejects every token.
     pub(super) fn from_file(file: &Path) -> Result<Self, String> {
-        let text = rollcall_config_files::pem::read(file).map_err(|error| error.to_string())?;
+        let text = rollcall_io::pem::read(file).map_err(|error| error.to_string())?;
         if text.lines().any(|line| line.starts_with("-----BEGIN")) {
             return Self::collect(pem::keys(&text));
         }
         // Read the key file again without altering its text, so that parse errors have the right line numbers.
-        let text = rollcall_config_files::read_text(file).map_err(|error| error.to_string())?;
+        let text = rollcall_io::read_text(file).map_err(|error| error.to_string())?;
         Self::collect(json_keys(&text)?)
     }
 
@@ -157,17 +157,17 @@ impl Key {
 
 /// Reads a shared secret: the only line of a text file, or else all bytes without a final newline.
 pub(super) fn read_secret(file: &Path) -> Result<Secret, String> {
-    let bytes = rollcall_config_files::read_bytes(file).map_err(|error| error.to_string())?;
+    let bytes = rollcall_io::read_bytes(file).map_err(|error| error.to_string())?;
     // A binary secret can look like UTF-16 by chance, so treat the file as text only if it is UTF-8 or decodes to
     // ASCII.
     let is_text = |text: &String| text.is_ascii() || str::from_utf8(&bytes).is_ok();
-    let text = rollcall_config_files::decode(&bytes).ok().filter(is_text);
+    let text = rollcall_io::decode(&bytes).ok().filter(is_text);
     if text.as_ref().is_some_and(|text| text.contains("-----BEGIN") || text.contains("\"kty\"")) {
         return Err(
             "found a PEM or JWK key instead of a shared secret; set it as `keys`".to_owned()
         );
     }
-    let secret = match text.as_deref().map(rollcall_config_files::secret_lines).as_deref() {
+    let secret = match text.as_deref().map(rollcall_io::secret_lines).as_deref() {
         Some([]) => &[],
         Some([(_, line)]) => line.as_bytes(),
         _ => bytes.strip_suffix(b"\r\n").or_else(|| bytes.strip_suffix(b"\n")).unwrap_or(&bytes),

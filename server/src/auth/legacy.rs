@@ -28,8 +28,7 @@ enum Entry {
 }
 
 pub(super) fn load(file: &Path) -> Result<Tokens, AuthError> {
-    let text =
-        rollcall_config_files::read_text(file).map_err(|error| format!("cannot be read: {error}"));
+    let text = rollcall_io::read_text(file).map_err(|error| format!("cannot be read: {error}"));
     let tokens = text.and_then(|text| parse(&text));
     tokens.map_err(|detail| AuthError { file: file.to_owned(), table: "tokens", detail })
 }

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use rollcall_config_files::units::Unit;
-use rollcall_config_files::watched::file_stamp;
+use rollcall_io::units::Unit;
+use rollcall_io::watched::file_stamp;
 use rollcall_shared::id::{RoomName, Subject};
 use serde::Deserialize;
 use toml::Spanned;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 use rollcall_replica::webhooks::EventTypes;
 use toml::Spanned;
 use toml::de::DeValue;
@@ -143,9 +143,9 @@ fn secret_file(value: &DeValue<'_>) -> Result<String, String> {
     let path = string(value)?;
     // Do not quote a bare word in errors, because it may be the secret itself instead of a path.
     let quoted_path = if path.contains(['/', '.']) { quote(path) + " " } else { String::new() };
-    let text = rollcall_config_files::read_text(Path::new(path))
+    let text = rollcall_io::read_text(Path::new(path))
         .map_err(|error| format!("{quoted_path}cannot be read: {error}"))?;
-    match &rollcall_config_files::secret_lines(&text)[..] {
+    match &rollcall_io::secret_lines(&text)[..] {
         [(_, secret)] => Ok((*secret).to_owned()),
         lines => Err(format!("{path:?} has {} secrets but needs exactly one", lines.len())),
     }

@@ -1,6 +1,6 @@
 //! Describes the retention limits of the configured rules, and warns about those that would empty archived rooms.
 
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 use rollcall_replica::Rule;
 use rollcall_replica::archive::{ConfiguredRules, Limit};
 

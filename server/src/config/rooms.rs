@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use rollcall_config_files::environment::QUOTES;
-use rollcall_config_files::units::Unit::{Bytes, Retention};
+use rollcall_io::environment::QUOTES;
+use rollcall_io::units::Unit::{Bytes, Retention};
 use rollcall_replica::archive::{ConfiguredRules, Limit};
 use rollcall_replica::{MembersSend, MembersWrite, Rule, Rules};
 use rollcall_shared::id::{Prefix, ReactionKey};

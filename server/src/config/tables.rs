@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::time::Duration;
 
-use rollcall_config_files::units::{self, Unit};
+use rollcall_io::units::{self, Unit};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -21,7 +21,7 @@ pub(crate) fn read<T>(
         let reason = format!("in {}{error}", file.display());
         StartError::Config(InvalidConfig { key, reason })
     };
-    let text = rollcall_config_files::read_text(file)
+    let text = rollcall_io::read_text(file)
         .map_err(|error| vec![invalid(format!(" cannot be read: {error}"))])?;
     let mut reader = Reader { text: &text, errors: Vec::new() };
     let parsed = match DeTable::parse(&text) {

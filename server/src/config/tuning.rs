@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, Command, FromArgMatches};
 use rollcall_archive::Location;
-use rollcall_config_files::units::Unit::{Bytes, Milliseconds, Retention, Seconds};
+use rollcall_io::units::Unit::{Bytes, Milliseconds, Retention, Seconds};
 use rollcall_replica::archive::Folder;
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::{MessageBounds, Rule, erasure};

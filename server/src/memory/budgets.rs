@@ -1,6 +1,6 @@
 //! Compares the configured memory budgets with the limit, and finds values that fit.
 
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 use rollcall_replica::Rules;
 
 use super::limit::Limit;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ring::hmac;
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::client::Resumption;
@@ -60,7 +60,7 @@ impl ClusterSecret {
         let Some(file) = file else { return Ok(None) };
         let invalid = |why: String| SecretError(Some(file.to_owned()), why);
         let bytes =
-            rollcall_config_files::read_bytes(file).map_err(|error| match error.kind() {
+            rollcall_io::read_bytes(file).map_err(|error| match error.kind() {
                 // Omit the path from the error, because the operator may have passed the secret itself.
                 io::ErrorKind::NotFound => SecretError(
                     None,
@@ -69,8 +69,7 @@ impl ClusterSecret {
                 ),
                 _ => invalid(error.to_string()),
             })?;
-        let text =
-            rollcall_config_files::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+        let text = rollcall_io::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
         let mut lines = secrets(&text).map_err(invalid)?;
         if lines[0].starts_with('#') && text.trim().starts_with(lines[0]) {
             tracing::warn!(
@@ -140,7 +139,7 @@ impl ClusterSecret {
 
 /// Extracts the one or two secrets from the text of a file.
 fn secrets(text: &str) -> Result<Vec<&str>, String> {
-    let lines = rollcall_config_files::secret_lines(text);
+    let lines = rollcall_io::secret_lines(text);
     if lines.is_empty() {
         return Err("no secret found (lines that start with # are comments)".to_owned());
     }

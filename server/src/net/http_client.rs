@@ -15,7 +15,7 @@ use hyper::header::{ACCEPT, HOST, RETRY_AFTER, USER_AGENT};
 use hyper::http::{request, uri::Authority};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use rollcall_config_files::dial;
+use rollcall_io::dial;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use rollcall_config_files::watched::{self, Reloaded, Scope};
+use rollcall_io::watched::{self, Reloaded, Scope};
 use tokio::task::spawn_blocking;
 
 use crate::telemetry::throttled_log::{ThrottledLog, throttled_warn};

@@ -1,7 +1,7 @@
 //! The gauges of `/metrics` that are computed at scrape time: this server's cluster status, the size of the user
 //! directory, and the usage of each limit.
 
-use rollcall_config_files::watched;
+use rollcall_io::watched;
 use rollcall_replica::directory::Bounds;
 use rollcall_shared::wire::{MemberState, Role};
 

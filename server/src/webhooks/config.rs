@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 use rollcall_replica::webhooks::{Endpoint, EventType, EventTypes, MAX_ENDPOINTS};
 use rollcall_shared::id::Prefix;
 use toml::Spanned;
@@ -159,9 +159,9 @@ fn prefix(value: &DeValue<'_>) -> Result<Option<Prefix>, String> {
 fn secret_file(value: &DeValue<'_>) -> Result<Vec<Secret>, String> {
     let path = string(value)?;
     let file = quote(path);
-    let text = rollcall_config_files::read_text(Path::new(path))
+    let text = rollcall_io::read_text(Path::new(path))
         .map_err(|error| format!("{file} cannot be read: {error}"))?;
-    let lines = rollcall_config_files::secret_lines(&text);
+    let lines = rollcall_io::secret_lines(&text);
     if !(1..=2).contains(&lines.len()) {
         return Err(format!(
             "{file} has {} secrets but needs one, or two during a rotation",

@@ -11,7 +11,7 @@ use rollcall_client::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use rollcall_client::{
     Client, Code, Event, Filter, Registration, RoomEventKind, State, StateChange,
 };
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use rollcall_shared::client_session::{Config, Output, Session, Token};
 use rollcall_shared::{message, time::Instant, wire};
 use rollcall_tests::{

@@ -6,7 +6,7 @@ const CRATES: [&str; 9] = [
     "cli",
     "client",
     "crates/archive",
-    "crates/config-files",
+    "crates/io",
     "crates/log-store",
     "crates/replica",
     "crates/storage",

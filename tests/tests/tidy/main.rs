@@ -22,29 +22,29 @@ const LINES_LIMIT: usize = 600;
 const EDGES: [(&str, &[&str]); 18] = [
     ("shared", &[]),
     ("crates/replica", &["rollcall-shared"]),
-    ("client", &["rollcall-shared", "rollcall-config-files"]),
+    ("client", &["rollcall-shared", "rollcall-io"]),
     ("client-wasm", &["rollcall-shared"]),
     ("crates/storage", &["rollcall-shared", "rollcall-replica"]),
     (
         "server",
         &[
             "rollcall-shared",
-            "rollcall-config-files",
+            "rollcall-io",
             "rollcall-replica",
             "rollcall-storage",
             "rollcall-log-store",
             "rollcall-archive",
         ],
     ),
-    ("crates/archive", &["rollcall-config-files"]),
-    ("crates/config-files", &[]),
+    ("crates/archive", &["rollcall-io"]),
+    ("crates/io", &[]),
     ("crates/loadgen", &[]),
-    ("crates/log-store", &["rollcall-shared", "rollcall-config-files"]),
+    ("crates/log-store", &["rollcall-shared", "rollcall-io"]),
     (
         "cli",
         &[
             "rollcall-shared",
-            "rollcall-config-files",
+            "rollcall-io",
             "rollcall-client",
             "rollcall-loadgen",
             "rollcall-server",
@@ -58,7 +58,7 @@ const EDGES: [(&str, &[&str]); 18] = [
             "rollcall-storage",
             "rollcall-client",
             "rollcall-client-wasm",
-            "rollcall-config-files",
+            "rollcall-io",
             "rollcall-loadgen",
             "rollcall-log-store",
             "rollcall-archive",
@@ -72,7 +72,7 @@ const EDGES: [(&str, &[&str]); 18] = [
         "bench",
         &[
             "rollcall-client",
-            "rollcall-config-files",
+            "rollcall-io",
             "rollcall-loadgen",
             "rollcall-shared",
             "rollcall-tests",
@@ -132,7 +132,7 @@ fn no_test_allows_instance_credentials() {
 
 #[test]
 fn products_race_the_addresses_of_a_name() {
-    let dialers = ["crates/config-files/src/dial.rs", "server/src/net/http_client.rs"];
+    let dialers = ["crates/io/src/dial.rs", "server/src/net/http_client.rs"];
     check("lets a silent address hide the others; use `dial::connect`", |file| {
         let is_product = file.is("rs") && file.within(&["cli", "client", "crates", "server"]);
         let is_test = file.path.with_extension("").iter().any(|part| part == "tests");

@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rollcall_client::{Client, Roots};
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use rollcall_tests::{
     TEST_TIMEOUT,
     command::run,

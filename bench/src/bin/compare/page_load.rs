@@ -23,7 +23,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::digest::{SHA256, digest};
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio_rustls::rustls::{

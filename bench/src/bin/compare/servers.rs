@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use serde_json::json;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, client::Resumption};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use rollcall_config_files::units::Unit;
+use rollcall_io::units::Unit;
 use serde::{Deserialize, Serialize};
 
 /// An element of `held_rules` in the response to `GET /archive`.

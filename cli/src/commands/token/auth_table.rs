@@ -24,7 +24,7 @@ impl AuthTable {
         if file.exists() && !file.is_file() {
             return Self::default();
         }
-        let text = rollcall_config_files::read_text(file).unwrap_or_default();
+        let text = rollcall_io::read_text(file).unwrap_or_default();
         let (root, _) = DeTable::parse_recoverable(&text);
         let setting = |name: &str| {
             let value = root.get_ref().get("auth")?.get_ref().get(name)?;

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use rollcall_config_files::{
+use rollcall_io::{
     crypto, pem,
     watched::{Loaded, Watched},
 };

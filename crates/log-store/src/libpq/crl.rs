@@ -4,7 +4,7 @@
 
 use std::{io, path::Path};
 
-use rollcall_config_files::pem;
+use rollcall_io::pem;
 use tokio_rustls::rustls::{CertificateError, pki_types::UnixTime};
 use x509_cert::{
     crl::RevokedCert,

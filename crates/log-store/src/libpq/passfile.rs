@@ -24,7 +24,7 @@ fn read(file: &Path) -> io::Result<String> {
     if file.metadata()?.permissions().mode() & 0o077 != 0 {
         return Err(io::Error::other("other users can access it; run `chmod 600` on it"));
     }
-    rollcall_config_files::read_text(file)
+    rollcall_io::read_text(file)
 }
 
 fn fields(line: &str) -> Vec<String> {

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use rollcall_config_files::{
+use rollcall_io::{
     crypto, pem,
     watched::{Loaded, Watched},
 };

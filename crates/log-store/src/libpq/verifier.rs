@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{

@@ -1,6 +1,6 @@
 //! Parses X.509 certificates of any version and checks signatures. It makes no trust decisions.
 
-use rollcall_config_files::crypto;
+use rollcall_io::crypto;
 use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_cert::{
     TbsCertificate,

@@ -19,7 +19,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::http::uri::Uri;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use rollcall_config_files::dial;
+use rollcall_io::dial;
 use rollcall_log_store::{Evidence, Log};
 use rollcall_replica::consensus::ids::{ClusterId, Index, Position};
 use rollcall_replica::gateway::entry::GatewayInfo;

@@ -6,8 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use rollcall_config_files::crypto;
-use rollcall_config_files::watched::Watched;
+use rollcall_io::crypto;
+use rollcall_io::watched::Watched;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{StatusCode, Uri};
-use rollcall_config_files::dial;
+use rollcall_io::dial;
 use rollcall_replica::MemberChange;
 use rollcall_shared::id::NodeId;
 use tokio::task::spawn_blocking;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
-use rollcall_config_files::dial;
+use rollcall_io::dial;
 use rollcall_replica::Format;
 use rollcall_replica::consensus::peer::CloseReason;
 use rollcall_replica::handshake::{Introduction, choose, is_direction_refusal, subprotocols};

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_nats::ConnectOptions;
-use rollcall_config_files::watched::{Loaded, Watched};
-use rollcall_config_files::{crypto, environment, pem, read_text, secret_lines};
+use rollcall_io::watched::{Loaded, Watched};
+use rollcall_io::{crypto, environment, pem, read_text, secret_lines};
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::sign::CertifiedKey;
 

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::header::HOST;
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use rollcall_config_files::dial;
+use rollcall_io::dial;
 use tokio::time::timeout;
 
 use crate::logs::AUDIT;
