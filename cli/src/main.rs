@@ -336,8 +336,9 @@ EXAMPLES
     rollcall lookup ann bob
 
 SETTINGS
-  Each flag also has an environment variable (--data-dir is ROLLCALL_DATA_DIR) and a key in the
-  --config file. Precedence: flag, environment variable, file, default.
+  Most flags also have an environment variable (--data-dir is ROLLCALL_DATA_DIR) and a key in the
+  --config file; the configuration reference lists them. Others, such as the filters of export
+  and erase, are only flags. Precedence: flag, environment variable, file, default.
 
 EXIT STATUS
   0 success; 1 the request or the server failed; 2 invalid command line or configuration; 3 no

@@ -38,8 +38,8 @@ use crate::settings::values;
 /// only once they are on disk, so they survive a power failure of all servers. With --in-memory, a server loses its
 /// state when it exits.
 ///
-/// To form a cluster of up to 7 servers, pass the same --member list to each. The list takes effect only at the
-/// first start; use `rollcall member` to change the membership of a running cluster.
+/// To form a cluster of up to 7 servers, pass the same --member list to each. The list decides who is a member
+/// only at the first start; use `rollcall member` to change the membership of a running cluster.
 ///
 /// A cluster is available while a majority of its servers are connected: 3 servers tolerate one failure and 5
 /// tolerate two. With an even number, exactly half are enough if they include the current leader; the other half
@@ -51,8 +51,8 @@ pub(crate) struct Serve {
     /// Set this server's id, unique within its cluster
     #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
     pub(crate) id: NodeId,
-    /// Name another server of the cluster to form or join, such as 2=ws://127.0.0.1:7102/peer; repeatable. Takes
-    /// effect only at the first start. All servers can use the same list: each ignores its own entry
+    /// Name another server of the cluster to form or join, such as 2=ws://127.0.0.1:7102/peer; repeatable. Decides
+    /// the membership only at the first start. All servers can use the same list: each ignores its own entry
     #[arg(long = "member", value_name = "ID=URL", value_parser = values::member)]
     members: Vec<(NodeId, String)>,
     #[command(flatten)]

@@ -83,7 +83,7 @@ enum Action {
     },
     /// Add to the integer of an entry, or create it from 0
     ///
-    /// Prints the new value instead of the revision. Needs version 0.4 on all servers.
+    /// Prints the new value instead of the revision.
     Increment {
         #[command(flatten)]
         entry: Entry,
@@ -99,7 +99,7 @@ enum Action {
     /// Remove all entries of a room, or those with a key prefix
     ///
     /// Prints the number of removed entries. They are removed in commits of up to 500, so an entry that is written
-    /// meanwhile may stay, and an interrupted command may have removed some. Needs version 0.4 on the server.
+    /// meanwhile may stay, and an interrupted command may have removed some.
     Clear {
         /// Clear this room, such as `board/7`
         #[arg(value_name = "ROOM")]

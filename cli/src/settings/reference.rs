@@ -193,7 +193,7 @@ const SERVER_SETTINGS: &str =
 
 const CONFIGURATION: &str = r#"# Configuration reference
 
-Each setting has a flag, an environment variable and a key in the TOML configuration file, in that order of precedence.
+Each setting below has a flag, an environment variable and a key in the TOML configuration file, in that order of precedence.
 Name the file with `--config` or `ROLLCALL_CONFIG`; there is no default file. See
 [Configuration](../deployment/configuration.md) for validation and reloading, and
 [Authentication](../operations/authentication.md) for the `[auth]` table. The `[[webhooks]]` tables are described in
@@ -234,5 +234,5 @@ Nothing is rounded, so `1500ms` is an error for a setting in seconds. These ambi
 const CLI: &str = "# Command-line reference
 
 `rollcall help COMMAND` prints the same information. The [configuration reference](configuration.md) lists the
-environment variable, configuration key and valid range of each flag.
+flags that also have an environment variable and a configuration key, with their valid ranges.
 ";

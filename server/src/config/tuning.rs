@@ -194,7 +194,7 @@ pub struct Tuning {
           value_parser = size(1..=limits::MAX_DATA_BYTES as u64))]
     pub(crate) data_bytes: usize,
     /// Deliver messages with `store: false` outside the replicated log: faster and without a disk write, but unordered
-    /// relative to other senders. Clients before version 0.3 ignore them. The leader's value applies
+    /// relative to other senders. The leader's value applies
     #[arg(long)]
     pub(crate) unordered_transient: bool,
     /// Enable unordered messages for the rooms with this prefix, unless a `[[rooms]]` rule matches them (for `dev`)

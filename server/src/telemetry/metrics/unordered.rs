@@ -56,8 +56,8 @@ impl UnorderedMetrics {
             (peer or broker), invalid, slow_reader, superseded (duplicate or overtaken), sender_left or revoked";
         to.register("unordered_dropped", help, reasons);
         let old_clients = Counter::default();
-        let help = "Subscriptions of clients before version 0.3 to rooms with unordered messages, which such \
-            clients ignore";
+        let help = "Subscriptions to rooms with unordered messages by outdated clients, which ignore those \
+            messages";
         to.register("unordered_old_client_subscriptions", help, old_clients.clone());
         Self { accepted, forwarded, received, old_clients, dropped }
     }
