@@ -3,6 +3,7 @@
 
 mod database;
 mod etcd_auth;
+mod etcd_tls;
 mod faults;
 mod gateway;
 mod identity;

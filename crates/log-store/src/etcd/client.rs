@@ -12,12 +12,12 @@ use tonic::{
     Code, Status, Streaming,
     client::Grpc,
     metadata::AsciiMetadataValue,
-    transport::{Channel, Endpoint, Uri},
+    transport::{Channel, Uri},
 };
 use tonic_prost::ProstCodec;
 
 use super::{
-    endpoints::Endpoints,
+    endpoints::{Endpoints, Member},
     messages::{Compact, Rpc, revision},
 };
 use crate::{
@@ -74,7 +74,7 @@ impl Client {
         // Start at a random etcd member. All gateways have the same member list, and would otherwise all use the
         // first.
         let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), work);
-        let members = access.members.current();
+        let members = &access.members;
         let member = (random % members.len() as u64) as usize;
         let connection = connect(&members[member]);
         let avoided = (member, Instant::now());
@@ -216,7 +216,7 @@ impl Client {
 
     /// Records a failed request, pauses, and switches to the next etcd member.
     pub(crate) async fn recover(&mut self, why: &Status) {
-        let members = self.access.members.current();
+        let members = &self.access.members;
         self.failures += 1;
         if self.failures >= members.len() {
             let host = members[self.member].uri().authority().map_or("", |host| host.as_str());
@@ -246,7 +246,7 @@ impl Client {
         if self.avoided.0 == self.member && Instant::now() < self.avoided.1 {
             self.member = (self.member + 1) % members.len();
         }
-        self.connection = connect(&self.access.members.current()[self.member]);
+        self.connection = connect(&members[self.member]);
     }
 }
 
@@ -295,7 +295,7 @@ async fn with_timeout<T>(
 }
 
 /// Connects lazily, on first use. HTTP/2 flow control bounds the unread data from a member.
-fn connect(member: &Endpoint) -> Grpc<Channel> {
+fn connect(member: &Member) -> Grpc<Channel> {
     Grpc::new(member.connect_lazy()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 

@@ -10,9 +10,7 @@ use rollcall_io::{
     crypto, pem,
     watched::{Loaded, Watched},
 };
-use tokio_rustls::rustls::{
-    ClientConfig, RootCertStore, client::Resumption, crypto::ring, sign::CertifiedKey,
-};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring, sign::CertifiedKey};
 
 use super::{
     crl::Crl,
@@ -64,27 +62,20 @@ pub(super) fn config(
     options: &Options,
     mode: Mode,
 ) -> Result<ClientConfig, OpenError> {
-    let builder = crypto::client_builder();
     if mode == Mode::Disable {
+        let builder = crypto::client_builder();
         return Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     }
 
     let verifier = verifier(settings, options, mode)?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let client = settings.client_cert.clone().or_else(|| {
         let cert = file(settings, options, "sslcert", ".postgresql/postgresql.crt")?;
         let key = file(settings, options, "sslkey", ".postgresql/postgresql.key");
         Some((cert.clone(), key.unwrap_or(cert)))
     });
-    let mut config = match client {
-        Some((cert, key)) => {
-            builder.with_client_cert_resolver(Arc::new(Watched::identity(&cert, &key, identity)?))
-        }
-        None => builder.with_no_client_auth(),
-    };
+    let client = client.map(|(cert, key)| Watched::identity(&cert, &key, identity)).transpose()?;
 
-    // A resumed session would keep the certificates of its first handshake.
-    config.resumption = Resumption::disabled();
+    let mut config = verifier.client_config(client);
     if options.get("sslnegotiation") == Some("direct") {
         config.alpn_protocols = vec![b"postgresql".to_vec()];
     }

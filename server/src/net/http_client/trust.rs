@@ -11,7 +11,6 @@ use rollcall_io::watched::Watched;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::client::WantsClientCert;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -19,8 +18,7 @@ use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
@@ -31,19 +29,21 @@ use x509_cert::ext::pkix::SubjectAltName;
 pub(super) async fn connector() -> io::Result<TlsConnector> {
     static TLS: OnceCell<Watched<TlsConnector>> = OnceCell::const_new();
     let load = || {
-        Watched::roots(None, |roots| Ok(Arc::new(trusting(roots)?.with_no_client_auth()).into()))
+        // Each version of the store gets its own configuration, and so resumes no session of an earlier one.
+        Watched::roots(None, |roots| {
+            let builder = crypto::client_builder()
+                .dangerous()
+                .with_custom_certificate_verifier(trusting(roots)?);
+            Ok(Arc::new(builder.with_no_client_auth()).into())
+        })
     };
     Ok(TLS.get_or_try_init(async || spawn_blocking(load).await?).await?.current())
 }
 
-/// Starts a TLS client configuration that trusts these CA or self-signed certificates.
-pub(crate) fn trusting(trusted: Vec<CertificateDer<'static>>) -> io::Result<Trusting> {
-    let verifier = Arc::new(Verifier::new(trusted)?);
-    Ok(crypto::client_builder().dangerous().with_custom_certificate_verifier(verifier))
+/// A verifier that trusts these CA or self-signed certificates.
+pub(crate) fn trusting(trusted: Vec<CertificateDer<'static>>) -> io::Result<Arc<Verifier>> {
+    Verifier::new(trusted).map(Arc::new)
 }
-
-/// A TLS client configuration that lacks only the client certificate.
-pub(crate) type Trusting = ConfigBuilder<ClientConfig, WantsClientCert>;
 
 /// Adds the fix to the error for an untrusted certificate.
 pub(super) fn explain(error: io::Error) -> io::Error {
@@ -62,7 +62,7 @@ pub(super) fn explain(error: io::Error) -> io::Error {
 }
 
 #[derive(Debug)]
-struct Verifier {
+pub(crate) struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
     chains: Arc<WebPkiServerVerifier>,
 }

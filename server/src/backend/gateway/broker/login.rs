@@ -11,7 +11,7 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use crate::config::{Broker, InvalidConfig};
-use crate::net::http_client::trust::{Trusting, trusting};
+use crate::net::http_client::trust::{Verifier, trusting};
 use crate::net::tls::earliest_expiry;
 
 /// The credentials and TLS settings for one connection. An error names the setting at fault.
@@ -80,7 +80,7 @@ pub(super) fn explain(error: &str, broker: &Broker) -> String {
 
 /// The last good version of the broker's CA file and client certificate.
 pub(super) struct Tls {
-    roots: Watched<Trusting>,
+    roots: Watched<Arc<Verifier>>,
     identity: Option<Watched<Arc<CertifiedKey>>>,
 }
 
@@ -104,10 +104,7 @@ impl Tls {
     }
 
     fn config(&self) -> ClientConfig {
-        match self.identity.clone() {
-            Some(identity) => self.roots.current().with_client_cert_resolver(Arc::new(identity)),
-            None => self.roots.current().with_no_client_auth(),
-        }
+        self.roots.clone().client_config(self.identity.clone())
     }
 }
 
