@@ -82,7 +82,7 @@ pub enum Event {
     /// The next entries to deliver have been trimmed from the log. No entries are delivered until the next
     /// [`Request::Follow`].
     Trimmed,
-    /// One kind of request is failing on every server of the store. Retries continue.
+    /// One kind of request is failing on every server of the store. Retries continue, and this event repeats.
     Unreachable {
         /// A human-readable description of the error.
         why: String,

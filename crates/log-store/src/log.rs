@@ -7,6 +7,7 @@ use futures::future::pending;
 use tokio::{
     join, select,
     sync::mpsc::{Receiver, Sender, channel},
+    time::timeout,
 };
 
 use crate::{
@@ -273,22 +274,26 @@ async fn trim(log: &Log, mut positions: Receiver<u64>) {
     }
 }
 
-/// Emits `Unreachable` when an operation starts failing, and `Reachable` when all succeed again.
+/// Emits `Unreachable` while an operation is failing, and `Reachable` when all succeed again. Each repetition has the
+/// current error, because the first is often only a closed connection.
 async fn report(outages: &Outages, events: &Sender<Event>) {
     let mut outages = outages.subscribe();
-    loop {
-        let why = match outages.wait_for(|all| !all.is_empty()).await {
-            Ok(all) => all.values().next().cloned().unwrap_or_default(),
-            Err(_) => return,
-        };
-        let _ = events.send(Event::Unreachable { why }).await;
-        let _ = outages.wait_for(|all| all.is_empty()).await;
+    while outages.wait_for(|all| !all.is_empty()).await.is_ok() {
+        let mut interval = REPORT_INTERVAL_MIN;
+        loop {
+            let Some(why) = outages.borrow().values().next().cloned() else { break };
+            let _ = events.send(Event::Unreachable { why }).await;
+            if timeout(interval, outages.wait_for(|all| all.is_empty())).await.is_ok() {
+                break;
+            }
+            interval = (interval * 2).min(REPORT_INTERVAL_MAX);
+        }
         let _ = events.send(Event::Reachable).await;
     }
 }
 
 /// Emits `Unreachable` when a rollback of the store halts the log permanently. The `report` function, which reports
-/// outages, would emit nothing if the store had already been reported as unreachable.
+/// outages, would be late if the store had already been reported as unreachable.
 async fn report_loss(verifier: &HistoryVerifier, events: &Sender<Event>) {
     let why = verifier.halted().await.to_string();
     let _ = events.send(Event::Unreachable { why }).await;
@@ -296,3 +301,7 @@ async fn report_loss(verifier: &HistoryVerifier, events: &Sender<Event>) {
 
 /// The maximum number of queued read point (read index) requests.
 const TICKETS: usize = 1024;
+
+/// The interval between the reports of one outage doubles within these bounds.
+const REPORT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(30);

@@ -28,7 +28,7 @@ mod moving;
 mod overload;
 mod rollback;
 mod snapshots;
-mod support;
+pub(crate) mod support;
 mod upgrade;
 mod waiting;
 mod webhooks;

@@ -3,10 +3,14 @@
 use rollcall_log_store::{Event, Log, Request, Settings, open};
 use rollcall_tests::{
     postgres::Postgres,
-    wire::{eventually, within},
+    server::StorageMode,
+    wire::{eventually, settles, within},
 };
 
-use crate::log::gateway::{Gateway, is_batch};
+use crate::{
+    gateways::support::start,
+    log::gateway::{Gateway, is_batch},
+};
 
 #[tokio::test]
 async fn a_gateway_continues_after_pg_upgrade_but_refuses_the_stale_primary() {
@@ -39,10 +43,21 @@ async fn an_upgraded_database_that_lacks_entries_halts_the_gateway() {
 async fn without_the_system_identifier_an_older_timeline_is_refused_with_that_cause() {
     let mut site =
         FailedOver::new("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC").await;
+    let url = format!("postgres://app@{},{}/postgres/own", site.new.members(), site.old.members());
+    let server = start(&url, StorageMode::Memory, &[]).await;
+
     site.new.upgrade().await;
     site.gateway.send(Request::ReadPoint { ticket: 1 }).await;
     site.is_refused("pg_control_system() is denied").await;
     assert_eq!(site.gateway.count(|event| matches!(event, Event::ReadPoint { .. })), 0);
+
+    settles("the warning is repeated with its cause", async || {
+        let log = server.log();
+        let warnings = log.lines().filter(|line| line.contains("store unavailable"));
+        let with_cause = warnings.filter(|line| line.contains("pg_control_system() is denied"));
+        if with_cause.count() >= 2 { Ok(()) } else { Err(log) }
+    })
+    .await;
 }
 
 /// A gateway that lists both hosts and has written to both. The old primary is down.
@@ -72,7 +87,7 @@ impl FailedOver {
         Self { old, new, log, gateway }
     }
 
-    /// The maintenance task logs this error at each attempt. It must name the cause whichever host is tried last.
+    /// The error must name the cause whichever host is tried last.
     async fn is_refused(&self, cause: &str) {
         eventually(cause, async || {
             let error =
