@@ -13,6 +13,7 @@ macro_rules! with_schema {
 pub mod codec_request;
 mod convert;
 pub mod message;
+#[doc(hidden)]
 pub mod session;
 
 #[cfg(test)]

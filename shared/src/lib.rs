@@ -1,5 +1,9 @@
-//! The code that Rollcall's server and clients share: identifiers, limits, messages, close codes, and the client
-//! session as a pure state machine.
+//! A support crate of Rollcall. Applications depend on `rollcall-client`, which selects the matching version of this
+//! crate.
+//!
+//! The documented items are the names, values and messages that appear in the API of the client or the server. The
+//! hidden modules are internals, such as the wire encoding and the client's state machine. Their released paths keep
+//! compiling, but new programs should not use them.
 //!
 //! The crate has no sockets, clocks, threads or randomness. Time and seeds are arguments, so the same code runs in
 //! the server, the native client, the browser and tests.
@@ -7,16 +11,22 @@
 #![warn(missing_docs)]
 
 #[macro_use]
+#[doc(hidden)]
 pub mod wire;
 
+#[doc(hidden)]
 pub mod client_session;
+#[doc(hidden)]
 pub mod close;
+#[doc(hidden)]
 pub mod codec;
 mod compat;
 #[cfg(feature = "schema")]
+#[doc(hidden)]
 pub mod documents;
 mod envelope;
 pub mod id;
+#[doc(hidden)]
 pub mod json;
 pub mod limits;
 pub mod meta;
@@ -25,4 +35,10 @@ pub mod order;
 mod schema;
 pub mod time;
 
-pub use compat::{message, session};
+pub use compat::message;
+#[doc(hidden)]
+pub use compat::session;
+
+// `Cursor::read` and `Client::rights` return these types of hidden modules, and the client does not re-export them.
+pub use client_session::{Code, Error};
+pub use wire::{ErrorCode, KeyPatterns, Rights, RoomGroup};

@@ -1,18 +1,25 @@
-//! Reads the files that operators write, so that the editor or shell that saved one does not change its meaning.
+//! The I/O that Rollcall's client and server share: TCP dialing, the TLS provider, and readers for configuration,
+//! secret and PEM files.
 //!
-//! Errors name the cause and the fix. They never quote the content, and callers add the path.
+//! This crate is internal and has no stable API, so its items are hidden. It is published only because
+//! `rollcall-client` depends on it.
 //!
-//! [`crypto`] and [`dial`] are here because the client and the server share no other crate that does I/O.
-//!
-//! This crate is internal to Rollcall and has no stable API.
+//! The readers accept a file whichever editor or shell saved it. Their errors name the cause and the fix, and never
+//! quote the content. Callers add the path.
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
 pub mod crypto;
+#[doc(hidden)]
 pub mod dial;
+#[doc(hidden)]
 pub mod environment;
+#[doc(hidden)]
 pub mod pem;
+#[doc(hidden)]
 pub mod units;
+#[doc(hidden)]
 pub mod watched;
 
 use std::fs::File;
@@ -23,6 +30,7 @@ use std::path::Path;
 ///
 /// # Errors
 /// The file is unreadable, too large, or in another encoding.
+#[doc(hidden)]
 pub fn read_text(path: &Path) -> io::Result<String> {
     decode(&read_bytes(path)?)
 }
@@ -32,6 +40,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 ///
 /// # Errors
 /// The file is unreadable or too large.
+#[doc(hidden)]
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     if let Some(name) = environment::variable(path) {
         return environment::read(name);
@@ -48,6 +57,7 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// The bytes are neither UTF-8 nor UTF-16.
+#[doc(hidden)]
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let text = match bytes {
         [0xFF, 0xFE, ..] | [1..=0x7F, 0, _, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
@@ -65,6 +75,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
 /// Returns the lines of a secret or password file that are neither blank nor comments, with their line numbers.
 ///
 /// A file's only line is never a comment, because a secret may start with `#`.
+#[doc(hidden)]
 pub fn secret_lines(text: &str) -> Vec<(usize, &str)> {
     let mut lines: Vec<_> = (1..).zip(text.lines()).collect();
     lines.retain(|(_, line)| !line.trim().is_empty());

@@ -1,4 +1,4 @@
-//! The message types of release 4d150c8, frozen. New code uses [`crate::wire`].
+//! The protocol's messages, as the client's API exposes them. These types are frozen.
 
 pub mod api;
 mod error;

@@ -3,6 +3,7 @@
 //!
 //! These checks read only text, and leave to the compiler and clippy whatever those can check.
 
+mod boundary;
 mod compatibility;
 mod console;
 mod declarations;

@@ -51,7 +51,7 @@ impl Remains {
         (self.stored().established, self.stored().log.last())
     }
 
-    /// The id of the cluster incarnation, as reported in [`Status`](rollcall_shared::wire::Status).
+    /// The id of the cluster incarnation, as reported in `/v1/status`.
     #[must_use]
     pub fn cluster(&self) -> String {
         format!("{:016x}", self.cluster.0)

@@ -1,4 +1,4 @@
-//! The message types added in release 6aee268, frozen for backward compatibility. New code uses [`crate::wire`].
+//! The messages for publishing, history and room lists. These types are frozen.
 //!
 //! A type here with the same name as one in [`super`] is a superset of it, with a compatible JSON form.
 
