@@ -25,10 +25,10 @@ pub fn all() -> [(&'static str, String); 4] {
     add_event_stream(&mut asyncapi, &sent);
     let types = typescript::types(&schema["$defs"]);
     [
-        ("rollcall.schema.json", text(&schema)),
+        ("rollcall.schema.json", text(schema)),
         ("rollcall.d.ts", types),
-        ("asyncapi.json", text(&asyncapi)),
-        ("openapi.json", text(&openapi::document())),
+        ("asyncapi.json", text(asyncapi)),
+        ("openapi.json", text(openapi::document())),
     ]
 }
 
@@ -171,7 +171,7 @@ fn add_event_stream(document: &mut Value, sent: &[Message]) {
     let fields = json!({ "heartbeat_ms": { "type": "integer" } });
     channel["messages"]["HeartbeatEvent"] = json!({
         "name": "Heartbeat",
-        "payload": { "type": "object", "properties": fields, "required": ["heartbeat_ms"] },
+        "payload": { "type": "object", "properties": fields, "required": ["heartbeat_ms"], "additionalProperties": true },
     });
     document["servers"]["http"] = json!({ "host": "127.0.0.1:7101", "protocol": "http" });
     document["channels"]["link"]["servers"] = json!([{ "$ref": "#/servers/local" }]);
@@ -181,12 +181,29 @@ fn add_event_stream(document: &mut Value, sent: &[Message]) {
 }
 
 /// Pretty-prints a document. If it has `components`, `$defs` references are redirected there.
-fn text(document: &Value) -> String {
+fn text(mut document: Value) -> String {
+    add_integer_formats(&mut document);
+
     let text =
-        serde_json::to_string_pretty(document).expect("a JSON value can be serialized") + "\n";
+        serde_json::to_string_pretty(&document).expect("a JSON value can be serialized") + "\n";
     match document.get("components") {
         Some(_) => text.replace("#/$defs/", "#/components/schemas/"),
         None => text,
+    }
+}
+
+/// States the width of every integer that has none, because client generators would assume 32 bits.
+fn add_integer_formats(part: &mut Value) {
+    let is_integer = part["type"] == "integer" || part["type"][0] == "integer";
+    if is_integer && part["format"].is_null() {
+        let is_small = part["maximum"].as_i64().is_some_and(|max| i32::try_from(max).is_ok());
+        part["format"] = json!(if is_small { "int32" } else { "int64" });
+    }
+
+    match part {
+        Value::Object(members) => members.values_mut().for_each(add_integer_formats),
+        Value::Array(items) => items.iter_mut().for_each(add_integer_formats),
+        _ => {}
     }
 }
 

@@ -96,7 +96,16 @@ impl Known {
         groups.iter().for_each(|describe| describe(&mut fields));
         let Fields { about, properties, required, .. } = fields;
         let object = json!({ "type": "object", "properties": properties, "required": required });
-        described(object, about)
+        described(self.extensible(object), about)
+    }
+
+    /// States that an object from a server may gain fields. That is JSON Schema's default, but client generators assume
+    /// the opposite.
+    pub(crate) fn extensible(&self, mut object: Value) -> Value {
+        if !self.from_client {
+            object["additionalProperties"] = json!(true);
+        }
+        object
     }
 
     /// Builds the schema of a message whose payload has these groups of fields.
@@ -157,7 +166,7 @@ impl Known {
         let message = json!({
             "title": name, "type": "object", "properties": properties, "required": required,
         });
-        Message { name, sort, schema: described(message, about) }
+        Message { name, sort, schema: described(self.extensible(message), about) }
     }
 }
 

@@ -247,8 +247,15 @@ pub(crate) fn tinyproxy(workspace: &Workspace) -> Result {
     ensure_on_path(workspace, "the forward proxy test", &["tinyproxy"], "tinyproxy-bin")
 }
 
-/// Installs a generator of Python clients for OpenAPI documents.
+/// Installs the generators of Go and Python clients for OpenAPI documents.
 pub(crate) fn generator(workspace: &Workspace) -> Result {
+    go(workspace)?;
+    ensure_on_path(workspace, "OpenAPI Generator", &["java"], "default-jre-headless")?;
+    let validator = Path::new("/usr/share/gocode/src/gopkg.in/validator.v2");
+    let need = format!("the generated Go client needs {}", validator.display());
+    ensure_installed(workspace, &need, || validator.is_dir(), "golang-gopkg-validator.v2-dev")?;
+
+    virtualenv(workspace, "openapi-generator", &["openapi-generator-cli==7.26.0"])?;
     virtualenv(workspace, "openapi-python-client", &["openapi-python-client==0.29.1"]).map(drop)
 }
 

@@ -6,10 +6,12 @@ import { test } from "node:test";
 import { ROOT, output, project, tool } from "./support.mjs";
 
 const read = (file) => fs.readFileSync(new URL(file, import.meta.url));
+// An index signature for later fields would hide a difference between the declared ones.
+const withoutLaterFields = (key, value) => (key === "additionalProperties" && value === true ? undefined : value);
 const cwd = project({
   "uses.ts": read("uses.ts"),
   "declared.ts": read("declared.ts"),
-  "openapi.json": read(`${ROOT}/docs/reference/schema/openapi.json`),
+  "openapi.json": JSON.stringify(JSON.parse(read(`${ROOT}/docs/reference/schema/openapi.json`), withoutLaterFields)),
 });
 const compile = (flags) =>
   output(

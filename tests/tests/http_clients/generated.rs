@@ -2,7 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use rollcall_tests::server::{Server, new_directory};
+use rollcall_tests::{
+    http::operator_key,
+    server::{Server, new_directory},
+    wire::Client,
+};
 use tokio::process::Command;
 
 #[tokio::test]
@@ -43,6 +47,28 @@ async fn a_generated_python_client_has_every_model() {
             "{name}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_generated_go_client_reads_responses_with_added_fields() {
+    let directory = new_directory();
+    let mut generate = Command::new(tool_path("openapi-generator/bin/openapi-generator-cli"));
+    generate.args("generate --generator-name go --output api --input-spec".split(' '));
+    succeed(generate.arg(root().join(DOCUMENT)), directory.path()).await;
+
+    // Without modules, Go takes the client's one dependency from Debian's package.
+    std::fs::write(directory.path().join("main.go"), include_str!("generated.go")).unwrap();
+    let mut build = Command::new("go");
+    build.env("GO111MODULE", "off").env("GOPATH", "/usr/share/gocode");
+    succeed(build.args(["build", "main.go"]), directory.path()).await;
+
+    let server = Server::start();
+    let mut member = Client::new(&server).await;
+    member.register("a/ann", 1).await;
+    let mut program = Command::new(directory.path().join("main"));
+    program.args([server.http(), operator_key(&server).await]);
+    let printed = succeed(&mut program, directory.path()).await;
+    assert_eq!(printed.trim(), "one map[added_later:true] invalid_argument");
 }
 
 async fn succeed(command: &mut Command, directory: &Path) -> String {

@@ -84,7 +84,7 @@ fn installations() -> Vec<Step> {
         install("tinyproxy", "tinyproxy-bin (apt-get, as root)", &[], tools::tinyproxy),
         install(
             "generator",
-            "openapi-python-client from PyPI (in target/tools)",
+            "Java, Go, validator.v2 (apt-get, as root); OpenAPI generators (in target/tools)",
             &[],
             tools::generator,
         ),
@@ -212,7 +212,7 @@ fn checks(workspace: &Workspace) -> [Step; 13] {
     [
         task(Quick, "fmt", &[], Task::words("cargo fmt --all --check")),
         call(Lint, "lint python", &["virtualenv"], lint::python),
-        call(Lint, "deployment files", &["virtualenv"], dist::check::files)
+        call(Lint, "deployment files", &["virtualenv", "node"], dist::check::files)
             .installing("actionlint (in target/tools)"),
         call(Lint, "licences", &["cargo-deny"], tools::check_dependencies),
         call(Lint, "site", &[], site::run).installing("mdBook (in target/tools)"),

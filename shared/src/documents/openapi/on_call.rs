@@ -159,7 +159,8 @@ fn with_origin(mut fields: Value) -> Value {
 /// Refers to a named object, all of whose fields are required.
 pub(super) fn object(known: &mut Known, name: &str, fields: &Value) -> Value {
     let required: Vec<_> = fields.as_object().expect("the fields are an object").keys().collect();
-    known.refer(name, |_| json!({ "type": "object", "properties": fields, "required": required }))
+    let object = json!({ "type": "object", "properties": fields, "required": required });
+    known.refer(name, |known| known.extensible(object))
 }
 
 pub(super) fn list(item: &Value) -> Value {
