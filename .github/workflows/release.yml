@@ -1,4 +1,4 @@
-# Builds every artifact of a version and attaches it to a draft release. Each `publish-` job is off until its
+# Tests a version, builds its artifacts and attaches them to a draft release. Each `publish-` job is off until its
 # repository variable is `true`; see docs/internals/releasing.md. This workflow has never run.
 name: release
 on:
@@ -21,8 +21,15 @@ jobs:
       - uses: actions/checkout@v4
       - name: Check that the tag names the version of the server and of the Python client
         run: |
+          if [[ ! $GITHUB_REF_NAME =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-rc\.[0-9]+)?$ ]]; then
+            echo "::error::unsupported tag $GITHUB_REF_NAME; use the form v1.2.3 or v1.2.3-rc.1"
+            exit 1
+          fi
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" client-python/pyproject.toml
+  test:
+    needs: version
+    uses: ./.github/workflows/test.yml
   server:
     needs: version
     strategy:
@@ -38,10 +45,10 @@ jobs:
         run: |
           headers=$(readelf --program-headers target/dist/rollcall/rollcall)
           [[ $headers != *INTERP* ]]
-      - name: Run the npm package and the wheel
+      - name: Send a message through the npm package and the wheel
         run: |
-          npx --yes ./target/dist/rollcall-server-*-*-*.tgz --version
-          pipx run --spec ./target/dist/rollcall_server-*.whl rollcall --version
+          python3 packaging/smoke.py npx --yes ./target/dist/rollcall-server-[a-z]*.tgz
+          python3 packaging/smoke.py pipx run --spec ./target/dist/rollcall_server-*.whl rollcall
       # Every platform builds the same clients and package `rollcall-server`, so only one uploads them.
       - if: matrix.runner != 'ubuntu-24.04'
         run: rm target/dist/{.,registry}/{rollcall-server-[0-9]*,rollcall?client-*}
@@ -78,12 +85,12 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - name: Build the image and save it for `docker load`
+      - name: Build the image, send a message through it, and save it for `docker load`
         run: |
           image="rollcall:${GITHUB_REF_NAME#v}"
           docker build --tag "$image" --file packaging/docker/Dockerfile \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
-          docker run --rm "$image" --version
+          python3 packaging/smoke.py docker run --rm --init --network host "$image"
           docker save "$image" | gzip > "rollcall-image-${GITHUB_REF_NAME#v}-$(uname -m).tar.gz"
       - uses: actions/upload-artifact@v4
         with:
@@ -91,7 +98,7 @@ jobs:
           path: rollcall-image-*.tar.gz
           if-no-files-found: error
   draft:
-    needs: [server, crates, image]
+    needs: [test, server, crates, image]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -106,8 +113,14 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
+          flags=(--draft --verify-tag --notes "See CHANGELOG.md.")
+          [[ $GITHUB_REF_NAME != *-* ]] || flags+=(--prerelease)
+          # A candidate's Debian version has a tilde, which GitHub would replace after the checksums are written.
+          for file in rollcall*; do
+            [[ $file != *~* ]] || mv "$file" "${file//\~/.}"
+          done
           sha256sum rollcall* > SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." rollcall* SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" "${flags[@]}" rollcall* SHA256SUMS
   publish-npm:
     if: vars.PUBLISH_NPM == 'true'
     needs: draft
@@ -207,4 +220,6 @@ jobs:
             docker tag "rollcall:$version" "$image:$version-$cpu"
             docker push "$image:$version-$cpu"
           done
-          docker buildx imagetools create --tag "$image:$version" --tag "$image:latest" "$image:$version-"{x86_64,aarch64}
+          tags=(--tag "$image:$version")
+          [[ $version == *-* ]] || tags+=(--tag "$image:latest")
+          docker buildx imagetools create "${tags[@]}" "$image:$version-"{x86_64,aarch64}

@@ -3,6 +3,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  # The release workflow runs these tests on its tag.
+  workflow_call:
 permissions:
   contents: read
 concurrency:

@@ -32,6 +32,10 @@ for file in ./rollcall-server-[a-z]*.tgz ./rollcall-server-[0-9]*.tgz ./rollcall
     if [ "$(npm view "$package" dist.shasum 2>/dev/null)" = "$checksum" ]; then
         echo "$package is already published"
     else
-        npm publish "$file"
+        # A release candidate must not become `latest`.
+        case $package in
+            *@*-*) npm publish "$file" --tag next ;;
+            *) npm publish "$file" ;;
+        esac
     fi
 done

@@ -36,6 +36,8 @@ def record_line(path: str, content: bytes) -> str:
 
 
 def build(version: str, platforms: str, binary: str, notices: str, output: str) -> None:
+    # Python spells the release candidate 1.0.0-rc.1 as 1.0.0rc1 (PEP 440).
+    version = version.replace("-rc.", "rc")
     name = f"rollcall_server-{version}"
     info, scripts = f"{name}.dist-info", f"{name}.data/scripts"
     tags = "".join(f"Tag: py3-none-{platform}\n" for platform in platforms.split("."))

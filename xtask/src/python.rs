@@ -33,8 +33,24 @@ pub(crate) fn build_wheel(workspace: &Workspace, dir: &Path) -> Result<PathBuf> 
         .arg(dir.display().to_string())
         .run(&workspace.root)?;
     fs::remove_dir_all(copy)?;
-    Ok(dir.join(concat!("rollcall_client-", env!("CARGO_PKG_VERSION"), "-py3-none-any.whl")))
+    Ok(dir.join(wheel_name(env!("CARGO_PKG_VERSION"))))
+}
+
+/// The file that flit writes, which has the version in Python's spelling (PEP 440).
+fn wheel_name(version: &str) -> String {
+    format!("rollcall_client-{}-py3-none-any.whl", version.replace("-rc.", "rc"))
 }
 
 /// The pages that this package has besides those of every client package.
 const PAGES: [&str; 1] = ["docs/clients/python.md"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wheel_name_has_the_normalized_version() {
+        assert_eq!(wheel_name("1.0.0"), "rollcall_client-1.0.0-py3-none-any.whl");
+        assert_eq!(wheel_name("1.0.0-rc.1"), "rollcall_client-1.0.0rc1-py3-none-any.whl");
+    }
+}

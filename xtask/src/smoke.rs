@@ -1,5 +1,5 @@
 //! A smoke test of `cargo xtask dev`: starts it as a user would, fetches its pages over HTTP, and stops it with
-//! Ctrl-C.
+//! Ctrl-C. It then runs the script with which the release workflow checks each packed binary.
 //!
 //! Other tests check the contents of pages and messages in detail.
 
@@ -46,7 +46,9 @@ pub(crate) fn run(workspace: &Workspace, binary: Option<&Path>) -> Result {
             return Err(format!("port {port} is still served after Ctrl-C").into());
         }
     }
-    Ok(())
+
+    let binary = binary.map_or_else(|| workspace.binary("debug"), Path::to_owned);
+    Task::words("python3 packaging/smoke.py").arg(binary.display().to_string()).run(&workspace.root)
 }
 
 /// Extracts the port from a line such as `server 1 pid 4242 ws://127.0.0.1:7101/ws`.

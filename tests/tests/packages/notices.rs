@@ -37,7 +37,7 @@ async fn every_package_with_the_binary_has_its_notices() {
     let mut dpkg = Command::new("dpkg-deb");
     succeed(dpkg.arg("--extract").arg(package("rollcall_", ".deb")).arg(directory.path())).await;
     let read = |file: String| fs::read_to_string(directory.path().join(&file)).expect(&file);
-    let info = format!("rollcall_server-{VERSION}.dist-info");
+    let info = format!("rollcall_server-{}.dist-info", VERSION.replace("-rc.", "rc"));
     assert!(read(format!("{info}/METADATA")).contains(&format!("License-File: {FILE}\n")));
     for folder in [&format!("{info}/licenses"), "usr/share/doc/rollcall"] {
         assert!(read(format!("{folder}/{FILE}")) == in_archive, "{folder} differs");

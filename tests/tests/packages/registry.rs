@@ -20,9 +20,11 @@ async fn npx_runs_the_published_server() {
         assert!(!refused.status.success() && errors.contains(advice), "{errors}");
     }
 
+    let tag = if VERSION.contains('-') { "next" } else { "latest" };
+
     // One package is there already, as after an interrupted run.
     let client = directory.join(format!("rollcall-client-{VERSION}.tgz"));
-    succeed(registry.command(&owner, "npm").arg("publish").arg(client)).await;
+    succeed(registry.command(&owner, "npm").args(["publish", "--tag", tag]).arg(client)).await;
     let output = succeed(publish().arg(directory).arg("--partial")).await;
     assert!(output.starts_with("+ rollcall-server-linux-"), "{output}");
     assert!(
@@ -32,7 +34,7 @@ async fn npx_runs_the_published_server() {
 
     let user = User::new();
     let mut npx = registry.command(&user, "npx");
-    let output = succeed(npx.args(["--yes", "rollcall-server", "--version"])).await;
+    let output = succeed(npx.args(["--yes", &format!("rollcall-server@{tag}"), "--version"])).await;
     assert!(output.starts_with(&format!("rollcall {VERSION}")), "{output}");
 }
 

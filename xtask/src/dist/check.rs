@@ -61,13 +61,14 @@ pub(crate) fn crates(workspace: &Workspace) -> Result {
         .run(&workspace.root)
 }
 
-/// Validates the Docker and Kubernetes files and the GitHub workflows.
+/// Validates the Docker and Kubernetes files and the GitHub workflows, and tests the release scripts.
 pub(crate) fn files(workspace: &Workspace) -> Result {
     let packaging = workspace.root.join("packaging");
     for line in [
         "hadolint docker/Dockerfile",
         "check-jsonschema --builtin-schema vendor.compose-spec docker/compose.yaml docker/compose-gateways.yaml docker/compose-archive.yaml",
         "kubernetes-validate --strict kubernetes/rollcall.yaml kubernetes/restore.yaml",
+        "python -B -m unittest discover --start-directory tests",
     ] {
         let programs = workspace.root.join("target/tools/python/bin");
         Task::words(&format!("{}/{line}", programs.display())).run(&packaging)?;
