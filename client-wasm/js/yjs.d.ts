@@ -41,6 +41,11 @@ export type YjsStatus = "connected" | "connecting" | "disconnected";
 export interface YjsOptions<A extends Awareness = ProviderAwareness> {
   /** An `Awareness` of y-protocols, for example one that another provider shares. */
   awareness?: A | undefined;
+  /**
+   * The shortest time between awareness messages, from 0 to 1000 ms. By default, it grows from 12 ms for two users to
+   * 100 ms for twelve. Rate limits and a slow connection can lengthen it.
+   */
+  awarenessInterval?: number | undefined;
   /** With `false`, nothing is loaded or sent until `connect()`. Lexical needs this. */
   connect?: boolean | undefined;
   /** For a viewer: shares awareness, but never changes the stored document. */

@@ -56,7 +56,18 @@ export function useYjs(room, options) {
 }
 
 const DENIALS = ["forbidden", "unauthenticated"];
-const OPTIONS = ["as", "device", "presence", "doc", "immediate", "readOnly", "connect", "keepVersions", "subdocuments"];
+const OPTIONS = [
+  "as",
+  "device",
+  "presence",
+  "doc",
+  "immediate",
+  "readOnly",
+  "connect",
+  "keepVersions",
+  "subdocuments",
+  "awarenessInterval",
+];
 
 /**
  * One hook's document. It opens with the first subscription, and closes after the last once its edits are stored. A

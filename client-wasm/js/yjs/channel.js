@@ -3,6 +3,7 @@
 // and those of the viewers in another.
 
 import { setState } from "./awareness.js";
+import { AwarenessPace, Budget } from "./pace.js";
 import { AWARENESS_PREFIX, VIEWERS, ViewerList, decodeEntry, encodeEntry } from "./viewers.js";
 
 /** @import { Rollcall, Room, RoomMessage, StateEvent } from "rollcall-client" */
@@ -26,6 +27,7 @@ import { AWARENESS_PREFIX, VIEWERS, ViewerList, decodeEntry, encodeEntry } from 
  */
 /**
  * @typedef {object} Host
+ * @property {number | undefined} pauseMs The option `awarenessInterval`.
  * @property {() => boolean} mayWrite Whether the channel may change the room's state.
  * @property {() => void} onCaughtUp After a reconnect, a message came back, and so did all earlier events. Without the
  *   permission to send, the channel cannot tell, and calls this at once.
@@ -50,7 +52,8 @@ export class AwarenessChannel {
   #retryTimer;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #storeTimer;
-  #sentAt = -Infinity;
+  /** @type {AwarenessPace} */
+  #pace;
   #retryMs = RETRY_MS;
   /** Whether messages ask the other members for their states. It ends when such a message comes back. */
   #isAsking = true;
@@ -72,6 +75,7 @@ export class AwarenessChannel {
     this.#session = session;
     this.#awareness = awareness;
     this.#host = host;
+    this.#pace = new AwarenessPace(Budget.of(session.client ?? this), host.pauseMs);
     this.#viewers = new ViewerList(room.state, {
       viewers: () => [...this.#peers.values()].filter(isShownViewer),
       rank: () => this.#rank,
@@ -176,6 +180,7 @@ export class AwarenessChannel {
     for (const peer of this.#peers.values()) Object.assign(peer, { isPresent: false, seenAt: Date.now() });
     this.#isAsking = true;
     this.#retryMs = RETRY_MS;
+    this.#pace.budget.handleReconnect();
     if (!this.#room.send) this.#host.onCaughtUp();
     this.#announce();
     this.#store();
@@ -184,19 +189,23 @@ export class AwarenessChannel {
   /** Sends the local state now, or after the current pause. A hidden tab's timers are late, so the clock decides. */
   #announce() {
     clearTimeout(this.#sendTimer);
-    const waitMs = this.#sentAt + PAUSE_MS - performance.now();
+    const isReplaced = this.#isClosed && NEWEST.get(this.#awareness.doc) !== this;
+    if (!this.#room.send || isReplaced) return;
+
+    // Members without a provider receive the messages too, and one member can have several tabs.
+    const waitMs = this.#pace.poll(Math.max(this.#room.members.length, this.#peers.size + 1));
     if (waitMs > 0) this.#sendTimer = setTimeout(() => this.#announce(), waitMs);
     else this.#send();
   }
 
   async #send() {
     if (!this.#room.send) return;
-    this.#sentAt = performance.now();
     const ask = this.#isAsking && !this.#isClosed;
     try {
-      const sent = await this.#room.send({ ...this.#own, ...(ask && { ask }) }, { event: EVENT, store: false });
+      const data = { ...this.#own, ...(ask && { ask }) };
+      const isAccepted = await this.#pace.track(data, this.#room.send(data, { event: EVENT, store: false }));
       this.#hasFailed = false;
-      if ("dropped" in sent || (ask && this.#isAsking && !this.#isClosed)) this.#retry();
+      if (!isAccepted || (ask && this.#isAsking && !this.#isClosed)) this.#retry();
       else if (!this.#isAsking) this.#retryMs = RETRY_MS;
     } catch (error) {
       if (this.#isClosed) return;
@@ -211,10 +220,7 @@ export class AwarenessChannel {
   #retry() {
     clearTimeout(this.#retryTimer);
     if (this.#session.client?.state === "closed") return;
-    this.#retryTimer = setTimeout(
-      () => (!this.#isClosed || NEWEST.get(this.#awareness.doc) === this) && this.#announce(),
-      this.#retryMs,
-    );
+    this.#retryTimer = setTimeout(() => this.#announce(), this.#retryMs);
     this.#retryMs = Math.min(this.#retryMs * 1.5, HEARTBEAT_MS);
   }
 
@@ -256,7 +262,7 @@ export class AwarenessChannel {
     }
     if (!this.#accept({ client, state, clock, page, viewer, name, device })) return;
     // In a hidden tab, the heartbeats of others stand in for the late timer.
-    if (ask || performance.now() - this.#sentAt > HEARTBEAT_MS * 1.5) this.#announce();
+    if (ask || performance.now() - this.#pace.sentAt > HEARTBEAT_MS * 1.5) this.#announce();
   }
 
   /** @param {StateEvent<unknown>} event */
@@ -388,7 +394,6 @@ const PAGE = Math.floor(Math.random() * 1e6);
 /** @type {WeakMap<object, AwarenessChannel>} Each document's last channel. */
 const NEWEST = new WeakMap();
 const RECONNECTS = /** @type {const} */ (["state", "failover", "resync", "registrationrenewed"]);
-const PAUSE_MS = 100;
 const RETRY_MS = 200;
 const REST_MS = 700;
 const FORBIDDEN_PAUSE_MS = 60_000;

@@ -8,6 +8,7 @@ import { AwarenessChannel } from "./channel.js";
 import { Compactor } from "./compactor.js";
 import { Documents, impliesVersions } from "./documents.js";
 import { PREFIX, UpdateLog, VERSIONS } from "./log.js";
+import { MAX_PAUSE_MS } from "./pace.js";
 import { RemoteState } from "./server_state.js";
 import { Writer } from "./writer.js";
 
@@ -22,6 +23,7 @@ export class YjsProvider extends Y.AbstractConnector {
   #session;
   #writer;
   #documents;
+  #awarenessInterval;
   /**
    * @type {{ log: UpdateLog, compactor: Compactor, channel: AwarenessChannel, unsubscribe: () => void } | undefined}
    */
@@ -63,6 +65,7 @@ export class YjsProvider extends Y.AbstractConnector {
     room.state.has(PREFIX);
     const given = readOptions("YjsProvider", options, [
       "awareness",
+      "awarenessInterval",
       "connect",
       "readOnly",
       "keepVersions",
@@ -72,6 +75,7 @@ export class YjsProvider extends Y.AbstractConnector {
     const readOnly = toBoolean("readOnly", given.readOnly ?? false);
     const keepVersions = toBoolean("keepVersions", given.keepVersions ?? impliesVersions(doc));
     const subdocuments = toBoolean("subdocuments", given.subdocuments ?? true);
+    const awarenessInterval = toInterval(given.awarenessInterval);
     const { awareness = new Awareness(doc) } = given;
     if (!(/** @type {Awareness} */ (awareness).states instanceof Map)) {
       throw invalid("awareness", `must be an Awareness, got ${describe(awareness)}`);
@@ -81,6 +85,7 @@ export class YjsProvider extends Y.AbstractConnector {
     this.#room = room;
     this.#session = Reflect.get(room, Symbol.for("rollcall.session")) ?? {};
     this.#isReadOnly = readOnly;
+    this.#awarenessInterval = awarenessInterval;
     if (keepVersions) this.#versions = given.keepVersions ? "stated" : "implied";
     this.#declinesVersions = given.keepVersions === false;
     this.#writer = new Writer({
@@ -182,6 +187,7 @@ export class YjsProvider extends Y.AbstractConnector {
     const log = new UpdateLog(this.#room.state);
     const compactor = new Compactor(log, () => this.#mayWrite, this.#report);
     const channel = new AwarenessChannel(this.#room, this.#session, this.awareness, {
+      pauseMs: this.#awarenessInterval,
       mayWrite: () => this.#mayWrite,
       onCaughtUp: () => this.#setSynced(this.#status === "connected"),
       onError: this.#report,
@@ -362,6 +368,12 @@ export class YjsProvider extends Y.AbstractConnector {
 function toBoolean(field, value) {
   if (typeof value !== "boolean") throw invalid(field, `must be true or false, got ${describe(value)}`);
   return value;
+}
+
+/** @param {unknown} value */
+function toInterval(value) {
+  if (value === undefined || (typeof value === "number" && value >= 0 && value <= MAX_PAUSE_MS)) return value;
+  throw invalid("awarenessInterval", `must be from 0 to ${MAX_PAUSE_MS} milliseconds, got ${describe(value)}`);
 }
 
 const UNWANTED_VERSIONS = `is false, but the document keeps versions (state key "${VERSIONS}"), so garbage collection was turned off; pass keepVersions: true, or call discardVersions() on a back end`;

@@ -2,6 +2,7 @@
 
 import { failure } from "../common/arguments.js";
 import { PART_BYTES, PREFIX } from "./log.js";
+import { Budget } from "./pace.js";
 import { findMissing, planDifference } from "./plan.js";
 import { mergeUpdates } from "./updates.js";
 
@@ -169,7 +170,7 @@ export class Writer {
     // The edits of one task share a commit.
     await undefined;
     while (this.#maySend) {
-      const waitMs = reserveCommit(this.#host.client ?? this);
+      const waitMs = Budget.of(this.#host.client ?? this).commits.reserve();
       if (waitMs > 0) await new Promise((resolve) => setTimeout(resolve, waitMs));
       if (this.#log && this.#maySend) this.#send(this.#log);
     }
@@ -321,22 +322,6 @@ function emptyBatch() {
   return { updates: new Map(), first: Infinity };
 }
 
-/**
- * Takes a token from the bucket that all providers of a client share, and returns the milliseconds until it is valid.
- * @param {object} client
- */
-function reserveCommit(client) {
-  const now = performance.now();
-  const fullAt = Math.max(BUCKETS.get(client) ?? 0, now) + 1000 / COMMITS_PER_S;
-  BUCKETS.set(client, fullAt);
-  return fullAt - now - (COMMIT_BURST * 1000) / COMMITS_PER_S;
-}
-
-/** @type {WeakMap<object, number>} When each bucket is full again. */
-const BUCKETS = new WeakMap();
-/** Enough for a held key. With merges, this leaves 8 of a session's 50 messages a second to the application. */
-const COMMITS_PER_S = 32;
-const COMMIT_BURST = 16;
 /** So that a keystroke does not wait for the previous one's round trip. */
 const MAX_IN_FLIGHT = 8;
 const MAX_QUEUED_UPDATES = 100;

@@ -48,6 +48,11 @@ async fn awareness_follows_presence() {
 }
 
 #[tokio::test]
+async fn pointers_follow_the_room_size_and_yield_to_edits() {
+    run("pace.mjs").await;
+}
+
+#[tokio::test]
 async fn editors_of_the_last_release_share_a_document() {
     run("mixed.mjs").await;
 }

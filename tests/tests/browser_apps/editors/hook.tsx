@@ -20,7 +20,7 @@ interface Props {
 }
 
 function Document({ room, farewell, readOnly, presence, early }: Props) {
-  const options = { as: "member", readOnly, presence };
+  const options = { as: "member", readOnly, presence, awarenessInterval: 50 };
   const state = early ? useYjs(room, { ...options, ...early }) : useYjs(room, options);
   const { doc, status } = state;
   Object.assign(window, { state, client: useRollcall() });

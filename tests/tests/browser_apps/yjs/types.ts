@@ -6,7 +6,12 @@ import type { Awareness, YjsStatus } from "rollcall-client/yjs";
 import * as Y from "yjs";
 
 export function open(room: Room): [Awareness, YjsStatus, boolean] {
-  const provider = new YjsProvider(room, new Y.Doc(), { connect: false, readOnly: true, keepVersions: false });
+  const provider = new YjsProvider(room, new Y.Doc(), {
+    connect: false,
+    readOnly: true,
+    keepVersions: false,
+    awarenessInterval: 50,
+  });
   provider.on("status", ({ status }) => status.length);
   provider.awareness.on("change", ({ added }) => added.length);
   provider.readOnly = false;
