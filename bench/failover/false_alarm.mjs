@@ -1,11 +1,11 @@
 // Measures what a false alarm costs a busy cluster. The followers lose each other, which does not affect replication.
 
-import { sleep } from "../socket_io/systems.mjs";
+import { cpuMs, sleep } from "../socket_io/systems.mjs";
 import { others, startRollcall } from "./clusters.mjs";
 
 /** @param {string} name The type checker has no types for Node.js here. */
 const load = (name) => import(name);
-const [{ once }, { readFileSync, readdirSync }] = await Promise.all(["node:events", "node:fs"].map(load));
+const { once } = await load("node:events");
 
 /** @typedef {{ cpuMs: number, p99Ms: number, failovers: number }} Costs */
 
@@ -67,17 +67,6 @@ async function openWitness(url) {
   socket.send(JSON.stringify({ type: "Hello", id: 1, alarms: true }));
   await once(socket, "message");
   return socket;
-}
-
-/** @param {{ pid: number }[]} processes */
-function cpuMs(processes) {
-  let nanoseconds = 0;
-  for (const { pid } of processes) {
-    for (const thread of readdirSync(`/proc/${pid}/task`)) {
-      nanoseconds += parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "utf8"));
-    }
-  }
-  return nanoseconds / 1e6;
 }
 
 /** Keeps alarms over 10 s apart, so that the servers neither withhold them nor lengthen their timeouts. */

@@ -5,7 +5,7 @@ const load = (name) => import(name);
 const [{ Server }, { createServer }, { default: process }] = await Promise.all(
   ["socket.io", "node:http", "node:process"].map(load),
 );
-const { name, adapter, urls } = JSON.parse(process.argv[2]);
+const { name, adapter, urls, port = 0 } = JSON.parse(process.argv[2]);
 
 async function connectRedis() {
   const [{ createClient }, { createAdapter }] = await Promise.all(["redis", "@socket.io/redis-adapter"].map(load));
@@ -31,7 +31,7 @@ const io = new Server(http, {
   transports: ["websocket"],
   connectionStateRecovery: adapter === "recovery" ? {} : undefined,
 });
-io.adapter(await (adapter === "redis" ? connectRedis() : connectRollcall()));
+if (adapter) io.adapter(await (adapter === "redis" ? connectRedis() : connectRollcall()));
 await io.of("/").adapter.init();
 io.on("connection", (/** @type {any} */ socket) => {
   const { room } = socket.handshake.auth;
@@ -51,4 +51,4 @@ process.on("message", (/** @type {string} */ command) => {
   else process.send(ticks);
 });
 process.on("disconnect", () => process.exit());
-http.listen(0, "127.0.0.1", () => process.send(`127.0.0.1:${http.address().port}`));
+http.listen(port, "127.0.0.1", () => process.send(`127.0.0.1:${http.address().port}`));

@@ -6,7 +6,7 @@ const [
   { execFile, fork, spawn },
   { once },
   net,
-  { mkdtempSync, rmSync, writeFileSync },
+  { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync },
   { tmpdir },
   { promisify },
   { default: process },
@@ -106,6 +106,17 @@ export async function untilSucceeds(program, args) {
       if (Date.now() > deadline) throw error;
     }
   }
+}
+
+/** @param {{ pid: number }[]} processes */
+export function cpuMs(processes) {
+  let nanoseconds = 0;
+  for (const { pid } of processes) {
+    for (const thread of readdirSync(`/proc/${pid}/task`)) {
+      nanoseconds += parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "utf8"));
+    }
+  }
+  return nanoseconds / 1e6;
 }
 
 /** @param {number} length */

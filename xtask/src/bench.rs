@@ -89,10 +89,12 @@ fn packages(workspace: &Workspace) -> Result<PathBuf> {
     Ok(dir.join("node_modules"))
 }
 
-const SCRIPTS: [(&str, &[&str]); 3] = [
+const SCRIPTS: [(&str, &[&str]); 5] = [
     ("client", &["main.mjs", "member.mjs"]),
     ("socket_io", &["app.mjs", "main.mjs", "systems.mjs"]),
     ("failover", &["clusters.mjs", "false_alarm.mjs", "main.mjs", "pauses.mjs", "proxies.mjs"]),
+    ("latency", &["main.mjs", "users.mjs"]),
+    ("src/bin/compare", &["hocuspocus.mjs", "yjs-editors.mjs", "yjs-providers.mjs"]),
 ];
 
 /// Later versions of `@y/websocket-server` need a prerelease of Yjs 14, and no longer include LevelDB.

@@ -86,6 +86,9 @@ enum Command {
     /// Measure clients' pauses when a server fails; ROLLCALL_BIN names a server to use instead of building one
     #[command(disable_help_flag = true)]
     BenchFailover(Args),
+    /// Compare the delay of chat messages, keystrokes and pointers; ROLLCALL_BIN names a server to use instead of building one
+    #[command(disable_help_flag = true)]
+    BenchLatency(Args),
     /// Measure overloaded servers and reconnect storms; ROLLCALL_BIN names a server to use instead of building one
     #[command(disable_help_flag = true)]
     BenchOverload(Args),
@@ -139,6 +142,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::BenchAdapter(Args { args }) => bench::scripts(workspace, "socket_io", args),
         Command::BenchClient => bench::scripts(workspace, "client", Vec::new()),
         Command::BenchFailover(Args { args }) => bench::failover(workspace, args),
+        Command::BenchLatency(Args { args }) => bench::scripts(workspace, "latency", args),
         Command::BenchOverload(Args { args }) => bench::overload(workspace, args),
         Command::Fuzz(fuzz) => fuzz.run(workspace),
         Command::Web => web::run(workspace).map(|()| ExitCode::SUCCESS),

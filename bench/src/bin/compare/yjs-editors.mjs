@@ -3,73 +3,20 @@
 // turn.
 
 import * as Y from "yjs";
+import { openEditor } from "./yjs-providers.mjs";
 
-/** @typedef {{ doc: Y.Doc, text: Y.Text, sockets: { bytesRead: number }[], close: () => unknown }} Editor */
+/** @import { Editor } from "./yjs-providers.mjs" */
 /** @typedef {{ times: number[], bytes?: number }} Result Milliseconds per operation, and bytes per delivery. */
 
-/** @param {string} name A package that is installed only for benchmarks, so the type checker must not resolve it. */
+/** @param {string} name The type checker has no types for Node.js here. */
 const load = (name) => import(name);
-const [{ WebSocket }, { readdirSync, readFileSync }, { createInterface }, { argv, stdin, exit }] = await Promise.all(
-  ["ws", "node:fs", "node:readline", "node:process"].map(load),
+const [{ readdirSync, readFileSync }, { createInterface }, { argv, stdin, exit }] = await Promise.all(
+  ["node:fs", "node:readline", "node:process"].map(load),
 );
 const [provider, url, workload, editors, docs] = argv.slice(2);
 
-/** The TCP sockets of the editor that is being opened. @type {Editor["sockets"]} */
-let opening = [];
-class CountedSocket extends WebSocket {
-  /** @param {unknown[]} args */
-  constructor(...args) {
-    super(...args);
-    const sockets = opening;
-    this.once("upgrade", (/** @type {any} */ response) => sockets.push(response.socket));
-  }
-}
-Object.assign(globalThis, { WebSocket: CountedSocket });
-
-/**
- * Each connects a document as its product's manual shows, waits for the content, and returns a function that closes it.
- * @type {Record<string, (room: string, doc: Y.Doc) => Promise<() => unknown>>}
- */
-const PROVIDERS = {
-  async rollcall(name, doc) {
-    const [{ Rollcall }, { YjsProvider }] = await Promise.all(["rollcall-client", "rollcall-client/yjs"].map(load));
-    const rollcall = await Rollcall.connect({ servers: [url] });
-    const it = new YjsProvider(await rollcall.join(name, { as: `user${doc.clientID % 100_000}`, state: true }), doc);
-    return () => {
-      it.destroy();
-      return rollcall.close();
-    };
-  },
-  async "y-websocket"(name, doc) {
-    const { WebsocketProvider } = await load("y-websocket");
-    // Editors of one process would otherwise bypass the server.
-    const it = new WebsocketProvider(url, name, doc, { WebSocketPolyfill: CountedSocket, disableBc: true });
-    await new Promise((resolve) => it.once("sync", resolve));
-    return () => it.destroy();
-  },
-  async hocuspocus(name, doc) {
-    const { HocuspocusProvider } = await load("@hocuspocus/provider");
-    const it = new HocuspocusProvider({ url, name, document: doc });
-    await new Promise((resolve) => it.on("synced", resolve));
-    return () => it.destroy();
-  },
-};
-
-/**
- * @param {string} name
- * @returns {Promise<Editor>}
- */
-async function open(name) {
-  const doc = new Y.Doc();
-  opening = [];
-  const sockets = opening;
-  const disconnect = await PROVIDERS[provider](name, doc);
-  const close = () => {
-    disconnect();
-    doc.destroy();
-  };
-  return { doc, text: doc.getText(), sockets, close };
-}
+/** @param {string} name */
+const open = (name) => openEditor(provider, url, name);
 
 /**
  * Resolves when a text has reached a length.

@@ -45,6 +45,7 @@ impl Editors {
         // ES modules ignore `NODE_PATH`.
         std::os::unix::fs::symlink(programs::packages()?, directory.join("node_modules"))?;
         fs::write(directory.join("yjs-editors.mjs"), include_str!("yjs-editors.mjs"))?;
+        fs::write(directory.join("yjs-providers.mjs"), include_str!("yjs-providers.mjs"))?;
         let servers = Servers::start(plan, directory)?;
         let line = (editing == Editing::OpenRemotely).then(|| slow_line(servers.ports[0]));
         let (line, port) = line.transpose()?.unzip();
