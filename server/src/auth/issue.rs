@@ -5,7 +5,6 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use jsonwebtoken::dangerous::insecure_decode;
 use jsonwebtoken::jwk::{Jwk, JwkSet, ThumbprintHash};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::{Value, json};
@@ -169,7 +168,8 @@ pub fn check_rights(rights: &Value) -> Result<Option<String>, String> {
 /// Decodes a JWT's claims without verifying the token.
 #[must_use]
 pub fn claims(token: &str) -> Option<Value> {
-    insecure_decode::<Value>(token).ok().map(|token| token.claims)
+    jsonwebtoken::decode_header(token).ok()?;
+    super::jwt::read_claims(token).ok().map(Value::Object)
 }
 
 /// A warning if this `exp` claim seems to be in milliseconds.

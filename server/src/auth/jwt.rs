@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation, decode, decode_header};
+use rollcall_shared::json::exact;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::jwks::RemoteKeys;
@@ -45,8 +49,12 @@ impl Verifier {
         (validation.validate_exp, validation.validate_aud) = (false, false);
         validation.required_spec_claims.clear();
         for key in candidates() {
-            match decode(token, &key.key, &validation) {
-                Ok(token) => return Ok((token.claims, key.fingerprint)),
+            match decode::<IgnoredAny>(token, &key.key, &validation) {
+                Ok(_) => {
+                    let claims =
+                        read_claims(token).map_err(|error| format!("malformed JWT: {error}"))?;
+                    return Ok((claims, key.fingerprint));
+                }
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
                 Err(error) => return Err(format!("malformed JWT: {error}").into()),
             }
@@ -64,6 +72,15 @@ impl Verifier {
                 Rejection { cause: Cause::NoKeys, detail, subject: None }
             }
         })
+    }
+}
+
+/// Decodes the claims without verifying them. The library's result would depend on the build of `serde_json`.
+pub(super) fn read_claims(token: &str) -> Result<Map<String, Value>, Box<dyn std::error::Error>> {
+    let json = URL_SAFE_NO_PAD.decode(token.rsplit('.').nth(1).unwrap_or_default())?;
+    match exact::input(str::from_utf8(&json)?)? {
+        Value::Object(claims) => Ok(claims),
+        _ => Err("the claims are not a JSON object".into()),
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn is_valid(token: &str, key: &DecodingKey, algorithm: Algorithm) -> 
 /// The claims of a token whose signature [`is_valid`], unless the library would refuse them as malformed.
 pub(super) fn claims(token: &str) -> Option<Map<String, Value>> {
     insecure_decode_claims::<Registered>(token).ok()?;
-    let claims: Map<String, Value> = insecure_decode_claims(token).ok()?;
+    let claims = super::jwt::read_claims(token).ok()?;
     let is_nested = claims.get("sub").is_some_and(|it| it.is_array() || it.is_object());
     (!is_nested).then_some(claims)
 }
@@ -110,6 +110,27 @@ mod tests {
         assert!(accepts(&compressed, &token));
         assert!(!accepts(point, &sign(&pair, r#"{"sub":"ann","sub":"bob"}"#)));
         assert!(!accepts(point, &sign(&pair, r#"{"sub":["ann"]}"#)));
+    }
+
+    #[test]
+    fn the_verdict_on_claims_does_not_depend_on_serde_json() {
+        let pair = rcgen::KeyPair::generate().unwrap();
+        let point = pair.public_key_raw();
+        let compressed = [&[2 + point[64] % 2], &point[1..33]].concat();
+        let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+
+        for (claim, expected) in [
+            (r#"{"$serde_json::private::RawValue":1}"#, true),
+            ("1.7976931348623157e308", true),
+            ("1.7976931348623158e308", false),
+            (r#""\ud800""#, false),
+            (&nested(126), true),
+            (&nested(127), false),
+        ] {
+            let token = sign(&pair, &format!(r#"{{"sub":"ann","profile":{claim}}}"#));
+            assert_eq!(claims(&token).is_some(), expected, "{claim}");
+            assert_eq!(accepts(&compressed, &token), expected, "{claim}");
+        }
     }
 
     #[test]

@@ -12,7 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;
 use serde_json::{Error, Number, Value};
 
-use super::Object;
+use super::interoperable::is_interoperable;
+use super::{Object, Reader};
 
 /// Checks that the text is one JSON value. Only the syntax counts, so [`Object::read`] can then split it.
 ///
@@ -27,7 +28,54 @@ pub fn validate(text: &str) -> Result<(), Error> {
 /// # Errors
 /// None for a value that a server has accepted.
 pub fn value(text: &str) -> Result<Value, Error> {
-    Text::root(text)?.value()
+    validate(text)?;
+    read_value(&mut Reader { text, at: 0 }, MAX_DEPTH).ok_or_else(|| unsupported(MAX_DEPTH))
+}
+
+/// Like [`value`], for text that a server has yet to accept. The limits are those of release 0.8.0.
+///
+/// # Errors
+/// The text is not JSON, or many parsers would refuse it.
+pub fn input(text: &str) -> Result<Value, Error> {
+    if !is_interoperable(text) {
+        validate(text)?;
+        return Err(unsupported(INPUT_DEPTH));
+    }
+    read_value(&mut Reader { text, at: 0 }, INPUT_DEPTH).ok_or_else(|| unsupported(INPUT_DEPTH))
+}
+
+/// Reads well-formed JSON with at most `levels` nested arrays and objects, in one pass.
+fn read_value(reader: &mut Reader<'_>, levels: usize) -> Option<Value> {
+    if reader.accept(b'[') {
+        let levels = levels.checked_sub(1)?;
+        let mut items = Vec::new();
+        while !reader.accept(b']') {
+            items.push(read_value(reader, levels)?);
+            reader.accept(b',');
+        }
+        return Some(Value::Array(items));
+    }
+
+    if reader.accept(b'{') {
+        let levels = levels.checked_sub(1)?;
+        let mut members = serde_json::Map::new();
+        while !reader.accept(b'}') {
+            let name = super::string(reader.raw_string()?)?;
+            reader.expect(b':')?;
+            members.insert(name.into_owned(), read_value(reader, levels)?);
+            reader.accept(b',');
+        }
+        return Some(Value::Object(members));
+    }
+
+    let scalar = Text { text: reader.raw_value()?, depth: 0 };
+    scalar.number().map(Value::Number).or_else(|| serde_json::from_str(scalar.text).ok())
+}
+
+fn unsupported(levels: usize) -> Error {
+    Error::custom(format_args!(
+        "has a lone surrogate or a number out of range, or is nested deeper than {levels} levels"
+    ))
 }
 
 /// Parses JSON text like `serde_json::from_str`, but rounds each float correctly.
@@ -137,17 +185,6 @@ impl<'a> Text<'a> {
             return Err(Error::custom(format_args!("nested deeper than {MAX_DEPTH} levels")));
         }
         Ok(Self { text, depth: self.depth + 1 })
-    }
-
-    fn value(self) -> Result<Value, Error> {
-        if self.text.starts_with('{') {
-            let members = self.members()?.0.into_iter();
-            members.map(|(key, text)| Ok((key.into_owned(), self.child(text)?.value()?))).collect()
-        } else if self.text.starts_with('[') {
-            self.children()?.into_iter().map(|text| self.child(text)?.value()).collect()
-        } else {
-            self.number().map_or_else(|| serde_json::from_str(self.text), |it| Ok(it.into()))
-        }
     }
 
     fn members(self) -> Result<Object<'a>, Error> {
@@ -338,4 +375,6 @@ impl<'a, V: Visitor<'a>> Visitor<'a> for Variant<V> {
 const RAW_VALUE_KEY: &str = "$serde_json::private::RawValue";
 /// Protects the stack, like the same limit of `serde_json`.
 const MAX_DEPTH: usize = 128;
+/// The deepest nesting that [`input`] accepts.
+const INPUT_DEPTH: usize = 127;
 const _: () = assert!(MAX_DEPTH > crate::limits::META_DEPTH);

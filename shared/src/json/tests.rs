@@ -65,6 +65,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 proptest! {
     #[test]
     fn reads_and_writes_as_serde_json_does(expected in any_value()) {
+        prop_assert_eq!(&exact::input(&format!("{expected:#}")).unwrap(), &expected);
         for text in [expected.to_string(), serde_json::to_string_pretty(&expected).unwrap()] {
             prop_assert_eq!(Value::read(&text), Ok(expected.clone()));
         }

@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use hyper::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
 use hyper::http::request::Parts;
+use rollcall_shared::json::exact;
 use rollcall_shared::wire::Error;
 use serde_json::Value;
 
@@ -101,7 +102,7 @@ fn fields(body: &[u8]) -> Vec<(String, String)> {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start_matches('\u{feff}').trim();
     let plain = |value| if let Value::String(text) = value { text } else { value.to_string() };
-    match serde_json::from_str(text) {
+    match exact::input(text) {
         Ok(Value::Object(members)) => {
             let given = members.into_iter().filter(|(_, value)| !value.is_null());
             given.map(|(name, value)| (name, plain(value))).collect()
@@ -116,3 +117,22 @@ fn fields(body: &[u8]) -> Vec<(String, String)> {
 /// Fields that describe a request without changing it.
 const ANNOTATIONS: [&str; 6] = ["reason", "comment", "note", "request_id", "requestId", "_method"];
 const IGNORED_BYTES: usize = 64 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verdict_on_a_body_does_not_depend_on_serde_json() {
+        let (head, ()) = Request::new(()).into_parts();
+        for (body, expected) in [
+            (r#"{"note":{"$serde_json::private::RawValue":1}}"#, true),
+            (r#"{"$serde_json::private::RawValue":"{}"}"#, false),
+            (r#"{"note":1.7976931348623157e308}"#, true),
+            (r#"{"note":1.7976931348623158e308}"#, false),
+            (r#"{"note":"\ud800"}"#, false),
+        ] {
+            assert_eq!(Scope::CLEAR.check(&head, body.as_bytes()).is_ok(), expected, "{body}");
+        }
+    }
+}
