@@ -32,7 +32,8 @@ pub struct Issuer {
 impl Issuer {
     /// Creates an issuer with a new ES256 key and the key id `id`.
     pub fn new(id: &str) -> Self {
-        let key = rcgen::KeyPair::generate().expect("a key can be generated");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .expect("a key can be generated");
         let key = EncodingKey::from_ec_der(&key.serialize_der());
         Self { key, algorithm: Algorithm::ES256, id: id.to_owned() }
     }

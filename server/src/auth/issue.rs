@@ -97,7 +97,8 @@ impl SigningKey {
     pub fn open(file: &Path) -> io::Result<(Self, bool)> {
         let is_created = !file.exists() && rollcall_io::environment::variable(file).is_none();
         if is_created {
-            let key = rcgen::KeyPair::generate().map_err(io::Error::other)?;
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(io::Error::other)?;
             write_new(file, 0o600, &key.serialize_pem())?;
         }
         let invalid_key =

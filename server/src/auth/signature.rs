@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn only_the_signing_key_verifies_an_unchanged_token() {
-        let [pair, other] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+        let [pair, other] =
+            [(); 2].map(|()| rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let token = sign(&pair, r#"{"sub":"ann"}"#);
         let forged = token.replace(&URL_SAFE_NO_PAD.encode(r#"{"sub":"ann"}"#), "e30");
         for (pair, token, expected) in
@@ -103,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_library_still_decides_about_compressed_keys_and_repeated_claims() {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let (point, token) = (pair.public_key_raw(), sign(&pair, r#"{"sub":"ann"}"#));
         let compressed = [&[2 + point[64] % 2], &point[1..33]].concat();
         assert!(!is_valid(&token, &DecodingKey::from_ec_der(&compressed), Algorithm::ES256));
@@ -114,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_verdict_on_claims_does_not_depend_on_serde_json() {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let point = pair.public_key_raw();
         let compressed = [&[2 + point[64] % 2], &point[1..33]].concat();
         let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
@@ -135,7 +136,7 @@ mod tests {
 
     #[test]
     fn unsupported_header_extensions_are_refused() {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         for (extension, expected) in [
             (r#""crit":["bound"],"bound":1"#, false),
             (r#""crit":[]"#, false),

@@ -16,7 +16,7 @@ pub(crate) struct Issuer(EcdsaKeyPair);
 impl Issuer {
     /// Creates a key, and writes its public half to `file`.
     pub(crate) fn new(file: &Path) -> Result<Self> {
-        let pair = rcgen::KeyPair::generate()?;
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         fs::write(file, pair.public_key_pem())?;
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let key = EcdsaKeyPair::from_pkcs8(algorithm, &pair.serialize_der(), &SystemRandom::new());
