@@ -220,8 +220,10 @@ export class AwarenessChannel {
   #retry() {
     clearTimeout(this.#retryTimer);
     if (this.#session.client?.state === "closed") return;
-    this.#retryTimer = setTimeout(() => this.#announce(), this.#retryMs);
-    this.#retryMs = Math.min(this.#retryMs * 1.5, HEARTBEAT_MS);
+    this.#retryTimer = setTimeout(() => {
+      this.#retryMs = Math.min(this.#retryMs * 1.5, HEARTBEAT_MS);
+      this.#announce();
+    }, this.#retryMs);
   }
 
   async #writeEntry() {
@@ -311,6 +313,10 @@ export class AwarenessChannel {
   #acceptStored(report) {
     const known = this.#peers.get(report.client);
     if (!known || Number(report.clock) > Number(known.clock)) this.#accept(report);
+
+    // An unordered removal can overtake an editor's entry, so this state ends with the entry until it is renewed.
+    const peer = this.#peers.get(report.client);
+    if (peer && !known && !peer.viewer) peer.isPresent = false;
   }
 
   /**

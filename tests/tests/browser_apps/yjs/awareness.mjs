@@ -183,6 +183,21 @@ test("a provider that is destroyed during an outage removes its cursor afterward
   assert.equal(ann.room.members.length, 2);
 });
 
+test("an entry that an unordered removal has overtaken leaves no cursor", async (t) => {
+  const [ann, bob] = [await member(t, "overtaken", "ann"), await member(t, "overtaken", "bob")];
+  await until(() => isStored(bob) && users(ann) === "ann,bob");
+  const key = `yjs/awareness-${bob.doc.clientID}/0/1`;
+  const entry = bob.room.state.get(key);
+  bob.provider.destroy();
+  await until(() => users(ann) === "ann" && !ann.room.state.has(key));
+
+  await bob.room.state.set(key, entry, { ephemeral: true });
+  await until(() => ann.room.state.has(key));
+  await bob.room.state.delete(key);
+  await until(() => !ann.room.state.has(key));
+  assert.equal(users(ann), "ann");
+});
+
 test("a page replaces the cursor of the page before it, which had the same membership", async (t) => {
   const [ann, bob] = [
     await member(t, "reload", "ann"),

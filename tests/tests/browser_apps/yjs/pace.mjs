@@ -201,3 +201,16 @@ test("a removal that waits for its pause does not follow the state of a new conn
   await advance(3000);
   assert.ok(!ann.accepted.includes(null));
 });
+
+test("messages that are dropped together delay the last position only once", async () => {
+  const client = connect();
+  const ann = open(client);
+  await advance(100);
+  client.admit = () => false;
+  await move([ann], 4 / 60);
+
+  const last = now;
+  client.admit = () => true;
+  await advance(300);
+  assert.equal(ann.accepted.at(-1).pointer, last);
+});
