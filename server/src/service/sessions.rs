@@ -283,7 +283,7 @@ impl Sessions<'_> {
 }
 
 /// The connection's client id and principal. Without a token's subject, the client becomes its own principal.
-fn identity(link: &Link) -> Option<(ClientId, Principal)> {
+pub(super) fn identity(link: &Link) -> Option<(ClientId, Principal)> {
     let mut state = link.state();
     let client = state.client.clone()?;
     let own = || Principal::Client(client.clone());

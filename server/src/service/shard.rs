@@ -44,6 +44,8 @@ pub(crate) struct Shard {
     access: RefCell<watch::Receiver<Arc<Access>>>,
     /// Whether the Pusher name prefix was reserved in the last state that this shard received.
     is_isolated: Cell<bool>,
+    /// Session numbers below this one may be from before a restore. The first `Hello` that names a session looks it up.
+    former_sessions_below: Cell<u64>,
     /// Set on the shard that shares the node's thread: limits the helper threads that verify its clients' tokens.
     verifiers: Option<Semaphore>,
     /// A reference to this shard for the tasks that it spawns.
@@ -63,6 +65,7 @@ impl Shard {
             reads: Reads::new(Arc::clone(&service), number as u64),
             access: RefCell::new(service.context.access_changes()),
             is_isolated: Cell::new(false),
+            former_sessions_below: Cell::new(u64::MAX),
             admission: Admission::new(Arc::clone(&service)),
             published: Cell::new((RandomState::new().hash_one(number), 0)),
             stopped: watch::Sender::new(false),

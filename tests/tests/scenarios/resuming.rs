@@ -4,6 +4,7 @@
 use rollcall_tests::{
     command::run,
     server::{Server, new_directory},
+    wire::Client,
 };
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ scenarios!(
     evicted_changes_are_reported_as_a_gap,
     cursor_of_another_cluster_is_reported_as_a_gap,
     invalid_cursor_is_refused,
-    restore_does_not_repeat_messages,
+    restore_repeats_no_message_and_undoes_no_leave,
 );
 
 async fn new_process_resumes_after_its_cursor(language: Language) {
@@ -98,12 +99,13 @@ async fn invalid_cursor_is_refused(language: Language) {
     }
 }
 
-async fn restore_does_not_repeat_messages(language: Language) {
+async fn restore_repeats_no_message_and_undoes_no_leave(language: Language) {
     let mut server = Server::on_disk(&[]);
     let mut bob = bob(&server).await;
     send_as_bob(&mut bob, "before the join").await;
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("room", json!({})).await;
+    client.join("left", json!({ "room": "lobby" })).await;
     send_as_bob(&mut bob, "before the backup").await;
     client.expect("room", json!({ "data": "before the backup" })).await;
 
@@ -112,6 +114,7 @@ async fn restore_does_not_repeat_messages(language: Language) {
         [directory.path().join("backup"), server.data_dir()].map(|it| it.display().to_string());
     let backup = run(&["backup", &file, "--server", &server.url()]).await;
     assert_eq!(backup.code, Some(0), "{backup:?}");
+    client.call("leave", json!({ "handle": "left" })).await;
     server.kill9();
     std::fs::remove_dir_all(&data).expect("the data directory exists");
     let restore = run(&["restore", &file, "--data-dir", &data]).await;
@@ -120,7 +123,13 @@ async fn restore_does_not_repeat_messages(language: Language) {
 
     client.client_event("resync").await;
     client.send("room", "after the restore").await;
-    client.expect("room", json!({ "data": "after the restore", "history": false })).await;
+    // The new registration can cause a presence event first.
+    let message = client.event("room", "message").await;
+    assert_fields(&message, &json!({ "data": "after the restore", "history": false }));
+
+    let mut reader = Client::new(&server).await;
+    assert!(reader.is_online("hall/ann").await);
+    assert!(!reader.is_online("lobby/ann").await);
 }
 
 /// Subscribes to the room in a new process, from the `cursor` of an earlier event or subscription.

@@ -30,8 +30,18 @@ impl Directory {
         else {
             return Vec::new();
         };
-        let principal = Principal::Subject(subject.clone());
-        let session = self.unverified(client, revoked_at).filter(|it| *it.principal() == principal);
+        self.restrictions_at(revoked_at, client, &Principal::Subject(subject.clone()), allows)
+    }
+
+    /// The writes that check a session once for the position `revoked_at`, if the session is older.
+    pub(super) fn restrictions_at(
+        &self,
+        revoked_at: Generation,
+        client: &ClientId,
+        principal: &Principal,
+        allows: impl Fn(&Username) -> bool,
+    ) -> Vec<Call> {
+        let session = self.unverified(client, revoked_at).filter(|it| it.principal() == principal);
         let Some(session) = session else { return Vec::new() };
         let held = session.registrations.clone().into_all().into_iter();
         let mut refused = held.map(|(name, _)| name).filter(|name| !allows(name)).peekable();

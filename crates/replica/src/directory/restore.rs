@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use rollcall_shared::id::{ClientId, Revision};
+use rollcall_shared::id::{ClientId, RequestId, Revision, SessionNumber};
 
 use super::call_results::CallResults;
 use super::snapshot::{Cursor, Piece};
 use super::{Bounds, Directory, LOAD_BYTES};
+use crate::command::{Call, Principal};
 use crate::consensus::ids::Index;
 
 impl Directory {
@@ -24,6 +25,33 @@ impl Directory {
             next.clone_from(&piece.next);
             Some(piece)
         })
+    }
+
+    /// A session number below this one may be from the cluster that this one was restored from. Until the initial
+    /// state is complete, any may.
+    #[must_use]
+    pub const fn former_sessions_below(&self) -> SessionNumber {
+        if self.first.0 == 0 || self.loading.is_some() {
+            return SessionNumber(u64::MAX);
+        }
+        SessionNumber(if self.is_restored() { self.first.0 } else { 0 })
+    }
+
+    /// The writes that end the registrations of a restored session, once (R33). Its client may have left them after the
+    /// backup, and registers the others again when its `hello` is answered.
+    #[must_use]
+    pub fn restored_leaves(
+        &self,
+        client: &ClientId,
+        principal: &Principal,
+        hello: RequestId,
+    ) -> Vec<Call> {
+        // The tab's next page, or a connection to an older server, may have registered since this `Hello` was sent.
+        let is_overtaken = self.next_id(client).is_some_and(|next| hello < next);
+        if is_overtaken || !self.database.supports_app_api() {
+            return Vec::new();
+        }
+        self.restrictions_at(self.generation_at(Index(1)), client, principal, |_| false)
     }
 
     /// Adds a chunk of the state being restored, and returns whether the restore is complete. Inconsistent chunks

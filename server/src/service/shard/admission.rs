@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rollcall_replica::{ClientOutput, Database, Refused};
 use rollcall_shared::close::CloseCode;
-use rollcall_shared::id::Username;
+use rollcall_shared::id::{RequestId, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Hello};
 use tokio::task::{spawn_blocking, spawn_local};
 
@@ -21,6 +21,7 @@ use crate::service::link::{Closing, Link, Ticket};
 use crate::service::login::{check_revocation, is_block};
 use crate::service::output::Notice;
 use crate::service::reserved::is_reserved_in;
+use crate::service::sessions::identity;
 use crate::telemetry::requests::{Arrival, Transport};
 
 /// The number of tokens that helper threads verify at a time for the shard on the node's thread.
@@ -34,6 +35,27 @@ fn needs_keys(login: &Login) -> bool {
 
 impl Shard {
     pub(super) fn hello(&self, link: &Rc<Link>, ticket: Ticket, hello: Hello) {
+        if self.former_sessions_below.get() < u64::MAX || !self.may_follow_restore(link, &hello) {
+            return self.admit_hello(link, ticket, hello);
+        }
+
+        // Ask the local state first, so that an ordinary failover needs no read point.
+        link.state().is_logging_in = true;
+        let shard = self.shared();
+        let link = Rc::clone(link);
+        spawn_local(async move {
+            if let Ok(directory) = shard.service.backend.calls().directory().await {
+                shard.former_sessions_below.set(directory.former_sessions_below().0);
+            }
+            link.state().is_logging_in = false;
+            link.state().wake();
+            if shard.can_submit(&link) {
+                shard.admit_hello(&link, ticket, hello);
+            }
+        });
+    }
+
+    fn admit_hello(&self, link: &Rc<Link>, ticket: Ticket, hello: Hello) {
         let is_known = link.state().grant.as_ref().is_some_and(|grant| !grant.is_anonymous());
         let from = link.transport().unwrap_or(Transport::WebSocket).at(link.peer.ip());
         let token = hello.token.as_deref();
@@ -43,8 +65,9 @@ impl Shard {
         let login = (!needs_helper).then(|| self.service.try_log_in(from, token, is_known));
         let is_unconfirmed =
             |login: &Login| matches!(login, Ok(Some(grant)) if self.needs_confirmation(grant));
+        let follows_restore = self.may_follow_restore(link, &hello);
         let login = match login {
-            Some(login) if !needs_keys(&login) && !is_unconfirmed(&login) => {
+            Some(login) if !needs_keys(&login) && !is_unconfirmed(&login) && !follows_restore => {
                 let result = self.sessions().accept(link, login);
                 link.state().is_unconfirmed &= result.is_err();
                 return self.sessions().open(link, ticket, &hello, result);
@@ -68,6 +91,13 @@ impl Shard {
             let mut result = shard.sessions().accept(&link, login);
             if result.is_ok() {
                 link.state().is_unconfirmed = true;
+            }
+            if result.is_ok() && follows_restore {
+                // The client must retry whatever the cause, and the writes are safe to repeat.
+                let ended = shard.end_restored(&link, ticket.id, &hello).await;
+                result = ended.map_err(|_| error_texts::not_applied(Refused::NoQuorum));
+            }
+            if result.is_ok() {
                 result = shard.confirm(&link).await;
             }
             // Check for a revocation again, because `expel_revoked` skips connections that are logging in.
@@ -83,6 +113,40 @@ impl Shard {
                 shard.sessions().open(&link, ticket, &hello, current.and(result));
             }
         });
+    }
+
+    /// Whether the client may last have been connected before a restore. A closing page does not count, because it
+    /// registers nothing again.
+    fn may_follow_restore(&self, link: &Link, hello: &Hello) -> bool {
+        let former = 1..self.former_sessions_below.get();
+        !link.state().borrows_session
+            && hello.session.is_some_and(|session| former.contains(&session.0))
+    }
+
+    /// Ends the registrations that the client's session has from a backup (R33). This precedes the check after a
+    /// revocation, which would mark the session as checked.
+    async fn end_restored(&self, link: &Link, id: RequestId, hello: &Hello) -> Result<(), Refused> {
+        if link.state().grant.as_ref().is_some_and(Grant::is_anonymous) {
+            return Ok(());
+        }
+        let Some((client, principal)) = identity(link) else { return Ok(()) };
+        if !self.is_readable().await {
+            return Err(Refused::NoQuorum);
+        }
+
+        let calls = self.service.backend.calls();
+        let directory = calls.directory().await?;
+        self.former_sessions_below.set(directory.former_sessions_below().0);
+        if !self.may_follow_restore(link, hello) || !self.can_submit(link) {
+            return Ok(());
+        }
+
+        let leaves = directory.restored_leaves(&client, &principal, id);
+        drop(directory);
+        for call in leaves {
+            calls.call(call).await?;
+        }
+        Ok(())
     }
 
     /// Verifies a token away from the node's thread, so that a reconnect storm does not delay replication.

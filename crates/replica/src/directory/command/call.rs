@@ -51,7 +51,7 @@ pub enum Call {
         until_ms: u64,
     },
     /// After a token revocation, removes the registrations that a session's new token does not permit; see
-    /// [`crate::Directory::restrictions`].
+    /// [`crate::Directory::restrictions`]. A restore counts as a revocation that permits none.
     Restrict {
         /// The session's client.
         client: ClientId,

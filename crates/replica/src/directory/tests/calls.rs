@@ -1,6 +1,6 @@
 //! Tests of writes outside a session: retries, idempotency keys, revocations and the log format they require.
 
-use rollcall_shared::id::{Revision, Subject, Username};
+use rollcall_shared::id::{RequestId, Revision, Subject, Username};
 use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{Presence, Reason};
 
@@ -126,6 +126,34 @@ fn uncovered_registrations_end_once_after_each_revocation() {
     assert_eq!((calls(&app, "ann").len(), app.database().registrations()), (0, 3));
     app.call(revoke("ann", 2, 900));
     assert_eq!(calls(&app, "ann").len(), 1);
+}
+
+#[test]
+fn restored_registrations_end_once_and_only_for_their_owner() {
+    let calls = |app: &App, client: &str, owner: &str, hello| {
+        let (_, principal) = app.directory.live_session(&owner.parse().unwrap()).unwrap();
+        app.directory.restored_leaves(&client.parse().unwrap(), principal, RequestId(hello))
+    };
+    let mut app = App::new();
+    app.join("ann", "left/ann");
+    app.join("bob", "left/bob");
+    assert_eq!(calls(&app, "ann", "ann", 999), []);
+
+    app.restore();
+    app.join("eve", "new/eve");
+    assert_eq!(calls(&app, "eve", "eve", 999), []);
+    assert_eq!(calls(&app, "ann", "bob", 999), []);
+    assert_eq!(calls(&app, "ann", "ann", 1), [], "a later request was applied");
+
+    let before = app.database().registrations();
+    let due = calls(&app, "ann", "ann", 999).remove(0);
+    app.call(due.clone());
+    assert_eq!(app.database().registrations(), before - 1);
+
+    app.join("ann", "left/ann");
+    app.call(due);
+    assert_eq!(app.database().registrations(), before, "another connection's write was late");
+    assert_eq!(calls(&app, "ann", "ann", 999), []);
 }
 
 fn join_at(now_ms: u64, issued_at_s: Option<u64>) -> Write {
