@@ -63,11 +63,11 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// The most memory that jemalloc takes for an allocation: it has four sizes per doubling, and adds a page to large
-/// ones. The requested size can be a fifth lower, which is all the reserve of a full server.
+/// The most memory that jemalloc takes for an allocation: it has four sizes per doubling, at most a page apart, and
+/// adds a page to large ones. The requested size can be a fifth lower, which is all the reserve of a full server.
 #[inline]
 fn footprint(size: usize) -> isize {
-    let step = 1_usize << ((size | 64).ilog2() - 2);
+    let step = (1_usize << ((size | 64).ilog2() - 2)).min(PAGE_BYTES);
     let padding = if size > 14 << 10 { 4096 } else { 0 };
     (((size + step - 1) & !(step - 1)) + padding).cast_signed()
 }
@@ -118,6 +118,8 @@ thread_local! {
     static BATCH: Batch = const { Batch(Cell::new(0)) };
 }
 const BATCH_BYTES: usize = 64 << 10;
+/// jemalloc's page size, as `.cargo/config.toml` sets it.
+const PAGE_BYTES: usize = if cfg!(target_arch = "aarch64") { 64 << 10 } else { 4 << 10 };
 
 #[cfg(test)]
 mod tests {
@@ -129,6 +131,7 @@ mod tests {
     fn a_footprint_is_a_size_class() {
         let sizes = [1, 16, 17, 129, 10_240, 10_241, 14_336, 16_000];
         assert_eq!(sizes.map(footprint), [16, 16, 32, 160, 10_240, 12_288, 14_336, 20_480]);
+        assert_eq!(footprint((1 << 20) + 1).cast_unsigned(), (1 << 20) + PAGE_BYTES + 4096);
     }
 
     /// Other tests allocate at the same time, so the sizes are far above theirs. No page is touched.
