@@ -69,7 +69,8 @@ impl Archive {
     ) -> Self {
         let storage = Arc::new(Storage::new(Arc::clone(context), Arc::clone(backend)));
         let fetcher = Arc::new(Fetcher::new(Arc::clone(&storage), quotas));
-        let loads = Arc::new(Loads::new(Arc::clone(&fetcher), Arc::clone(backend)));
+        let memory = Arc::clone(&context.memory);
+        let loads = Arc::new(Loads::new(Arc::clone(&fetcher), Arc::clone(backend), memory));
         Self {
             storage,
             fetcher,

@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rollcall_replica::consensus::headroom::Headroom;
+
 use crate::platform::anonymous_bytes;
 pub(crate) use limit::{Limit, Limits};
 pub(crate) use pressure::{Level, Usage};
@@ -51,9 +53,13 @@ impl Memory {
 
     /// Keeps sampling until this is dropped. It needs a thread, because loading the state blocks the caller's.
     pub(crate) fn watch(self: &Arc<Self>) {
-        if self.usage().is_none() {
-            return;
+        let Some(Usage { limit, .. }) = self.usage() else { return };
+        if limit.bytes() < SMALLEST_LIMIT_MIB << 20 {
+            tracing::warn!(
+                "{limit} may not hold a full server's buffers; allow at least {SMALLEST_LIMIT_MIB} MiB"
+            );
         }
+
         let memory = Arc::downgrade(self);
         if let Err(error) = thread::Builder::new().name("memory".into()).spawn(move || run(&memory))
         {
@@ -84,6 +90,15 @@ impl Memory {
     /// The journal size at which a snapshot must start, so that a restart fits into memory.
     pub(crate) fn journal_bytes(&self) -> Option<u64> {
         self.pressure().journal_bytes()
+    }
+
+    pub(crate) fn headroom(&self) -> Headroom {
+        self.pressure().headroom()
+    }
+
+    /// Whether work that continues on a full server may take this many more bytes.
+    pub(crate) fn has_reserve(&self, bytes: usize) -> bool {
+        self.pressure().has_reserve(bytes as u64)
     }
 
     /// Takes a sample, and returns the time until the next.
@@ -155,5 +170,7 @@ fn log(Usage { used, limit, level }: Usage) {
 }
 
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
+/// The queues of writes and of replication have fixed sizes, which must fit into a full server's reserve.
+const SMALLEST_LIMIT_MIB: u64 = 256;
 /// How often the limit is read again.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);

@@ -21,6 +21,7 @@ pub mod entries;
 pub mod entry;
 mod follower;
 mod hand_over;
+pub mod headroom;
 pub mod ids;
 mod io;
 pub mod journal;
@@ -59,6 +60,7 @@ use config::{Config, Members};
 use election::{Contact, Election, Proposer};
 use entry::Op;
 use follower::Follower;
+use headroom::Headroom;
 use ids::{Epoch, Index, Lsn, PeerLink, ProcessId};
 pub use io::{Input, Output, Rejected, StopReason};
 use journal::{Journal, Record, Stored};
@@ -102,6 +104,7 @@ pub struct Consensus {
     promised_to: Option<ProcessId>,
     promise_due: Option<PromiseDue>,
     transfers: Transfers,
+    headroom: Headroom,
     /// The highest epoch whose leader this server has heard from as a non-voter. A non-voter casts no votes, but
     /// still rejects older leaders.
     followed: Epoch,
@@ -207,6 +210,7 @@ impl Consensus {
             promised_to: None,
             promise_due: None,
             transfers: Transfers::default(),
+            headroom: Headroom::default(),
             followed: Epoch(0),
             leases: Leases::new(now, config.timings.hold),
             peers: BTreeMap::new(),
@@ -453,7 +457,7 @@ impl Consensus {
                 self.marks.appended.clear();
                 self.marks.appended.push_back((lsn, self.stored.log.last()));
             }
-            Record::Voter | Record::Compact { .. } | Record::Erase => {}
+            Record::Voter | Record::Compact { .. } | Record::Erase | Record::Release => {}
         }
         if matches!(record, Record::Adopt(_) | Record::Compact { .. }) {
             self.transfers.offers.drop_unusable(&self.stored.log);
@@ -467,7 +471,12 @@ impl Consensus {
         if self.stored.log.cluster().is_some() && !cluster {
             self.marks.cluster = lsn;
         }
+
+        let extends_log = matches!(record, Record::Append { .. } | Record::Adopt(_));
         self.outputs.push_back(Output::Store(record));
+        if extends_log && self.stored.log.is_released() {
+            self.stop(StopReason::Released);
+        }
         lsn
     }
 

@@ -472,7 +472,11 @@ impl Replica {
                 // Apply only after all consensus outputs are handled, because a snapshot may have replaced the
                 // entries.
                 self.apply_some();
-            } else if !self.settle() && !self.answer_pending_attaches() && !self.erase() {
+            } else if !self.settle()
+                && !self.answer_pending_attaches()
+                && !self.erase()
+                && !self.release()
+            {
                 self.end_round();
                 return None;
             }
@@ -488,10 +492,10 @@ impl Replica {
         }
     }
 
-    /// Whether some committed entries are not yet applied.
+    /// Whether some committed entries wait to be applied.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.applied < self.committed
+        self.applied < self.committed && !self.consensus.stored().log.is_released()
     }
 
     /// Whether the last input added more to the log than the rounds since have applied, or the server is stopping.

@@ -12,6 +12,7 @@ use rollcall_shared::time::Instant;
 use crate::Format;
 use crate::command::{Command, Generation, Principal, Write};
 use crate::consensus::config::{Config as ConsensusConfig, Genesis, Members};
+use crate::consensus::headroom::Headroom;
 use crate::consensus::ids::{Boot, ClusterId, Index, Lsn, PeerLink, ProcessId, ReadId};
 use crate::consensus::journal::{Record, Stored};
 use crate::consensus::message::{Frame, Message};
@@ -47,6 +48,8 @@ pub(crate) struct World {
     pub(crate) apply_at_once: u64,
     /// Servers whose new connections use the first format, as if they ran the first release.
     pub(crate) old: BTreeSet<u32>,
+    /// The free memory of test servers started from now on.
+    pub(crate) headroom: Headroom,
 }
 
 pub(crate) struct Server {
@@ -118,6 +121,7 @@ impl World {
             compaction: Compaction::default(),
             apply_at_once: Config::APPLY_AT_ONCE,
             old: BTreeSet::new(),
+            headroom: Headroom::default(),
         }
     }
 
@@ -198,8 +202,10 @@ impl World {
         let config =
             Config { consensus, timeout, snapshot_every, compaction, apply_at_once, messages };
         let (now, disk) = (self.now, self.server(id).disk.clone());
+        let mut replica = Replica::new(now, config, disk);
+        replica.set_headroom(self.headroom);
         let server = self.server(id);
-        server.replica = Some(Replica::new(now, config, disk));
+        server.replica = Some(replica);
         (server.lsn, server.stopped) = (0, None);
         self.settle();
     }

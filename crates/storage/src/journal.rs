@@ -106,6 +106,10 @@ struct Snapshots {
     newest: Option<(Lsn, Arc<Snapshot>)>,
     /// The number of the snapshot file that is being written.
     writing: Option<u64>,
+    /// The [`data_bytes`] of the snapshot that recovery will start from.
+    base_data: u64,
+    /// The [`data_bytes`] of the last snapshot that began to be written.
+    next_data: u64,
     /// The lowest log index that a snapshot must include for deleted messages to be erased from disk.
     required: Index,
     /// The numbers of the snapshot files on disk.
@@ -142,12 +146,17 @@ impl<F: Folder> Journal<F> {
             Record::Adopt(Adopt { base: Base::Snapshot(snapshot), .. }) => {
                 staged = Some(self.stage(snapshot, progress)?);
                 self.snapshots.buffered = staged;
+                self.snapshots.base_data = self.snapshots.next_data;
                 self.snapshots.newest = None;
             }
             Record::Compact { snapshot, .. } => {
                 self.snapshots.newest = Some((self.appended, Arc::clone(snapshot)));
             }
             Record::Erase => self.must_erase = true,
+            Record::Release => {
+                self.stored.log.release();
+                self.snapshots.newest = None;
+            }
             _ => {}
         }
         if let Some(line) = Line::new(record, staged) {
@@ -219,7 +228,7 @@ impl<F: Folder> Journal<F> {
             self.snapshots.base = Some(snapshot);
             self.mark_obsolete(snapshot);
         }
-        if self.must_erase && self.durable == self.appended && self.group.is_empty() {
+        if self.must_erase() && self.durable == self.appended && self.group.is_empty() {
             self.erase()?;
         }
         Ok(self.durable)
@@ -316,7 +325,7 @@ impl<F: Folder> Journal<F> {
     /// Whether a pending erasure of old entries from disk has yet to create its new journal segment. [`Journal::sync`]
     /// retries the creation.
     pub const fn must_erase(&self) -> bool {
-        self.must_erase
+        self.must_erase && !self.stored.log.is_released()
     }
 
     /// Whether an erasure of old entries from disk is still waiting for its snapshot to be written.
@@ -332,7 +341,18 @@ impl<F: Folder> Journal<F> {
     /// Makes a snapshot due after at most `bytes` of records, however large the last one is. Recovery holds both the
     /// snapshot and the records in memory.
     pub fn limit_threshold(&mut self, bytes: Option<u64>) {
-        self.max_threshold = bytes.unwrap_or(u64::MAX).max(1);
+        let bytes = bytes.unwrap_or(u64::MAX);
+        let least = bytes.min(2 * self.settings.segment_bytes).max(1);
+
+        // Recovery also loads the data that was deleted since, and a journal can reach twice its threshold.
+        let deleted =
+            self.snapshots.base_data.saturating_sub(data_bytes(self.stored.log.snapshot()));
+        self.max_threshold = bytes.saturating_sub(deleted / 2).max(least);
+    }
+
+    /// Whether [`Journal::limit_threshold`] has lowered the threshold.
+    pub fn is_threshold_limited(&self) -> bool {
+        self.max_threshold < self.settings.threshold(self.snapshot_bytes())
     }
 
     /// Whether the journal has reached twice the snapshot threshold. The remaining disk space is then left for the
@@ -374,6 +394,7 @@ impl<F: Folder> Journal<F> {
         }
         Line::Base(snapshot).push(self.format, &mut self.group);
         self.snapshots.buffered = Some(snapshot);
+        self.snapshots.base_data = self.snapshots.next_data;
     }
 
     /// Records that writing the snapshot failed for lack of disk space. The next one that is due will be attempted.
@@ -383,6 +404,9 @@ impl<F: Folder> Journal<F> {
 
     /// Offers the newest snapshot to [`Journal::poll_snapshot`] again, after an attempt to write it was abandoned.
     pub fn retry_snapshot(&mut self) {
+        if self.stored.log.is_released() {
+            return;
+        }
         let newest = self.stored.log.snapshot();
         self.snapshots.newest = newest.map(|snapshot| (self.appended, Arc::clone(snapshot)));
     }
@@ -412,6 +436,7 @@ impl<F: Folder> Journal<F> {
     fn job(&mut self, snapshot: Arc<Snapshot>) -> SnapshotJob {
         let number = self.snapshots.next;
         self.snapshots.next += 1;
+        self.snapshots.next_data = data_bytes(Some(&snapshot));
         let (node, boot) = (self.stored.node, self.stored.boot);
         SnapshotJob { number, salt: self.salts.next(), node, boot, snapshot }
     }
@@ -454,6 +479,11 @@ impl Snapshots {
     fn last(&self) -> Option<SnapshotRef> {
         self.buffered.or(self.written).or(self.base)
     }
+}
+
+/// The memory that the rooms' data of a snapshot takes.
+fn data_bytes(snapshot: Option<&Arc<Snapshot>>) -> u64 {
+    snapshot.map_or(0, |snapshot| snapshot.directory.database().stored_bytes() as u64)
 }
 
 #[cfg(test)]

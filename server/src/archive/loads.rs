@@ -3,6 +3,7 @@
 //! A load outlives the write that started it, and later writes join it. If this server stops, the archiver finishes it.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use super::fetcher::Fetcher;
 use super::ledger::{Party, RETRY_WITHIN};
 use crate::backend::Backend;
 use crate::limits::writes::Payer;
+use crate::memory::Memory;
 
 pub(crate) struct Loads {
     fetcher: Arc<Fetcher>,
@@ -24,6 +26,9 @@ pub(crate) struct Loads {
     running: Mutex<HashMap<ObjectId, watch::Receiver<Outcome>>>,
     /// The bytes of parts that may still be submitted.
     window: Semaphore,
+    memory: Arc<Memory>,
+    /// The size of the data of the running loads.
+    loading_bytes: AtomicUsize,
 }
 
 /// A load that has started.
@@ -32,8 +37,24 @@ pub(crate) struct Load(watch::Receiver<Outcome>);
 type Outcome = Option<Result<(), Failure>>;
 
 impl Loads {
-    pub(super) fn new(fetcher: Arc<Fetcher>, backend: Arc<dyn Backend>) -> Self {
-        Self { fetcher, backend, running: Mutex::default(), window: Semaphore::new(WINDOW_BYTES) }
+    pub(super) fn new(
+        fetcher: Arc<Fetcher>,
+        backend: Arc<dyn Backend>,
+        memory: Arc<Memory>,
+    ) -> Self {
+        Self {
+            fetcher,
+            backend,
+            running: Mutex::default(),
+            window: Semaphore::new(WINDOW_BYTES),
+            memory,
+            loading_bytes: AtomicUsize::new(0),
+        }
+    }
+
+    /// Whether the memory limit allows loads of this size. Each holds its object beside the loaded data.
+    pub(crate) fn fits(&self, bytes: usize) -> bool {
+        self.memory.has_reserve(2 * bytes)
     }
 
     /// Whether [`Loads::start`] would join a load.
@@ -60,7 +81,15 @@ impl Loads {
         running.insert(id, outcome.clone());
         let (loads, party) = (Arc::clone(self), party.clone());
         tokio::spawn(async move {
-            let result = loads.run(&party, archived).await;
+            let bytes = archived.bytes();
+            let others = loads.loading_bytes.fetch_add(bytes, Ordering::Relaxed);
+            let result = if loads.fits(others + bytes) {
+                loads.run(&party, archived).await
+            } else {
+                Err(Failure::Busy)
+            };
+            loads.loading_bytes.fetch_sub(bytes, Ordering::Relaxed);
+
             // Slow storage reports damage after the write has stopped waiting, so keep the error for its retry.
             let is_kept =
                 matches!(result, Err(Failure::Damaged(_))) && report.receiver_count() == 1;

@@ -168,14 +168,18 @@ impl Calls {
         subject: &Subject,
         allows: impl Fn(&Username) -> bool,
     ) -> Result<(), Refused> {
-        let (reply, directory) = oneshot::channel();
-        self.requests.send(Request::Directory(reply)).await.map_err(|_| Refused::NoQuorum)?;
-        let calls =
-            directory.await.map_err(|_| Refused::NoQuorum)?.restrictions(client, subject, allows);
+        let calls = self.directory().await?.restrictions(client, subject, allows);
         for call in calls {
             self.call(call).await?;
         }
         Ok(())
+    }
+
+    /// The applied state, with the sessions and keys that the published state lacks.
+    pub(crate) async fn directory(&self) -> Result<Directory, Refused> {
+        let (reply, directory) = oneshot::channel();
+        self.requests.send(Request::Directory(reply)).await.map_err(|_| Refused::NoQuorum)?;
+        directory.await.map_err(|_| Refused::NoQuorum)
     }
 
     /// Watches the webhook backlogs and this server's role as their sender.

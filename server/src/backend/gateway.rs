@@ -45,6 +45,7 @@ use crate::backend::{
 use crate::config::Config;
 use crate::context::{Context, VERSION};
 use crate::error::{LogError, StartError};
+use crate::memory::Memory;
 use crate::net::PeerEndpoint;
 use crate::net::cluster_secret::ClusterSecret;
 use crate::net::remote::Remote;
@@ -175,7 +176,9 @@ impl JoinedLog {
             () = log.halted() => return Ok(None),
         };
         let missing = at.saturating_sub(initial.state.position.0);
-        if initial.source == CatchUp::Log
+        if !Memory::new(config.tuning.memory_guard).headroom().fits_copy {
+            initial.release_if_outdated(&log, &base).await;
+        } else if initial.source == CatchUp::Log
             && missing > MAX_REPLAYED_ENTRIES
             && log.gateways().await.is_ok_and(|it| it.len() > 1)
         {

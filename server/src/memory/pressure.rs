@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use rollcall_replica::consensus::headroom::Headroom;
+
 use super::limit::Limit;
 
 /// One measurement, in bytes.
@@ -113,6 +115,16 @@ impl Pressure {
         Some((free / 2).max(2 * sample.step_bytes()))
     }
 
+    pub(super) fn headroom(&self) -> Headroom {
+        let fits_copy =
+            self.guarded().is_none_or(|sample| 2 * sample.used() < sample.percent(FULL_PERCENT));
+        Headroom { backlog_bytes: self.journal_bytes().unwrap_or(u64::MAX), fits_copy }
+    }
+
+    pub(super) fn has_reserve(&self, bytes: u64) -> bool {
+        self.guarded().is_none_or(|sample| sample.used() + bytes < sample.percent(RESERVE_PERCENT))
+    }
+
     fn guarded(&self) -> Option<Sample> {
         self.latest.filter(|sample| self.guards(*sample))
     }
@@ -151,6 +163,8 @@ impl Sample {
 /// The alert `RollcallMemoryLow` has the same threshold.
 const LOW_PERCENT: u64 = 70;
 const FULL_PERCENT: u64 = 80;
+/// Work that can wait does so from here on.
+const RESERVE_PERCENT: u64 = 88;
 /// The most that the server plans to use. The rest is for the kernel's buffers and the program's code.
 const MAX_PERCENT: u64 = 92;
 /// A level ends this far below its start.
@@ -203,6 +217,7 @@ mod tests {
             assert_eq!(pressure.update(sample).level, Level::Low);
             assert!(pressure.admits(1000, 1000) && !pressure.should_release(sample));
             assert_eq!((pressure.journal_bytes(), pressure.step_bytes()), (None, None));
+            assert!(pressure.has_reserve(UNIT) && pressure.headroom().fits_copy);
         }
     }
 
@@ -221,6 +236,16 @@ mod tests {
         assert!(pressure.admits(2000, 1000));
         pressure.update(sample(80, 80));
         assert!(!pressure.admits(3000, 1) && pressure.admits(2999, 1));
+    }
+
+    #[test]
+    fn a_second_state_and_a_load_must_fit() {
+        let mut pressure = Pressure::new(true);
+        pressure.update(sample(39, 39));
+        assert!(pressure.headroom().fits_copy);
+        pressure.update(sample(40, 40));
+        assert!(!pressure.headroom().fits_copy);
+        assert!(pressure.has_reserve(47 * UNIT) && !pressure.has_reserve(48 * UNIT));
     }
 
     #[test]

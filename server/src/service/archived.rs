@@ -128,6 +128,12 @@ impl Waiter {
     /// Returns false if the objects cannot be loaded just now. There are none if another load has just ended.
     async fn load(&self, service: &Service, needed: &[Archived]) -> Result<bool, Error> {
         let loads = &service.archive.loads;
+        let added = needed.iter().filter(|archived| !loads.is_running(archived));
+        let bytes = added.map(Archived::bytes).sum();
+        if bytes > 0 && (service.lacks_memory_for(bytes) || !loads.fits(bytes)) {
+            return Err(service.refuse_growth());
+        }
+
         let cost = |it: &Archived| {
             if loads.is_running(it) { 0 } else { it.bytes().max(limits::ROOM_LOAD_BYTES) }
         };

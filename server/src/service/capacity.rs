@@ -1,31 +1,33 @@
 //! This server's memory and disk: the refusal of growth, and the warnings and metrics that precede it.
 
+use rollcall_replica::Directory;
 use rollcall_replica::operation::Operation;
 use rollcall_shared::wire::{Error, StatusWarning};
 
+use super::shard::Shard;
 use super::{Service, error_texts};
 use crate::health::{LOW_DISK, LOW_MEMORY};
 use crate::memory::{Level, Usage};
 use crate::telemetry::metrics::Scrape;
 
 impl Service {
-    /// Refuses writes that add data while the memory is full. What other servers have admitted is always applied.
-    pub(super) fn check_memory<'a>(
+    /// Whether these writes add data while the memory is full. What other servers have admitted is always applied.
+    pub(super) fn exceeds_memory<'a>(
         &self,
         writes: impl IntoIterator<Item = Operation<'a>>,
-    ) -> Result<(), Error> {
-        let memory = &self.context.memory;
-        if !memory.is_full() {
-            return Ok(());
+    ) -> bool {
+        if !self.context.memory.is_full() {
+            return false;
         }
 
         let database = &self.backend.state().database;
-        let growth = writes.into_iter().map(|write| database.growth(write)).sum();
-        if memory.admits(database.stored_bytes(), growth) {
-            return Ok(());
-        }
+        self.lacks_memory_for(writes.into_iter().map(|write| database.growth(write)).sum())
+    }
+
+    /// Counts a refusal, and returns its error.
+    pub(super) fn refuse_growth(&self) -> Error {
         self.context.metrics.limited("memory_guard");
-        Err(error_texts::memory_full())
+        error_texts::memory_full()
     }
 
     /// Whether a write that adds this many bytes would be refused.
@@ -78,6 +80,23 @@ impl Service {
             needed >> 20
         );
         Some(StatusWarning::new(LOW_DISK.to_owned(), message))
+    }
+}
+
+impl Shard {
+    /// Refuses a write that exceeds the memory, unless the log has a result for it and will only repeat that.
+    pub(super) async fn require_retry(
+        &self,
+        has_result: impl FnOnce(&Directory) -> bool,
+    ) -> Result<(), Error> {
+        // Another server may have applied the first attempt.
+        if !self.is_readable().await {
+            return Err(error_texts::not_readable());
+        }
+
+        let directory = self.service.backend.calls().directory().await;
+        let directory = directory.map_err(|_| error_texts::not_readable())?;
+        if has_result(&directory) { Ok(()) } else { Err(self.service.refuse_growth()) }
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::claims::{assert_fault, wait_for_faults};
 use crate::mock::{MockBucket, Operation};
-use crate::rooms::{Site, commit};
+use crate::rooms::{Site, assert_filled, commit, document, fill};
 
 fn message(room: &str) -> Value {
     json!({ "messages": [{ "room": room, "data": "m".repeat(10_000) }] })
@@ -101,4 +101,30 @@ async fn used_up_limits_without_an_archive_are_reported() {
     client.register("ann", 1).await;
     assert_write_faults(&site, &server, &["max_registrations", "max_sessions", "state_bytes"])
         .await;
+}
+
+#[tokio::test]
+async fn a_server_whose_memory_is_full_archives_and_reads_rooms_but_loads_none() {
+    let site = Site::new();
+    let rules = fs::read_to_string(site.path("rules.toml")).unwrap();
+    let large = rules.replace("262144", "16777216").replace("65536", "1048576");
+    fs::write(site.path("rules.toml"), large).unwrap();
+    let mut server = site.serve("data", &[]).await;
+    fill(&server, 40).await;
+    site.wait_for_status(&server, " 0 objects").await;
+
+    fs::write(site.path("rules.toml"), rules).unwrap();
+    server.fake_full_memory();
+    server.restart();
+    site.wait_for_status(&server, "Writes refused").await;
+    let change = json!({ "room": document(39), "key": "absent", "delete": true });
+    let body = json!({ "changes": [change] }).to_string();
+    http::Metrics::wait_for(&server, r#"rollcall_state_bytes{prefix=""}"#, |bytes| {
+        bytes < 262_144.0
+    })
+    .await;
+
+    let error = api::send(&server, "POST /v1/commits", JSON, &body).await.expect(503);
+    assert_eq!(error["reason"], "memory_full");
+    assert_filled(&server, 40).await;
 }

@@ -122,12 +122,74 @@ async fn a_full_follower_applies_what_another_server_admits() {
 }
 
 #[tokio::test]
+async fn a_full_follower_frees_its_outdated_state_while_it_receives_a_snapshot() {
+    const ROOMS: u64 = 40;
+    let mut cluster = Cluster::on_disk(3, &["--journal-bytes=2MiB"]).await;
+    for room in 0..ROOMS {
+        commit(cluster.server(3), room, Some("a")).await.unwrap();
+    }
+    assert_eq!(first_letter(cluster.server(1), ROOMS - 1).await, "a");
+
+    cluster.kill9(1);
+    cluster.isolate(1);
+    for room in 0..8 {
+        commit(cluster.server(3), room, Some("b")).await.unwrap();
+    }
+    cluster.server_mut(1).fake_full_memory();
+    cluster.restart(1).await;
+    let released = anonymous_bytes(cluster.server(1)) - (ROOMS * KEYS * 10_000 / 3) as f64;
+
+    // The slow line keeps the transfer from ending.
+    let leader = cluster.leader_among(&[2, 3]).await;
+    tokio::join!(cluster.slow_down(1, leader, 100_000), async { cluster.heal() });
+    Metrics::wait_for(cluster.server(1), "rollcall_memory_used_bytes", |used| used < released)
+        .await;
+
+    cluster.slow_down(1, leader, 1_000_000_000).await;
+    assert_eq!(first_letter(cluster.server(1), 0).await, "b");
+    assert_eq!(first_letter(cluster.server(1), ROOMS - 1).await, "a");
+}
+
+#[tokio::test]
+async fn a_full_server_repeats_the_result_of_an_applied_write() {
+    let mut server = Server::on_disk(&[]);
+    let message = json!({ "room": "chat", "data": 1 });
+    let commit = json!({ "messages": [message] });
+    let send = async |server: &Server, key: &str, status| {
+        let mut results = Vec::new();
+        for (route, body) in [("messages", &message), ("commits", &commit)] {
+            let headers = format!("{JSON}Idempotency-Key: {route}-{key}\r\n");
+            let line = format!("POST /v1/{route}");
+            results
+                .push(api::send(server, &line, &headers, &body.to_string()).await.expect(status));
+        }
+        results
+    };
+    let mut first = Client::new(&server).await;
+    let published = first.call_as(10, "Publish", message.clone()).await;
+    let results = send(&server, "old", 200).await;
+
+    server.fake_full_memory();
+    server.restart();
+    wait_for_headline(&server, "Writes refused").await;
+    let mut client = Client::with_id(&server, first.id()).await;
+    assert_eq!(client.call_as(10, "Publish", message.clone()).await, published);
+    assert_eq!(send(&server, "old", 200).await, results);
+
+    client.skip_ids_to(20);
+    let mut errors = send(&server, "new", 503).await;
+    errors.push(client.refused("Publish", message.clone(), "overloaded").await);
+    assert!(errors.iter().all(|error| error["reason"] == "memory_full"), "{errors:?}");
+}
+
+#[tokio::test]
 async fn a_full_server_revokes_tokens() {
     let token = format!("{} = {{ sub = 'ops', rights = {{ admin = true }} }}", sha256("ops"));
     let mut server = Server::with_auth(&format!("[auth.tokens]\n{token}"), &[], &[]);
     server.fake_full_memory();
     server.restart();
     server.wait_for_log("memory is nearly full").await;
+    server.wait_for_log("allow at least 256 MiB").await;
 
     let headers = format!("{JSON}Authorization: Bearer ops\r\n");
     eventually("the revocation succeeds", async || {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use rollcall_tests::{
+    etcd::Etcd,
     for_both,
     log_store::LogStore,
     proxy::Network,
@@ -13,7 +14,8 @@ use rollcall_tests::{
 use serde_json::json;
 
 use crate::gateways::support::{
-    SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, call, open, start, stop, take_numbers,
+    SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, becomes_ready, call, open, start, stop,
+    take_numbers,
 };
 
 for_both! {
@@ -78,6 +80,30 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
     assert_eq!(uploads(&store).await, (1, 1), "old and abandoned chunks are deleted");
     drop(fourth);
     has_everything(&start(&store, StorageMode::OnDisk, &[]).await, 5).await;
+}
+
+#[tokio::test]
+async fn a_full_gateway_releases_its_state_before_it_loads_a_newer_one() {
+    let etcd = Etcd::start(1).await;
+    let store = etcd.address("it");
+    let mut full = start(&store, StorageMode::OnDisk, &[]).await;
+    assert_eq!(take_numbers(&full, 1).await, 1);
+    full.terminate();
+    assert!(full.exited().await.success());
+
+    let other = start(&store, StorageMode::Memory, TRIM_SOON).await;
+    let mut client = Client::new(&other).await;
+    for user in 0..USERS {
+        call(&mut client, "ConnectUser", json!({ "username": format!("u{user}") })).await;
+    }
+    assert_eq!(take_numbers(&other, 1).await, 2);
+    becomes_positive(&other, TRIMS).await;
+
+    full.fake_full_memory();
+    full.begin_restart();
+    becomes_ready(&mut full).await;
+    full.wait_for_log("releasing the outdated one").await;
+    assert_eq!(take_numbers(&full, 1).await, 3);
 }
 
 async fn has_everything(gateway: &Server, next_number: u64) {

@@ -166,6 +166,8 @@ pub enum StopReason {
     Removed,
     /// A record could not be stored.
     Storage,
+    /// The server needs the state that it has released. A restart loads it from the disk (R11a).
+    Released,
 }
 
 /// Why a command was not appended to the log.

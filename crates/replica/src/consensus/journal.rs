@@ -47,6 +47,8 @@ pub enum Record {
     /// Erases old data from disk. The storage must write the newest snapshot, and then delete all older snapshots
     /// and all entries that the new snapshot covers. The logical state does not change.
     Erase,
+    /// Makes the storage [release](Log::release) its copy of the log. The persistent state does not change.
+    Release,
 }
 
 /// Payload of [`Record::Adopt`].
@@ -180,7 +182,7 @@ impl Stored {
             }
             Record::Voter => self.voter = true,
             Record::Compact { snapshot, keep } => self.log.compact(Arc::clone(snapshot), *keep),
-            Record::Erase => {}
+            Record::Erase | Record::Release => {}
         }
     }
 

@@ -102,6 +102,8 @@ pub struct Log {
     runs: Vec<(Epoch, Index)>,
     /// The highest format version that any content of this log has ever required.
     format: Format,
+    /// See [`Log::release`].
+    is_released: bool,
 }
 
 impl Log {
@@ -269,6 +271,29 @@ impl Log {
         self.runs.retain(|run| run.1 <= last);
     }
 
+    /// Frees the data of the snapshot and of the commands, and keeps indexes, epochs and members. Until
+    /// [`Log::install`], nothing of this log may be applied, sent or written.
+    pub fn release(&mut self) {
+        let filler = Arc::new(Entry { epoch: self.base.1, op: Op::Command(Command::Begin) });
+        let mut kept = vec![filler; self.entries.len()];
+        for (at, entry) in self.entries.structural() {
+            kept[at] = Arc::clone(entry);
+        }
+        self.entries = Entries::default();
+        kept.into_iter().for_each(|entry| self.entries.push(entry));
+
+        if let Some(snapshot) = &mut self.snapshot {
+            Arc::make_mut(snapshot).directory.release_data();
+        }
+        self.is_released = true;
+    }
+
+    /// Whether [`Log::release`] has freed the data.
+    #[must_use]
+    pub const fn is_released(&self) -> bool {
+        self.is_released
+    }
+
     /// Replaces the whole log with a snapshot.
     pub fn install(&mut self, snapshot: Arc<Snapshot>) {
         self.base = (snapshot.index, snapshot.epoch);
@@ -276,6 +301,7 @@ impl Log {
         self.snapshot = Some(snapshot);
         self.entries = Entries::default();
         self.ends.clear();
+        self.is_released = false;
         self.runs.clear();
     }
 

@@ -275,6 +275,19 @@ impl Consensus {
         self.transfers.interrupted.resumed
     }
 
+    /// The index and epoch of the snapshot that this server is receiving.
+    pub(super) fn incoming_snapshot(&mut self) -> Option<(Index, Epoch)> {
+        let id = &self.staging()?.incoming.as_ref()?.id;
+        Some((id.index, id.epoch))
+    }
+
+    fn staging(&mut self) -> Option<&mut Staging> {
+        if let Role::Candidate(candidate) = &mut self.role {
+            return candidate.staging();
+        }
+        self.transfers.active.as_deref_mut()
+    }
+
     /// Responds with the next part of this server's log. A leader serves any server; others serve only the leader or
     /// candidate that they voted for, or a member that is catching up (R44).
     pub(super) fn handle_fetch(
@@ -293,7 +306,8 @@ impl Consensus {
             return Ok(());
         }
         let is_promised = promised == epoch && self.config.members.leader(epoch) == node;
-        if !leads && !is_promised && !self.serves_catch_up(node, epoch) {
+        let serves = leads || is_promised || self.serves_catch_up(node, epoch);
+        if !serves || self.stored.log.is_released() {
             self.send(node, Message::Nack { epoch, promised });
             return Ok(());
         }

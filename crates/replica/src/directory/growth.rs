@@ -1,13 +1,49 @@
-//! Estimates what a write would add to the rooms' data in memory, so that a server can refuse it before the log.
+//! Serves the memory guard: estimates what a write would add to the rooms' data, recognizes retries, and frees a state.
 //!
 //! Unlike `admission`, this decides no log entry's result, so a release may change it.
 
-use rollcall_shared::id::{Revision, RoomName};
+use rollcall_shared::id::{ClientId, RequestId, Revision, RoomName};
 
+use super::keys::Key;
+use super::session::Lookup;
 use super::timeline::Timeline;
-use super::{Database, StoredMessage};
-use crate::command::Publication;
+use super::{Database, Directory, StoredMessage};
+use crate::command::{Idempotency, Publication};
 use crate::operation::Operation;
+
+impl Directory {
+    /// Whether the log would answer this request of a session as a retry, without applying it.
+    #[must_use]
+    pub fn knows_request(&self, client: &ClientId, request: RequestId) -> bool {
+        let session = self.sessions.get(client);
+        session.is_some_and(|session| !matches!(session.results.lookup(request), Lookup::New))
+    }
+
+    /// Whether this idempotency key has a stored result.
+    #[must_use]
+    pub fn knows_key(&self, key: &Idempotency) -> bool {
+        self.keys.records.contains_key(&Key { subject: key.subject.clone(), key: key.key.clone() })
+    }
+
+    /// Keeps only what a server needs to vote, and to authorize and forward writes (R11a).
+    pub(crate) fn release_data(&mut self) {
+        let old = &self.database;
+        let mut database = Database::new(old.revision());
+        database.format = old.format;
+        database.reserved = old.reserved.clone();
+        database.revocations = old.revocations.clone();
+
+        let bounds = old.messages().bounds();
+        let retention = old.messages().retention();
+        database
+            .change_messages(|messages| messages.restore_head(bounds, Revision(0), 0, retention));
+
+        let Self { first, bounds, applied, earlier_entries, grace, .. } = *self;
+        let members = self.members.take();
+        *self =
+            Self { database, members, applied, earlier_entries, grace, ..Self::new(first, bounds) };
+    }
+}
 
 impl Database {
     /// The size of the state entries and messages in memory, as their budgets count it.

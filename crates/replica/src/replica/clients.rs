@@ -259,6 +259,7 @@ impl Replica {
         let Some(waits_for) = self.reads.get_mut(&read) else { return };
         if point <= self.applied {
             self.reads.remove(&read);
+            self.compactor.has_readers = true;
             self.outputs.push_back(Output::Client(ClientOutput::Readable { read }));
         } else {
             *waits_for = Some(point);
@@ -273,6 +274,7 @@ impl Replica {
         {
             self.readable.pop_first();
             self.reads.remove(&read);
+            self.compactor.has_readers = true;
             self.outputs.push_back(Output::Client(ClientOutput::Readable { read }));
         }
     }

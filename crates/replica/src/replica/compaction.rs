@@ -1,11 +1,12 @@
 //! Decides when the replica takes a snapshot: to bound the log, to release the memory of deleted data, and to erase
-//! discarded messages from the disk.
+//! discarded messages from the disk. It also releases an outdated state to make space for a received snapshot.
 
 use std::time::Duration;
 
 use rollcall_shared::time::Instant;
 
-use super::Replica;
+use super::{Output, Replica};
+use crate::consensus::headroom::Headroom;
 use crate::consensus::ids::Index;
 use crate::erasure::{self, Deadline};
 
@@ -34,13 +35,22 @@ pub(super) struct Compactor {
     /// The size of the room data that those entries have removed. The last snapshot still holds it in memory.
     freed: u64,
     pub(super) erasure: Deadline,
+    /// Whether the state has ever been current in this process. A read or an archiver may then still be using it.
+    pub(super) has_readers: bool,
 }
 
 impl Compactor {
     pub(super) fn new(every_entries: u64, compaction: Compaction) -> Self {
         let erasure = Deadline::new(compaction.erase_within);
         let every_entries = every_entries.max(1);
-        Self { every_entries, every_bytes: compaction.bytes, bytes: 0, freed: 0, erasure }
+        Self {
+            every_entries,
+            every_bytes: compaction.bytes,
+            bytes: 0,
+            freed: 0,
+            erasure,
+            has_readers: false,
+        }
     }
 
     /// Counts the `bytes` of the next applied entry and the bytes that it has `freed`, and returns whether a snapshot is
@@ -70,9 +80,33 @@ impl Compactor {
 }
 
 impl Replica {
+    /// Supplies what the memory limit currently leaves. Without this call, there is no limit.
+    pub const fn set_headroom(&mut self, headroom: Headroom) {
+        self.consensus.set_headroom(headroom);
+    }
+
+    /// Frees the state if nothing has read it, and an incoming snapshot needs its memory (R11a). Returns whether it did.
+    pub(super) fn release(&mut self) -> bool {
+        self.compactor.has_readers = self.compactor.has_readers
+            || self.leading.is_some()
+            || self.readable_until(self.now).is_some();
+        if self.compactor.has_readers || !self.consensus.release() {
+            return false;
+        }
+
+        self.directory.release_data();
+        // No read point is this low, so reads wait for the snapshot.
+        self.applied = Index(0);
+        self.outputs.push_back(Output::Installed { revision: self.directory.revision() });
+        true
+    }
+
     /// When [`Replica::erase`] must next remove discarded messages from the disk.
     pub(super) fn next_erasure(&self) -> Option<Instant> {
-        self.compactor.erasure.due().filter(|_| !self.consensus.has_stopped())
+        if self.consensus.has_stopped() || self.consensus.stored().log.is_released() {
+            return None;
+        }
+        self.compactor.erasure.due()
     }
 
     /// Replaces all applied entries on disk with a snapshot, if that is due. Returns whether it did.

@@ -108,7 +108,13 @@ impl<F: Folder> Journal<F> {
             written: Lsn(0),
             durable: Lsn(0),
             unsynced: false,
-            snapshots: Snapshots { base, files, next: next_snapshot, ..Snapshots::default() },
+            snapshots: Snapshots {
+                base,
+                base_data: super::data_bytes(stored.log.snapshot()),
+                files,
+                next: next_snapshot,
+                ..Snapshots::default()
+            },
             obsolete: Vec::new(),
             discarded_bytes: 0,
             is_short_of_space,

@@ -149,11 +149,13 @@ impl Node {
         }
     }
 
-    /// Supplies the wall clock if it has changed. Each reading makes the replica compare all servers' clocks.
+    /// Supplies the wall clock and the free memory, at most once per millisecond. Each reading makes the replica compare
+    /// all servers' clocks.
     fn refresh_date(&mut self) {
         let wall_ms = clock::unix_millis();
         if std::mem::replace(&mut self.wall_ms, wall_ms) != wall_ms {
             self.replica.set_date(clock::now(), wall_ms);
+            self.replica.set_headroom(self.published.context.memory.headroom());
         }
     }
 
@@ -482,6 +484,7 @@ impl Node {
                     StopReason::Superseded => Err(RunError::Superseded),
                     StopReason::Removed => Err(RunError::Removed),
                     StopReason::Storage => Err(RunError::Storage),
+                    StopReason::Released => Err(RunError::Log(RELEASED.to_owned())),
                 });
             }
         }
@@ -493,6 +496,8 @@ impl Node {
     }
 }
 
+const RELEASED: &str = "this server released its state to receive a snapshot within its memory limit, and now needs \
+                        that state; restart it";
 /// The most client inputs processed in one event loop iteration, about 1 to 2 ms of work.
 const CLIENT_INPUTS_PER_ROUND: usize = 1_024;
 /// Up to this many client inputs are handled without first flushing output to peers.

@@ -184,8 +184,8 @@ impl Node {
                 timer.set(deadline);
             }
             let behind = self.shards.is_behind();
-            let (has_capacity, is_joined) =
-                (self.gateway.backlog() < BACKLOG, self.to_log.is_some());
+            let has_capacity = self.has_capacity();
+            let is_joined = self.to_log.is_some();
             let mut batches = Vec::new();
             let wake_up = tokio::select! {
                 biased;
@@ -243,6 +243,13 @@ impl Node {
         }
     }
 
+    /// Whether to read more of the log. A snapshot in progress keeps every value that the log replaces in memory.
+    fn has_capacity(&self) -> bool {
+        let holds_copy = self.saving.0.is_some() || self.maintenance.0.is_some();
+        let must_wait = holds_copy && !self.published.context.memory.has_reserve(0);
+        self.gateway.backlog() < BACKLOG && !must_wait
+    }
+
     fn next_deadline(&self) -> Option<Instant> {
         let of_gate = self.intake.gate.poll_timeout().filter(|_| !self.shards.is_behind());
         self.gateway.poll_timeout().into_iter().chain(of_gate).min()
@@ -265,7 +272,7 @@ impl Node {
         if !self.shards.is_behind() {
             self.feed_clients(Vec::new());
         }
-        while self.gateway.backlog() < BACKLOG
+        while self.has_capacity()
             && let Ok(event) = self.events.try_recv()
         {
             self.handle_event(event);

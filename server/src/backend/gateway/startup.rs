@@ -17,6 +17,7 @@ use rollcall_shared::id::Revision;
 use rollcall_storage::gateway as stored;
 use serde::{Deserialize, Serialize};
 
+use super::snapshots::Manifest;
 use crate::backend::folder::DiskFolder;
 use crate::config::{Config, Log};
 use crate::error::{LogError, StartError};
@@ -245,6 +246,15 @@ impl InitialState {
         let position = if is_missing { 0 } else { begins_at };
         let source = if is_missing { CatchUp::Snapshot } else { CatchUp::Log };
         Ok(Self { state: base.state(position, restored), source })
+    }
+
+    /// Starts like a gateway without a local snapshot if the store has a newer one, so that only one is in memory.
+    pub(super) async fn release_if_outdated(&mut self, log: &rollcall_log_store::Log, base: &Base) {
+        let Ok(Some(manifest)) = Manifest::find(&mut log.records(), base).await else { return };
+        if manifest.position > self.state.position {
+            tracing::info!("memory is too small for two states; releasing the outdated one");
+            *self = Self { state: base.state(0, None), source: CatchUp::Snapshot };
+        }
     }
 }
 

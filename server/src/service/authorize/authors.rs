@@ -86,8 +86,10 @@ pub(in crate::service) fn editor(
 /// sender can then be looked up only after a linearizable read.
 pub(in crate::service) fn is_ahead(service: &Service, link: &Link, request: &Request) -> bool {
     message_of(request).is_some_and(|(room, revision)| {
+        // A server that has released its state has no messages (R11a).
+        let database = &service.backend.state().database;
         service.readable().is_none()
-            && revision > service.backend.state().database.revision()
+            && (revision > database.revision() || database.stored_bytes() == 0)
             && link.state().grant.as_ref().is_some_and(|grant| !grant.is_anonymous())
             && editor(service, link, room, revision) != Editor::Publisher
     })

@@ -49,6 +49,8 @@ pub(super) enum Input {
 /// Writes that have passed authorization, validation and rate limits.
 pub(crate) struct Admitted {
     operations: Vec<Validated>,
+    /// The writes would exceed the memory, so they must pass `Shard::require_retry` before they are submitted.
+    pub(super) only_as_retry: bool,
 }
 
 /// A refused batch of writes: the index of the offending write, and the error. The index is `None` if the batch as
@@ -76,7 +78,9 @@ impl Admission {
         now: Instant,
     ) -> Result<Admitted, Rejected> {
         let (mut operations, rules) = (Vec::new(), self.service.rules());
+        let mut may_be_retry = key.is_some();
         for (index, input) in inputs.into_iter().enumerate() {
+            may_be_retry |= matches!(input, Input::Request(..)) && link.sink.is_connection();
             let operation =
                 self.authorize(link, &input).and_then(|()| validate(&self.service, link, input));
             let operation = operation.and_then(|mut operation| {
@@ -88,9 +92,14 @@ impl Admission {
             });
             operations.push(operation.map_err(|error| Rejected(Some(index), error))?);
         }
-        let admitted = Admitted { operations };
-        let operations = admitted.writes().map(Write::operation);
-        self.service.check_memory(operations).map_err(|error| Rejected(None, error))?;
+
+        let mut admitted = Admitted { operations, only_as_retry: false };
+        admitted.only_as_retry =
+            self.service.exceeds_memory(admitted.writes().map(Write::operation));
+        if admitted.only_as_retry && !may_be_retry {
+            return Err(Rejected(None, self.service.refuse_growth()));
+        }
+
         let writes = admitted.writes();
         limits::charge_writes(&self.service, link, writes, key, now)
             .map_err(|it| Rejected(None, it))?;

@@ -132,7 +132,7 @@ impl Caller {
             })?;
         let drafts: Option<Vec<_>> = admitted.writes().map(|it| shard.draft(it)).collect();
         let Some(drafts) = drafts.filter(|_| key.is_none()) else {
-            let outcome = self.commit(shard, admitted.into_call(key)?).await?;
+            let outcome = self.commit(shard, keyed_call(shard, admitted, key).await?).await?;
             return results::published(&shard.service, outcome);
         };
         if !shard.service.backend.is_in_contact() {
@@ -151,7 +151,8 @@ impl Caller {
         key: Option<Idempotency>,
     ) -> Result<Option<Committed>, Error> {
         let input = Input::Request(Request::Commit(commit), None);
-        let call = self.admit(shard, [input], key.as_ref())?.into_call(key)?;
+        let admitted = self.admit(shard, [input], key.as_ref())?;
+        let call = keyed_call(shard, admitted, key).await?;
         let Call::Commit { commit, .. } = &call else { return Err(error_texts::unexpected()) };
         let commit = Arc::clone(commit);
         results::committed(&shard.service, self.commit(shard, call).await?, &commit)
@@ -358,6 +359,20 @@ impl Shard {
 /// The request id and start time for a short-lived connection, which carries only one request.
 pub(crate) fn first_ticket(kind: RequestKind) -> Ticket {
     Ticket { id: RequestId(1), kind, after: None, started: Instant::now() }
+}
+
+/// Converts writes that may have an idempotency key.
+async fn keyed_call(
+    shard: &Shard,
+    admitted: Admitted,
+    key: Option<Idempotency>,
+) -> Result<Call, Error> {
+    if admitted.only_as_retry
+        && let Some(key) = &key
+    {
+        shard.require_retry(|directory| directory.knows_key(key)).await?;
+    }
+    admitted.into_call(key)
 }
 
 /// Takes as many messages as fit in one log entry. The size limit is the same as for a `Publish` request of

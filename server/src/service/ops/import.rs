@@ -97,7 +97,9 @@ impl<'a> Importer<'a> {
         let rooms = imports.len();
         let mut imports = imports.into_iter();
         let Some(first) = imports.next() else { return Ok(stored) };
-        self.service.check_memory([Operation::Import])?;
+        if self.service.exceeds_memory([Operation::Import]) {
+            return Err(self.service.refuse_growth());
+        }
         // This precedes the writes, because the request may be cancelled after any of them.
         tracing::info!(
             name: AUDIT,

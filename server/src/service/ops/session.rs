@@ -43,7 +43,10 @@ impl Shard {
     ) -> Result<(), Error> {
         let after = ticket.after.filter(|it| link.state().recent.needs_log(*it));
         let input = Input::Request(request, after);
-        for write in self.admission.admit(link, [input], None, ticket.started)?.into_writes() {
+        let admitted = self.admission.admit(link, [input], None, ticket.started)?;
+        let only_as_retry = admitted.only_as_retry;
+
+        for write in admitted.into_writes() {
             if let Write::EndSession { username, .. } = &write {
                 let caller = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
                 let ip = link.peer.ip();
@@ -56,6 +59,8 @@ impl Shard {
             let is_new = |_: &_| link.state().recent.get(ticket.id) != Some(Settled::Logged);
             if let Some(draft) = self.draft(&write).filter(is_new) {
                 self.send_unordered(link, ticket, draft);
+            } else if only_as_retry {
+                self.submit_if_retry(link, ticket, write);
             } else if self.must_confirm(link) {
                 self.submit_when_confirmed(link, ticket, write);
             } else {
@@ -63,6 +68,25 @@ impl Shard {
             }
         }
         Ok(())
+    }
+
+    /// Submits a write that exceeds the memory, if the log has its result.
+    fn submit_if_retry(&self, link: &Rc<Link>, ticket: Ticket, write: Write) {
+        let check = async move |shard: &Self, link: &Rc<Link>| {
+            if shard.must_confirm(link) {
+                shard.confirm_write(link).await?;
+            }
+            let client = link.state().client.clone();
+            shard
+                .require_retry(|directory| {
+                    client.is_some_and(|client| directory.knows_request(&client, ticket.id))
+                })
+                .await
+        };
+        self.pause_for(link, ticket, check, move |shard, link, ()| {
+            submit(shard, link, ticket, write);
+            Ok(())
+        });
     }
 
     /// Whether a write must wait until the connection's token is checked for revocation at a read point (read

@@ -8,6 +8,7 @@ use rollcall_shared::meta::Data;
 use super::*;
 use crate::Compaction;
 use crate::command::{Commit, EntryId, Mutation, Publication};
+use crate::consensus::headroom::Headroom;
 use crate::consensus::ids::Index;
 
 const COMPACTION: Compaction = Compaction { bytes: 100_000, erase_within: Duration::from_secs(4) };
@@ -156,4 +157,119 @@ fn a_received_snapshot_shares_the_data_that_the_server_already_has() {
     assert_eq!(after, data(&world, 1));
     let is_shared = |at: usize| std::ptr::eq(before[at].as_str(), after[at].as_str());
     assert_eq!([0, 1, 2].map(is_shared), [true, false, true]);
+}
+
+const TIGHT: Headroom = Headroom { backlog_bytes: 300_000, fits_copy: false };
+
+/// Partitions server 2 after three entries were set, and replaces them.
+fn outdated_follower(headroom: Headroom) -> World {
+    let (mut world, link) = start();
+    assert_eq!(world.leader(), Some(3));
+    world.headroom = headroom;
+    world.server(2).replica.as_mut().unwrap().set_headroom(headroom);
+
+    (1..=3).for_each(|key| change(&mut world, link, key, key, Some("x")));
+    world.cut(&[2], &[1, 3]);
+    world.unlink(2, 3);
+    (1..=3).for_each(|key| change(&mut world, link, 3 + key, key, Some("y")));
+    world.advance(500);
+    world
+}
+
+/// Connects server 2 to the leader until it has a part of the snapshot. Returns the entries left in its state.
+fn begin_transfer(world: &mut World) -> usize {
+    world.cut.remove(&(2, 3));
+    world.reconnecting.clear();
+    assert!(world.link_one());
+    loop {
+        world.drain();
+        let (from, to, link, frame) = world.wires.pop_front().unwrap();
+        let is_part = matches!(frame.message, crate::consensus::message::Message::Part { .. });
+        handle_only(world, to, Input::Received { peer: NodeId(from), link, frame });
+        if is_part {
+            world.drain();
+            world.cut.insert((2, 3));
+            world.unlink(2, 3);
+            return world.replica(2).database().state().len();
+        }
+    }
+}
+
+fn restart(world: &mut World, id: u32) {
+    world.crash(id);
+    world.start(id);
+}
+
+#[test]
+fn a_released_state_is_neither_read_nor_stored_and_its_server_still_votes() {
+    let mut world = outdated_follower(TIGHT);
+    restart(&mut world, 2);
+    assert_eq!(begin_transfer(&mut world), 0);
+    let log = &world.core(2).stored().log;
+    assert_eq!(log.snapshot().unwrap().directory.database().stored_bytes(), 0);
+    assert_eq!(log.outline(), world.servers[&2].disk.log.outline());
+    assert_eq!(world.replica(2).next_erasure(), None);
+
+    let read = world.read(2);
+    world.advance(5_000);
+    assert!(!world.is_read(2, read));
+    let stored = world.servers[&2].disk.log.snapshot().unwrap();
+    assert_eq!(stored.directory.database().state().len(), 3);
+
+    world.crash(3);
+    world.heal();
+    world.advance(5_000);
+    assert!(world.leader().is_some());
+    assert!(world.replica(2).database().state() == world.replica(1).database().state());
+}
+
+#[test]
+fn a_state_stays_if_a_copy_fits_or_it_may_have_readers() {
+    let mut world = outdated_follower(Headroom::default());
+    restart(&mut world, 2);
+    assert_eq!(begin_transfer(&mut world), 3);
+
+    assert_eq!(begin_transfer(&mut outdated_follower(TIGHT)), 3);
+}
+
+#[test]
+fn a_server_stops_if_a_log_continues_its_released_state() {
+    let (mut world, _) = start();
+    world.compaction = Compaction::default();
+    restart(&mut world, 1);
+    world.advance(500);
+    let link = world.link(1, "bob");
+    world.cut(&[2], &[1, 3]);
+    world.headroom = TIGHT;
+    restart(&mut world, 2);
+    (1..=3).for_each(|key| change(&mut world, link, key, key, Some("x")));
+    world.advance(500);
+    begin_transfer(&mut world);
+
+    // Only the leader has compacted its log.
+    world.crash(3);
+    world.heal();
+    world.advance(3_000);
+    assert_eq!(world.server(2).stopped, Some(crate::consensus::StopReason::Released));
+
+    world.start(2);
+    world.advance(5_000);
+    assert_eq!(world.replica(2).database().state().len(), 3);
+}
+
+#[test]
+fn the_headroom_limits_the_entries_retained_for_an_interrupted_transfer() {
+    let retained = |headroom| {
+        let mut world = outdated_follower(Headroom::default());
+        world.server(3).replica.as_mut().unwrap().set_headroom(headroom);
+        begin_transfer(&mut world);
+        let link = world.link(1, "bob");
+        (1..=8).for_each(|key| change(&mut world, link, key, key, Some("z")));
+        world.advance(500);
+
+        let log = &world.core(3).stored().log;
+        log.bytes_between(Index(0), log.snapshot_index())
+    };
+    assert!(retained(Headroom::default()) > TIGHT.backlog_bytes);
+    assert!(retained(TIGHT) <= TIGHT.backlog_bytes);
 }

@@ -144,6 +144,40 @@ fn a_limited_threshold_makes_a_snapshot_due_early() {
     assert_eq!(process.journal.threshold(), 1 << 20);
 }
 
+#[test]
+fn a_released_log_is_never_written() {
+    for seed in 0..20 {
+        let mut run = Run::random(seed);
+        let mut process = run.open().unwrap();
+        (0..20).for_each(|_| write_group(&mut run, &mut process));
+
+        for record in [Record::Erase, Record::Release] {
+            run.appended.push(record.clone());
+            process.journal.append(record).unwrap();
+        }
+        process.journal.retry_snapshot();
+        run.finish(&mut process).unwrap();
+        assert!(process.journal.stored.log.is_released());
+        assert!(process.journal.poll_snapshot().is_none());
+
+        drop(process);
+        run.open().unwrap();
+    }
+}
+
+#[test]
+fn data_deleted_since_the_last_snapshot_lowers_a_limited_threshold() {
+    let settings = Settings { segment_bytes: 4096, ..Settings::scaled(1 << 20) };
+    let mut journal = Run::new(11, settings).open().unwrap().journal;
+    journal.snapshots.base_data = 100_000;
+
+    let thresholds = [None, Some(80_000), Some(50_000)].map(|limit| {
+        journal.limit_threshold(limit);
+        journal.threshold()
+    });
+    assert_eq!(thresholds, [1 << 20, 30_000, 8192]);
+}
+
 fn write_group(run: &mut Run, process: &mut Process) {
     for _ in 0..5 {
         run.append(process).unwrap();

@@ -185,6 +185,8 @@ pub(super) struct Shared {
     pub(super) snapshotting: DiskActivity,
     /// Whether the snapshot thread must work without pauses.
     pub(super) is_urgent: AtomicBool,
+    /// Whether the node has released its state. A snapshot in progress is abandoned, because it holds that memory.
+    pub(super) is_released: AtomicBool,
     pub(super) metrics: StorageMetrics,
 }
 
@@ -199,7 +201,7 @@ pub(super) struct Inbox {
     pub(super) closed: bool,
 }
 
-/// The result of a task of the snapshot thread. `None` means that the disk was full.
+/// The result of a task of the snapshot thread. `None` means that the disk was full, or the state released.
 pub(super) enum TaskResult {
     Spare(Option<DiskFile>),
     Snapshot(Option<rollcall_storage::Written>),
@@ -267,6 +269,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Storage for Disk {
     fn store(&mut self, record: Record) {
+        if matches!(record, Record::Release) {
+            tracing::info!("memory is too small for two states; releasing the outdated one");
+            self.shared.is_released.store(true, Ordering::Relaxed);
+        } else if matches!(record, Record::Adopt(_)) {
+            self.shared.is_released.store(false, Ordering::Relaxed);
+        }
+
         self.submitted = Lsn(self.submitted.0 + 1);
         self.shared.update_inbox(|inbox| inbox.records.push_back(record));
     }
@@ -302,6 +311,7 @@ impl Shared {
             writing: DiskActivity::default(),
             snapshotting: DiskActivity::default(),
             is_urgent: AtomicBool::new(false),
+            is_released: AtomicBool::new(false),
             metrics,
         }
     }

@@ -1,7 +1,7 @@
 //! The snapshot thread: writes snapshots, preallocates journal segments and deletes obsolete files.
 //!
 //! A snapshot uses at most a quarter of a core so that requests are not slowed, unless the journal grows too fast
-//! for that.
+//! for that, or the memory limit keeps it short.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -114,6 +114,7 @@ impl SnapshotThread<'_> {
         let Some(writer) = &mut self.writing else { return Ok(()) };
         let step = self.shared.snapshotting.busy(|| writer.step());
         let written = match self.tolerate_full_disk("a snapshot", step)? {
+            Some(None) if self.shared.is_released.load(Ordering::Relaxed) => None,
             Some(None) => return Ok(()),
             Some(Some(written)) => Some(written),
             None => None,

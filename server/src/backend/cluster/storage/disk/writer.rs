@@ -148,7 +148,9 @@ impl<'a> Writer<'a> {
             TaskResult::Snapshot(None) => {
                 self.is_snapshotting = false;
                 self.journal.snapshot_abandoned();
-                self.shared.metrics.snapshot_abandoned();
+                if !self.shared.is_released.load(Ordering::Relaxed) {
+                    self.shared.metrics.snapshot_abandoned();
+                }
                 self.retry_snapshot_at = Some(Instant::now() + SPARE_RETRY_DELAY);
             }
             TaskResult::Removed => self.removed = self.removing.take().unwrap_or(self.removed),
@@ -161,9 +163,8 @@ impl<'a> Writer<'a> {
         // The snapshot thread stops pausing once the journal reaches 1.5 times the size at which a snapshot is due.
         // At twice that size, writes must wait.
         let is_large = self.bytes_on_disk() >= self.journal.threshold() * 3 / 2;
-        self.shared
-            .is_urgent
-            .store(is_large || self.journal.is_short_of_space(), Ordering::Relaxed);
+        let is_cramped = self.journal.is_short_of_space() || self.journal.is_threshold_limited();
+        self.shared.is_urgent.store(is_large || is_cramped, Ordering::Relaxed);
         self.shared.metrics.set_sizes(self.journal.snapshot_bytes(), bytes);
         if urgency >= WARN_FROM && urgency > self.warned_at {
             tracing::warn!(
@@ -264,5 +265,23 @@ mod tests {
         for sample in ["group_records_count 1", "group_records_sum 3.0", "snapshots_total 1"] {
             assert!(text.contains(&format!("rollcall_storage_{sample}\n")), "{sample}: {text}");
         }
+    }
+
+    #[test]
+    fn early_snapshots_do_not_pause() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = lock_folder(directory.path()).unwrap();
+        let recovered = recover(&folder, NodeId(1)).unwrap();
+        let (journal, ..) =
+            Journal::resume(folder, recovered, Settings::scaled(1 << 20), 1).unwrap();
+        let shared = Shared::new(Metrics::new("", "").storage());
+        let mut writer = Writer::new(&shared, journal, mpsc::sync_channel(0).0);
+
+        let is_urgent = [None, Some(2 << 20), Some(1 << 19)].map(|limit| {
+            writer.journal.limit_threshold(limit);
+            writer.delegate();
+            shared.is_urgent.load(Ordering::Relaxed)
+        });
+        assert_eq!(is_urgent, [false, false, true]);
     }
 }

@@ -1,0 +1,48 @@
+//! Keeps replication within a memory limit (R11a).
+//!
+//! A server that cannot hold a received snapshot beside its old state releases that state. Its disk still has it, and
+//! the log keeps every fact that an election needs.
+
+use super::Consensus;
+use super::journal::Record;
+
+/// What a server's memory limit leaves for replication.
+#[derive(Clone, Copy, Debug)]
+pub struct Headroom {
+    /// The most bytes of entries to retain for lagging servers.
+    pub backlog_bytes: u64,
+    /// Whether a second copy of the state would fit.
+    pub fits_copy: bool,
+}
+
+impl Default for Headroom {
+    fn default() -> Self {
+        Self { backlog_bytes: u64::MAX, fits_copy: true }
+    }
+}
+
+impl Consensus {
+    pub(crate) const fn set_headroom(&mut self, headroom: Headroom) {
+        self.headroom = headroom;
+    }
+
+    /// Releases the log's data if an incoming snapshot needs its memory. Returns whether it did.
+    pub(crate) fn release(&mut self) -> bool {
+        let log = &self.stored.log;
+        if self.headroom.fits_copy || self.stopped || log.is_released() {
+            return false;
+        }
+        let Some((index, epoch)) = self.incoming_snapshot() else { return false };
+
+        // A log that lacks a committed entry is never the best one of an election (R9).
+        let log = &self.stored.log;
+        let is_outdated = log.cluster().is_some() && log.epoch_at(index) != Some(epoch);
+        if !is_outdated || self.is_closed() {
+            return false;
+        }
+
+        self.stored.log.release();
+        self.store(Record::Release);
+        true
+    }
+}
