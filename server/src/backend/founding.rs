@@ -47,7 +47,10 @@ pub(super) async fn check(config: &Config) -> Result<(), InvalidConfig> {
 fn refusal(config: &Config, location: &Location, folders: &[Folder]) -> InvalidConfig {
     let names = folders.iter().map(Folder::to_string).collect::<Vec<_>>().join(",");
     let (empty, target) = match config.log {
-        Some(_) => ("log store", "one gateway's --data-dir, and start that gateway first"),
+        Some(_) => (
+            "log store",
+            "one gateway's empty --data-dir, give all gateways a new NAME in --store, and start that one first",
+        ),
         None => ("data directory", "this server's --config, or its --id and --data-dir"),
     };
     let choice = if folders.len() > 1 { " --folder FOLDER" } else { "" };

@@ -29,6 +29,8 @@ pub(crate) struct MockBucket {
 pub(crate) struct State {
     /// The objects by their names within the location.
     pub(crate) objects: BTreeMap<String, Bytes>,
+    /// An empty object that appears with the next read of a missing one.
+    pub(crate) stored_on_miss: Option<String>,
     refusal: Option<Box<Refusal>>,
 }
 
@@ -110,7 +112,12 @@ async fn handle(request: Request<Incoming>, state: Arc<Mutex<State>>) -> hyper::
     }
     Ok(match operation {
         Operation::Get(Some(bytes)) => reply(200, bytes.clone()),
-        Operation::Get(None) => error(404, "NoSuchKey"),
+        Operation::Get(None) => {
+            if let Some(name) = state.stored_on_miss.take() {
+                state.objects.insert(name, Bytes::new());
+            }
+            error(404, "NoSuchKey")
+        }
         Operation::Put(bytes) => {
             state.objects.insert(name.to_owned(), bytes.clone());
             reply(200, "")

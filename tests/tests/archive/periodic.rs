@@ -216,6 +216,35 @@ async fn an_old_folder_keeps_its_backup_and_is_released_only_after_a_new_one() {
     let first = sorted_files(&current.join("backups")).remove(0);
     until("a replaced backup is deleted", || !first.exists()).await;
     assert_eq!(sorted_files(&old), before);
+
+    fs::write(current.join(highest_seal(1)), "").unwrap();
+    site.wait_for_status(&server, "is still needed until").await;
+    server.wait_for_log("a backup that is ahead of this server").await;
+}
+
+/// The name, within a folder, of a backup without parts that outranks all others.
+fn highest_seal(old_objects: usize) -> String {
+    format!("backups/{:020}-1-{:016x}.0-{old_objects}.seal", u32::MAX, 1)
+}
+
+#[tokio::test]
+async fn a_check_says_when_a_running_cluster_may_have_swept_the_missing_objects() {
+    let (site, bucket) = site_with_bucket().await;
+    let flags = [with_backups(bucket.flags()), vec![site.rules_flag()]].concat();
+    let server = serve_beside_bucket(&site, "data", flags).await;
+    fill(&server, 30).await;
+    backed_up(&server).await;
+    let folder = folder(&server).await;
+    drop(server);
+
+    let is_data = |name: &str| name.matches('/').count() > 1 && !name.contains("/backups/");
+    bucket.state().objects.retain(|name, _| !is_data(name));
+    let check = format!("restore {LOCATION} --check");
+    let warning = "has replaced this backup";
+    assert!(!site.run(&check, 1).await.stderr.contains(warning));
+
+    bucket.state().stored_on_miss = Some(format!("{folder}/{}", highest_seal(0)));
+    assert_has(&site.run(&check, 1).await.stderr, &[warning]);
 }
 
 #[tokio::test]
@@ -288,6 +317,8 @@ async fn a_leader_without_the_setting_reports_leftover_backups_and_keeps_their_o
         .await;
     Metrics::wait_for(&server, "rollcall_archive_sweep_age_seconds", |age| age > 2.0).await;
     site.run("restore archive --check", 0).await;
+    let erased = site.ask(&server, "erase --room unused --yes", 0).await;
+    assert_has(&(erased.stdout + &erased.stderr), &["server 1 has found leftover backups"]);
 
     server.stop().await;
     fs::remove_dir_all(site.path("archive").join(backups)).unwrap();
@@ -430,7 +461,14 @@ async fn lose_the_log(address: impl Fn(&str) -> String, empty_the_store: impl Fn
     backed_up(&first).await;
     bucket.refuse(|_| Some("AccessDenied"));
     drop((start("second", "lost").await, first));
+
+    // The outage outlasts the interval at which the founder looks for another gateway's log.
+    let flags = [with_backups(bucket.flags()), vec![format!("--log={}", address("new"))]].concat();
+    let mut founder = Server::begin_with_storage(1, StorageMode::In(site.path("new")), flags);
+    until("the founder waits", || founder.log().matches("cannot look for backups").count() >= 4)
+        .await;
     bucket.refuse(|_| None);
+    assert_eq!(founder.exited().await.code(), Some(2));
 
     let assert_refused = async || {
         let store = address("new");
@@ -438,7 +476,7 @@ async fn lose_the_log(address: impl Fn(&str) -> String, empty_the_store: impl Fn
             "gateway --store {store} --listen 127.0.0.1:0 --data-dir new --archive {LOCATION} --backup-every-s 1"
         );
         let refusal = site.run(&line, 2).await.stderr;
-        assert_has(&refusal, &["the log store is empty", "--ignore-backups"]);
+        assert_has(&refusal, &["the log store is empty", "a new NAME", "--ignore-backups"]);
     };
     assert_refused().await;
     empty_the_store();

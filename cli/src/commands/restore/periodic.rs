@@ -31,6 +31,12 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
     let mut target = (!args.check).then(open).transpose().map_err(refused)?;
     let lost = verify(&source, &loaded, target.as_mut())?;
     let loss = format!("the backup lacks {}", counted(lost, "archived object"));
+    if lost > 0 && source.is_replaced(&loaded).map_err(refused)? {
+        output::stderr_line(format_args!(
+            "warning: a running cluster has replaced this backup, and may have deleted its objects; \
+             stop that cluster or repeat the command before you accept a loss"
+        ));
+    }
     if lost > 0 && !args.allow_missing {
         return Err(refused(format!(
             "{loss}, and nothing was written; recover them from a copy or the bucket's versioning, or \

@@ -88,7 +88,8 @@ pub(super) async fn wait_until_usable(log: &Log, base: &Base, checkpoints: &[Che
             Some(error) => tracing::warn!(%error, "cannot verify the store; retrying"),
             None => tracing::error!(
                 store = %log.location(),
-                "the store has lost committed entries and is fenced; run `rollcall resume` to continue without them"
+                "the store has lost committed entries and is fenced; run `rollcall resume` to continue without \
+                 them, or `rollcall restore` if a backup file or periodic backup is newer"
             ),
         }
         logged = Some(error);

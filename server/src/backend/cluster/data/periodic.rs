@@ -32,6 +32,7 @@ pub struct Candidate(Seal);
 
 /// A backup whose state has been read and verified.
 pub struct Loaded {
+    seal: Seal,
     head: Backup,
     directory: Directory,
 }
@@ -70,13 +71,21 @@ impl Source {
             if let Some(loaded) = self.read_parts(seal)? {
                 return Ok(loaded);
             }
-            // A running cluster may just have replaced the backup.
-            let catalog = self.wait(stored_backups::catalog(&self.store, seal.id.folder))?;
-            let Some(newer) = catalog.seals().find(|other| *other > seal) else { break };
+            let Some(newer) = self.successor(seal)? else { break };
             seal = newer;
         }
         Err(self
             .unusable(seal, "a part of the backup is missing; stop its cluster if that is running"))
+    }
+
+    /// Whether a running cluster has stored a later backup, after which it may sweep this one's objects.
+    pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
+        Ok(self.successor(loaded.seal)?.is_some())
+    }
+
+    fn successor(&self, seal: Seal) -> Result<Option<Seal>, DataError> {
+        let catalog = self.wait(stored_backups::catalog(&self.store, seal.id.folder))?;
+        Ok(catalog.seals().find(|other| *other > seal))
     }
 
     fn unusable(&self, seal: Seal, cause: impl fmt::Display) -> DataError {
@@ -97,7 +106,7 @@ impl Source {
             reader.push(&part).map_err(damaged)?;
         }
         let (head, directory) = reader.finish().map_err(damaged)?;
-        Ok(Some(Loaded { head, directory }))
+        Ok(Some(Loaded { seal, head, directory }))
     }
 
     /// Why a folder's backup may not be the last state of the lost cluster.
@@ -214,7 +223,7 @@ impl Target {
 
     /// Writes the state, once [`Source::verify`] has copied its objects.
     pub fn finish(self, loaded: Loaded) -> Result<(Restored, Option<RestoredArchive>), DataError> {
-        let Loaded { mut head, directory } = loaded;
+        let Loaded { mut head, directory, .. } = loaded;
         head.next_number = choose_next_number(&head, &directory, self.next_number)?;
         install(&self.locked, &head, directory, self.location, self.uploads)
     }

@@ -57,7 +57,7 @@ async fn report_archive(service: &Service, database: &Database, tally: &Tally) {
         ));
     }
     for fault in service.archive_faults(&service.backend.cluster(), Audience::Operator) {
-        if fault.code != "archive_full" {
+        if fault.code != "archive_full" && fault.code != "leftover_backups" {
             tally.warn(format!("a fault may delay the erasure in the archive: {}", fault.message));
         }
     }
@@ -69,7 +69,7 @@ async fn report_archive(service: &Service, database: &Database, tally: &Tally) {
 }
 
 impl Service {
-    /// What keeps erased data on this server's disk, as phrases that follow the server's name.
+    /// What only this server knows to keep erased data, as phrases that follow the server's name.
     pub(crate) async fn leftovers(&self) -> Vec<String> {
         let directory = self.context.config.data_dir.clone();
         let list = move || {
@@ -85,6 +85,11 @@ impl Service {
         let mut found: Vec<_> = listed.expect("a panic ends the process");
         if self.context.metrics.storage().lacks_snapshot_space() {
             found.push("has no space for a snapshot, and erases nothing until it has".to_owned());
+        }
+        if let Some(folder) = self.archive.backups.leftover() {
+            found.push(format!(
+                "has found leftover backups, which keep the data; delete {folder}/backups"
+            ));
         }
         found
     }

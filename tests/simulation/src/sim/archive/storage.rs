@@ -193,7 +193,12 @@ impl World {
                     self.edit_upload(&bytes)?;
                     self.upgrade_in_upload(&bytes)?;
                 }
-                if self.objects.insert(name.clone(), bytes.clone()).is_some_and(|it| it != bytes) {
+                // Only reading a backup's part again reveals that the storage has truncated it.
+                let is_part = periodic::is_backup(&name) && name.ends_with(".part");
+                let is_truncated = is_part && !self.objects.contains_key(&name) && self.fails(50);
+                let stored = if is_truncated { Vec::new() } else { bytes.clone() };
+                let previous = self.objects.insert(name.clone(), stored);
+                if previous.is_some_and(|old| old != bytes && !(is_part && old.is_empty())) {
                     return Err(self.failure(OBJECTS, format!("{name} was overwritten")));
                 }
                 self.check_newest_backup(&name)?;
