@@ -3,7 +3,7 @@
 //! One starts per round of the event loop, so those in progress finish first. A turn is not held: a client that is
 //! slow to continue delays nobody. Each waiter has an HTTP connection slot, which bounds the queue.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -21,6 +21,8 @@ use super::account::charged_address;
 pub(crate) struct Handshakes {
     lanes: [RefCell<Queue>; 3],
     arrived: Notify,
+    /// Whether the last round brought a single connection, and no handshake has asked for a turn since.
+    has_spare_turn: Cell<bool>,
     waiting: Gauge<u64, AtomicU64>,
 }
 
@@ -56,8 +58,26 @@ impl Handshakes {
         Self { waiting, ..Self::default() }
     }
 
+    /// Records how many connections have arrived in this round of the event loop.
+    pub(crate) fn handle_arrivals(&self, count: usize) {
+        self.has_spare_turn.set(count == 1);
+    }
+
+    /// Whether the next handshake starts at once. The queue would cost it two rounds, with nothing to order.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.has_spare_turn.get() && self.is_empty()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.lanes.iter().all(|lane| lane.borrow().waiters.is_empty())
+    }
+
     /// Completes when the caller may start its handshake. Dropping the future leaves the queue.
     pub(crate) async fn turn(&self, lane: Lane, from: IpAddr) {
+        if self.has_spare_turn.take() && self.is_empty() {
+            return;
+        }
+
         let (start, started) = oneshot::channel();
         let key = self.queue(lane).borrow_mut().push(lane, from, start);
         self.waiting.inc();
@@ -69,7 +89,7 @@ impl Handshakes {
     /// Gives out the turns.
     pub(crate) async fn run(&self) -> Infallible {
         loop {
-            while self.lanes.iter().all(|lane| lane.borrow().waiters.is_empty()) {
+            while self.is_empty() {
                 self.arrived.notified().await;
             }
             for lane in &self.lanes {
@@ -192,6 +212,23 @@ mod tests {
         let mut arrivals = vec![(Lane::Peer, 1); 4];
         arrivals.extend([(Lane::Peer, 2), (Lane::Client, 3), (Lane::Client, 3)]);
         assert_eq!(order(&arrivals, Duration::ZERO).await, [5, 0, 6, 4, 1, 2, 3]);
+    }
+
+    #[tokio::test]
+    async fn only_a_single_arrival_at_an_empty_queue_starts_at_once() {
+        let handshakes = Handshakes::default();
+        let turn = || handshakes.turn(Lane::Client, [192, 0, 2, 1].into());
+        handshakes.handle_arrivals(2);
+        assert!(turn().now_or_never().is_none());
+
+        handshakes.handle_arrivals(1);
+        handshakes.handle_arrivals(1);
+        assert!(turn().now_or_never().is_some());
+        let mut waiter = pin!(turn());
+        assert!(poll!(&mut waiter).is_pending(), "spare turns do not add up");
+
+        handshakes.handle_arrivals(1);
+        assert!(turn().now_or_never().is_none(), "no handshake passes a waiter");
     }
 
     #[tokio::test]

@@ -1,14 +1,13 @@
 //! A plain or TLS connection that can move between the runtimes of different threads.
 
-use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
@@ -163,17 +162,11 @@ impl Socket {
         self.untrusted_bytes = None;
     }
 
-    /// Completes when the other side has closed the connection. Behind unread input, only a later poll notices that.
+    /// Completes when the other side has closed the connection.
     pub(crate) async fn closed(&self) {
-        let Tcp::Attached(stream) = &self.tcp else { return };
-        if !matches!(stream.peek(&mut [0]).await, Ok(1)) {
-            return;
+        if let Tcp::Attached(stream) = &self.tcp {
+            crate::platform::closed(stream).await;
         }
-        poll_fn(|cx| match ready!(pin!(stream.ready(Interest::READABLE)).poll(cx)) {
-            Ok(state) if !state.is_read_closed() => Poll::Pending,
-            _ => Poll::Ready(()),
-        })
-        .await;
     }
 
     fn report(&mut self, update: impl FnOnce(&Traffic)) {

@@ -13,6 +13,8 @@ use nix::unistd::Gid;
 use rustix::fs::{Advice, FallocateFlags, MemfdFlags, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
 
 pub(crate) use clock::now;
 
@@ -60,6 +62,12 @@ pub(crate) fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
 /// Asks the kernel to serve the next reads of a file from the disk. Best effort.
 pub(crate) fn drop_cache(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Completes when the other side has closed the connection. Unread input stays readable.
+pub(crate) async fn closed(stream: &TcpStream) {
+    // This interest includes the end of the input, and a `TcpStream` is not registered for urgent data.
+    let _ = stream.ready(Interest::PRIORITY).await;
 }
 
 /// Sets the calling thread's nice value. Without permission to lower it, it stays unchanged.

@@ -2,8 +2,11 @@
 
 use std::ffi::CStr;
 use std::fs::{File, Metadata};
+use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use nix::libc;
@@ -14,6 +17,8 @@ use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tempfile::NamedTempFile;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
 
 pub(crate) const OPEN_FILES: &str = "/dev/fd";
 
@@ -69,6 +74,18 @@ pub(crate) fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
 
 /// Does nothing, because macOS has no `posix_fadvise`.
 pub(crate) fn drop_cache(_: &File) {}
+
+/// Behind unread input, only a later poll notices the close.
+pub(crate) async fn closed(stream: &TcpStream) {
+    if !matches!(stream.peek(&mut [0]).await, Ok(1)) {
+        return;
+    }
+    poll_fn(|cx| match ready!(pin!(stream.ready(Interest::READABLE)).poll(cx)) {
+        Ok(state) if !state.is_read_closed() => Poll::Pending,
+        _ => Poll::Ready(()),
+    })
+    .await;
+}
 
 /// Does nothing, because on macOS a nice value would apply to the whole process instead of one thread.
 pub(crate) fn set_thread_nice(_: i32) {}

@@ -277,6 +277,7 @@ async fn receive_connections(
 ) {
     let mut batch = Vec::new();
     while arrived.recv_many(&mut batch, ARRIVALS_PER_ROUND).await > 0 {
+        host.handshakes.handle_arrivals(batch.len());
         for arrival in batch.drain(..) {
             match arrival {
                 NewConnection::Connection(connection) => {

@@ -68,7 +68,6 @@ use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, copy, sink};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -111,7 +110,6 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
 async fn serve_admitted(waited: Waited, mut permit: Option<ConnectionPermit>, host: &Rc<Host>) {
     let shard = &host.shard;
     let Connection { stream, peer, is_inside, slot } = waited.connection;
-    let Ok(stream) = TcpStream::from_std(stream) else { return };
     let Ok(local) = stream.local_addr() else { return };
     // Disable Nagle's algorithm so that small responses are sent at once.
     let _ = stream.set_nodelay(true);
@@ -332,6 +330,8 @@ const MAX_HEADER_BYTES: usize = 16 * 1024 + rollcall_shared::limits::TOKEN_BYTES
 mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
+
+    use tokio::net::TcpStream;
 
     use super::*;
     use crate::backend::ChangeInterest;

@@ -24,8 +24,8 @@ use crate::transport::sse::EventStream;
 use crate::transport::websocket;
 
 /// An accepted TCP connection, with the slot that it holds until it closes or is upgraded.
-pub(crate) struct Connection {
-    pub(crate) stream: std::net::TcpStream,
+pub(crate) struct Connection<S = std::net::TcpStream> {
+    pub(crate) stream: S,
     pub(crate) peer: SocketAddr,
     /// Whether the connection arrived at `listen_inside`, the address for peers and operators.
     pub(crate) is_inside: bool,

@@ -6,7 +6,7 @@
 use futures::FutureExt as _;
 
 use crate::{
-    archive, attacks, audience, burst, capacity, disk,
+    archive, attacks, audience, burst, capacity, connections, disk,
     figure::{Figure, row},
     heavy_reader, herd, history, messages, monitoring, node, outage, scale, slow_store, state,
     store, webhooks,
@@ -26,6 +26,7 @@ pub(crate) const FIGURES: &[Figure] = &[
         measure: |run| outage::measure(run).boxed_local(),
     },
     herd::FIGURE,
+    connections::FIGURE,
     audience::FIGURE,
     monitoring::FIGURE,
     burst::FIGURE,

@@ -11,6 +11,7 @@ mod burst;
 mod capacity;
 mod catalog;
 mod client;
+mod connections;
 mod disk;
 mod figure;
 mod heavy_reader;

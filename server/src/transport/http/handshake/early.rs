@@ -3,23 +3,23 @@
 //! In a storm, most clients give up before their turn. To set up and route each of their requests can take all of the
 //! CPU time, and leave none to finish a handshake. A busy server is late, so it finds the request complete.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::IpAddr;
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue, SEC_WEBSOCKET_KEY};
-use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::super::exchange::Host;
 use super::super::{client_address, polling, router};
 use crate::context::Context;
 use crate::limits::handshakes::Lane;
+use crate::platform::closed;
 use crate::transport::placement::Connection;
 
 /// A connection whose request is still unread.
 pub(in crate::transport::http) struct Waited {
-    pub(in crate::transport::http) connection: Connection,
+    pub(in crate::transport::http) connection: Connection<TcpStream>,
     pub(in crate::transport::http) had_turn: bool,
 }
 
@@ -29,33 +29,28 @@ pub(in crate::transport::http) async fn wait(
     connection: Connection,
     host: &Host,
 ) -> Option<Waited> {
-    let Some(Opening { lane, from }) = peek(&connection, host.shard.context()) else {
+    let context = host.shard.context();
+    let opening = if host.handshakes.is_idle() { None } else { peek(&connection, context) };
+    let Connection { stream, peer, is_inside, slot } = connection;
+    let stream = TcpStream::from_std(stream).ok()?;
+    let connection = Connection { stream, peer, is_inside, slot };
+    let Some(Opening { lane, from }) = opening else {
         return Some(Waited { connection, had_turn: false });
     };
-    let stream = TcpStream::from_std(connection.stream).ok()?;
-    let is_evicted = tokio::select! {
-        biased;
-        () = closed(&stream) => return None,
-        () = connection.slot.evicted() => true,
-        () = host.handshakes.turn(lane, from) => false,
-    };
-    // A new registration reports the unread input again.
-    let mut stream = stream.into_std().ok()?;
-    if is_evicted {
-        host.shard.context().metrics.limited("http_connections");
-        // Closing with unread input resets the connection, which could destroy the response.
-        let _ = stream.read(&mut [0; PEEKED_BYTES]);
-        let _ = stream.write(EVICTED);
-        return None;
-    }
-    Some(Waited { connection: Connection { stream, ..connection }, had_turn: true })
-}
 
-/// Completes when the client has closed the connection. It clears the readiness of the unread input.
-async fn closed(stream: &TcpStream) {
-    while stream.ready(Interest::READABLE).await.is_ok_and(|state| !state.is_read_closed()) {
-        let _ = stream.try_io(Interest::READABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
+    tokio::select! {
+        biased;
+        () = closed(&connection.stream) => return None,
+        () = connection.slot.evicted() => {}
+        () = host.handshakes.turn(lane, from) => return Some(Waited { connection, had_turn: true }),
     }
+
+    context.metrics.limited("http_connections");
+    let mut stream = connection.stream.into_std().ok()?;
+    // Closing with unread input resets the connection, which could destroy the response.
+    let _ = stream.read(&mut [0; PEEKED_BYTES]);
+    let _ = stream.write(EVICTED);
+    None
 }
 
 struct Opening {

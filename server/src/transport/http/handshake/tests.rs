@@ -126,6 +126,19 @@ async fn a_client_that_gives_up_gets_no_handshake() {
 }
 
 #[tokio::test]
+async fn an_idle_thread_queues_no_handshake() {
+    check(9, async |server| {
+        server.host.handshakes.handle_arrivals(1);
+        assert_eq!(status(&mut server.send(UPGRADE_REQUEST).await).await, 101);
+
+        server.host.handshakes.handle_arrivals(1);
+        let mut client = server.send(server.client_hello().await).await;
+        assert_eq!(client.read_u8().await.unwrap(), TLS_HANDSHAKE);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_complete_opening_request_waits_unread() {
     check(9, async |server| {
         for request in [UPGRADE_REQUEST, OPEN] {
