@@ -48,6 +48,11 @@ async fn awareness_follows_presence() {
 }
 
 #[tokio::test]
+async fn awareness_follows_presence_with_unordered_messages() {
+    run_with("awareness.mjs", &["--unordered-transient"]).await;
+}
+
+#[tokio::test]
 async fn pointers_follow_the_room_size_and_yield_to_edits() {
     run("pace.mjs").await;
 }
