@@ -1022,7 +1022,7 @@ export type ServerMessage = {
     field?: string;
     /** A human-readable cause of the error, and its fix. */
     message: string;
-    /** Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`. Servers before 0.5.0 omit it. */
+    /** Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`. */
     reason?: string;
     /** Whether the same request may succeed later. */
     retry: boolean;

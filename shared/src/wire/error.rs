@@ -17,7 +17,7 @@ objects! {
         pub field: Option<String>,
         /// How long to wait before a retry, in milliseconds.
         pub retry_after_ms: Option<u64>,
-        /// Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`. Servers before 0.5.0 omit it.
+        /// Tells apart the causes that share a code, such as `archive_damaged`. The set is open: treat an unknown value like `other`.
         pub reason: Option<String>,
     }
 }
