@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rollcall_replica::consensus::headroom::Headroom;
+use rollcall_replica::consensus::config::Headroom;
 
 use crate::platform::anonymous_bytes;
 pub(crate) use limit::{Limit, Limits};

@@ -11,8 +11,8 @@ use rollcall_shared::time::Instant;
 
 use crate::Format;
 use crate::command::{Command, Generation, Principal, Write};
+use crate::consensus::config::Headroom;
 use crate::consensus::config::{Config as ConsensusConfig, Genesis, Members};
-use crate::consensus::headroom::Headroom;
 use crate::consensus::ids::{Boot, ClusterId, Index, Lsn, PeerLink, ProcessId, ReadId};
 use crate::consensus::journal::{Record, Stored};
 use crate::consensus::message::{Frame, Message};

@@ -434,6 +434,7 @@ impl<F: Folder> Journal<F> {
     }
 
     fn job(&mut self, snapshot: Arc<Snapshot>) -> SnapshotJob {
+        assert!(!self.stored.log.is_released(), "a released state is never stored");
         let number = self.snapshots.next;
         self.snapshots.next += 1;
         self.snapshots.next_data = data_bytes(Some(&snapshot));

@@ -170,7 +170,7 @@ pub fn check_rights(rights: &Value) -> Result<Option<String>, String> {
 #[must_use]
 pub fn claims(token: &str) -> Option<Value> {
     jsonwebtoken::decode_header(token).ok()?;
-    super::jwt::read_claims(token).ok().map(Value::Object)
+    super::signature::read_claims(token).ok().map(Value::Object)
 }
 
 /// A warning if this `exp` claim seems to be in milliseconds.

@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation, decode, decode_header};
-use rollcall_shared::json::exact;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
@@ -51,8 +48,8 @@ impl Verifier {
         for key in candidates() {
             match decode::<IgnoredAny>(token, &key.key, &validation) {
                 Ok(_) => {
-                    let claims =
-                        read_claims(token).map_err(|error| format!("malformed JWT: {error}"))?;
+                    let claims = signature::read_claims(token)
+                        .map_err(|error| format!("malformed JWT: {error}"))?;
                     return Ok((claims, key.fingerprint));
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
@@ -72,15 +69,6 @@ impl Verifier {
                 Rejection { cause: Cause::NoKeys, detail, subject: None }
             }
         })
-    }
-}
-
-/// Decodes the claims without verifying them. The library's result would depend on the build of `serde_json`.
-pub(super) fn read_claims(token: &str) -> Result<Map<String, Value>, Box<dyn std::error::Error>> {
-    let json = URL_SAFE_NO_PAD.decode(token.rsplit('.').nth(1).unwrap_or_default())?;
-    match exact::input(str::from_utf8(&json)?)? {
-        Value::Object(claims) => Ok(claims),
-        _ => Err("the claims are not a JSON object".into()),
     }
 }
 

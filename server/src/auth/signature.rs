@@ -8,6 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, Header};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use rollcall_shared::json::exact;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
@@ -43,9 +44,18 @@ pub(super) fn is_valid(token: &str, key: &DecodingKey, algorithm: Algorithm) -> 
 /// The claims of a token whose signature [`is_valid`], unless the library would refuse them as malformed.
 pub(super) fn claims(token: &str) -> Option<Map<String, Value>> {
     insecure_decode_claims::<Registered>(token).ok()?;
-    let claims = super::jwt::read_claims(token).ok()?;
+    let claims = read_claims(token).ok()?;
     let is_nested = claims.get("sub").is_some_and(|it| it.is_array() || it.is_object());
     (!is_nested).then_some(claims)
+}
+
+/// Decodes the claims without verifying them. The library's result would depend on the build of `serde_json`.
+pub(super) fn read_claims(token: &str) -> Result<Map<String, Value>, Box<dyn std::error::Error>> {
+    let json = URL_SAFE_NO_PAD.decode(token.rsplit('.').nth(1).unwrap_or_default())?;
+    match exact::input(str::from_utf8(&json)?)? {
+        Value::Object(claims) => Ok(claims),
+        _ => Err("the claims are not a JSON object".into()),
+    }
 }
 
 /// The claims that must not appear twice.

@@ -56,6 +56,7 @@ use node::Node;
 use published::Published;
 pub use resume::resume_store;
 pub use rollback::STORE_RESUMED;
+use snapshots::Manifest;
 use startup::{Base, CatchUp, InitialState};
 use transfers::Transfers;
 
@@ -177,7 +178,9 @@ impl JoinedLog {
         };
         let missing = at.saturating_sub(initial.state.position.0);
         if !Memory::new(config.tuning.memory_guard).headroom().fits_copy {
-            initial.release_if_outdated(&log, &base).await;
+            if let Ok(Some(manifest)) = Manifest::find(&mut log.records(), &base).await {
+                initial.release_if_outdated(manifest.position, &base);
+            }
         } else if initial.source == CatchUp::Log
             && missing > MAX_REPLAYED_ENTRIES
             && log.gateways().await.is_ok_and(|it| it.len() > 1)

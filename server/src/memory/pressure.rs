@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rollcall_replica::consensus::headroom::Headroom;
+use rollcall_replica::consensus::config::Headroom;
 
 use super::limit::Limit;
 

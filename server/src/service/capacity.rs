@@ -1,10 +1,8 @@
 //! This server's memory and disk: the refusal of growth, and the warnings and metrics that precede it.
 
-use rollcall_replica::Directory;
 use rollcall_replica::operation::Operation;
 use rollcall_shared::wire::{Error, StatusWarning};
 
-use super::shard::Shard;
 use super::{Service, error_texts};
 use crate::health::{LOW_DISK, LOW_MEMORY};
 use crate::memory::{Level, Usage};
@@ -80,23 +78,6 @@ impl Service {
             needed >> 20
         );
         Some(StatusWarning::new(LOW_DISK.to_owned(), message))
-    }
-}
-
-impl Shard {
-    /// Refuses a write that exceeds the memory, unless the log has a result for it and will only repeat that.
-    pub(super) async fn require_retry(
-        &self,
-        has_result: impl FnOnce(&Directory) -> bool,
-    ) -> Result<(), Error> {
-        // Another server may have applied the first attempt.
-        if !self.is_readable().await {
-            return Err(error_texts::not_readable());
-        }
-
-        let directory = self.service.backend.calls().directory().await;
-        let directory = directory.map_err(|_| error_texts::not_readable())?;
-        if has_result(&directory) { Ok(()) } else { Err(self.service.refuse_growth()) }
     }
 }
 

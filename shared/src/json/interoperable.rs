@@ -1,12 +1,14 @@
 //! Decides which JSON is accepted as application data. The verdicts are those of release 0.8.0, and must not
 //! depend on the version or the features of `serde_json`, which therefore checks only the syntax.
 
-use super::{end_of_string, exact, string};
+use serde::de::IgnoredAny;
+
+use super::{end_of_string, string};
 
 /// Whether the text is one JSON value without a lone surrogate or a number beyond the range of a double. The grammar
 /// allows both, but many parsers refuse them.
 pub(crate) fn is_interoperable(text: &str) -> bool {
-    exact::validate(text).is_ok() && check_scalars(text).is_some()
+    serde_json::from_str::<IgnoredAny>(text).is_ok() && check_scalars(text).is_some()
 }
 
 /// Checks the strings and numbers of well-formed JSON.

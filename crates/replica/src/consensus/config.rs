@@ -76,6 +76,21 @@ pub struct Genesis {
     pub first_revision: Revision,
 }
 
+/// What a server's memory limit leaves for replication.
+#[derive(Clone, Copy, Debug)]
+pub struct Headroom {
+    /// The most bytes of entries to retain for lagging servers.
+    pub backlog_bytes: u64,
+    /// Whether a second copy of the state would fit.
+    pub fits_copy: bool,
+}
+
+impl Default for Headroom {
+    fn default() -> Self {
+        Self { backlog_bytes: u64::MAX, fits_copy: true }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

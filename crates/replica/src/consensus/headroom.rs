@@ -4,22 +4,8 @@
 //! the log keeps every fact that an election needs.
 
 use super::Consensus;
+use super::config::Headroom;
 use super::journal::Record;
-
-/// What a server's memory limit leaves for replication.
-#[derive(Clone, Copy, Debug)]
-pub struct Headroom {
-    /// The most bytes of entries to retain for lagging servers.
-    pub backlog_bytes: u64,
-    /// Whether a second copy of the state would fit.
-    pub fits_copy: bool,
-}
-
-impl Default for Headroom {
-    fn default() -> Self {
-        Self { backlog_bytes: u64::MAX, fits_copy: true }
-    }
-}
 
 impl Consensus {
     pub(crate) const fn set_headroom(&mut self, headroom: Headroom) {

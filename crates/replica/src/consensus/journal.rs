@@ -51,6 +51,18 @@ pub enum Record {
     Release,
 }
 
+impl Record {
+    /// Whether the log is [released](Log::release) after this record, or `None` if that does not change.
+    #[must_use]
+    pub const fn leaves_released(&self) -> Option<bool> {
+        match self {
+            Self::Release => Some(true),
+            Self::Adopt(Adopt { base: Base::Snapshot(_), .. }) => Some(false),
+            _ => None,
+        }
+    }
+}
+
 /// Payload of [`Record::Adopt`].
 #[derive(Clone, Debug)]
 pub struct Adopt {

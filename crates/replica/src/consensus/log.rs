@@ -308,8 +308,9 @@ impl Log {
     /// Stores a newer snapshot and discards the entries before `keep`, but never entries after the snapshot.
     ///
     /// # Panics
-    /// If the log does not contain the snapshot's last entry.
+    /// If the log is released, or does not contain the snapshot's last entry.
     pub fn compact(&mut self, snapshot: Arc<Snapshot>, keep: Index) {
+        assert!(!self.is_released, "a released state is never stored");
         assert_eq!(self.epoch_at(snapshot.index), Some(snapshot.epoch), "a snapshot of this log");
         let base = keep.previous().min(snapshot.index).max(self.base.0);
         let epoch = self.epoch_at(base).expect("the new base is held");

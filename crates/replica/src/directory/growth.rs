@@ -32,6 +32,8 @@ impl Directory {
         database.format = old.format;
         database.reserved = old.reserved.clone();
         database.revocations = old.revocations.clone();
+        // They decide whether a transient message may bypass the log.
+        database.webhooks = old.webhooks.clone();
 
         let bounds = old.messages().bounds();
         let retention = old.messages().retention();
@@ -40,8 +42,10 @@ impl Directory {
 
         let Self { first, bounds, applied, earlier_entries, grace, .. } = *self;
         let members = self.members.take();
+        let is_loading = self.loading.is_some();
         *self =
             Self { database, members, applied, earlier_entries, grace, ..Self::new(first, bounds) };
+        self.loading = is_loading.then(Box::default);
     }
 }
 

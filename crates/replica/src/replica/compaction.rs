@@ -6,7 +6,7 @@ use std::time::Duration;
 use rollcall_shared::time::Instant;
 
 use super::{Output, Replica};
-use crate::consensus::headroom::Headroom;
+use crate::consensus::config::Headroom;
 use crate::consensus::ids::Index;
 use crate::erasure::{self, Deadline};
 

@@ -17,7 +17,6 @@ use rollcall_shared::id::Revision;
 use rollcall_storage::gateway as stored;
 use serde::{Deserialize, Serialize};
 
-use super::snapshots::Manifest;
 use crate::backend::folder::DiskFolder;
 use crate::config::{Config, Log};
 use crate::error::{LogError, StartError};
@@ -169,9 +168,10 @@ impl Base {
     pub(super) fn state(&self, begins_at: u64, restored: Option<&Directory>) -> ReplicatedState {
         let bounds = Bounds { registrations: self.max_registrations, ..Bounds::default() };
         let first = Revision(self.revision);
-        let directory = match restored {
-            Some(_) => Directory::to_be_loaded(first, bounds),
-            None => Directory::new(first, bounds),
+        let directory = if restored.is_some() || self.is_restored() {
+            Directory::to_be_loaded(first, bounds)
+        } else {
+            Directory::new(first, bounds)
         };
         let mut directory = directory
             .in_format(Format(self.format))
@@ -249,9 +249,8 @@ impl InitialState {
     }
 
     /// Starts like a gateway without a local snapshot if the store has a newer one, so that only one is in memory.
-    pub(super) async fn release_if_outdated(&mut self, log: &rollcall_log_store::Log, base: &Base) {
-        let Ok(Some(manifest)) = Manifest::find(&mut log.records(), base).await else { return };
-        if manifest.position > self.state.position {
+    pub(super) fn release_if_outdated(&mut self, in_store: Position, base: &Base) {
+        if in_store > self.state.position {
             tracing::info!("memory is too small for two states; releasing the outdated one");
             *self = Self { state: base.state(0, None), source: CatchUp::Snapshot };
         }
@@ -278,3 +277,20 @@ pub(super) fn restored(folder: &DiskFolder) -> Result<Option<Directory>, StartEr
 
 /// The file in a data directory that names the last node id and lease.
 pub(super) const LEASE_FILE: &str = "place";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_session_may_be_restored_until_the_backup_is_loaded() {
+        for (restored, expected) in [(None, 0), (Some("backup"), u64::MAX)] {
+            let record = serde_json::json!({
+                "directory": 1, "key": "", "revision": 1000, "format": Format::NEWEST.0,
+                "session_grace_ms": 1, "max_registrations": 1, "restored": restored,
+            });
+            let base: Base = serde_json::from_value(record).unwrap();
+            assert_eq!(base.state(0, None).directory.former_sessions_below().0, expected);
+        }
+    }
+}

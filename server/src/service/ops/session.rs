@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use rollcall_replica::Directory;
 use rollcall_replica::command::Write;
 use rollcall_shared::wire::{Error, Request};
 
@@ -68,6 +69,21 @@ impl Shard {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a write that exceeds the memory, unless the log has a result for it and will only repeat that.
+    pub(super) async fn require_retry(
+        &self,
+        has_result: impl FnOnce(&Directory) -> bool,
+    ) -> Result<(), Error> {
+        // Another server may have applied the first attempt.
+        if !self.is_readable().await {
+            return Err(error_texts::not_readable());
+        }
+
+        let directory = self.service.backend.calls().directory().await;
+        let directory = directory.map_err(|_| error_texts::not_readable())?;
+        if has_result(&directory) { Ok(()) } else { Err(self.service.refuse_growth()) }
     }
 
     /// Submits a write that exceeds the memory, if the log has its result.

@@ -8,7 +8,7 @@ use rollcall_shared::meta::Data;
 use super::*;
 use crate::Compaction;
 use crate::command::{Commit, EntryId, Mutation, Publication};
-use crate::consensus::headroom::Headroom;
+use crate::consensus::config::Headroom;
 use crate::consensus::ids::Index;
 
 const COMPACTION: Compaction = Compaction { bytes: 100_000, erase_within: Duration::from_secs(4) };

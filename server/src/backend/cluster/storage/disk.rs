@@ -269,11 +269,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Storage for Disk {
     fn store(&mut self, record: Record) {
-        if matches!(record, Record::Release) {
-            tracing::info!("memory is too small for two states; releasing the outdated one");
-            self.shared.is_released.store(true, Ordering::Relaxed);
-        } else if matches!(record, Record::Adopt(_)) {
-            self.shared.is_released.store(false, Ordering::Relaxed);
+        if let Some(is_released) = record.leaves_released() {
+            self.shared.is_released.store(is_released, Ordering::Relaxed);
+            if is_released {
+                tracing::info!("memory is too small for two states; releasing the outdated one");
+            }
         }
 
         self.submitted = Lsn(self.submitted.0 + 1);
