@@ -11,6 +11,7 @@ use std::panic::catch_unwind;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use rollcall_replica::consensus::config::Headroom;
 use rollcall_replica::fault::Fault::{self, *};
 use rollcall_replica::fault::plant;
 use rollcall_simulation::Kind::{self, *};
@@ -145,7 +146,9 @@ fn find(fault: Fault, kind: Kind, seeds: u64) -> Option<(u64, String)> {
     plant(Some(fault));
     let likely = LIKELY_SEEDS.iter().filter(|(rare, _)| *rare == fault).map(|(_, seed)| *seed);
     let found = likely.chain(0..seeds).find_map(|seed| {
-        match catch_unwind(|| run(Plan::directed(kind, seed, None), false).end) {
+        // The seed limits were measured without a memory limit.
+        let plan = || Plan { headroom: Headroom::default(), ..Plan::directed(kind, seed, None) };
+        match catch_unwind(|| run(plan(), false).end) {
             Ok(Ok(_)) => None,
             Ok(Err(failure)) => Some((seed, failure.property)),
             Err(_) => Some((seed, "an assertion of the core".to_owned())),
@@ -214,7 +217,13 @@ fn runs_without_planted_faults_pass() {
         counts.merge(&of_kind);
     }
     println!("{counts}");
-    let others = [Count::StoreSnapshot, Count::GatewaysReplaced, Count::Commit, Count::Uncommitted];
+    let others = [
+        Count::StoreSnapshot,
+        Count::GatewaysReplaced,
+        Count::Commit,
+        Count::Uncommitted,
+        Count::Release,
+    ];
     for count in OF_DISKS.into_iter().chain(others) {
         assert!(counts.of(count) > 0, "{count:?} never happens");
     }

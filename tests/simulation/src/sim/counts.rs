@@ -87,6 +87,8 @@ counted! {
     Compaction: "snapshots taken",
     /// A server installed a snapshot that it received.
     Install: "snapshots installed",
+    /// A server freed its outdated state to receive a snapshot.
+    Release: "states released",
     /// A server had more committed entries than it applies in one step.
     Behind: "rounds with more to apply",
     /// An interrupted snapshot transfer was resumed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rollcall_replica::consensus::config::Config;
+use rollcall_replica::consensus::config::{Config, Headroom};
 use rollcall_replica::consensus::timings::Timings;
 use rollcall_replica::{Config as ReplicaConfig, MessageBounds, Rule, Rules};
 use rollcall_storage::Settings;
@@ -118,6 +118,8 @@ pub struct Plan {
     pub resets: bool,
     /// Whether some servers start on an old version and are upgraded at a later restart (R38).
     pub upgrades: bool,
+    /// What the memory limit leaves to every server (R11a).
+    pub headroom: Headroom,
     /// Maximum clock drift in either direction, in parts per million.
     pub drift: u64,
     /// A random number that selects the scripted scenario to run after the faults have healed.
@@ -245,6 +247,9 @@ impl Plan {
         // The old version does not support membership changes.
         plan.upgrades =
             plan.members > 1 && kind != Kind::Members && Random::new(seed.rotate_left(4)).one_in(4);
+        // An exit would fail the check of availability, and the archive's model reads any server's state.
+        plan.headroom.fits_copy = matches!(kind, Kind::Sick | Kind::Archive)
+            || Random::new(seed.rotate_left(20)).one_in(2);
         plan
     }
 
@@ -304,6 +309,7 @@ impl Plan {
             timings,
             resets: false,
             upgrades: false,
+            headroom: Headroom::default(),
             // The protocol tolerates 1% clock drift in either direction.
             drift: if random.one_in(2) { 9_900 } else { 0 },
             trial: random.any(),

@@ -250,6 +250,7 @@ impl Sim {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let mut replica = Replica::new(now, config, stored.clone());
+        replica.set_headroom(self.plan.headroom);
         self.plan.rules(node).into_iter().for_each(|rules| replica.set_rules(rules));
         server.commit = Index(0);
         server.log.clear();
