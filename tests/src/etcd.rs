@@ -195,9 +195,9 @@ fn copy_directory(from: &Path, to: &Path) {
 /// Creates a self-signed certificate for 127.0.0.1 and its key. It serves as the server, client and CA certificate.
 pub fn certificates() -> TempDir {
     let folder = new_directory();
-    let CertifiedKey { cert, signing_key } =
+    let CertifiedKey { cert, key_pair } =
         generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("an address is a valid name");
-    for (name, text) in [(CERTIFICATE, cert.pem()), (KEY, signing_key.serialize_pem())] {
+    for (name, text) in [(CERTIFICATE, cert.pem()), (KEY, key_pair.serialize_pem())] {
         fs::write(folder.path().join(name), text).expect("the file is writable");
     }
     folder

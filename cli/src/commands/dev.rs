@@ -198,8 +198,7 @@ impl Certificate {
         let made = rcgen::generate_simple_self_signed(names).map_err(|error| failed(&error))?;
         let dir = Self(private_temp_dir().map_err(|error| failed(&error))?);
         std::fs::write(dir.cert(), made.cert.pem()).map_err(|error| failed(&error))?;
-        std::fs::write(dir.key(), made.signing_key.serialize_pem())
-            .map_err(|error| failed(&error))?;
+        std::fs::write(dir.key(), made.key_pair.serialize_pem()).map_err(|error| failed(&error))?;
         output::stderr_line(format_args!(
             "for other terminals: export ROLLCALL_CA={}",
             dir.cert().display()

@@ -195,7 +195,7 @@ fn secret_mismatch() -> io::Error {
 fn tls() -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
     let provider = Arc::new(crypto::provider());
     let generated = rcgen::generate_simple_self_signed(["rollcall".to_owned()])?;
-    let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
+    let key = PrivatePkcs8KeyDer::from(generated.key_pair.serialize_der());
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()

@@ -237,7 +237,7 @@ async fn project() -> TempDir {
         ("index.html", "<link rel=icon href=data:,><script type=module src=bundle.js></script>"),
         ("page.js", include_str!("polling/page.js")),
         ("cert.pem", &certified.cert.pem()),
-        ("key.pem", &certified.signing_key.serialize_pem()),
+        ("key.pem", &certified.key_pair.serialize_pem()),
         ("secret", &sha256("cluster")),
         ("rollcall.toml", &config),
     ] {

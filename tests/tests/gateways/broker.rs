@@ -307,7 +307,7 @@ async fn a_certificate_for_another_host_is_reported_with_its_fix() {
     let issued = rcgen::generate_simple_self_signed(["nats.example".to_owned()]).unwrap();
     let [cert, key] = [CERTIFICATE, KEY].map(|it| folder.path().join(it).display().to_string());
     fs::write(&cert, issued.cert.pem()).unwrap();
-    fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
+    fs::write(&key, issued.key_pair.serialize_pem()).unwrap();
     let config = format!("tls {{ cert_file: {cert:?}, key_file: {key:?}, timeout: 30 }}");
     let nats = Nats::with_config(&config).await;
     let url = format!("--broker=tls://{}", nats.process.address());

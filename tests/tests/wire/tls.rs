@@ -32,9 +32,9 @@ impl Certificate {
     /// Overwrites the files with a new certificate and key.
     fn renew(&self) {
         let names = vec!["127.0.0.1".to_owned()];
-        let CertifiedKey { cert, signing_key } =
+        let CertifiedKey { cert, key_pair } =
             generate_simple_self_signed(names).expect("a certificate");
-        std::fs::write(self.file("key.pem"), signing_key.serialize_pem())
+        std::fs::write(self.file("key.pem"), key_pair.serialize_pem())
             .expect("the file is writable");
         std::fs::write(self.file("cert.pem"), cert.pem()).expect("the file is writable");
     }

@@ -155,8 +155,7 @@ fn site_tls(directory: &Path) -> Result<Arc<ServerConfig>> {
 /// Makes Chromium trust that certificate's key. If it only ignored certificate errors, it would cache no response.
 fn trust_flag(directory: &Path) -> Result<String> {
     let key = rcgen::KeyPair::from_pem(&fs::read_to_string(directory.join("key.pem"))?)?;
-    let hash =
-        STANDARD.encode(digest(&SHA256, &rcgen::PublicKeyData::subject_public_key_info(&key)));
+    let hash = STANDARD.encode(digest(&SHA256, &key.public_key_der()));
     Ok(format!("--ignore-certificate-errors-spki-list={hash}"))
 }
 

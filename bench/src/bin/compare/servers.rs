@@ -378,7 +378,7 @@ fn query(port: u16, request: &str, prefix: &str) -> Option<String> {
 fn create_certificate(directory: &Path) -> Result<Arc<ClientConfig>> {
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     fs::write(directory.join("cert.pem"), certified.cert.pem())?;
-    fs::write(directory.join("key.pem"), certified.signing_key.serialize_pem())?;
+    fs::write(directory.join("key.pem"), certified.key_pair.serialize_pem())?;
     let mut roots = RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
     let mut config = crypto::client_builder().with_root_certificates(roots).with_no_client_auth();

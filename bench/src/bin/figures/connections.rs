@@ -49,7 +49,7 @@ fn measure() -> Vec<f64> {
     let issued =
         rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("the name is valid");
     let certificate = setting("TLS_CERT", issued.cert.pem());
-    let key = setting("TLS_KEY", issued.signing_key.serialize_pem());
+    let key = setting("TLS_KEY", issued.key_pair.serialize_pem());
 
     let plain = costs(&[GRACE], async |server| {
         visit(TcpStream::connect(server.address()).await.expect("the server listens")).await;
