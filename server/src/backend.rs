@@ -284,7 +284,15 @@ impl Backup {
 
     /// Prepares the backup for the archiver. `salt` must be random.
     pub(crate) fn into_capture(self, salt: u64) -> Box<Capture> {
-        rollcall_storage::backup::capture(salt, &self.head, self.directory, BACKUP_PART_BYTES)
+        // A part takes milliseconds to encode, which would delay the journal's thread on the same core.
+        let pause = std::thread::yield_now;
+        rollcall_storage::backup::capture(
+            salt,
+            &self.head,
+            self.directory,
+            BACKUP_PART_BYTES,
+            pause,
+        )
     }
 }
 

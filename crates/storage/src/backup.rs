@@ -56,19 +56,29 @@ pub fn encode(
 }
 
 /// Prepares a periodic backup, whose parts have `part_bytes` each, except the last. `salt` must be random.
+/// `after_chunk` lets the driver interrupt the encoding of a part.
 #[must_use]
-pub fn capture(salt: u64, head: &Backup, directory: Directory, part_bytes: usize) -> Box<Capture> {
+pub fn capture(
+    salt: u64,
+    head: &Backup,
+    directory: Directory,
+    part_bytes: usize,
+    after_chunk: fn(),
+) -> Box<Capture> {
     let database = directory.database().clone();
     let mut chunks = encode(salt, head, directory);
     let mut rest = Vec::new();
     let parts = std::iter::from_fn(move || {
-        let mut part = std::mem::take(&mut rest);
-        while part.len() < part_bytes
-            && let Some(chunk) = chunks.next()
-        {
-            part.extend_from_slice(&chunk);
+        let mut part = Vec::with_capacity(part_bytes);
+        while part.len() < part_bytes {
+            if rest.is_empty() {
+                let Some(chunk) = chunks.next() else { break };
+                rest = chunk;
+                after_chunk();
+            }
+            let length = rest.len().min(part_bytes - part.len());
+            part.extend(rest.drain(..length));
         }
-        rest = part.split_off(part.len().min(part_bytes));
         (!part.is_empty()).then_some(part)
     });
     Box::new(Capture {

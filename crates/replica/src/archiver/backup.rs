@@ -155,6 +155,8 @@ impl Archiver {
             (Stage::Capturing, Reply::Captured(capture)) => self.begin_upload(capture),
             (Stage::Storing(upload), Reply::Done) => Stage::Comparing(upload),
             (Stage::Comparing(Upload { seal, part, rest }), Reply::Bytes(read)) if read == part => {
+                // The next part can then reuse this memory.
+                drop((read, part));
                 Stage::next_part(Seal { parts: seal.parts + 1, ..seal }, rest)
             }
             (Stage::Comparing(upload), Reply::Bytes(_) | Reply::Missing) => {

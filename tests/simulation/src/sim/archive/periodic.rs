@@ -147,7 +147,7 @@ pub(super) fn execute(
     match task {
         BackupTask::Capture => {
             let head = Backup::of(ClusterId(1), state.applied(), state, now_ms);
-            Reply::Captured(backup::capture(now_ms, &head, state.clone(), PART_BYTES))
+            Reply::Captured(backup::capture(now_ms, &head, state.clone(), PART_BYTES, || {}))
         }
         BackupTask::List(folder) => Reply::Backups(Catalog::of(folder, names(objects, folder))),
         BackupTask::ListClaims(folder) => {
