@@ -26,8 +26,13 @@ impl Seaweed {
 
     /// Starts a server and waits until it stores objects.
     pub async fn start() -> Self {
+        Self::start_in(crate::server::new_directory()).await
+    }
+
+    /// Like [`Self::start`], with its data in `directory`.
+    pub async fn start_in(directory: tempfile::TempDir) -> Self {
         let port = free_port();
-        let process = Process::start(port, |folder| {
+        let process = Process::start_in(directory, port, |folder| {
             let mut command = Command::new(optional_tool("seaweedfs", "weed"));
             // An inherited variable could add a proxy or change any of these settings.
             command.env_clear().env("HOME", folder).envs(CREDENTIALS).args(FLAGS.split(' '));

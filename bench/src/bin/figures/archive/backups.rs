@@ -31,7 +31,8 @@ pub(crate) const FIGURE: Figure = Figure {
     description: "An on-disk server has 200,000 messages in memory, and as many in a bucket that is 30 ms away. It delivers \
            1,000 messages a second in three turns: alone, beside snapshots, and beside continuous backups. With a backup \
            every 10 s, the oldest write at risk is the highest age of the newest backup. The server is then killed, and \
-           the backup must have every write that is older than it. Last, the archive grows tenfold.",
+           the backup must have every write that is older than it. Last, the archive grows tenfold. \
+           The bucket has idle priority, and needs 3 GB in /dev/shm.",
     rows: &[
         row("usual p99", "ms"),
         row("p99 during backups / usual", "").at_most(1.5),
@@ -49,7 +50,7 @@ pub(crate) const FIGURE: Figure = Figure {
 };
 
 async fn measure() -> Vec<f64> {
-    let bucket = Bucket::start(RULES).await;
+    let bucket = Bucket::start_apart(RULES).await;
     let data = new_directory();
     let start = async |flag: &str| {
         let flags =

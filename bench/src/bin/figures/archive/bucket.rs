@@ -3,6 +3,7 @@
 use std::{
     fs,
     net::{Ipv4Addr, SocketAddr},
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -55,7 +56,22 @@ impl Traffic {
 impl Bucket {
     /// `limits` has further keys of the rule. The proxy adds no delay until [`Self::move_away`].
     pub(super) async fn start(limits: &str) -> Self {
-        let (seaweed, proxy) = (Seaweed::start().await, Arc::<Proxy>::default());
+        Self::before(Seaweed::start().await, limits).await
+    }
+
+    /// Like a bucket on another machine, this one competes for neither the server's disk nor its cores.
+    pub(super) async fn start_apart(limits: &str) -> Self {
+        let directory = tempfile::tempdir_in("/dev/shm").expect("shared memory is writable");
+        let seaweed = Seaweed::start_in(directory).await;
+        let pid = seaweed.process.pid().to_string();
+        let demoted =
+            Command::new("chrt").args(["--all-tasks", "--idle", "--pid", "0", &pid]).status();
+        assert!(demoted.is_ok_and(|status| status.success()), "chrt lowers the priority");
+        Self::before(seaweed, limits).await
+    }
+
+    async fn before(seaweed: Seaweed, limits: &str) -> Self {
+        let proxy = Arc::<Proxy>::default();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
         let address = listener.local_addr().expect("the socket is bound");
         let (target, shared) = (seaweed.process.address(), Arc::clone(&proxy));
