@@ -56,7 +56,7 @@ use crate::sessions::message::SessionMessage;
 use admissions::Admissions;
 use candidate::Candidate;
 use clocks::Clocks;
-use config::{Config, Headroom, Members};
+use config::{Config, Members};
 use election::{Contact, Election, Proposer};
 use entry::Op;
 use follower::Follower;
@@ -103,7 +103,6 @@ pub struct Consensus {
     promised_to: Option<ProcessId>,
     promise_due: Option<PromiseDue>,
     transfers: Transfers,
-    headroom: Headroom,
     /// The highest epoch whose leader this server has heard from as a non-voter. A non-voter casts no votes, but
     /// still rejects older leaders.
     followed: Epoch,
@@ -209,7 +208,6 @@ impl Consensus {
             promised_to: None,
             promise_due: None,
             transfers: Transfers::default(),
-            headroom: Headroom::default(),
             followed: Epoch(0),
             leases: Leases::new(now, config.timings.hold),
             peers: BTreeMap::new(),

@@ -9,13 +9,13 @@ use super::journal::Record;
 
 impl Consensus {
     pub(crate) const fn set_headroom(&mut self, headroom: Headroom) {
-        self.headroom = headroom;
+        self.transfers.headroom = headroom;
     }
 
     /// Releases the log's data if an incoming snapshot needs its memory. Returns whether it did.
     pub(crate) fn release(&mut self) -> bool {
         let log = &self.stored.log;
-        if self.headroom.fits_copy || self.stopped || log.is_released() {
+        if self.transfers.headroom.fits_copy || self.stopped || log.is_released() {
             return false;
         }
         let Some((index, epoch)) = self.incoming_snapshot() else { return false };

@@ -144,7 +144,7 @@ impl Consensus {
         let needed = self.transfers.offers.first_needed(index).into_iter().chain(followers);
         let next = index.next();
         let first = needed.min().unwrap_or(next).min(next);
-        let max_bytes = MAX_RETAINED_BYTES.min(self.headroom.backlog_bytes);
+        let max_bytes = MAX_RETAINED_BYTES.min(self.transfers.headroom.backlog_bytes);
         first.max(self.stored.log.first_within(max_bytes, index).min(next))
     }
 }

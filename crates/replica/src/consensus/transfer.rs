@@ -32,6 +32,8 @@ pub(super) struct Transfers {
     pub(super) interrupted: Interrupted,
     /// The snapshots that other servers are fetching from this one.
     pub(super) offers: Offers,
+    /// The memory that is left for transfers (R11a).
+    pub(super) headroom: super::config::Headroom,
 }
 
 impl Transfers {
