@@ -257,7 +257,7 @@ pub(super) fn revoked_meanwhile() -> Error {
 /// The error for a write without a session that was not applied or whose outcome is unknown.
 pub(super) fn call_refused(reason: Refused) -> Error {
     let error = error_texts::call_not_applied(reason);
-    let unknown = "lost contact with the leader, so the request may have been applied; a publish or \
+    let unknown = "the leader did not confirm the request, which may have been applied; a publish or \
                    commit is safe to retry if it has an Idempotency-Key";
     if reason == Refused::OutcomeUnknown { error.message(unknown) } else { error }
 }
