@@ -63,7 +63,7 @@ impl Handshakes {
         self.has_spare_turn.set(count == 1);
     }
 
-    /// Whether the next handshake starts at once. The queue would cost it two rounds, with nothing to order.
+    /// Whether the next handshake starts at once. With nothing to order, the queue would only cost CPU time.
     pub(crate) fn is_idle(&self) -> bool {
         self.has_spare_turn.get() && self.is_empty()
     }
