@@ -476,6 +476,10 @@ impl<F: Folder> Journal<F> {
 }
 
 impl Snapshots {
+    fn of(recovered: &Stored) -> Self {
+        Self { base_data: data_bytes(recovered.log.snapshot()), ..Self::default() }
+    }
+
     /// The snapshot that recovery will start from once all journal records are durable.
     fn last(&self) -> Option<SnapshotRef> {
         self.buffered.or(self.written).or(self.base)

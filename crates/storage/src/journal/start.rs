@@ -108,13 +108,7 @@ impl<F: Folder> Journal<F> {
             written: Lsn(0),
             durable: Lsn(0),
             unsynced: false,
-            snapshots: Snapshots {
-                base,
-                base_data: super::data_bytes(stored.log.snapshot()),
-                files,
-                next: next_snapshot,
-                ..Snapshots::default()
-            },
+            snapshots: Snapshots { base, files, next: next_snapshot, ..Snapshots::of(&stored) },
             obsolete: Vec::new(),
             discarded_bytes: 0,
             is_short_of_space,
