@@ -82,6 +82,11 @@ impl Memory {
         self.pressure().admits(stored, growth)
     }
 
+    /// By how much the `stored` bytes have grown since the memory became full, as they do when a room is loaded.
+    pub(crate) fn surplus(&self, stored: usize) -> usize {
+        self.pressure().surplus(stored)
+    }
+
     /// The most that a journal segment and the log between two snapshots may hold.
     pub(crate) fn step_bytes(&self) -> Option<u64> {
         self.pressure().step_bytes()

@@ -257,6 +257,11 @@ impl Archiver {
         self.date = Some(date);
     }
 
+    /// Sets the bytes of state to archive for lack of memory, although their budgets have space. Call it before each poll.
+    pub const fn set_surplus(&mut self, bytes: usize) {
+        self.planner.surplus = bytes;
+    }
+
     /// The next task at `now_ms` on a monotonic clock. `database` is the newest published state.
     pub fn poll(&mut self, now_ms: u64, database: &Database) -> Option<(TaskId, Task)> {
         if self.tasks.is_empty() {

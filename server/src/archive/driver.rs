@@ -79,6 +79,7 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
         }
         let state = backend.state();
         archiver.set_date(context.time.date());
+        archiver.set_surplus(context.memory.surplus(state.database.stored_bytes()));
         while let Some((id, task)) = archiver.poll(clock::monotonic_millis(), &state.database) {
             let expected =
                 if archiver.is_recheck(id) { Expected::Unreadable } else { Expected::Success };

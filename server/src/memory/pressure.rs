@@ -84,6 +84,13 @@ impl Pressure {
         growth == 0 || (has_reserve && stored + growth <= ceiling)
     }
 
+    pub(super) fn surplus(&mut self, stored: usize) -> usize {
+        if self.level != Level::Full {
+            return 0;
+        }
+        stored.saturating_sub(*self.ceiling.get_or_insert(stored))
+    }
+
     /// Whether the allocator should return freed memory now. The kernel counts it, and an allocator keeps it for
     /// seconds or for good, often where only one thread can reuse it.
     pub(super) fn should_release(&self, sample: Sample) -> bool {
@@ -236,6 +243,16 @@ mod tests {
         assert!(pressure.admits(2000, 1000));
         pressure.update(sample(80, 80));
         assert!(!pressure.admits(3000, 1) && pressure.admits(2999, 1));
+    }
+
+    #[test]
+    fn the_surplus_is_what_was_added_since_the_memory_became_full() {
+        let mut pressure = Pressure::new(true);
+        pressure.update(sample(79, 79));
+        assert_eq!([500, 900].map(|stored| pressure.surplus(stored)), [0, 0]);
+
+        pressure.update(sample(80, 80));
+        assert_eq!([1000, 900, 1200].map(|stored| pressure.surplus(stored)), [0, 0, 200]);
     }
 
     #[test]

@@ -130,8 +130,8 @@ impl Waiter {
         let loads = &service.archive.loads;
         let added = needed.iter().filter(|archived| !loads.is_running(archived));
         let bytes = added.map(Archived::bytes).sum();
-        if bytes > 0 && (service.lacks_memory_for(bytes) || !loads.fits(bytes)) {
-            return Err(service.refuse_growth());
+        if bytes > 0 && !loads.fits(bytes) {
+            return Err(no_memory(service));
         }
 
         let cost = |it: &Archived| {
@@ -250,6 +250,14 @@ fn not_loaded(service: &Service, needed: &[Archived]) -> Error {
     pending(&format!("{setting} is too full to load the room until others are archived"))
 }
 
+/// Clients retry this error, because the archiver usually makes space.
+fn no_memory(service: &Service) -> Error {
+    service.context.metrics.limited("memory_guard");
+    let cause = "the archived room does not fit into this server's free memory (`memory_guard`); \
+                 add memory if this lasts";
+    overloaded(error_reason::ARCHIVE_PENDING, cause, SLOW_RETRY_MS)
+}
+
 fn failed(service: &Service, failure: Failure, needed: &[Archived]) -> Error {
     // An object may be deleted once its stub has been replaced.
     let is_current = |room: &RoomKey| {
@@ -289,7 +297,7 @@ fn unreadable(archived: &Archived) -> Error {
         "an archived object of room {} is unreachable until an operator restores it",
         archived.room
     );
-    overloaded(error_reason::ARCHIVE_UNREACHABLE, &cause, UNREADABLE_RETRY_MS)
+    overloaded(error_reason::ARCHIVE_UNREACHABLE, &cause, SLOW_RETRY_MS)
 }
 
 fn pending(cause: &str) -> Error {
@@ -312,6 +320,6 @@ const FOLDED_PER_BYTE: usize = 4;
 const PATCH_COST: usize = 4;
 const MIN_LIFT_COST: usize = 4096;
 const RETRY_AFTER_MS: u64 = 100;
-const UNREADABLE_RETRY_MS: u64 = 1000;
+const SLOW_RETRY_MS: u64 = 1000;
 /// The first pause of a write that found its budget full.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);

@@ -104,7 +104,7 @@ async fn used_up_limits_without_an_archive_are_reported() {
 }
 
 #[tokio::test]
-async fn a_server_whose_memory_is_full_archives_and_reads_rooms_but_loads_none() {
+async fn a_server_without_a_memory_reserve_archives_and_reads_rooms_but_loads_none() {
     let site = Site::new();
     let rules = fs::read_to_string(site.path("rules.toml")).unwrap();
     let large = rules.replace("262144", "16777216").replace("65536", "1048576");
@@ -125,6 +125,13 @@ async fn a_server_whose_memory_is_full_archives_and_reads_rooms_but_loads_none()
     .await;
 
     let error = api::send(&server, "POST /v1/commits", JSON, &body).await.expect(503);
+    assert_eq!(error["reason"], "archive_pending");
+    assert!(error["message"].as_str().unwrap().contains("memory_guard"), "{error}");
+
+    let pin =
+        json!({ "room": document(39), "key": "lock", "set": "x".repeat(1000), "ephemeral": true });
+    let mut client = Client::new(&server).await;
+    let error = client.refused("Commit", json!({ "changes": [pin] }), "overloaded").await;
     assert_eq!(error["reason"], "memory_full");
     assert_filled(&server, 40).await;
 }

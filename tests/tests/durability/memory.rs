@@ -1,6 +1,7 @@
 //! Servers whose memory or disk runs out: they warn first, refuse growth instead of being killed, and restart.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use rollcall_tests::{
@@ -104,6 +105,37 @@ async fn a_server_at_three_quarters_of_its_limit_admits_growth() {
     let changes =
         json!([{ "room": format!("room{rooms}"), "key": "k", "set": "x".repeat(10_000) }]);
     post(&server, "/v1/commits", &json!({ "changes": changes })).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_full_server_replaces_and_deletes_archived_state() {
+    // These rooms exceed the free memory, so their loads must displace others.
+    const ARCHIVED: Range<u64> = 1000..1100;
+    let directory = new_directory();
+    let rules = directory.path().join("rules.toml");
+    let set_budget = |size: &str| {
+        let rule = "[[rooms]]\nprefix = ''\narchive_bytes = '1GiB'\nmessage_bytes = '4MiB'\n";
+        fs::write(&rules, format!("{rule}room_state_bytes = '1MiB'\nstate_bytes = '{size}'"))
+    };
+    let cgroup = Cgroup::new(LIMIT_MIB);
+    set_budget("4MiB").unwrap();
+    let mut server = cgroup.start(&[&format!("--rooms={}", rules.display())]);
+    for room in ARCHIVED {
+        commit(&server, room, Some("a")).await.unwrap();
+    }
+
+    set_budget("256MiB").unwrap();
+    server.restart();
+    fill(&server).await;
+
+    commit(&server, ARCHIVED.start, None).await.unwrap();
+    for room in ARCHIVED.skip(1) {
+        commit(&server, room, Some("b")).await.unwrap();
+    }
+
+    server.restart();
+    assert_eq!(first_letter(&server, ARCHIVED.start + 1).await, "b");
+    assert_eq!(first_letter(&server, 0).await, "a");
 }
 
 #[tokio::test]

@@ -41,6 +41,8 @@ pub(super) struct Planner {
     pub(super) contention: Recent,
     /// Whether a job that a scan may have started has failed since.
     pub(super) has_failed: bool,
+    /// See [`Archiver::set_surplus`].
+    pub(super) surplus: usize,
 }
 
 #[derive(Debug, Default)]
@@ -103,9 +105,11 @@ impl Archiver {
         self.continue_visits(view);
     }
 
-    /// Starts archiving one room, if the budget is over three quarters full.
+    /// Starts archiving one room, if the budget is over three quarters full or the memory has a surplus.
     fn relieve(&mut self, view: View<'_>, rule: &Rule, kind: Kind) -> Option<()> {
-        let excess = view.fill(rule, kind).excess();
+        let fill = view.fill(rule, kind);
+        let surplus = if kind == Kind::State { self.planner.surplus.min(fill.used) } else { 0 };
+        let excess = fill.excess().max(surplus);
         if excess == 0
             || !self.may_start_archiving()
             || excess <= self.pending(view, rule, kind).freed
@@ -114,6 +118,10 @@ impl Archiver {
         }
         if kind == Kind::State {
             let (name, room) = self.next_state(view, rule)?;
+            // A surplus of other data can last, and a room in use would then be loaded again and again.
+            if fill.excess() == 0 && view.has_members(&name) {
+                return None;
+            }
             self.archive_state(view, &name, &room);
         } else {
             let (room, through) = view

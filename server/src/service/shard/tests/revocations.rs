@@ -148,10 +148,8 @@ async fn a_failed_hello_does_not_unlock_the_full_status() {
 #[tokio::test]
 async fn only_the_shard_on_the_nodes_thread_leaves_public_key_checks_to_a_helper() {
     run(async {
-        let (directory, pair) = (
-            tempfile::tempdir().unwrap(),
-            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
-        );
+        let directory = tempfile::tempdir().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let [keys, auth] = ["key.pem", "auth.toml"].map(|name| directory.path().join(name));
         std::fs::write(&keys, pair.public_key_pem()).unwrap();
         std::fs::write(&auth, format!("[auth]\nkeys = '{}'", keys.display())).unwrap();
