@@ -79,7 +79,8 @@ pub struct Genesis {
 /// What a server's memory limit leaves for replication.
 #[derive(Clone, Copy, Debug)]
 pub struct Headroom {
-    /// The most bytes of entries to retain for lagging servers.
+    /// The most bytes of entries to retain for lagging servers, and to send ahead of a follower's disk. The leader's
+    /// value stands in for the follower's, because both hold the same state.
     pub backlog_bytes: u64,
     /// Whether a second copy of the state would fit.
     pub fits_copy: bool,

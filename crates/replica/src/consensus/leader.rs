@@ -78,6 +78,8 @@ pub(super) struct Progress {
     next: Index,
     /// The commit index most recently sent to the follower.
     sent_commit: Index,
+    /// The size of the sent entries that are not durable there yet. It cannot fall while some of them are compacted.
+    unstored_bytes: u64,
     /// The send time of the newest heartbeat that the follower acknowledged, by the leader's clock.
     pub(super) echo: Option<Instant>,
     /// When the follower sent its newest heartbeat acknowledgement, by the follower's clock.
@@ -567,14 +569,22 @@ impl Consensus {
             return None;
         }
         let first = follower.next;
+        let retained = log.bytes_between(durable, first.previous());
+        let is_compacted = durable.next() < log.first();
+        follower.unstored_bytes =
+            if is_compacted { follower.unstored_bytes.max(retained) } else { retained };
+
         let most = (received.0 + WINDOW).min(durable.0 + UNSTORED);
+        let max_unstored = UNSTORED_BYTES.min(self.transfers.headroom.backlog_bytes);
         let has_room = log.bytes_between(received, first.previous()) < WINDOW_BYTES
-            && log.bytes_between(durable, first.previous()) < UNSTORED_BYTES;
+            && follower.unstored_bytes < max_unstored;
         let room = if has_room { most.saturating_sub(first.0) } else { 0 };
         let entries = log.part(first, usize::try_from(room).unwrap_or(usize::MAX));
         if entries.is_empty() && follower.sent_commit >= commit {
             return None;
         }
+
+        follower.unstored_bytes += entries.iter().map(|entry| entry.bytes()).sum::<u64>();
         follower.next = Index(first.0 + entries.len() as u64);
         follower.sent_commit = commit;
         Some(Message::Append { epoch: leader.epoch, first, entries, commit })

@@ -250,6 +250,9 @@ impl Plan {
         // An exit would fail the check of availability, and the archive's model reads any server's state.
         plan.headroom.fits_copy = matches!(kind, Kind::Sick | Kind::Archive)
             || Random::new(seed.rotate_left(20)).one_in(2);
+        if !plan.headroom.fits_copy && Random::new(seed.rotate_left(24)).one_in(2) {
+            plan.headroom.backlog_bytes = 16 << 10;
+        }
         plan
     }
 

@@ -273,3 +273,22 @@ fn the_headroom_limits_the_entries_retained_for_an_interrupted_transfer() {
     assert!(retained(Headroom::default()) > TIGHT.backlog_bytes);
     assert!(retained(TIGHT) <= TIGHT.backlog_bytes);
 }
+
+#[test]
+fn the_headroom_limits_the_entries_that_await_a_followers_disk() {
+    let received = |headroom| {
+        let (mut world, link) = start();
+        world.server(3).replica.as_mut().unwrap().set_headroom(headroom);
+        world.server(2).sync_time = Duration::from_secs(2);
+        let before = world.core(2).stored().log.last();
+        (1..=6).for_each(|key| change(&mut world, link, key, key, Some("x")));
+        let received = world.core(2).stored().log.last().0 - before.0;
+
+        world.server(2).sync_time = Duration::ZERO;
+        world.advance(5_000);
+        assert_eq!(world.replica(2).database().state().len(), 6);
+        received
+    };
+    assert!(received(Headroom::default()) >= 6);
+    assert!(received(TIGHT) <= 4);
+}
