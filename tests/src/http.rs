@@ -3,7 +3,7 @@
 //!
 //! WebSocket support is limited to sending an upgrade request and reading the response head.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Instant};
 
 use serde_json::Value;
 use tokio::{
@@ -14,7 +14,7 @@ use tokio::{
 use crate::{
     raw::{RawLink, upgrade_request},
     server::Server,
-    wire::{eventually, within},
+    wire::{eventually, settles, within},
 };
 
 /// An HTTP response, with header names in lower case.
@@ -211,6 +211,19 @@ pub async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut response = Vec::new();
     let _ = within("the response", stream.read_to_end(&mut response)).await;
     response
+}
+
+/// Waits until the server reports a backup that includes every earlier write.
+pub async fn wait_for_backup(server: &Server) {
+    let began = Instant::now();
+    settles("a new backup is complete", async || {
+        let waited_ms = began.elapsed().as_millis();
+        let status = get_as_operator(server, "/v1/status").await.expect(200);
+        let is_new =
+            status["backup_age_ms"].as_u64().is_some_and(|age| u128::from(age) < waited_ms);
+        if is_new { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
 }
 
 fn unchunk(mut bytes: &[u8]) -> Vec<u8> {

@@ -3,14 +3,14 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::{Instant, SystemTime},
+    time::SystemTime,
 };
 
 use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
-    http::{self, Metrics},
+    http::{self, Metrics, wait_for_backup},
     postgres::Postgres,
     server::{Server, StorageMode},
     wire::settles,
@@ -53,19 +53,6 @@ async fn serve_beside_bucket(site: &Site, data: &str, flags: Vec<String>) -> Ser
 
 fn borrowed(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
-}
-
-/// Waits until the server reports a backup that includes every earlier write.
-async fn backed_up(server: &Server) {
-    let began = Instant::now();
-    settles("a new backup is complete", async || {
-        let waited_ms = began.elapsed().as_millis();
-        let status = http::get_as_operator(server, "/v1/status").await.expect(200);
-        let is_new =
-            status["backup_age_ms"].as_u64().is_some_and(|age| u128::from(age) < waited_ms);
-        if is_new { Ok(()) } else { Err(status.to_string()) }
-    })
-    .await;
 }
 
 async fn until(what: &str, holds: impl Fn() -> bool) {
@@ -127,13 +114,13 @@ async fn a_restore_asks_for_the_folder_and_refuses_lost_objects() {
     let flags = with_backups(in_directory(&site, "archive"));
     let server = site.serve("old", &flags).await;
     fill(&server, 30).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let old = folder(&server).await;
     drop(server);
 
     let ignoring = [flags, vec![format!("--ignore-backups={old}")]].concat();
     let server = site.serve("other", &ignoring).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let other = folder(&server).await;
     drop(server);
     let refusal = site.run(&format!("serve --listen 127.0.0.1:0 {}", ignoring.join(" ")), 2).await;
@@ -191,7 +178,7 @@ async fn an_old_folder_keeps_its_backup_and_is_released_only_after_a_new_one() {
     let site = Site::new();
     let flags = in_directory(&site, "archive");
     let server = site.serve("old", &with_backups(flags.clone())).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let old = site.path("archive").join(folder(&server).await);
     drop(server);
     let before = sorted_files(&old);
@@ -211,7 +198,7 @@ async fn an_old_folder_keeps_its_backup_and_is_released_only_after_a_new_one() {
         "can be deleted; it holds a backup, which erasure does not cover",
     )
     .await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let current = site.path("archive").join(folder(&server).await);
     let first = sorted_files(&current.join("backups")).remove(0);
     until("a replaced backup is deleted", || !first.exists()).await;
@@ -233,7 +220,7 @@ async fn a_check_says_when_a_running_cluster_may_have_swept_the_missing_objects(
     let flags = [with_backups(bucket.flags()), vec![site.rules_flag()]].concat();
     let server = serve_beside_bucket(&site, "data", flags).await;
     fill(&server, 30).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let folder = folder(&server).await;
     drop(server);
 
@@ -253,7 +240,7 @@ async fn an_old_folder_has_a_warning_only_if_it_got_data_or_a_backup_after_the_r
     let flags = with_backups(in_directory(&site, "archive"));
     let original = site.serve("old", &flags).await;
     fill(&original, 30).await;
-    backed_up(&original).await;
+    wait_for_backup(&original).await;
     let old = site.path("archive").join(folder(&original).await);
     drop(original);
     let date_objects = |time: SystemTime| {
@@ -273,7 +260,7 @@ async fn an_old_folder_has_a_warning_only_if_it_got_data_or_a_backup_after_the_r
     date_objects(SystemTime::UNIX_EPOCH);
     site.wait_for_status(&restored, "may use it; it holds a backup").await;
 
-    backed_up(&site.serve("old", &flags).await).await;
+    wait_for_backup(&site.serve("old", &flags).await).await;
     date_objects(SystemTime::UNIX_EPOCH);
     site.wait_for_status(&restored, warning).await;
 }
@@ -282,7 +269,7 @@ async fn an_old_folder_has_a_warning_only_if_it_got_data_or_a_backup_after_the_r
 async fn an_undeletable_file_is_reported_and_keeps_no_other() {
     let (site, bucket) = site_with_bucket().await;
     let server = serve_beside_bucket(&site, "data", with_backups(bucket.flags())).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let abandoned = format!("{}/backups/{:020}-1-{:016x}", folder(&server).await, 0, 1);
     let parts = [0, 1, 2].map(|number| format!("{abandoned}.{number:06}.part"));
     let stored = || parts.each_ref().map(|name| bucket.state().objects.contains_key(name));
@@ -307,7 +294,7 @@ async fn a_leader_without_the_setting_reports_leftover_backups_and_keeps_their_o
     let flags = in_directory(&site, "archive");
     let server = site.serve("data", &with_backups(flags.clone())).await;
     fill(&server, 30).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     drop(server);
 
     let server = site.serve("data", &[flags, vec!["--erase-within-s=1".to_owned()]].concat()).await;
@@ -334,7 +321,7 @@ async fn failing_backups_are_reported_and_delay_erasure() {
     let flags = [with_backups(bucket.flags()), vec![site.rules_flag()]].concat();
     let server = serve_beside_bucket(&site, "data", flags).await;
     fill(&server, 30).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     site.wait_for_status(&server, "Healthy").await;
 
     bucket.refuse(|request| {
@@ -369,7 +356,7 @@ async fn an_older_disk_image_leaves_the_newer_backup_alone() {
     // With the default `erase_within_s`, only a backup causes a further claim within a minute.
     flags.push(BACKUPS.to_owned());
     let server = site.serve("data", &flags).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     let shared = folder(&server).await;
     server.stop().await;
     fs::create_dir(site.path("image")).unwrap();
@@ -378,12 +365,12 @@ async fn an_older_disk_image_leaves_the_newer_backup_alone() {
     }
     server.resume();
     fill(&server, 3).await;
-    backed_up(&server).await;
+    wait_for_backup(&server).await;
     drop(server);
 
     let image = site.serve("image", &flags).await;
     site.wait_for_status(&image, &format!("old folder {shared}")).await;
-    backed_up(&image).await;
+    wait_for_backup(&image).await;
     site.wait_for_status(&image, "may hold history that this cluster lacks; it holds a backup")
         .await;
     let checked = site.run(&format!("restore archive --check --folder {shared}"), 0).await;
@@ -405,7 +392,7 @@ async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
     bucket.refuse(|_| None);
     cluster.wait_ready().await;
     fill(cluster.server(1), 3).await;
-    join_all((1..=3).map(|id| backed_up(cluster.server(id)))).await;
+    join_all((1..=3).map(|id| wait_for_backup(cluster.server(id)))).await;
 
     // The same server now joins, and needs no bucket for that.
     bucket.refuse(|_| Some("AccessDenied"));
@@ -431,7 +418,7 @@ async fn only_the_founder_of_a_cluster_waits_for_the_bucket_or_refuses() {
     cluster.restart(3).await;
     cluster.wait_ready().await;
     bucket.refuse(|_| None);
-    backed_up(cluster.server(1)).await;
+    wait_for_backup(cluster.server(1)).await;
     assert_filled(cluster.server(1), 3).await;
 }
 
@@ -458,7 +445,7 @@ async fn lose_the_log(address: impl Fn(&str) -> String, empty_the_store: impl Fn
     };
     let first = start("first", "lost").await;
     fill(&first, 3).await;
-    backed_up(&first).await;
+    wait_for_backup(&first).await;
     bucket.refuse(|_| Some("AccessDenied"));
     drop((start("second", "lost").await, first));
 
@@ -485,7 +472,7 @@ async fn lose_the_log(address: impl Fn(&str) -> String, empty_the_store: impl Fn
     site.run(&format!("restore {LOCATION} --data-dir new"), 0).await;
     let restored = start("new", "new").await;
     assert_filled(&restored, 3).await;
-    backed_up(&restored).await;
+    wait_for_backup(&restored).await;
 }
 
 mod s3 {
@@ -505,7 +492,7 @@ mod s3 {
         let flags = with_backups(seaweed.flags());
         let mut server = site.serve("data", &flags).await;
         fill(&server, 100).await;
-        backed_up(&server).await;
+        wait_for_backup(&server).await;
         site.wait_for_status(&server, "\nbackup ").await;
         let old = folder(&server).await;
         server.kill9();

@@ -1,10 +1,12 @@
 //! `cargo xtask upgrade`: performs a rolling upgrade with a rollback before and after its end, while clients write,
-//! read, subscribe, change room state and fill archived rooms. It then kills three leaders. It does so in a cluster,
-//! and in gateways on etcd and on PostgreSQL.
+//! read, subscribe, change room state and fill archived rooms. It then kills three leaders, and restores the last
+//! periodic backup. It does so in a cluster, and in gateways on etcd and on PostgreSQL.
 //!
 //! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no response or
 //! event is wrong. `ROLLCALL_BIN` names the older binary, of release bccc726c or later, and the first argument the
 //! newer one. Further arguments select among the backends.
+
+mod backups;
 
 use std::{
     collections::BTreeMap,
@@ -21,13 +23,13 @@ use std::{
 use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
-    http::{Metrics, get_as_operator},
+    http::{Metrics, get_as_operator, wait_for_backup},
     log_store::LogStore,
     postgres::Postgres,
     print_line,
     roaming::{Notes, Roaming},
     seaweed::Seaweed,
-    server::{StorageMode, binary, new_directory},
+    server::{Server, StorageMode, binary, new_directory},
     wire::{Client, eventually, revision, settles, succeeded},
     witness::Witness,
 };
@@ -94,12 +96,19 @@ async fn main() -> ExitCode {
         print_line(format_args!("--- {backend}"));
         let bucket = Seaweed::start().await;
         let flags = [bucket.flags(), vec![format!("--config={}", config.display())]].concat();
-        let flags = Vec::from_iter(flags.iter().map(String::as_str));
-        longest = longest.max(match backend {
+        let flags = Vec::from_iter(flags.iter().map(String::as_str).chain(backups::FLAGS));
+        let Finished { chat, history, longest_gap } = match backend {
             "cluster" => upgrade_cluster(&binaries, &flags).await,
             "etcd" => upgrade_gateways(&binaries, &Etcd::start(1).await, &flags).await,
             _ => upgrade_gateways(&binaries, &Postgres::start().await, &flags).await,
-        });
+        };
+        longest = longest.max(longest_gap);
+
+        let restored = backups::restore(&binaries.newer, &bucket, &flags);
+        wait_for_backup(&restored).await;
+        chat.check_server(&restored).await;
+        check_room_of(&restored, &history).await;
+        print_line("the restored server has every message and entry");
     }
     if longest > MAX_WRITE_GAP {
         print_line(format_args!(
@@ -124,8 +133,15 @@ fn has_older_format(binary: &Path) -> bool {
     version.split_whitespace().any(|word| OLDER_FORMATS.contains(&word))
 }
 
-/// Returns the longest gap between a client's writes while a server was replaced.
-async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -> Duration {
+/// What a run has written.
+struct Finished {
+    chat: Chat,
+    history: Vec<&'static str>,
+    /// The longest gap between a client's writes while a server was replaced.
+    longest_gap: Duration,
+}
+
+async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -> Finished {
     let mut run = Run::start(Cluster::on_disk(3, flags).await).await;
     let steps = [
         (1, newer, "server 1 is upgraded"),
@@ -153,7 +169,7 @@ async fn upgrade_gateways(
     Binaries { older, newer }: &Binaries,
     log_store: &impl LogStore,
     flags: &[&str],
-) -> Duration {
+) -> Finished {
     let logs = vec![log_store.address("upgrade"); 3];
     let mut run =
         Run::start(Cluster::of_gateways_with(&logs, StorageMode::OnDisk, flags).await).await;
@@ -259,8 +275,8 @@ impl Run {
         tokio::time::sleep(ABSENCE).await;
     }
 
-    /// Kills three leaders, reads everything back, and returns the longest gap during a replacement.
-    async fn finish(self) -> Duration {
+    /// Kills three leaders, reads everything back, and stops the servers after a last backup.
+    async fn finish(self) -> Finished {
         let Self { mut cluster, mut witness, chat, answer, is_done, history, longest_gap } = self;
         for _ in 0..2 {
             kill_leader(&mut cluster, &mut witness).await;
@@ -275,7 +291,9 @@ impl Run {
         chat.check(&cluster).await;
         let counts = witness.finish(&ALL).await;
         print_line(format_args!("{counts:?}"));
-        longest_gap
+
+        wait_for_backup(cluster.server(1)).await;
+        Finished { chat, history, longest_gap }
     }
 }
 
@@ -345,30 +363,35 @@ impl Chat {
     /// Checks that every server has exactly the acknowledged messages.
     async fn check(&self, cluster: &Cluster) {
         for id in 1..=3 {
-            let mut client = Client::new(cluster.server(id)).await;
-            for (room, expected) in self.rooms.iter().enumerate() {
-                let (mut expected, mut after, mut has_more) = (expected.iter(), 0, true);
-                while has_more {
-                    let request = json!({ "room": format!("history/{room}"), "after": after });
-                    let page = client.call("GetMessages", request).await;
-                    for message in page["messages"].as_array().into_iter().flatten() {
-                        after = revision(message);
-                        let next = expected.next();
-                        let is_equal =
-                            next.is_some_and(|it| *it.0 == after && message["data"] == *it.1);
-                        assert!(is_equal, "server {id}: history/{room} differs at {after}");
-                    }
-                    assert!(page["truncated"].is_null(), "server {id}: history/{room} has a gap");
-                    has_more = page["more"] == true;
-                }
-                assert!(expected.next().is_none(), "server {id}: history/{room} ends early");
-            }
+            self.check_server(cluster.server(id)).await;
         }
         let count: usize = self.rooms.iter().map(BTreeMap::len).sum();
         let changed = self.writes - count;
         print_line(format_args!(
             "all have {count} messages, after {changed} edits and deletions each"
         ));
+    }
+
+    async fn check_server(&self, server: &Server) {
+        let id = server.id();
+        let mut client = Client::new(server).await;
+        for (room, expected) in self.rooms.iter().enumerate() {
+            let (mut expected, mut after, mut has_more) = (expected.iter(), 0, true);
+            while has_more {
+                let request = json!({ "room": format!("history/{room}"), "after": after });
+                let page = client.call("GetMessages", request).await;
+                for message in page["messages"].as_array().into_iter().flatten() {
+                    after = revision(message);
+                    let next = expected.next();
+                    let is_equal =
+                        next.is_some_and(|it| *it.0 == after && message["data"] == *it.1);
+                    assert!(is_equal, "server {id}: history/{room} differs at {after}");
+                }
+                assert!(page["truncated"].is_null(), "server {id}: history/{room} has a gap");
+                has_more = page["more"] == true;
+            }
+            assert!(expected.next().is_none(), "server {id}: history/{room} ends early");
+        }
     }
 }
 
@@ -408,21 +431,26 @@ async fn commit_and_edit(cluster: &Cluster, id: u64, number: usize, text: &str) 
 
 /// Checks that every server has these edited messages with their entries, and applies the room's rule.
 async fn check_room(cluster: &Cluster, history: &[&str]) {
-    for id in 1..=3 {
-        let mut client = Client::new(cluster.server(id)).await;
-        let page = client.call("GetMessages", json!({ "room": "support" })).await;
-        let texts = page["messages"].as_array().into_iter().flatten().map(|it| &it["data"]);
-        assert!(texts.eq(history) && page["truncated"].is_null(), "server {id}: {page}");
-        let page = client.call("GetState", json!({ "room": "support" })).await;
-        let entries = page["entries"].as_array().into_iter().flatten();
-        let intact = entries.filter(|it| it["value"] == "AP8=" && it["encoding"] == "base64");
-        assert_eq!(intact.count(), history.len(), "server {id}: {page}");
-        let username = format!("support/member-{id}");
-        client.register(&username, 1).await;
-        let stored = json!({ "username": username, "data": 1 });
-        client.refused("SendMessage", stored, "forbidden").await;
-        client.unregister(&username).await;
+    for id in ALL {
+        check_room_of(cluster.server(id), history).await;
     }
+}
+
+async fn check_room_of(server: &Server, history: &[&str]) {
+    let id = server.id();
+    let mut client = Client::new(server).await;
+    let page = client.call("GetMessages", json!({ "room": "support" })).await;
+    let texts = page["messages"].as_array().into_iter().flatten().map(|it| &it["data"]);
+    assert!(texts.eq(history) && page["truncated"].is_null(), "server {id}: {page}");
+    let page = client.call("GetState", json!({ "room": "support" })).await;
+    let entries = page["entries"].as_array().into_iter().flatten();
+    let intact = entries.filter(|it| it["value"] == "AP8=" && it["encoding"] == "base64");
+    assert_eq!(intact.count(), history.len(), "server {id}: {page}");
+    let username = format!("support/member-{id}");
+    client.register(&username, 1).await;
+    let stored = json!({ "username": username, "data": 1 });
+    client.refused("SendMessage", stored, "forbidden").await;
+    client.unregister(&username).await;
 }
 
 /// Checks that a member's unordered message reaches a listener on each other server.
@@ -448,6 +476,8 @@ async fn check_unordered(cluster: &Cluster) {
 
 /// Takes every server back to the old version after a finished upgrade, with its data, and then upgrades it again.
 async fn check_late_rollback(run: &mut Run, older: &Path, newer: &Path) {
+    wait_for_backup(run.cluster.server(1)).await;
+
     let steps = [
         (1, older, "server 1 goes back after the finished upgrade"),
         (2, older, "server 2 goes back"),
