@@ -10,7 +10,7 @@ use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
-    http::{self, Metrics, wait_for_backup},
+    http::{Metrics, wait_for_backup},
     postgres::Postgres,
     server::{Server, StorageMode},
     wire::settles,
