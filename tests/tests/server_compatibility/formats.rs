@@ -35,8 +35,13 @@ async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
 
 /// Unpacks the archive of the sample data directories, and returns the flag that names it.
 fn archive_of(format: &str, home: &Path) -> String {
+    unpack_archive(&data(format).join("archive.json.gz"), home)
+}
+
+/// Unpacks recorded objects to `archive` in `home`, and returns the flag that names it.
+fn unpack_archive(recorded: &Path, home: &Path) -> String {
     let archive = home.join("archive");
-    for (name, bytes) in objects(&data(format).join("archive.json.gz")) {
+    for (name, bytes) in objects(recorded) {
         let file = archive.join(name);
         fs::create_dir_all(file.parent().expect("a folder")).expect("the parent is writable");
         fs::write(file, bytes).expect("the file is writable");
@@ -230,16 +235,26 @@ async fn a_rescued_state_of_format_9_is_restored_with_its_archive() {
 /// Unlike a backup, a rescued state leaves its objects in the archive.
 async fn rescued_state_is_restored(format: &str, report: &str) {
     let home = new_directory();
-    let recording = Recording::new(format, report);
     let archive = archive_of(format, home.path());
     let file = home.path().join("rescued");
     fs::write(file, unpack(&data(format).join("rescued.gz"))).expect("the file is writable");
-    let restored =
-        run_with(&["restore", "rescued", "--data-dir=data", &archive], &[], home.path()).await;
+    assert_restores("rescued", &archive, home.path(), &Recording::new(format, report)).await;
+}
+
+#[tokio::test]
+async fn a_periodic_backup_of_release_1_0_is_restored_whole() {
+    let home = new_directory();
+    let archive = unpack_archive(&data("9").join("periodic-backup.json.gz"), home.path());
+    let recording = Recording::new("9", "backup.json.gz");
+    assert_restores("archive", &archive, home.path(), &recording).await;
+}
+
+async fn assert_restores(source: &str, archive: &str, home: &Path, recording: &Recording) {
+    let restored = run_with(&["restore", source, "--data-dir=data", archive], &[], home).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     let config = recording.flag();
-    let flags = [LONG_GRACE, &[&config, &archive]].concat();
-    let server = Server::with_storage(StorageMode::In(home.path().join("data")), &flags);
+    let flags = [LONG_GRACE, &[&config, archive]].concat();
+    let server = Server::with_storage(StorageMode::In(home.join("data")), &flags);
     recording.assert_whole(&server).await;
 }
 
