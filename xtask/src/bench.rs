@@ -54,11 +54,23 @@ pub(crate) fn scripts(workspace: &Workspace, name: &str, args: Vec<String>) -> R
     let node = node(workspace)?;
     // The scripts import the packages by name, so they must be beside them.
     let packages = packages(workspace)?;
-    for (dir, files) in SCRIPTS {
-        let files = web::read_all(&workspace.root.join("bench").join(dir), files)?;
-        web::sync_dir(&packages.with_file_name(dir), &files)?;
+    for dir in SCRIPT_DIRS {
+        web::sync_dir(&packages.with_file_name(dir), &read_scripts(workspace, dir)?)?;
     }
     node.arg("main.mjs").args(args).status(&packages.with_file_name(name))
+}
+
+/// Reads the JavaScript modules in the directory `dir` of `bench`.
+fn read_scripts(workspace: &Workspace, dir: &str) -> Result<web::Files> {
+    let mut files = web::Files::new();
+    for entry in std::fs::read_dir(workspace.root.join("bench").join(dir))? {
+        let entry = entry?;
+        let path = entry.path();
+        if path.extension().is_some_and(|extension| extension == "mjs") {
+            files.insert(entry.file_name().to_string_lossy().into_owned(), std::fs::read(path)?);
+        }
+    }
+    Ok(files)
 }
 
 /// Prepares Rollcall and Redis, and returns a Node.js command that finds them.
@@ -89,15 +101,23 @@ fn packages(workspace: &Workspace) -> Result<PathBuf> {
     Ok(dir.join("node_modules"))
 }
 
-const SCRIPTS: [(&str, &[&str]); 5] = [
-    ("client", &["main.mjs", "member.mjs"]),
-    ("socket_io", &["app.mjs", "main.mjs", "systems.mjs"]),
-    ("failover", &["clusters.mjs", "false_alarm.mjs", "main.mjs", "pauses.mjs", "proxies.mjs"]),
-    ("latency", &["main.mjs", "users.mjs"]),
-    ("src/bin/compare", &["hocuspocus.mjs", "yjs-editors.mjs", "yjs-providers.mjs"]),
-];
+const SCRIPT_DIRS: [&str; 5] = ["client", "socket_io", "failover", "latency", "src/bin/compare"];
 
 /// Later versions of `@y/websocket-server` need a prerelease of Yjs 14, and no longer include LevelDB.
 const PACKAGES: &str = "socket.io@4.8.4 socket.io-client@4.8.4 @socket.io/redis-adapter@8.3.0 redis@4.7.1 \
     yjs@13.6.33 ws@8.23.3 y-websocket@3.1.0 @y/websocket-server@0.1.1 @nats-io/nats-core@3.4.0 \
     @hocuspocus/server@4.7.0 @hocuspocus/provider@4.7.0 @hocuspocus/extension-database@4.7.0";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No other test runs the benchmarks.
+    #[test]
+    fn the_scripts_of_every_benchmark_are_found() {
+        let workspace = Workspace::load().unwrap();
+        for dir in SCRIPT_DIRS {
+            assert!(!read_scripts(&workspace, dir).unwrap().is_empty(), "{dir}");
+        }
+    }
+}
