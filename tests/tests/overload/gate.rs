@@ -155,6 +155,21 @@ fn a_slow_round_cuts_the_limit_only_with_a_late_echo_or_near_the_timeout() {
     }
 }
 
+/// A throttled server completes about one round per period, so its limit is also its throughput.
+#[test]
+fn one_pause_of_a_cpu_quota_per_round_does_not_cut_the_limit() {
+    let mut bench = Bench::with_baseline(1);
+    bench.gate.handle_busy(bench.now(), Duration::ZERO);
+    bench.send(0, 1..1_000);
+
+    // A round is judged by its youngest echo, so the first older one cuts nothing.
+    let places = [100, 110, 95, 140, 140, 140].map(|pause_ms| {
+        bench.gate.set_echo_age(Duration::from_millis(pause_ms));
+        bench.round(pause_ms)
+    });
+    assert_eq!(places, [72, 81, 91, 102, 51, 32]);
+}
+
 #[test]
 fn the_limit_stops_doubling_while_the_delay_doubles_with_it() {
     let mut bench = Bench::with_baseline(5);
@@ -172,10 +187,11 @@ fn a_stall_cuts_once_and_refuses_nothing() {
 
 #[test]
 fn timeouts_cut_once_for_all_writes_in_flight_and_early_failures_do_not() {
-    for (delay_ms, places) in [(1_000, 32), (100, 128)] {
+    for (delay_ms, places) in [(1_000, 64), (100, 256)] {
         let mut bench = Bench::with_baseline(5);
-        bench.send(0, 1..65);
-        bench.answer(delay_ms, 64, Err(Refused::OutcomeUnknown));
+        bench.send(0, 1..193);
+        assert_eq!(bench.round(5), 128);
+        bench.answer(delay_ms, 128, Err(Refused::OutcomeUnknown));
 
         bench.send(1, 1..500);
         assert_eq!(bench.round(5), places, "after {delay_ms} ms");
@@ -240,7 +256,7 @@ fn repeated_timeouts_slow_the_growth_until_the_server_is_idle() {
         bench.send(10 + link, 1..100);
         bench.round(5);
     }
-    assert_eq!(bench.round(5), 18);
+    assert_eq!(bench.round(5), 36);
 
     while bench.round(5) > 0 {}
     bench.wait(5_000);
@@ -280,13 +296,13 @@ fn the_limit_decays_only_to_twice_the_recent_peak() {
 #[test]
 fn a_lasting_delay_becomes_the_baseline_after_two_seconds_at_the_fewest_places() {
     let mut bench = Bench::with_baseline(5);
-    let places = [0, 1, 2, 3, 4, 5, 6].map(|link| {
+    let places = [0, 1, 2, 3, 4, 5].map(|link| {
         bench.send(link, 1..200);
         bench.round(500);
         bench.send(100 + link, 1..200);
         bench.submitted.len()
     });
-    assert_eq!(places, [32, 16, 16, 16, 16, 16, 18]);
+    assert_eq!(places, [32, 32, 32, 32, 32, 36]);
 }
 
 #[test]

@@ -74,6 +74,18 @@ fn a_lasting_overload_keeps_its_goodput_and_its_leader() {
     assert_eq!(world.epoch(), 0);
 }
 
+/// The round trip uses up part of the lease, so the limit must be cut before a queue takes the rest.
+#[test]
+fn distant_servers_keep_their_leader_in_an_overload() {
+    for delay_ms in [10, 15, 25] {
+        let conditions = Conditions { delay_ms: delay_ms..=delay_ms, ..Conditions::EVEN };
+        let mut world = World::with(conditions, Admission::On, LateCalls::Dropped);
+        world.run(5_000, CAPACITY / 4);
+        world.run(15_000, 2 * CAPACITY);
+        assert_eq!(world.epoch(), 0, "{delay_ms} ms");
+    }
+}
+
 #[test]
 fn the_service_recovers_from_a_server_lost_in_a_spike() {
     for lost in [1, 3] {

@@ -240,7 +240,9 @@ impl Limit {
 
         let is_slow = self.delay > self.least_delay() * 3 / 2 + TOLERANCE;
         let is_very_slow = self.delay > self.longest_delay();
-        is_slow && (is_very_slow || self.is_late(round.least_echo_age))
+        let is_echo_queued =
+            self.is_late(round.least_echo_age) && round.least_echo_age > THROTTLED_ECHO;
+        is_slow && (is_very_slow || is_echo_queued)
     }
 
     fn is_late(&self, echo_age: Duration) -> bool {
@@ -325,8 +327,8 @@ const RESTING_PLACES: usize = WINDOW;
 const RESTING_DELAY: Duration = Duration::from_millis(100);
 /// Without a maximum, a slowly growing queue would raise the baseline and the limit with it.
 const MAX_RESTING_PLACES: usize = 4 * RESTING_PLACES;
-/// Fewer would make the batches so small that a server under a CPU quota applies only half as much.
-const MIN_PLACES: usize = 16;
+/// Fewer would make the batches so small that a server under a CPU quota applies a third less.
+const MIN_PLACES: usize = 32;
 const MAX_PLACES: usize = 8_192;
 /// As much as the journal writes with one sync.
 const DISK_PLACES: usize = 4_096;
@@ -340,6 +342,9 @@ const SLOW_ROUND: Duration = Duration::from_millis(200);
 const TOLERANCE: Duration = Duration::from_millis(25);
 /// An echo's age varies by up to two heartbeat intervals.
 const ECHO_TOLERANCE: Duration = Duration::from_millis(50);
+/// A CPU quota delays an echo by its period, usually 100 ms, however few writes are in flight. The leader's lease
+/// ends at 150 ms.
+const THROTTLED_ECHO: Duration = Duration::from_millis(125);
 /// The oldest echo of a cluster whose round trips still permit a lease.
 const FRESH_ECHO: Duration = Duration::from_millis(250);
 /// The further delay that an uneven disk or link can cause without a queue.
