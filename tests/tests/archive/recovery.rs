@@ -66,6 +66,9 @@ async fn move_on(server: &Server) {
 }
 
 async fn recover(site: &Site, server: &Server, chat: &[Value]) -> String {
+    // A recovery needs the new folder for its objects.
+    folder(server).await;
+
     // A page ends early before a segment that is known to be lost, and the next one fails.
     let mut response = get(server, "/v1/messages?room=talk&limit=100").await;
     while response.status != 500 {

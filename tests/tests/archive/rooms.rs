@@ -131,8 +131,12 @@ fn text(number: usize) -> String {
 
 /// The current folder of a server's archive.
 pub(crate) async fn folder(server: &Server) -> String {
-    let status = http::get_as_operator(server, "/archive").await.expect(200);
-    status["folder"].as_str().expect("the archive has a folder").to_owned()
+    // A new cluster serves before it has created its folder.
+    eventually("the archive has a folder", async || {
+        let status = http::get_as_operator(server, "/archive").await.expect(200);
+        status["folder"].as_str().map(str::to_owned).ok_or_else(|| status.to_string())
+    })
+    .await
 }
 
 /// All files below a directory.
