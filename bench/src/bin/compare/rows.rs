@@ -164,8 +164,10 @@ const IDLE: Row = Row {
 };
 const IDLE_TLS: Row = Row {
     name: "idle-tls-3",
-    description: "2,000 idle users with TLS",
+    description: "1,000 idle users with TLS",
     workload: Workload::Idle { tls: true },
+    // With more P-384 handshakes, the generator's one thread misses the servers' timeouts.
+    users: 1000,
     systems: &[Rollcall, SocketIo, Nats],
     aims: &[],
     ..IDLE
@@ -332,9 +334,9 @@ pub(crate) const ROWS: &[Row] = &[
     },
     Row {
         name: "storm-3",
-        description: "2,000 users reconnect at once with TLS",
+        description: "500 users reconnect at once with TLS",
         workload: Workload::Storm,
-        users: 2000,
+        users: 500,
         // The time after the last standby connection opens, which includes its initial pings.
         seconds: 5.0,
         systems: &[Rollcall, Baseline, Nats],
