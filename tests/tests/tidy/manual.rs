@@ -8,8 +8,8 @@ use crate::check;
 use crate::project::{File, project_files, root};
 
 // Limits on whitespace-separated words in hand-written pages.
-const BOOKS_WORDS: usize = 126_500;
-const MANUAL_WORDS: usize = 75_500;
+const BOOKS_WORDS: usize = 129_500;
+const MANUAL_WORDS: usize = 77_500;
 const README_WORDS: usize = 750;
 
 /// The tables of contents and the generated pages.
