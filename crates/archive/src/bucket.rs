@@ -166,9 +166,9 @@ fn client(url: &BucketUrl, variables: &Variables) -> object_store::Result<Client
     // The library retries for three minutes by default. Callers have their own retries, and must learn of an outage.
     let backoff = BackoffConfig { max_backoff: Duration::from_secs(1), ..BackoffConfig::default() };
     let retry = RetryConfig { backoff, max_retries: 3, retry_timeout: Duration::from_secs(3) };
+    // Objects are deleted one at a time, and some compatible servers lack the bulk requests of S3 and Google.
     Ok(match url.provider {
         Provider::S3 => {
-            // Objects are deleted one at a time, and some compatible servers lack the bulk request.
             let builder = AmazonS3Builder::new()
                 .with_http_connector(Connector)
                 .with_disable_bulk_delete(true);
@@ -181,7 +181,9 @@ fn client(url: &BucketUrl, variables: &Variables) -> object_store::Result<Client
             Client::new(builder.with_bucket_name(&url.bucket).build()?)
         }
         Provider::Google => {
-            let builder = GoogleCloudStorageBuilder::new().with_http_connector(Connector);
+            let builder = GoogleCloudStorageBuilder::new()
+                .with_http_connector(Connector)
+                .with_disable_bulk_delete(true);
             let builder = builder.with_client_options(options).with_retry(retry);
             let builder = variables.settings().fold(builder, |it, (k, v)| it.with_config(k, v));
             Client::new(builder.with_bucket_name(&url.bucket).build()?)

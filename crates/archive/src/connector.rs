@@ -1,4 +1,4 @@
-//! Gives `object_store` HTTP clients that are replaced when the system's CA certificates change.
+//! Gives `object_store` HTTP clients that are replaced when the system's CA certificates change, and that filter listings.
 
 use std::io;
 
@@ -8,6 +8,8 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, Error, Result};
 use rollcall_io::watched::Watched;
+
+use crate::listing;
 
 #[derive(Debug)]
 pub(crate) struct Connector;
@@ -37,6 +39,16 @@ impl HttpService for CurrentClient {
         'a: 'b,
         Self: 'b,
     {
-        Box::pin(async move { self.0.current().execute(request).await })
+        Box::pin(async move {
+            let is_listing = request.uri().query().is_some_and(listing::is_requested);
+            let response = self.0.current().execute(request).await?;
+            if !is_listing || !response.status().is_success() {
+                return Ok(response);
+            }
+
+            let (head, body) = response.into_parts();
+            let body = listing::without_unparsable(&String::from_utf8_lossy(&body.bytes().await?));
+            Ok(HttpResponse::from_parts(head, body.into()))
+        })
     }
 }

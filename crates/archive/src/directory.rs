@@ -56,6 +56,20 @@ impl Directory {
         Ok(())
     }
 
+    /// The subdirectories of the root. The library's listing would fail on another program's name that it cannot parse.
+    pub(crate) async fn folders(&self) -> io::Result<Vec<String>> {
+        let root = self.root.clone();
+        let list = move || {
+            let entries = match fs::read_dir(root) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+                entries => entries?.collect::<io::Result<_>>()?,
+            };
+            let folders = entries.iter().filter(|entry| !entry.path().is_file());
+            Ok(folders.filter_map(|entry| entry.file_name().into_string().ok()).collect())
+        };
+        blocking(&self.root, list).await
+    }
+
     /// Removes the files that interrupted uploads left in a folder. Listings hide them, so no sweep would.
     pub(crate) async fn remove_unfinished(&self, folder: &str) -> io::Result<()> {
         let folder = self.root.join(folder);

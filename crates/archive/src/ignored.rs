@@ -30,9 +30,9 @@ pub(crate) fn advice(
         }
         "proxy_client_cert" => Some("use a proxy that needs no client certificate"),
         "proxy_use_forwarding_for_https" => is("true").then_some("use a proxy that allows CONNECT"),
-        "use_fips_endpoint" | "use_dualstack_endpoint" | "use_accelerate_endpoint" => {
-            is("true").then_some(NAME_THE_HOST)
-        }
+        "use_fips_endpoint" | "use_accelerate_endpoint" => is("true").then_some(NAME_THE_HOST),
+        "use_dualstack_endpoint" => (is("true") && !environment.contains_key(DUAL_STACK))
+            .then_some("set AWS_USE_DUALSTACK_ENDPOINT=true"),
         "us_east_1_regional_endpoint" => is("legacy").then_some(NAME_THE_HOST),
         "ignore_configured_endpoint_urls" => {
             is("true").then_some("remove it, and also the endpoint if the bucket is at Amazon")
@@ -62,12 +62,13 @@ fn resembles_endpoint(key: &str, value: &str) -> bool {
 
 const NAME_THE_HOST: &str =
     "replace it with that endpoint's URL in endpoint_url or AWS_ENDPOINT_URL";
-const VARIABLES: [&str; 7] = [
+/// The library obeys this variable.
+const DUAL_STACK: &str = "AWS_USE_DUALSTACK_ENDPOINT";
+const VARIABLES: [&str; 6] = [
     "AWS_CA_BUNDLE",
     "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
     "AWS_S3_ENDPOINT",
     "AWS_S3_ENDPOINT_URL",
     "AWS_S3_US_EAST_1_REGIONAL_ENDPOINT",
-    "AWS_USE_DUALSTACK_ENDPOINT",
     "AWS_USE_FIPS_ENDPOINT",
 ];

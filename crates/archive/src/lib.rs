@@ -9,6 +9,7 @@ mod directory;
 mod error;
 mod ignored;
 mod ini;
+mod listing;
 mod location;
 mod profile;
 mod rotation;

@@ -196,7 +196,7 @@ impl Store {
         let list = |it: Arc<dyn ObjectStore>| async move {
             Ok(it.list_with_delimiter(Some(&path)).await?.objects)
         };
-        Ok(or_default(self.request(list).await)?.into_iter().map(Listed::from).collect())
+        Ok(self.listed(self.request(list).await)?.into_iter().map(Listed::from).collect())
     }
 
     /// The names of the top-level folders, sorted.
@@ -207,10 +207,23 @@ impl Store {
         let list = |it: Arc<dyn ObjectStore>| async move {
             Ok(it.list_with_delimiter(None).await?.common_prefixes)
         };
-        let paths = or_default(self.request(list).await)?;
-        let mut names: Vec<_> = paths.into_iter().map(String::from).collect();
+        let mut names = if let Kind::Directory(directory) = &self.0.kind {
+            in_time(directory.folders()).await?.map_err(|error| self.unreachable(&error))?
+        } else {
+            self.listed(self.request(list).await)?.into_iter().map(String::from).collect()
+        };
         names.sort();
         Ok(names)
+    }
+
+    /// Only a directory may be absent. A bucket's 404 can come from a proxy or a wrong name, and would hide its objects.
+    fn listed<T: Default>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        match result {
+            Err(Error::Missing) if self.bucket().is_some() => {
+                Err(Error::Unreachable(NO_LISTING.to_owned()))
+            }
+            result => or_default(result),
+        }
     }
 
     async fn request<T, F>(
@@ -313,6 +326,8 @@ fn or_default<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
 const ATTEMPTS: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const NO_ROOT: &str = "the bucket or directory does not exist; create it";
+const NO_LISTING: &str =
+    "the listing got 404 Not Found; check the bucket's name and endpoint, or create the bucket";
 /// The maximum number of names that a listing passes between threads at once.
 const PAGE: usize = 1000;
 /// The time limit of one operation in a directory. It equals the HTTP client's default.
@@ -369,11 +384,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn foreign_names_in_a_directory_hide_no_folder() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("f")).unwrap();
+        std::os::unix::fs::symlink("f", root.path().join("link")).unwrap();
+        File::create(root.path().join("Icon\r")).unwrap();
+        assert_eq!(open(root.path()).folders().await.unwrap(), ["f", "link"]);
+    }
+
+    #[tokio::test]
     async fn a_file_in_place_of_the_directory_is_unreachable() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let store = open(file.path());
         assert!(matches!(store.put("f/a", Bytes::new()).await, Err(Error::Unreachable(_))));
         assert!(matches!(store.get("f/a").await, Err(Error::Unreachable(_))));
+        assert!(matches!(store.folders().await, Err(Error::Unreachable(_))));
     }
 
     #[tokio::test]

@@ -463,6 +463,7 @@ mod tests {
             endpoint_url = http://f\n[services s]\nsqs =\n endpoint_url = http://e\n[profile other]\nca_bundle = a";
         assert_ignored(config, "AWS_PROFILE=default AWS_DEFAULT_PROFILE=default", &[]);
         assert_ignored("[profile q]\nservices = s\n[services s]\ns3 =\n endpoint_url = e", "", &[]);
+        assert_ignored("use_dualstack_endpoint = true", "AWS_USE_DUALSTACK_ENDPOINT=true", &[]);
         assert_ignored("services = missing", "AWS_ENDPOINT_URL=http://e", &[]);
     }
 
