@@ -175,15 +175,19 @@ fn resolve(arguments: &[OsString], separator: &str) -> Result<Invocation, Failur
     if errors.is_empty() { Ok(invocation) } else { Err(Failure::Usage(errors.join(separator))) }
 }
 
-/// Reloads a server's configuration and log filter.
-fn reload_settings(arguments: &[OsString]) -> Result<(Config, String), Failure> {
-    let Invocation { cli, .. } = resolve(arguments, "; ")?;
+/// Reloads the settings of a server that has started with `started`.
+fn reload_settings(
+    arguments: &[OsString],
+    started: &ArgMatches,
+) -> Result<serve::Reloaded, Failure> {
+    let Invocation { cli, matches, .. } = resolve(arguments, "; ")?;
     let config = match &cli.command {
         Command::Serve(serve) => serve.config(),
         Command::Gateway(gateway) => gateway.config(),
         _ => unreachable!("the same command line ran a server"),
     };
-    Ok((config, cli.log_filter().to_owned()))
+    let needing_restart = settings::reload::needing_restart(started, &matches);
+    Ok(serve::Reloaded { config, log_filter: cli.log_filter().to_owned(), needing_restart })
 }
 
 /// Returns a warning if a server's settings come from no file although `rollcall init` wrote one here.
@@ -238,11 +242,11 @@ fn dispatch(
     match command {
         Command::Serve(serve) => {
             let config = serve.config();
-            run_server(serve.server, config, arguments)
+            run_server(serve.server, config, arguments, matches)
         }
         Command::Gateway(gateway) => {
             let config = gateway.config();
-            let ended = run_server(gateway.server, config, arguments);
+            let ended = run_server(gateway.server, config, arguments, matches);
             ended.map_err(|failure| resume::restart_if_resumed(failure, arguments))
         }
         Command::Init(init) => init.run(),
@@ -290,10 +294,12 @@ fn run_server(
     server: serve::ServerArgs,
     config: Config,
     arguments: &[OsString],
+    matches: &ArgMatches,
 ) -> Result<(), Failure> {
     let runtime = current_thread()?;
     let arguments = arguments.to_vec();
-    let ended = runtime.block_on(server.run(config, move || reload_settings(&arguments)));
+    let started = matches.clone();
+    let ended = runtime.block_on(server.run(config, move || reload_settings(&arguments, &started)));
     // Do not wait for a file read or a DNS lookup that hangs.
     runtime.shutdown_background();
     ended

@@ -12,6 +12,7 @@ mod file;
 pub(crate) mod flags;
 #[cfg(test)]
 mod reference;
+pub(crate) mod reload;
 #[cfg(test)]
 mod tests;
 pub(crate) mod values;

@@ -3,6 +3,7 @@
 //! This module handles the flags, the startup line and signals. The server itself is in the `rollcall-server`
 //! library.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -112,6 +113,14 @@ pub(crate) struct ServerArgs {
     exit_with_stdin: bool,
 }
 
+/// The settings as a reload finds them.
+pub(crate) struct Reloaded {
+    pub(crate) config: Config,
+    pub(crate) log_filter: String,
+    /// The keys that have changed since the start, and that a reload cannot apply.
+    pub(crate) needing_restart: BTreeSet<String>,
+}
+
 impl Serve {
     pub(crate) fn config(&self) -> Config {
         let mut config = self.server.config(self.id, || default_data_dir(self.id));
@@ -130,7 +139,7 @@ impl ServerArgs {
     pub(crate) async fn run(
         self,
         config: Config,
-        reload_settings: impl Fn() -> Result<(Config, String), Failure> + Clone + Send + Sync + 'static,
+        reload_settings: impl Fn() -> Result<Reloaded, Failure> + Clone + Send + Sync + 'static,
     ) -> Result<(), Failure> {
         let exit_with_stdin = self.exit_with_stdin;
         let notice = Duration::from_millis(self.shutdown_notice_ms);
@@ -158,7 +167,7 @@ impl ServerArgs {
         notify_systemd();
 
         let read = reload_settings.clone();
-        server.reloader().set_source(move || read().ok().map(|(config, _)| config));
+        server.reloader().set_source(move || read().ok().map(|reloaded| reloaded.config));
         let reloads = reload_on_sighup(hang_ups, server.reloader(), reload_settings);
         let mut reloads = std::pin::pin!(reloads);
         let (stop, stopped) = oneshot::channel();
@@ -221,19 +230,23 @@ impl ServerArgs {
 async fn reload_on_sighup(
     mut hang_ups: Signal,
     reloader: Reloader,
-    settings: impl Fn() -> Result<(Config, String), Failure> + Clone + Send + 'static,
+    settings: impl Fn() -> Result<Reloaded, Failure> + Clone + Send + 'static,
 ) -> Infallible {
     loop {
         hang_ups.recv().await;
         let reloader = reloader.clone();
         let settings = settings.clone();
         let reload = move || {
-            let (config, filter) = settings().map_err(|why| why.to_string())?;
-            reloader.reload(&config).map(|()| filter).map_err(|why| why.to_string())
+            let reloaded = settings().map_err(|why| why.to_string())?;
+            reloader.reload(&reloaded.config).map(|()| reloaded).map_err(|why| why.to_string())
         };
         match spawn_blocking(reload).await.expect("a panic ends the process") {
-            Ok(filter) => {
-                logging::set_filter(&filter);
+            Ok(Reloaded { log_filter, needing_restart, .. }) => {
+                logging::set_filter(&log_filter);
+                if !needing_restart.is_empty() {
+                    let settings = Vec::from_iter(needing_restart).join(",");
+                    tracing::warn!(target: TARGET, %settings, "changed settings need a restart");
+                }
                 tracing::info!(target: TARGET, "configuration reloaded (tokens, keys, certificates, origins, webhooks, \
                     Pusher apps, room rules, admission control, AWS profile, log level); other settings require a restart");
             }

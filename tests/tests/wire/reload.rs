@@ -15,6 +15,25 @@ fn config(keys: &str, origin: &str, log: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_reload_names_the_changed_settings_that_need_a_restart() {
+    let keys = keys(&[&Issuer::new("old")]);
+    let before = config("keys.json", "https://old.example", "info");
+    let server = Server::with_auth(&before, &[("keys.json", &keys)], &[]);
+    let reloadable = config("keys.json", "https://new.example", "debug");
+    server.rewrite(CONFIG, &format!("message_age_s = 60\n{reloadable}"));
+    server.reload().await;
+    assert!(!server.log().contains("need a restart"), "{}", server.log());
+
+    server.rewrite(CONFIG, &format!("erase_within_s = 60\narchive = 'other'\n{reloadable}"));
+    for reloads in 1..=2 {
+        server.reload().await;
+        let log = server.log();
+        let names = "need a restart settings=archive,erase_within_s\n";
+        assert_eq!(log.matches(names).count(), reloads, "{log}");
+    }
+}
+
+#[tokio::test]
 async fn reload_applies_keys_origins_and_log_level_and_keeps_connections() {
     let [old, new] = ["old", "new"].map(Issuer::new);
     let files = [("old.json", keys(&[&old])), ("both.json", keys(&[&old, &new]))];
