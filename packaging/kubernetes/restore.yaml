@@ -1,5 +1,5 @@
-# Creates the volume of server 3 and restores a backup into it from standard input. Set `image` below, and follow
-# docs/deployment/kubernetes.md.
+# Creates the volume of server 3 and restores a backup into it from standard input or a bucket. Set `image` below,
+# and follow docs/deployment/kubernetes.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -26,7 +26,9 @@ spec:
   containers:
     - name: restore
       image: rollcall
+      # For periodic backups, replace the source with the archive's location. If it has several folders, add --folder=FOLDER.
       args: [restore, "-", --id, "3"]
+      envFrom: [{secretRef: {name: rollcall-archive, optional: true}}]
       stdin: true
       stdinOnce: true
       securityContext:

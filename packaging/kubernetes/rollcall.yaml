@@ -95,6 +95,8 @@ spec:
       containers:
         - name: rollcall
           image: rollcall
+          # The credentials of a bucket, such as AWS_ACCESS_KEY_ID.
+          envFrom: [{secretRef: {name: rollcall-archive, optional: true}}]
           env:
             - name: ROLLCALL_CONFIG
               value: /etc/rollcall/rollcall.toml
