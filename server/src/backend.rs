@@ -14,6 +14,7 @@ pub(crate) mod gateway;
 #[cfg(test)]
 pub(crate) mod in_memory;
 mod intake;
+mod ownership;
 pub(crate) mod relay;
 mod shard_queue;
 mod shards;

@@ -50,7 +50,7 @@ impl Readmit {
         output::line(format_args!("moved to {}", moved_to.display()))?;
         output::line(format_args!(
             "server {id} is reset: start it with --member for each other server, and check with \
-             `rollcall status` that it becomes a follower"
+             `rollcall status` that it becomes a follower. A single server needs `rollcall restore` instead"
         ))
     }
 }

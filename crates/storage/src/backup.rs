@@ -133,6 +133,12 @@ impl Origin {
 /// first entry (INIT) nor a snapshot, or only part of a restored backup.
 #[must_use]
 pub fn last_state(log: &Log) -> Option<Directory> {
+    last_state_while(log, |_| true)
+}
+
+/// Like [`last_state`], but returns `None` as soon as a state fails `condition`.
+#[must_use]
+pub fn last_state_while(log: &Log, condition: fn(&Directory) -> bool) -> Option<Directory> {
     let mut directory = log.snapshot().map(|snapshot| snapshot.directory.clone());
     let (mut effects, mut is_complete) = (Vec::new(), true);
     let first = log.snapshot_index().next();
@@ -144,14 +150,14 @@ pub fn last_state(log: &Log) -> Option<Directory> {
             }
             Op::Admit { .. } => {}
             Op::Command(command) => {
-                let outcome =
-                    directory.as_mut()?.apply(Index(index), command.clone(), &mut effects);
+                let state = directory.as_mut().filter(|state| condition(state))?;
+                let outcome = state.apply(Index(index), command.clone(), &mut effects);
                 is_complete = outcome != Outcome::Loaded(false);
                 effects.clear();
             }
         }
     }
-    directory.filter(|_| is_complete)
+    directory.filter(|state| is_complete && condition(state))
 }
 
 /// Whether a data directory with these files contains no server state, so that a backup can be restored into it.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use rollcall_storage::{File, Folder};
 use rustix::fs::{Access, access};
 
+use super::ownership::{explain, give_to_owner};
 use crate::platform;
 
 /// A data directory that this process has locked. Clones share the lock.
@@ -65,7 +66,7 @@ impl std::error::Error for FolderError {}
 /// # Errors
 /// [`FolderError`] says why the directory cannot be used.
 pub(crate) fn lock_folder(path: &Path) -> Result<DiskFolder, FolderError> {
-    let unusable = |why| FolderError::Unusable(path.to_owned(), why);
+    let unusable = |why| unusable(path, why);
     make_folder(path).map_err(unusable)?;
     let mut options = OpenOptions::new();
     let options = options.create(true).truncate(false).read(true).write(true).mode(0o600);
@@ -82,7 +83,7 @@ pub(crate) fn lock_folder(path: &Path) -> Result<DiskFolder, FolderError> {
 /// # Errors
 /// [`FolderError`] says why the directory cannot be used.
 pub(crate) fn inspect_folder(path: &Path) -> Result<Option<DiskFolder>, FolderError> {
-    let unusable = |why| FolderError::Unusable(path.to_owned(), why);
+    let unusable = |why| unusable(path, why);
     // A missing directory would be created in its nearest existing ancestor, so check that one.
     let existing =
         path.ancestors().find(|folder| folder.exists()).unwrap_or_else(|| Path::new("."));
@@ -106,7 +107,7 @@ pub(crate) fn inspect_folder(path: &Path) -> Result<Option<DiskFolder>, FolderEr
 
 /// Locks a data directory through its lock file.
 fn try_lock_folder(path: &Path, mut lock: fs::File) -> Result<DiskFolder, FolderError> {
-    let unusable = |why| FolderError::Unusable(path.to_owned(), why);
+    let unusable = |why| unusable(path, why);
     let names = fs::File::open(path).map_err(unusable)?;
     match lock.try_lock() {
         Ok(()) => Ok(DiskFolder(Arc::new(Locked { path: path.to_owned(), names, lock }))),
@@ -118,6 +119,10 @@ fn try_lock_folder(path: &Path, mut lock: fs::File) -> Result<DiskFolder, Folder
         }
         Err(TryLockError::Error(why)) => Err(unusable(why)),
     }
+}
+
+fn unusable(path: &Path, why: io::Error) -> FolderError {
+    FolderError::Unusable(path.to_owned(), explain(why, path, &path.join(LOCK)))
 }
 
 /// Creates a directory and syncs its parent.
@@ -139,6 +144,14 @@ const LOCK: &str = "lock";
 impl DiskFolder {
     pub(crate) fn path(&self) -> &Path {
         &self.0.path
+    }
+
+    /// Gives the storage's files to the directory's owner, if root has created them.
+    pub(crate) fn give_to_owner(&self) {
+        let names = self.names().unwrap_or_default();
+        for name in names.iter().filter(|name| *name == LOCK || rollcall_storage::is_ours(name)) {
+            give_to_owner(self.path(), &self.at(name));
+        }
     }
 
     fn at(&self, name: &str) -> PathBuf {
@@ -165,7 +178,9 @@ impl Folder for DiskFolder {
     }
 
     fn open(&self, name: &str) -> io::Result<DiskFile> {
-        let file = OpenOptions::new().read(true).write(true).open(self.at(name))?;
+        let path = self.at(name);
+        let file = OpenOptions::new().read(true).write(true).open(&path);
+        let file = file.map_err(|why| explain(why, self.path(), &path))?;
         file.sync_all()?;
         // After a failed sync the page cache may hold data that was never written, so force reads from the disk.
         platform::drop_cache(&file);

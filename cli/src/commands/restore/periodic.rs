@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rollcall_server::config::ArchiveLocation;
 use rollcall_server::data::periodic::{Candidate, Loaded, Source, Target};
@@ -19,10 +19,10 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
     let source = Source::open(location, crate::current_thread()?).map_err(refused)?;
     let candidates = source.candidates().map_err(refused)?;
     let wanted = args.folder.as_deref().map(|folder| folder.trim_end_matches('/'));
-    let chosen = choose(location, &candidates, wanted)?;
+    let chosen = choose(&source, location, &candidates, wanted)?;
     let loaded = source.load(chosen).map_err(refused)?;
-    describe(chosen, &loaded)?;
-    for doubt in source.doubts(chosen).map_err(refused)? {
+    output::line(describe(chosen, &loaded))?;
+    for doubt in omissions(&loaded, &candidates).chain(source.doubts(chosen).map_err(refused)?) {
         output::stderr_line(format_args!("warning: {doubt}"));
     }
 
@@ -65,6 +65,7 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
 }
 
 fn choose<'a>(
+    source: &Source,
     location: &ArchiveLocation,
     candidates: &'a [Candidate],
     wanted: Option<&str>,
@@ -86,32 +87,68 @@ fn choose<'a>(
     };
 
     for candidate in candidates {
-        output::stderr_line(title(candidate, candidate.taken_at_ms()));
+        match source.load(candidate) {
+            Ok(loaded) => {
+                output::stderr_line(describe(candidate, &loaded));
+                for omission in omissions(&loaded, candidates) {
+                    output::stderr_line(format_args!("  warning: {omission}"));
+                }
+            }
+            Err(error) => {
+                let title = title(candidate, candidate.taken_at_ms());
+                output::stderr_line(format_args!("{title}, which is unreadable: {error}"));
+            }
+        }
     }
     Err(Failure::Usage(format!(
-        "{location} has {problem}; choose one of those above with --folder, and add --check to see its contents"
+        "{location} has {problem}; choose one of those above with --folder. The most recent may be a test cluster's"
     )))
 }
 
-fn describe(chosen: &Candidate, loaded: &Loaded) -> Result<(), Failure> {
+fn describe(candidate: &Candidate, loaded: &Loaded) -> String {
     let contents = loaded.contents();
-    output::line(format_args!(
-        "{}, with {}, {} and {}",
-        title(chosen, contents.taken_at_ms),
+    let descent = match loaded.ancestors().next() {
+        Some((folder, Some(at_ms))) => format!("folder {folder} as of {}", date(at_ms)),
+        Some((folder, None)) => format!("folder {folder}"),
+        None => "no other folder".to_owned(),
+    };
+    format!(
+        "{}, with {}, {} and {}; descends from {descent}",
+        title(candidate, contents.taken_at_ms),
         counted(contents.messages, "message"),
         counted(contents.entries, "state key"),
         counted(contents.objects, "archived object")
-    ))
+    )
+}
+
+/// A warning for each ancestor that may have gone on after this backup's cluster left it, as production does beside a clone.
+fn omissions(loaded: &Loaded, candidates: &[Candidate]) -> impl Iterator<Item = String> {
+    loaded.ancestors().filter_map(|(folder, restored_ms)| {
+        let ancestor = candidates.iter().find(|candidate| candidate.folder() == folder)?;
+        let Some(from_ms) = restored_ms else {
+            return Some(format!(
+                "this backup may lack writes that the one in folder {folder} has"
+            ));
+        };
+        let to_ms = ancestor.taken_at_ms();
+        (from_ms < to_ms).then(|| {
+            let (from, to) = (date(from_ms), date(to_ms));
+            format!("this backup lacks what was written to folder {folder} from {from} to {to}")
+        })
+    })
 }
 
 fn title(candidate: &Candidate, taken_at_ms: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(taken_at_ms.min(LAST_DATE_MS));
-    let age = uptime(time.elapsed().unwrap_or_default());
-    format!(
-        "folder {}: backup of {} ({age} ago)",
-        candidate.folder(),
-        humantime::format_rfc3339_seconds(time)
-    )
+    let age = uptime(time(taken_at_ms).elapsed().unwrap_or_default());
+    format!("folder {}: backup of {} ({age} ago)", candidate.folder(), date(taken_at_ms))
+}
+
+fn date(unix_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(time(unix_ms)).to_string()
+}
+
+fn time(unix_ms: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_ms.min(LAST_DATE_MS))
 }
 
 /// Prints the lost objects, and returns their number.

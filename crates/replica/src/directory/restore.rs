@@ -17,6 +17,23 @@ impl Directory {
         Self { loading: Some(Box::default()), ..Self::new(first, bounds) }
     }
 
+    /// Raises the revision of a backup, so that the restored cluster starts that much higher.
+    #[must_use]
+    pub const fn skipping_revisions(mut self, count: u64) -> Self {
+        self.database.set_revision(Revision(self.revision().0.saturating_add(count)));
+        self
+    }
+
+    /// Whether the state was never restored, and has nothing that outlasts its sessions.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        let database = &self.database;
+        let is_original = !self.is_restored() && self.loading.is_none();
+        let items =
+            database.messages().len() + database.state().len() + database.archive_status().objects;
+        is_original && items == 0 && database.revocations().is_empty() && self.next_number == 1
+    }
+
     /// Splits the state into chunks for [`Load`](crate::command::Command::Load).
     pub fn pieces(&self) -> impl Iterator<Item = Piece> + '_ {
         let mut next = Some(Cursor::start());

@@ -69,7 +69,8 @@ impl fmt::Display for DataError {
             Self::Refused(path, why) => write!(f, "{}: {why}", path.display()),
             Self::Taken(path) => write!(
                 f,
-                "{} already contains server data; restore into an empty directory",
+                "{} already contains server data; restore into an empty directory, or first move a \
+                 server's files aside with `rollcall readmit --outdated`",
                 path.display()
             ),
             Self::Back(next) => write!(
@@ -142,6 +143,7 @@ fn move_aside(folder: &DiskFolder, path: &Path, reason: &str) -> Result<PathBuf,
         fs::rename(path.join(&name), aside.join(&name)).map_err(failed)?;
         folder.sync().map_err(failed)?;
     }
+    folder.give_to_owner();
     Ok(aside)
 }
 

@@ -9,14 +9,15 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use rollcall_archive::{Error, Location, Store, with_retries};
 use rollcall_replica::Directory;
-use rollcall_replica::archive::{Archived, Folder, Kind, ObjectId};
+use rollcall_replica::archive::{Archived, Folder, Kind, ObjectId, OldFolder};
 use rollcall_replica::archiver::Seal;
 use rollcall_shared::id::NodeId;
-use rollcall_storage::backup::{Backup, Reader};
+use rollcall_storage::backup::{Backup, Reader, last_state_while};
+use rollcall_storage::{OpenError, Refused, recover};
 use tokio::runtime::Runtime;
 
 use super::restore::{Uploads, choose_next_number, failure, install, lock_empty, open_store};
-use super::{DataError, Restored, RestoredArchive};
+use super::{DataError, Restored, RestoredArchive, move_aside};
 use crate::backend::folder::{DiskFolder, lock_folder};
 use crate::stored_backups;
 
@@ -49,6 +50,8 @@ pub struct Contents {
 /// An empty data directory that is being restored. Dropping it deletes the copied objects.
 pub struct Target {
     locked: DiskFolder,
+    /// Whether the directory has the log of a cluster without data, which must be moved aside.
+    is_occupied: bool,
     location: Location,
     next_number: Option<u64>,
     uploads: Option<Uploads>,
@@ -112,20 +115,34 @@ impl Source {
     /// Why a folder's backup may not be the last state of the lost cluster.
     pub fn doubts(&self, candidate: &Candidate) -> Result<Vec<String>, DataError> {
         let own = candidate.0.id.folder;
+        let own_claims = self.claims(own)?;
         let mut doubts = Vec::new();
-        for folder in self.wait(self.store.folders())?.iter().filter_map(|name| Folder::parse(name))
+        if own_claims.iter().any(|(claim, _)| claim.round == u32::MAX) {
+            doubts.push(format!(
+                "two clusters have shared folder {own}, and either may have written this backup"
+            ));
+        }
+
+        // An idle cluster stores claims, but no further backups.
+        let used_ms =
+            own_claims.iter().map(|(_, at_ms)| *at_ms).fold(candidate.taken_at_ms(), u64::max);
+        let names = self.wait(self.store.folders())?;
+        for folder in
+            names.iter().filter_map(|name| Folder::parse(name)).filter(|folder| *folder != own)
         {
-            let listed = self.wait(self.store.list_top(&folder.to_string()))?;
-            let mut claims = listed
-                .iter()
-                .filter_map(|object| Some((ObjectId::parse(&object.name)?, object.modified_ms)));
-            if folder == own && claims.any(|(claim, _)| claim.round == u32::MAX) {
-                doubts.push(format!("two clusters have shared folder {folder}, and either may have written this backup"));
-            } else if folder != own && claims.any(|(_, at_ms)| at_ms > candidate.taken_at_ms()) {
-                doubts.push(format!("a cluster has used folder {folder} since this backup, and may have had newer data"));
+            if self.claims(folder)?.iter().any(|(_, at_ms)| *at_ms > used_ms) {
+                doubts.push(format!("a cluster has used folder {folder} since this backup; it may have newer data, or be a test cluster"));
             }
         }
         Ok(doubts)
+    }
+
+    /// A folder's claims, each with the time of its upload in Unix milliseconds.
+    fn claims(&self, folder: Folder) -> Result<Vec<(ObjectId, u64)>, DataError> {
+        let listed = self.wait(self.store.list_top(&folder.to_string()))?.into_iter();
+        Ok(listed
+            .filter_map(|object| Some((ObjectId::parse(&object.name)?, object.modified_ms)))
+            .collect())
     }
 
     /// Reads and checks every object, and copies it to `target`. Yields a description for each one that is lost.
@@ -189,6 +206,13 @@ impl Candidate {
 }
 
 impl Loaded {
+    /// The folders that the backup's cluster has come from, the most recent first. One that a restore left behind has the
+    /// date of the restored backup, in Unix milliseconds.
+    pub fn ancestors(&self) -> impl Iterator<Item = (String, Option<u64>)> {
+        let old = self.directory.database().archive_status().old_folders.into_iter().rev();
+        old.map(|OldFolder { folder, backup_at_ms, .. }| (folder.to_string(), backup_at_ms))
+    }
+
     #[must_use]
     pub fn contents(&self) -> Contents {
         let database = self.directory.database();
@@ -214,28 +238,45 @@ impl Target {
         archive: &Location,
     ) -> Result<Self, DataError> {
         choose_next_number(&loaded.head, &loaded.directory, next_number)?;
-        let locked =
-            lock_empty(data_dir).or_else(|error| lock_blank(data_dir, node).ok_or(error))?;
+        let (locked, is_occupied) = match lock_empty(data_dir) {
+            Ok(locked) => (locked, false),
+            Err(error) => lock_blank(data_dir, node).ok_or(error)?,
+        };
         let has_objects = loaded.directory.database().archive_status().objects > 0;
         let uploads = has_objects.then(|| Uploads::start(archive)).transpose()?;
-        Ok(Self { locked, location: archive.clone(), next_number, uploads })
+        Ok(Self { locked, is_occupied, location: archive.clone(), next_number, uploads })
     }
 
     /// Writes the state, once [`Source::verify`] has copied its objects.
     pub fn finish(self, loaded: Loaded) -> Result<(Restored, Option<RestoredArchive>), DataError> {
         let Loaded { mut head, directory, .. } = loaded;
         head.next_number = choose_next_number(&head, &directory, self.next_number)?;
+        if self.is_occupied {
+            move_aside(&self.locked, self.locked.path(), "empty")?;
+        }
         install(&self.locked, &head, directory, self.location, self.uploads)
     }
 }
 
-/// Locks the data directory of a member that has refused to found a cluster. Its journal has only a boot id.
-fn lock_blank(data_dir: &Path, node: NodeId) -> Option<DiskFolder> {
+/// Locks the data directory of a server that has refused to start beside backups, and returns whether it has a log. It
+/// has only a boot id, or a cluster without data and folder, as the package founds at its installation.
+fn lock_blank(data_dir: &Path, node: NodeId) -> Option<(DiskFolder, bool)> {
     let locked = lock_folder(data_dir).ok()?;
-    let stored = rollcall_storage::recover(&locked, node).ok()?.stored;
-    let is_blank =
-        stored.log.cluster().is_none() && stored.restored.is_none() && stored.promised.0 == 0;
-    is_blank.then_some(locked)
+    let recovered = match recover(&locked, node) {
+        // The package's server has the default id.
+        Err(OpenError::Refused(Refused::WrongServer { found, .. })) => {
+            recover(&locked, found).ok().filter(|other| other.stored.log.cluster().is_some())
+        }
+        recovered => recovered.ok(),
+    };
+    let stored = recovered?.stored;
+    let has_log = stored.log.cluster().is_some();
+    let is_blank = if has_log {
+        !last_state_while(&stored.log, Directory::is_blank)?.database().has_archive_folder()
+    } else {
+        stored.promised.0 == 0
+    };
+    (is_blank && stored.restored.is_none()).then_some((locked, has_log))
 }
 
 const LOAD_ATTEMPTS: usize = 8;

@@ -15,6 +15,7 @@ use tokio::sync::mpsc as async_mpsc;
 
 use super::{DataError, Restored, read_parts, safe_next_number};
 use crate::backend::folder::{DiskFolder, lock_folder};
+use crate::backend::ownership::give_to_owner;
 use crate::config::archive::default_in;
 use crate::runtime::{background, clock};
 
@@ -92,8 +93,22 @@ pub(super) fn install(
     // A failure from here on may still leave a restored state, so the objects must stay.
     let folder = uploads.map(|uploads| uploads.keep().to_string());
     warn_of_webhooks(&directory);
-    backup::restore(locked, salt, head, directory)
+
+    // A young backup's revision is near the clock, so the margin above it decides where each of its restores starts.
+    let age_ms = clock::unix_millis().saturating_sub(head.taken_at);
+    let directory = directory.skipping_revisions(age_ms << 10);
+    let head = Backup { revision: directory.revision(), ..head.clone() };
+    backup::restore(locked, salt, &head, directory)
         .map_err(|why| DataError::Refused(data_dir.to_owned(), why.into()))?;
+
+    locked.give_to_owner();
+    if let Some((root, folder)) = location.as_directory().zip(folder.as_ref()) {
+        let is_new = std::fs::read_dir(root).is_ok_and(|entries| entries.count() == 1);
+        let created = if is_new { root.to_owned() } else { root.join(folder) };
+        // The second applies if root has just created the data directory.
+        give_to_owner(data_dir, &created);
+        give_to_owner(root, &created);
+    }
     let archive = (objects > 0).then_some(RestoredArchive { location, objects, folder });
     Ok((Restored { users, revision, next_number: head.next_number }, archive))
 }
@@ -130,6 +145,8 @@ pub(super) fn choose_next_number(
 
 pub(super) fn lock_empty(data_dir: &Path) -> Result<DiskFolder, DataError> {
     let locked = lock_folder(data_dir).map_err(DataError::Folder)?;
+    // A failed restore must not leave root's lock file.
+    locked.give_to_owner();
     let names = locked.names().map_err(|why| DataError::Io(data_dir.to_owned(), why))?;
     backup::is_empty(&names).then_some(locked).ok_or_else(|| DataError::Taken(data_dir.to_owned()))
 }
