@@ -12,6 +12,7 @@ mod folders;
 mod ledger;
 mod loads;
 mod losses;
+mod other_backups;
 mod probe;
 pub(crate) mod rules;
 mod storage;
@@ -39,6 +40,7 @@ pub(crate) struct Archive {
     pub(crate) loads: Arc<Loads>,
     pub(crate) budgets: budgets::Budgets,
     pub(crate) backups: backups::Backups,
+    pub(crate) other_backups: other_backups::OtherBackups,
     pub(crate) sweeps: driver::Sweeps,
     pub(crate) estimates: falls::Estimates,
 }
@@ -77,6 +79,7 @@ impl Archive {
             loads,
             budgets: budgets::Budgets::default(),
             backups: backups::Backups::default(),
+            other_backups: other_backups::OtherBackups::default(),
             sweeps: driver::Sweeps::default(),
             estimates: falls::Estimates::default(),
         }

@@ -21,6 +21,7 @@ use crate::net::pipe::Pipes;
 use crate::runtime::agreed_time::AgreedTime;
 use crate::runtime::clock;
 use crate::runtime::drain::Drain;
+use crate::stored_backups::UncheckedStart;
 use crate::telemetry::activity::{Activity, SWEEP_INTERVAL};
 use crate::telemetry::disconnects::{Disconnects, Takeovers};
 use crate::telemetry::metrics::Metrics;
@@ -41,6 +42,7 @@ pub(crate) struct Context {
     pub(crate) cluster_secret: Option<ClusterSecret>,
     /// The storage of archived rooms. `None` on a cluster or gateway without the `archive` setting.
     pub(crate) archive: Option<Store>,
+    pub(crate) unchecked_start: OnceLock<UncheckedStart>,
     access: watch::Sender<Arc<Access>>,
     /// This server's name as the origin of messages: `server/<node id>`.
     pub(crate) origin: String,
@@ -104,6 +106,7 @@ impl Context {
             archive: store,
             config,
             config_source: OnceLock::new(),
+            unchecked_start: OnceLock::new(),
             cluster_secret,
             urls,
             metrics: Metrics::new(VERSION, commit),

@@ -4,6 +4,24 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_archive::{Error, Store};
 use rollcall_replica::archive::Folder;
 use rollcall_replica::archiver::{Catalog, Seal};
+use rollcall_replica::consensus::ids::{ClusterId, Index};
+use rollcall_storage::backup::Origin;
+
+/// A single server's start that may not have seen the backups in its folder.
+#[derive(Clone, Copy)]
+pub(crate) struct UncheckedStart {
+    pub(crate) folder: Folder,
+    /// The last entry of the log at that time.
+    pub(crate) last: Index,
+    pub(crate) at_ms: u64,
+}
+
+impl UncheckedStart {
+    /// Whether this backup would have refused the start. The server's own later ones are beyond `last` too.
+    pub(crate) fn lacks(self, Seal { id, .. }: Seal) -> bool {
+        id.folder == self.folder && id.index > self.last && id.taken_at_ms < self.at_ms
+    }
+}
 
 pub(crate) async fn catalog(store: &Store, folder: Folder) -> Result<Catalog, Error> {
     let listed = store.list_top(&Catalog::path(folder)).await?;
@@ -20,6 +38,21 @@ pub(crate) async fn find(store: &Store) -> Result<Vec<Seal>, Error> {
     let mut seals: Vec<_> = catalogs.iter().filter_map(|catalog| catalog.seals().next()).collect();
     seals.sort_by_key(|seal| std::cmp::Reverse(seal.id.taken_at_ms));
     Ok(seals)
+}
+
+/// Whether a backup was taken from this cluster incarnation. One that has lost its first part was not.
+///
+/// # Errors
+/// [`Error::Missing`] if the backup has just been replaced, so that it must be listed again.
+pub(crate) async fn is_of(store: &Store, seal: Seal, cluster: ClusterId) -> Result<bool, Error> {
+    let Some(first) = seal.part_names().next() else { return Ok(false) };
+    match store.get(&first).await {
+        Err(Error::Missing) => {
+            let is_newest = catalog(store, seal.id.folder).await?.seals().next() == Some(seal);
+            if is_newest { Ok(false) } else { Err(Error::Missing) }
+        }
+        part => Ok(Origin::of(&part?) == Origin::Cluster(cluster)),
+    }
 }
 
 const LISTED_AT_ONCE: usize = 16;

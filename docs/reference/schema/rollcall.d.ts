@@ -21,7 +21,7 @@ export type Address = {
 
 /** A fault of the archive that needs an operator. */
 export type ArchiveFault = {
-  /** `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder`, `lost_objects`, `unreadable_objects`, `uploads_failed`, `archive_full`, `backup_overdue` or `leftover_backups`. Later versions may add codes. */
+  /** `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder`, `lost_objects`, `unreadable_objects`, `uploads_failed`, `archive_full`, `backup_overdue`, `leftover_backups` or `other_backups`. Later versions may add codes. */
   code: string;
   /** A human-readable description, with the remedy. */
   message: string;

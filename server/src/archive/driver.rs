@@ -37,6 +37,7 @@ pub(crate) async fn run(archive: &Archive, backend: &dyn Backend, context: &Cont
     tokio::select! {
         never = follow_roles(archive, backend, context) => never,
         never = losses::run(&archive.storage, backend) => never,
+        never = archive.other_backups.watch(backend, context) => never,
     }
 }
 

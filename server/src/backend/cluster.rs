@@ -70,7 +70,7 @@ impl Member {
         }
 
         let opened = match &context.config.data_dir {
-            Some(path) => Some(open_data_dir(path, &settings, &context.config, seed).await?),
+            Some(path) => Some(open_data_dir(path, &settings, &context, seed).await?),
             None => None,
         };
         let stored = opened.as_ref().map(|opened| opened.stored.clone());
@@ -275,9 +275,10 @@ fn check_archive(context: &Context, stored: &Stored) -> Result<(), StartError> {
 async fn open_data_dir(
     path: &Path,
     settings: &rollcall_replica::Config,
-    config: &Config,
+    context: &Context,
     seed: u64,
 ) -> Result<Opened, StartError> {
+    let config = &context.config;
     let folder = lock_folder(path).map_err(StartError::Folder)?;
     let read = read_data_dir(path, folder, &settings.consensus)?;
     if let Some(hint) = describe_member_mismatch(read.stored(), &settings.consensus.members) {
@@ -286,6 +287,7 @@ async fn open_data_dir(
     if config.members.is_empty() && founding::is_guarded(config, read.stored()) {
         founding::check(config).boxed().await.map_err(StartError::Config)?;
     }
+    founding::check_log(context, read.stored()).boxed().await.map_err(StartError::Config)?;
     read.open(config.tuning.journal_bytes, settings.compaction.bytes, seed)
         .map_err(|error| StartError::Storage(path.to_owned(), error))
 }

@@ -1,14 +1,20 @@
-//! Keeps a server with `backup_every_s` from founding an empty cluster beside backups, which would hide a loss (A19).
+//! Keeps a server with `backup_every_s` from starting with less than the backups hold, which would hide a loss (A19).
 
 use std::time::Duration;
 
-use rollcall_archive::Location;
+use rollcall_archive::{Error, Location, Store};
+use rollcall_replica::Directory;
 use rollcall_replica::archive::Folder;
+use rollcall_replica::archiver::Seal;
+use rollcall_replica::consensus::ids::ClusterId;
 use rollcall_replica::consensus::journal::Stored;
-use tokio::time::sleep;
+use rollcall_storage::backup::{last_state, last_state_while};
+use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, InvalidConfig, archive};
-use crate::stored_backups;
+use crate::context::Context;
+use crate::runtime::clock;
+use crate::stored_backups::{self, UncheckedStart};
 
 /// Whether a server that starts with this state must pass [`check`] before it bootstraps.
 pub(super) fn is_guarded(config: &Config, stored: &Stored) -> bool {
@@ -19,29 +25,173 @@ pub(super) fn is_guarded(config: &Config, stored: &Stored) -> bool {
 
 /// Waits until the archive can be listed, and fails if it has backups that the operator has not named.
 pub(super) async fn check(config: &Config) -> Result<(), InvalidConfig> {
-    let store = archive::open(config)?.expect("backups need an archive");
-    let location = store.location().expect("backups need an explicit archive");
-    if let Some(reason) = archive::missing_mount(config, &store) {
-        return Err(InvalidConfig { key: "archive", reason });
+    let guard = Guard::open(config)?;
+    guard.require_mount()?;
+    let seals = persist(|| stored_backups::find(&guard.store)).await;
+    guard.permit_empty(&seals)?;
+    tracing::info!(location = %guard.location(), ignored = seals.len(), "no backup to restore; starting a new cluster");
+    Ok(())
+}
+
+/// Checks a member that has a log.
+pub(super) async fn check_log(context: &Context, stored: &Stored) -> Result<(), InvalidConfig> {
+    let config = &context.config;
+    let Some(cluster) = stored.log.cluster() else { return Ok(()) };
+    if config.tuning.backup_every_s.is_none() {
+        return Ok(());
     }
 
+    let is_single = stored.members().is_some_and(|members| members.count() == 1);
+    if let Some(state) = last_state_while(&stored.log, Directory::is_blank) {
+        check_blank(config, cluster, &state).await.map_err(|mut refusal| {
+            if is_single && !config.members.is_empty() {
+                refusal.reason += ". If the other members are running, do neither: empty the data directory, so that \
+                    this server joins them";
+            }
+            refusal
+        })?;
+    }
+    // A member of a larger cluster may only be lagging.
+    if is_single {
+        check_image(context, cluster, stored).await?;
+    }
+    Ok(())
+}
+
+/// Like [`check`], for a cluster that has [no data](Directory::is_blank), unless it already uses this archive.
+pub(super) async fn check_blank(
+    config: &Config,
+    cluster: ClusterId,
+    state: &Directory,
+) -> Result<(), InvalidConfig> {
+    let guard = Guard::open(config)?;
+    let store = &guard.store;
+    let folder = state.database().archive_status().folder;
+    let others = persist(|| async {
+        if store
+            .folders()
+            .await?
+            .iter()
+            .any(|name| folder.is_some_and(|own| *name == own.to_string()))
+        {
+            return Ok(None);
+        }
+        let seals = stored_backups::find(store).await?;
+        // A lagging member may not know its cluster's folder yet.
+        Ok(guard.first_of(cluster, &seals).await?.is_none().then_some(seals))
+    });
+
+    // A cluster that is only used for presence never has data, and must restart during an outage.
+    let others = if folder.is_some() && state.revision() > state.first_revision() {
+        timeout(PATIENCE, others).await.unwrap_or_default()
+    } else {
+        guard.require_mount()?;
+        others.await
+    };
+    others.map_or(Ok(()), |seals| guard.permit_empty(&seals))
+}
+
+/// Fails if a single server has stored a backup beyond this log, which is therefore from an old disk image.
+async fn check_image(
+    context: &Context,
+    cluster: ClusterId,
+    stored: &Stored,
+) -> Result<(), InvalidConfig> {
+    let guard = Guard::open(&context.config)?;
+    let last = stored.log.last();
+    let is_ahead = |seal: &Seal| seal.id.index > last && !guard.ignores(seal.id.folder);
+    // An outage then looks like an unmounted directory.
+    let listing = timeout(PATIENCE, persist(|| stored_backups::find(&guard.store)));
+    let mut seals = listing.await.unwrap_or_default();
+    // Most starts end here, without a replay of the log.
+    if !seals.is_empty() && !seals.iter().any(is_ahead) {
+        return Ok(());
+    }
+
+    let Some(own) = last_state(&stored.log).map(|state| state.database().archive_status()) else {
+        return Ok(());
+    };
+    if let Some(folder) = own.folder {
+        let at_ms = clock::unix_millis();
+        context.unchecked_start.get_or_init(|| UncheckedStart { folder, last, at_ms });
+    }
+
+    let ahead = if let Some(seal) = seals.iter().find(|seal| Some(seal.id.folder) == own.folder) {
+        Some(*seal).filter(is_ahead)
+    } else {
+        // The image may be older than the folder.
+        let is_old = |folder| own.old_folders.iter().any(|old| old.folder == folder);
+        seals.retain(|seal| is_ahead(seal) && !is_old(seal.id.folder));
+        timeout(PATIENCE, persist(|| guard.first_of(cluster, &seals))).await.unwrap_or_default()
+    };
+    let Some(Seal { id, .. }) = ahead else { return Ok(()) };
+
+    let (location, folder) = (guard.location(), id.folder);
+    let reason = format!(
+        "{location} has a backup of this server that is ahead of the data directory (entry {} against {}), as after \
+         a return to an old disk image. To continue from the backup, run `rollcall restore {location} --folder \
+         {folder}` with --check, then `rollcall readmit --outdated`, and then that restore, each with this server's \
+         --config, or its --id and --data-dir. To give up the newer writes and repeat their sequence numbers instead, \
+         pass --ignore-backups {folder}",
+        id.index.0, last.0
+    );
+    Err(InvalidConfig { key: "archive", reason })
+}
+
+/// The archive of a starting server.
+struct Guard<'a> {
+    config: &'a Config,
+    store: Store,
+}
+
+impl<'a> Guard<'a> {
+    fn open(config: &'a Config) -> Result<Self, InvalidConfig> {
+        Ok(Self { config, store: archive::open(config)?.expect("backups need an archive") })
+    }
+
+    fn location(&self) -> &Location {
+        self.store.location().expect("backups need an explicit archive")
+    }
+
+    fn ignores(&self, folder: Folder) -> bool {
+        self.config.tuning.ignore_backups.contains(&folder)
+    }
+
+    fn require_mount(&self) -> Result<(), InvalidConfig> {
+        let reason = archive::missing_mount(self.config, &self.store);
+        reason.map_or(Ok(()), |reason| Err(InvalidConfig { key: "archive", reason }))
+    }
+
+    async fn first_of(&self, cluster: ClusterId, seals: &[Seal]) -> Result<Option<Seal>, Error> {
+        for seal in seals.iter().filter(|seal| !self.ignores(seal.id.folder)) {
+            if stored_backups::is_of(&self.store, *seal, cluster).await? {
+                return Ok(Some(*seal));
+            }
+        }
+        Ok(None)
+    }
+
+    fn permit_empty(&self, seals: &[Seal]) -> Result<(), InvalidConfig> {
+        let folders: Vec<_> = seals.iter().map(|seal| seal.id.folder).collect();
+        if folders.iter().all(|folder| self.ignores(*folder)) {
+            return Ok(());
+        }
+        Err(refusal(self.config, self.location(), &folders))
+    }
+}
+
+/// Repeats a request until it succeeds.
+async fn persist<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> T {
     let mut pause = FIRST_PAUSE;
-    let found = loop {
-        match stored_backups::find(&store).await {
-            Ok(found) => break found,
+    loop {
+        match request().await {
+            Ok(found) => return found,
             Err(error) => tracing::warn!(%error,
-                "cannot look for backups in the archive; waiting before starting a new cluster"),
+                "cannot look for backups in the archive; waiting before the start"),
         }
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(2 * pause);
-    };
-
-    let folders: Vec<_> = found.iter().map(|seal| seal.id.folder).collect();
-    if folders.iter().all(|folder| config.tuning.ignore_backups.contains(folder)) {
-        tracing::info!(%location, ignored = folders.len(), "no backup to restore; starting a new cluster");
-        return Ok(());
     }
-    Err(refusal(config, location, &folders))
 }
 
 fn refusal(config: &Config, location: &Location, folders: &[Folder]) -> InvalidConfig {
@@ -64,3 +214,5 @@ fn refusal(config: &Config, location: &Location, folders: &[Folder]) -> InvalidC
 
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// How long a server that has data waits for the archive.
+const PATIENCE: Duration = Duration::from_secs(5);

@@ -142,6 +142,9 @@ impl JoinedLog {
             rollback::wait_until_usable(&log, &base, &known).await;
             return Ok(None);
         }
+        if config.tuning.backup_every_s.is_some() && initial.state.directory.is_blank() {
+            Box::pin(check_blank(config, &log, &base, &initial)).await?;
+        }
         known.retain(|known| known.directory == checkpoint.directory);
         // Check the log store against only the last two checkpoints (records of how far a gateway saw the log).
         // This gateway's own are at the end of the list. Each checkpoint adds conditions to etcd transactions, so
@@ -224,6 +227,22 @@ async fn check_founding(config: &Config, settings: &Settings) -> Result<(), Star
         }
     }
     Ok(())
+}
+
+/// Refuses a log that has no data beside another cluster's backups. If its entries cannot be replayed, only the fault
+/// reports them.
+async fn check_blank(
+    config: &Config,
+    log: &Log,
+    base: &Base,
+    initial: &InitialState,
+) -> Result<(), StartError> {
+    let mut state = initial.state.clone();
+    if resume::catch_up(log, &mut state).await.is_err() || !state.directory.is_blank() {
+        return Ok(());
+    }
+    let checked = founding::check_blank(config, base.directory(), &state.directory).await;
+    checked.map_err(StartError::Config)
 }
 
 async fn wait_until_joined(events: &mut mpsc::Receiver<Event>) -> Result<(NodeId, u64), LogError> {

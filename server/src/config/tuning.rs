@@ -46,7 +46,7 @@ pub struct Tuning {
     /// then holds every room and the secret client ids. Use the same on every server
     #[arg(long, value_name = "SECONDS", default_value = "off", value_parser = interval)]
     pub(crate) backup_every_s: Interval,
-    /// Start a new, empty cluster although these folders of --archive have backups; repeatable
+    /// Start without the data of the backups in these folders of --archive, and report no fault for them; repeatable
     #[arg(long, value_name = "FOLDER[,FOLDER…]", value_delimiter = ',', value_parser = folder)]
     pub(crate) ignore_backups: Vec<Folder>,
     /// Keep a session's registrations for this many milliseconds after its last connection closes. Allow enough

@@ -1,6 +1,6 @@
 //! The faults of the archive, as the status, the console and the metrics report them.
 
-use rollcall_replica::archive::{Faults, Space};
+use rollcall_replica::archive::{Faults, Folder, Space};
 use rollcall_replica::archiver::Catalog;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::wire::{ArchiveFault, MemberState};
@@ -12,7 +12,7 @@ use crate::backend::Cluster;
 use crate::health;
 
 /// The code of every fault.
-pub(super) const CODES: [&str; 10] = [
+pub(super) const CODES: [&str; 11] = [
     "storage_not_current",
     "archiving_stalled",
     "deletion_failed",
@@ -23,9 +23,11 @@ pub(super) const CODES: [&str; 10] = [
     "archive_full",
     BACKUP_OVERDUE,
     LEFTOVER_BACKUPS,
+    OTHER_BACKUPS,
 ];
 const BACKUP_OVERDUE: &str = "backup_overdue";
 const LEFTOVER_BACKUPS: &str = "leftover_backups";
+const OTHER_BACKUPS: &str = "other_backups";
 
 /// The faults that follow from the totals of the stubs.
 #[derive(Default)]
@@ -64,6 +66,7 @@ impl Service {
         };
         let mut faults = describe(&up, cluster.leader, database.archive_faults(), totals);
         faults.extend(self.backup_fault());
+        faults.extend(other_backups(&self.archive.other_backups.folders(database, &self.context)));
         faults
     }
 
@@ -82,6 +85,18 @@ impl Service {
         );
         Some(ArchiveFault::new(LEFTOVER_BACKUPS.to_owned(), message))
     }
+}
+
+fn other_backups(folders: &[Folder]) -> Option<ArchiveFault> {
+    if folders.is_empty() {
+        return None;
+    }
+    let names = folders.iter().map(Folder::to_string).collect::<Vec<_>>().join(",");
+    let message = format!(
+        "The archive has backups with history that this cluster may lack; compare them with `rollcall restore LOCATION \
+         --check`. Then export this cluster's new writes and restore one, or restart with --ignore-backups {names}"
+    );
+    Some(ArchiveFault::new(OTHER_BACKUPS.to_owned(), message))
 }
 
 /// `servers` are those that are up, each with whether its storage is current, if that is known.

@@ -156,7 +156,7 @@ impl Service {
         let value = |code| (code, u64::from(faults.iter().any(|it| it.code == code)));
         let help = "1 while the status reports this fault of the archive (storage_not_current, archiving_stalled, \
             deletion_failed, shared_folder, lost_objects, unreadable_objects, uploads_failed, archive_full, \
-            backup_overdue or leftover_backups), otherwise 0";
+            backup_overdue, leftover_backups or other_backups), otherwise 0";
         now.gauges("archive_fault", help, "fault", archive_faults::CODES.map(value));
     }
 

@@ -100,7 +100,7 @@ objects! {
     #[non_exhaustive]
     pub struct ArchiveFault {
         /// `storage_not_current`, `archiving_stalled`, `deletion_failed`, `shared_folder`, `lost_objects`,
-        /// `unreadable_objects`, `uploads_failed`, `archive_full`, `backup_overdue` or `leftover_backups`.
+        /// `unreadable_objects`, `uploads_failed`, `archive_full`, `backup_overdue`, `leftover_backups` or `other_backups`.
         /// Later versions may add codes.
         pub code: String,
         /// A human-readable description, with the remedy.

@@ -21,5 +21,6 @@ mod rooms;
 mod rules;
 mod segments;
 mod settings;
+mod starts;
 mod storage;
 mod unreadable;

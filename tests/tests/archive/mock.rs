@@ -31,6 +31,8 @@ pub(crate) struct State {
     pub(crate) objects: BTreeMap<String, Bytes>,
     /// An empty object that appears with the next read of a missing one.
     pub(crate) stored_on_miss: Option<String>,
+    /// Whether listings get 404, as from a proxy.
+    pub(crate) hides_listings: bool,
     refusal: Option<Box<Refusal>>,
 }
 
@@ -126,6 +128,7 @@ async fn handle(request: Request<Incoming>, state: Arc<Mutex<State>>) -> hyper::
             state.objects.remove(name);
             reply(204, "")
         }
+        Operation::List if state.hides_listings => error(404, "NoSuchBucket"),
         Operation::List => list(&state, head.uri.query().unwrap_or_default()),
     })
 }

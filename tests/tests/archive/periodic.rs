@@ -26,17 +26,17 @@ const BACKUPS: &str = "--backup-every-s=1";
 const SWEEPS: &str = "--erase-within-s=4";
 
 /// Adds the flags for frequent backups and sweeps.
-fn with_backups(mut flags: Vec<String>) -> Vec<String> {
+pub(crate) fn with_backups(mut flags: Vec<String>) -> Vec<String> {
     flags.extend([BACKUPS, SWEEPS].map(str::to_owned));
     flags
 }
 
-fn in_directory(site: &Site, name: &str) -> Vec<String> {
+pub(crate) fn in_directory(site: &Site, name: &str) -> Vec<String> {
     fs::create_dir_all(site.path(name)).unwrap();
     vec![format!("--archive={}", site.path(name).display())]
 }
 
-async fn site_with_bucket() -> (Site, MockBucket) {
+pub(crate) async fn site_with_bucket() -> (Site, MockBucket) {
     let bucket = MockBucket::start().await;
     let mut site = Site::new();
     site.variables = bucket.variables().to_vec();
@@ -44,14 +44,14 @@ async fn site_with_bucket() -> (Site, MockBucket) {
 }
 
 /// Like [`Site::serve`], without blocking the thread on which a [`MockBucket`] runs.
-async fn serve_beside_bucket(site: &Site, data: &str, flags: Vec<String>) -> Server {
+pub(crate) async fn serve_beside_bucket(site: &Site, data: &str, flags: Vec<String>) -> Server {
     let mut server = Server::begin_with_storage(1, StorageMode::In(site.path(data)), flags);
     server.listens().await;
     wait_ready(&server).await;
     server
 }
 
-fn borrowed(flags: &[String]) -> Vec<&str> {
+pub(crate) fn borrowed(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
 
@@ -68,7 +68,7 @@ fn sorted_files(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[track_caller]
-fn assert_has(text: &str, expected: &[&str]) {
+pub(crate) fn assert_has(text: &str, expected: &[&str]) {
     assert!(expected.iter().all(|words| text.contains(words)), "expected {expected:?} in: {text}");
 }
 
@@ -368,7 +368,8 @@ async fn an_older_disk_image_leaves_the_newer_backup_alone() {
     wait_for_backup(&server).await;
     drop(server);
 
-    let image = site.serve("image", &flags).await;
+    let image =
+        site.serve("image", &[flags, vec![format!("--ignore-backups={shared}")]].concat()).await;
     site.wait_for_status(&image, &format!("old folder {shared}")).await;
     wait_for_backup(&image).await;
     site.wait_for_status(&image, "may hold history that this cluster lacks; it holds a backup")
@@ -466,6 +467,15 @@ async fn lose_the_log(address: impl Fn(&str) -> String, empty_the_store: impl Fn
         assert_has(&refusal, &["the log store is empty", "a new NAME", "--ignore-backups"]);
     };
     assert_refused().await;
+
+    // A log that was founded without backups is no better.
+    let blank = format!("--log={}", address("blank"));
+    drop(serve_beside_bucket(&site, "blank", vec![blank.clone()]).await);
+    let flags = [with_backups(bucket.flags()), vec![blank]].concat();
+    let mut gateway = Server::begin_with_storage(1, StorageMode::In(site.path("blank")), flags);
+    assert_eq!(gateway.exited().await.code(), Some(2));
+    gateway.wait_for_log("the log store is empty").await;
+
     empty_the_store();
     assert_refused().await;
 

@@ -57,7 +57,7 @@ async fn report_archive(service: &Service, database: &Database, tally: &Tally) {
         ));
     }
     for fault in service.archive_faults(&service.backend.cluster(), Audience::Operator) {
-        if fault.code != "archive_full" && fault.code != "leftover_backups" {
+        if !matches!(fault.code.as_str(), "archive_full" | "leftover_backups" | "other_backups") {
             tally.warn(format!("a fault may delay the erasure in the archive: {}", fault.message));
         }
     }
