@@ -26,6 +26,10 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
         output::stderr_line(format_args!("warning: {doubt}"));
     }
 
+    if let Some(warning) = loaded.passed_over(chosen) {
+        output::stderr_line(format_args!("warning: {warning}"));
+    }
+
     let archive = args.archive.as_ref().unwrap_or(location);
     let open = || Target::open(&loaded, &args.data_dir(), args.id, args.next_number, archive);
     let mut target = (!args.check).then(open).transpose().map_err(refused)?;

@@ -67,15 +67,15 @@ impl Source {
         Ok(self.wait(stored_backups::find(&self.store))?.into_iter().map(Candidate).collect())
     }
 
-    /// Reads a folder's newest backup. It never falls back to a lower one, which would hide a loss.
+    /// Reads a folder's highest complete backup. The caller must report [`Loaded::passed_over`], which may be a loss.
     pub fn load(&self, candidate: &Candidate) -> Result<Loaded, DataError> {
         let mut seal = candidate.0;
         for _ in 0..LOAD_ATTEMPTS {
             if let Some(loaded) = self.read_parts(seal)? {
                 return Ok(loaded);
             }
-            let Some(newer) = self.successor(seal)? else { break };
-            seal = newer;
+            let Some(other) = self.newest(seal)?.filter(|other| *other != seal) else { break };
+            seal = other;
         }
         Err(self
             .unusable(seal, "a part of the backup is missing; stop its cluster if that is running"))
@@ -83,12 +83,11 @@ impl Source {
 
     /// Whether a running cluster has stored a later backup, after which it may sweep this one's objects.
     pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
-        Ok(self.successor(loaded.seal)?.is_some())
+        Ok(self.newest(loaded.seal)? > Some(loaded.seal))
     }
 
-    fn successor(&self, seal: Seal) -> Result<Option<Seal>, DataError> {
-        let catalog = self.wait(stored_backups::catalog(&self.store, seal.id.folder))?;
-        Ok(catalog.seals().find(|other| *other > seal))
+    fn newest(&self, seal: Seal) -> Result<Option<Seal>, DataError> {
+        Ok(self.wait(stored_backups::catalog(&self.store, seal.id.folder))?.newest())
     }
 
     fn unusable(&self, seal: Seal, cause: impl fmt::Display) -> DataError {
@@ -225,6 +224,19 @@ impl Loaded {
             entries: database.state().len() + archived(Kind::State),
             objects: database.archive_status().objects,
         }
+    }
+
+    /// A warning if the folder's highest seal lacks parts, so that this backup is an earlier one.
+    #[must_use]
+    pub fn passed_over(&self, Candidate(highest): &Candidate) -> Option<String> {
+        let later_s = highest.id.taken_at_ms.saturating_sub(self.seal.id.taken_at_ms) / 1000;
+        (self.seal < *highest).then(|| {
+            format!(
+                "a backup from {later_s} s later lacks parts, and was passed over: {}. Unless a leader was replaced \
+                 during that upload, the storage has lost them; recover its .part files to restore the later writes",
+                highest.name()
+            )
+        })
     }
 }
 
