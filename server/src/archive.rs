@@ -8,6 +8,7 @@ mod budgets;
 pub(crate) mod driver;
 pub(crate) mod falls;
 mod fetcher;
+mod final_backup;
 mod folders;
 mod ledger;
 mod loads;
@@ -41,6 +42,7 @@ pub(crate) struct Archive {
     pub(crate) budgets: budgets::Budgets,
     pub(crate) backups: backups::Backups,
     pub(crate) other_backups: other_backups::OtherBackups,
+    pub(crate) final_backup: final_backup::FinalBackup,
     pub(crate) sweeps: driver::Sweeps,
     pub(crate) estimates: falls::Estimates,
 }
@@ -80,6 +82,7 @@ impl Archive {
             budgets: budgets::Budgets::default(),
             backups: backups::Backups::default(),
             other_backups: other_backups::OtherBackups::default(),
+            final_backup: final_backup::FinalBackup::default(),
             sweeps: driver::Sweeps::default(),
             estimates: falls::Estimates::default(),
         }

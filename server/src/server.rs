@@ -265,7 +265,7 @@ impl Server {
 
     /// Serves until `shutdown` completes or an operator's drain ends. After `shutdown`, it keeps serving for the
     /// returned duration while reporting that it is not ready. It then transfers leadership, tells clients to move
-    /// to other servers, and returns.
+    /// to other servers, and returns. With periodic backups, the last server first stores one, for up to 30 s.
     ///
     /// # Errors
     /// [`RunError`] if a thread cannot be started or the server has to stop.
@@ -312,6 +312,9 @@ impl Server {
         assert!(!matches!(early, Some(Ok(()))), "the backend stopped without a shutdown request");
         context.leaving.store(true, Ordering::Relaxed);
         context.draining.store(true, Ordering::Relaxed);
+        if early.is_none() {
+            service.archive.plan_final_backup(&*service.backend, &context);
+        }
         let _ = stop.send(true);
         let rejecting = listeners.iter().map(|listener| Box::pin(reject_connections(listener)));
         // No timeout is needed, because each thread bounds its own shutdown.

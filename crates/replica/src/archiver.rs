@@ -5,7 +5,7 @@
 //! `plan` chooses the rooms, `history` the segments of one room, and `draft` builds their successors. `job` takes a room
 //! through its stages, `sweep` deletes unreferenced objects, and `claim` proves that the storage is current.
 //! `unreadable` keeps failing objects out of the jobs, and `uploads` reports failing uploads.
-//! `backup` stores the whole state, `prune` deletes earlier backups, and `catalog` names them.
+//! `backup` stores the whole state, `prune` deletes earlier and abandoned backups, and `catalog` names them.
 
 mod backup;
 mod catalog;
@@ -28,7 +28,7 @@ use crate::archive::{Archived, Folder, Key, ObjectId, Op, Probe, ProofOp, RoomKe
 use crate::clock::Date;
 use crate::command::{Call, Called};
 use backup::Backups;
-pub use backup::{BackupTask, Capture};
+pub use backup::{BackupTask, Capture, IDLE_BACKUP_MS};
 pub use catalog::{BackupId, Catalog, Seal};
 use claim::Claimer;
 pub use claim::{Servers, Voter};
@@ -153,6 +153,8 @@ pub enum Notice {
     Resigned,
     /// This backup is complete and verified.
     BackedUp(Seal),
+    /// This backup is still complete, and had the whole state at this time, in Unix milliseconds.
+    BackupUnchanged(Seal, u64),
     /// The storage has confirmed a part of a backup, and then lacked it or returned other bytes.
     BackupDamaged,
     /// The folder has a backup of a higher log index than the one just stored.
@@ -273,6 +275,10 @@ impl Archiver {
             self.probe = head.probe().or(self.probe);
             self.is_folder_new = head.proof.is_new;
             self.settle(view);
+            let is_latest = self.claimer.is_latest(&head.proof);
+            if !is_latest {
+                self.interrupt_backups();
+            }
             let may_work = self.has_access(view) && self.claim(view);
             self.watch_claims(view, may_work);
             if may_work {
@@ -285,6 +291,7 @@ impl Archiver {
             }
             if let Some(folder) = head.folder
                 && may_work
+                && is_latest
                 && self.takes_backups(view)
                 && !self.sweeper.suspects_copy()
             {

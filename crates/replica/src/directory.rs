@@ -17,7 +17,7 @@
 //! | Tokens and endpoints | `revocations`, `webhooks` |
 //! | Listings | `pages`, `usage`; `scan` for exports and erasures |
 //! | Imports | `import`, `import_progress` |
-//! | Stored form | `snapshot`, `restore` |
+//! | Stored form | `snapshot`, `restore`; `last_change` for backups |
 
 mod admission;
 pub mod archive;
@@ -33,6 +33,7 @@ mod held;
 pub mod import;
 mod import_progress;
 mod keys;
+mod last_change;
 mod messages;
 mod names;
 pub mod operation;
@@ -75,6 +76,7 @@ use command::{CallId, Called, Command, Generation, Opened, Principal, Write, Wri
 pub use database::{Database, Holder, Registration, User};
 pub use erase::{ERASURE, FULL_ERASURE, RoomContents};
 use keys::Keys;
+pub use last_change::LastChange;
 pub(crate) use messages::OverdueScan;
 use messages::room_of;
 pub use messages::{
@@ -149,6 +151,7 @@ pub struct Directory {
     keys: Keys,
     /// The cluster's member list, if it was ever changed (R40).
     members: Option<Members>,
+    last_change: last_change::Observed,
 }
 
 /// The result of applying a command.
@@ -211,6 +214,7 @@ impl Directory {
             call_results: CallResults::default(),
             keys: Keys::default(),
             members: None,
+            last_change: last_change::Observed::default(),
         }
     }
 
@@ -386,6 +390,7 @@ impl Directory {
             return Outcome::Loaded(self.load(piece));
         }
         self.loading = None;
+        self.observe_change(index, &command);
         self.applied = index;
         self.advance_date(&command);
         match command {

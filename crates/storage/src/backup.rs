@@ -66,6 +66,7 @@ pub fn capture(
     after_chunk: fn(),
 ) -> Box<Capture> {
     let database = directory.database().clone();
+    let last_change = directory.last_change();
     let mut chunks = encode(salt, head, directory);
     let mut rest = Vec::new();
     let parts = std::iter::from_fn(move || {
@@ -85,6 +86,7 @@ pub fn capture(
         index: head.index,
         taken_at_ms: head.taken_at,
         database,
+        last_change,
         parts: Box::new(parts),
     })
 }

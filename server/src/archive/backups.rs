@@ -5,7 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rollcall_replica::archive::Folder;
-use rollcall_replica::archiver::Seal;
+use rollcall_replica::archiver::{IDLE_BACKUP_MS, Seal};
+use rollcall_replica::directory::LastChange;
 use tokio::time::{Instant, sleep};
 
 use crate::backend::{ArchiveRole, Backend};
@@ -20,16 +21,21 @@ pub(crate) struct Backups(Mutex<Known>);
 #[derive(Default)]
 struct Known {
     newest: Option<Seal>,
+    /// A backup, and the last time at which it still had the whole state, in Unix milliseconds (A20).
+    unchanged: Option<(Seal, u64)>,
     /// The folder in which this server, as an archiver without `backup_every_s`, has found backups.
     leftover: Option<Folder>,
 }
 
 impl Backups {
-    /// The age of the newest complete backup.
+    /// The time since the newest complete backup was last known to have the whole state.
     pub(crate) fn age(&self) -> Option<Duration> {
-        let taken_at_ms = self.known().newest?.id.taken_at_ms;
+        let known = self.known();
+        let newest = known.newest?;
+        let unchanged = known.unchanged.filter(|(seal, _)| *seal == newest);
+        let at_ms = unchanged.map_or(newest.id.taken_at_ms, |(_, at_ms)| at_ms);
         // A backup that a wrong clock has dated in the future must not count as recent until then.
-        Some(Duration::from_millis(clock::unix_millis().abs_diff(taken_at_ms)))
+        Some(Duration::from_millis(clock::unix_millis().abs_diff(at_ms)))
     }
 
     /// That age or, without a backup, the server's uptime. `None` if backups are off.
@@ -41,7 +47,9 @@ impl Backups {
     /// Whether three backups in a row are missing.
     pub(crate) fn is_overdue(&self, context: &Context) -> bool {
         let Some(every) = context.config.tuning.backup_every() else { return false };
-        self.exposure(context).is_some_and(|exposure| exposure > 3 * every + GRACE)
+        // A server that has just started cannot tell yet whether an old backup has its whole state.
+        clock::now().since(context.started) > every + GRACE
+            && self.exposure(context).is_some_and(|exposure| exposure > 3 * every + GRACE)
     }
 
     pub(crate) fn leftover(&self) -> Option<Folder> {
@@ -50,6 +58,10 @@ impl Backups {
 
     pub(super) fn note(&self, seal: Seal) {
         self.known().newest = Some(seal);
+    }
+
+    pub(super) fn confirm(&self, seal: Seal, at_ms: u64) {
+        self.known().unchanged = Some((seal, at_ms));
     }
 
     /// Lists the folder's backups until it is dropped, which it must be when the role changes.
@@ -66,10 +78,18 @@ impl Backups {
         }
 
         let current = || backend.state().database.archive_probe().map(|probe| probe.folder);
+        let follows = || backend.cluster().leader.is_some_and(|leader| leader != context.node());
         loop {
             let folder = current();
+            let is_following = follows();
             if let Some(folder) = folder {
-                self.refresh(context, folder).await;
+                let began_ms = clock::unix_millis();
+                let listed = self.refresh(context, folder).await;
+                if let Some(seal) = listed.filter(|_| is_following)
+                    && seems_unchanged(backend, seal, began_ms).await
+                {
+                    self.confirm(seal, began_ms);
+                }
             }
 
             let period = tuning.erase_within() / 4;
@@ -80,17 +100,18 @@ impl Backups {
                 None => period.max(LIST_INTERVAL),
             };
             let due = Instant::now() + pause;
-            while Instant::now() < due && current() == folder {
+            while Instant::now() < due && current() == folder && (is_following || !follows()) {
                 sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    async fn refresh(&self, context: &Context, folder: Folder) {
-        let Some(store) = &context.archive else { return };
+    /// Returns the newest complete backup, if the listing succeeds.
+    async fn refresh(&self, context: &Context, folder: Folder) -> Option<Seal> {
+        let store = context.archive.as_ref()?;
         let before = self.known().newest;
         // The probe reports an outage, and the known backup ages meanwhile.
-        let Ok(catalog) = stored_backups::catalog(store, folder).await else { return };
+        let catalog = stored_backups::catalog(store, folder).await.ok()?;
 
         let mut known = self.known();
         if context.config.tuning.backup_every_s.is_some() {
@@ -104,11 +125,21 @@ impl Backups {
             throttled_warn!(context.throttled_log, "archive", "leftover", %folder,
                 "the archive has leftover backups; set `backup_every_s` on every server, or delete them");
         }
+        catalog.newest()
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A follower's view of whether the leader may leave this backup as it is. What precedes the follower's snapshot is
+/// unknown to it, so only the leader reports a backup that lacks such a change.
+async fn seems_unchanged(backend: &dyn Backend, seal: Seal, now_ms: u64) -> bool {
+    let Ok(directory) = backend.calls().directory().await else { return false };
+    let lacks_change = matches!(directory.last_change(), LastChange::At(at) if at > seal.id.index);
+    let is_recent = now_ms.abs_diff(seal.id.taken_at_ms) < IDLE_BACKUP_MS;
+    is_recent && !lacks_change && seal.id.index <= directory.applied()
 }
 
 /// The time that a new leader gets for its claim and its first backup.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::storage::Expected;
 use super::{Archive, folders, is_in_use, losses, probe};
 use crate::backend::{ArchiveRole, Backend, HAND_OVER_TIMEOUT};
-use crate::context::Context;
+use crate::context::{Context, VERSION};
 use crate::runtime::clock;
 use crate::telemetry::throttled_log::throttled_warn;
 
@@ -86,6 +86,7 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
                 if archiver.is_recheck(id) { Expected::Unreadable } else { Expected::Success };
             tasks.push(async move { (id, execute(archive, backend, task, expected).await) });
         }
+        archive.final_backup.relay(&mut archiver);
         let is_used = is_in_use(&state.database, context);
         drop(state);
         while let Some(notice) = archiver.poll_notice() {
@@ -99,6 +100,7 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
                 }
                 Notice::Resigned => _ = timeout(HAND_OVER_TIMEOUT, backend.hand_over()).await,
                 Notice::BackedUp(seal) => archive.backups.note(seal),
+                Notice::BackupUnchanged(seal, at_ms) => archive.backups.confirm(seal, at_ms),
                 _ => {}
             }
         }
@@ -114,10 +116,11 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
 
 fn servers(backend: &dyn Backend, context: &Context) -> Servers {
     let members = backend.cluster().members.into_iter().map(|it| it.status);
-    let others = members.filter(|it| it.node != context.node());
+    let others: Vec<_> = members.filter(|it| it.node != context.node()).collect();
+    let are_mixed = others.iter().any(|it| it.version.as_ref().is_some_and(|it| it != VERSION));
     let others =
-        others.map(|it| Voter { node: it.node, is_up: it.state == MemberState::Up }).collect();
-    Servers { own: Some(context.node()), others }
+        others.iter().map(|it| Voter { node: it.node, is_up: it.state == MemberState::Up });
+    Servers { own: Some(context.node()), others: others.collect(), are_mixed }
 }
 
 async fn execute(
@@ -187,6 +190,7 @@ fn log(context: &Context, notice: &Notice) {
             "outranked",
             "the archive has a backup that is ahead of this server; if this repeats, run `rollcall archive new-folder`"
         ),
+        Notice::BackupUnchanged(..) => {}
         // The failure is logged once it is confirmed.
         Notice::Unreadable(_) | Notice::Resigned => {}
     }

@@ -182,6 +182,11 @@ impl Calls {
         directory.await.map_err(|_| Refused::NoQuorum)
     }
 
+    /// Completes once the backend has stopped.
+    pub(crate) async fn closed(&self) {
+        self.requests.closed().await;
+    }
+
     /// Watches the webhook backlogs and this server's role as their sender.
     pub(crate) fn webhooks(&self) -> watch::Receiver<WebhookView> {
         self.webhooks.clone()

@@ -52,6 +52,7 @@ impl Threads {
         let (to_backend, requests) = mpsc::channel(backend::BATCHES);
         // Each shard drops its sender once its clients have been notified of the shutdown.
         let (clients_open, clients) = mpsc::channel(1);
+        let (running, shards_exited) = mpsc::channel(1);
         let count = service.context.config.tuning.threads;
         let (mut shards, mut incoming, mut channels) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..count {
@@ -73,17 +74,19 @@ impl Threads {
                 clients_open,
             });
         }
-        drop((to_backend, clients_open));
         let first = (count > 1).then(|| FirstShard::new(incoming.remove(0), count));
         let mut shard_threads = channels.into_iter().enumerate().map(|(number, channels)| {
             let (service, first) = (Arc::clone(service), first.clone());
-            (number, move || run_shard(service, number, first, channels))
+            let running = running.clone();
+            (number, move || run_shard(service, number, first, channels, running))
         });
         let (_, first_shard) = shard_threads.next().expect("there is a shard");
         for (number, run) in shard_threads {
             self.spawn(format!("shard-{number}"), run)?;
         }
-        self.start_archive(Arc::clone(service), stopped.clone())?;
+        drop(running);
+        let hold = BackendHold { to_backend, clients_open, shards_exited };
+        self.start_archive(Arc::clone(service), stopped.clone(), hold)?;
         let (webhooks, backend) =
             (Arc::clone(&service.context.webhooks), Arc::clone(&service.backend));
         let mut stopped = stopped.clone();
@@ -114,11 +117,12 @@ impl Threads {
     fn start_archive(
         &mut self,
         service: Arc<Service>,
-        mut stopped: watch::Receiver<bool>,
+        stopped: watch::Receiver<bool>,
+        hold: BackendHold,
     ) -> io::Result<()> {
         self.spawn("archive".into(), move || async move {
             tokio::select! {
-                _ = stopped.changed() => {}
+                () = hold.until_backed_up(&service, stopped) => {}
                 never = driver::run(&service.archive, &*service.backend, &service.context) => match never {},
             }
         })
@@ -170,6 +174,32 @@ pub(super) struct Started {
     pub(super) stop_result: oneshot::Receiver<StopResult>,
 }
 
+/// Keeps the backend running, as a shard does.
+struct BackendHold {
+    to_backend: mpsc::Sender<Batch>,
+    clients_open: mpsc::Sender<Infallible>,
+    shards_exited: mpsc::Receiver<Infallible>,
+}
+
+impl BackendHold {
+    /// Waits for the shutdown, and for its final backup if it has one.
+    async fn until_backed_up(mut self, service: &Service, mut stopped: watch::Receiver<bool>) {
+        let _ = stopped.changed().await;
+        if !service.archive.final_backup.is_planned() {
+            return;
+        }
+
+        // No write is acknowledged after this, so the backup has every one that was.
+        self.shards_exited.recv().await;
+        service.archive.take_final_backup(&*service.backend, &service.context).await;
+
+        // Without any sender, the backend would exit before its orderly shutdown has begun.
+        drop(self.clients_open);
+        let _ = timeout(HAND_OVER_TIMEOUT, service.backend.calls().closed()).await;
+        drop(self.to_backend);
+    }
+}
+
 /// A shard's channels: to and from the backend, for new connections, and for shutdown.
 struct ShardChannels {
     peers: Arc<dyn PeerEndpoint>,
@@ -187,11 +217,16 @@ async fn run_shard(
     number: usize,
     first: Option<FirstShard>,
     channels: ShardChannels,
+    running: mpsc::Sender<Infallible>,
 ) {
     // Client connections must be spawned on this `LocalSet`, so that the runtime schedules them as one task. That
     // task yields after polling a few connections, which lets replication work on the same thread run.
     let links = LocalSet::new();
     links.run_until(serve_shard(&links, service, number, first, channels)).await;
+
+    // This ends the tasks that could still answer a client.
+    drop(links);
+    drop(running);
 }
 
 async fn serve_shard(
@@ -260,11 +295,20 @@ async fn serve_shard(
     // Give in-flight requests a short time to complete before leadership is transferred.
     let _ = timeout(IN_FLIGHT_TIMEOUT, shard.links.all_removed()).await;
     drop(clients_open);
-    if timeout(CLOSE_TIMEOUT, shard.links.sockets_closed()).await.is_err() {
+    let backend_stays = shard.service.archive.final_backup.is_planned();
+    let closed = async {
+        shard.links.sockets_closed().await;
+        if backend_stays {
+            shard.links.all_removed().await;
+        }
+    };
+    if timeout(CLOSE_TIMEOUT, closed).await.is_err() {
         tracing::debug!("shutdown timed out; dropping the remaining connections");
     }
-    // Keep receiving updates from the backend until it reports that it has transferred leadership and stopped.
-    let _ = timeout(HAND_OVER_TIMEOUT, shard.stopped()).await;
+    if !backend_stays {
+        // Keep receiving updates from the backend until it reports that it has transferred leadership and stopped.
+        let _ = timeout(HAND_OVER_TIMEOUT, shard.stopped()).await;
+    }
     outbox.abort();
     inbox.abort();
 }

@@ -139,7 +139,7 @@ impl Service {
     }
 
     fn add_backups(&self, now: &mut Scrape) {
-        let help = "Age of the newest periodic backup or, without one, this server's uptime, in seconds; 0 without backup_every_s";
+        let help = "Time since the newest periodic backup last had every write or, without one, this server's uptime, in seconds; 0 without backup_every_s";
         let age = self.archive.backups.exposure(&self.context).unwrap_or_default();
         now.gauge("backup_age_seconds", help, age.as_secs_f64());
 

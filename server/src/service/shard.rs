@@ -189,7 +189,10 @@ impl Shard {
         state.clear();
         state.deferred.close();
         state.recent.waiter = None;
-        if state.linked || state.borrows_session {
+        // Sessions must not expire during a final backup, because their clients resume them after a restart.
+        if (state.linked || state.borrows_session)
+            && !self.service.archive.final_backup.is_planned()
+        {
             self.outbox.submit(ClientInput::Unlinked { link: link.id() });
         }
     }

@@ -7,6 +7,7 @@ mod clocks;
 mod damage;
 mod erase;
 mod faults;
+mod final_backup;
 mod forbidden;
 mod import;
 mod load;

@@ -55,7 +55,7 @@ pub(crate) fn borrowed(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     settles(what, async || holds().then_some(()).ok_or_else(String::new)).await;
 }
 
@@ -201,6 +201,7 @@ async fn an_old_folder_keeps_its_backup_and_is_released_only_after_a_new_one() {
     wait_for_backup(&server).await;
     let current = site.path("archive").join(folder(&server).await);
     let first = sorted_files(&current.join("backups")).remove(0);
+    fill(&server, 1).await;
     until("a replaced backup is deleted", || !first.exists()).await;
     assert_eq!(sorted_files(&old), before);
 

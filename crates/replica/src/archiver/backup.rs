@@ -1,4 +1,5 @@
-//! Stores the committed state in the folder at every interval (A17). `prune` deletes the earlier backups.
+//! Stores the committed state in the folder at every interval (A17), unless it is unchanged (A20), and before the server
+//! stops (A21). `prune` deletes the earlier backups.
 //!
 //! One request runs at a time. A failed one is repeated under the same name, so failing storage collects no parts.
 
@@ -9,6 +10,7 @@ use super::{Archiver, Notice, Owner, Reply, Task};
 use crate::Database;
 use crate::archive::{Folder, ObjectId, View};
 use crate::consensus::ids::Index;
+use crate::directory::LastChange;
 use crate::fault::{Fault, planted};
 
 /// An operation that only an archiver with backups needs.
@@ -30,6 +32,8 @@ pub struct Capture {
     pub taken_at_ms: u64,
     /// The readable part of the state.
     pub database: Database,
+    /// Tells whether an earlier backup has the same state.
+    pub last_change: LastChange,
     /// The bytes of the backup file.
     pub parts: Box<dyn Iterator<Item = Vec<u8>> + Send + Sync>,
 }
@@ -53,6 +57,23 @@ pub(super) struct Backups {
     is_in_flight: bool,
     retry_at_ms: u64,
     garbage: Garbage,
+    /// The last backup that this term has begun, unless it was abandoned.
+    pub(super) begun: Option<BackupId>,
+    /// The last backup that this term has completed, and when it is repeated even if nothing has changed.
+    pub(super) completed: Option<Seal>,
+    expires_at_ms: u64,
+    ending: Ending,
+}
+
+/// The progress of the final backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Ending {
+    #[default]
+    Unrequested,
+    Requested,
+    /// The running backup began after the request.
+    Running,
+    Done,
 }
 
 /// Whether the newest complete backup may name the objects that the last sweep has noted (A18).
@@ -70,6 +91,8 @@ enum Stage {
     #[default]
     Idle,
     Capturing,
+    /// The state at this date equalled this backup, so a listing only has to show that the backup still exists.
+    Checking(Seal, u64),
     Storing(Upload),
     Comparing(Upload),
     /// A claim that is newer than the copy is awaited, and then the claims are listed. A cluster that starts on an older
@@ -107,6 +130,47 @@ impl Backups {
 }
 
 impl Archiver {
+    /// Starts a backup of the current state at once. Only the first call has an effect.
+    pub fn request_final_backup(&mut self) {
+        if self.backups.ending == Ending::Unrequested {
+            self.backups.ending = Ending::Requested;
+            self.abandon_upload();
+        }
+    }
+
+    /// Whether a complete backup has every change from before [`Archiver::request_final_backup`].
+    #[must_use]
+    pub fn has_final_backup(&self) -> bool {
+        self.backups.ending == Ending::Done
+    }
+
+    /// Starts over as a new term would, because another archiver may be deleting this one's last upload (A22).
+    pub(super) fn interrupt_backups(&mut self) {
+        let Backups { every_ms, is_any_sealed, folder: Some(_), ending, .. } = self.backups else {
+            return;
+        };
+        let ending = if ending == Ending::Running { Ending::Requested } else { ending };
+        let garbage = Garbage::Needed;
+        self.backups = Backups { every_ms, is_any_sealed, garbage, ending, ..Backups::default() };
+        self.pruner.interrupt();
+        self.owners.retain(|_, owner| !matches!(owner, Owner::Backup | Owner::Prune));
+    }
+
+    /// Drops the copy of the state, if there is one, and ignores the reply to its last request.
+    fn abandon_upload(&mut self) {
+        match &self.backups.stage {
+            Stage::Capturing => {}
+            Stage::Storing(upload) | Stage::Comparing(upload) => {
+                self.backups.begun = None;
+                self.pruner.abandon(upload.seal.id);
+            }
+            _ => return,
+        }
+        self.backups.stage = Stage::Idle;
+        self.backups.is_in_flight = false;
+        self.owners.retain(|_, owner| !matches!(owner, Owner::Backup));
+    }
+
     /// Starts the next request of a backup. The storage must be current.
     pub(super) fn back_up(&mut self, view: View<'_>, folder: Folder) {
         let backups = &mut self.backups;
@@ -116,12 +180,17 @@ impl Archiver {
         }
 
         let has_moved = backups.folder.replace(folder) != Some(folder);
-        let is_due = matches!(backups.stage, Stage::Idle) && backups.due_at_ms <= self.now_ms;
+        let is_ending = matches!(backups.ending, Ending::Requested | Ending::Running);
+        let is_due =
+            matches!(backups.stage, Stage::Idle) && (backups.due_at_ms <= self.now_ms || is_ending);
         if has_moved || is_due {
             backups.stage = Stage::Capturing;
             backups.due_at_ms = self.now_ms.saturating_add(every_ms);
             if backups.garbage == Garbage::Needed {
                 backups.garbage = Garbage::Releasing;
+            }
+            if is_ending {
+                backups.ending = Ending::Running;
             }
         }
 
@@ -143,7 +212,7 @@ impl Archiver {
             Stage::Claiming(_) => Task::Backup(BackupTask::ListClaims(folder)),
             Stage::Sealing(seal) => Task::Put(seal.name(), Vec::new()),
             Stage::Proving(_) => Task::Get(self.proof()),
-            Stage::Listing(_) => Task::Backup(BackupTask::List(folder)),
+            Stage::Checking(..) | Stage::Listing(_) => Task::Backup(BackupTask::List(folder)),
         };
         self.backups.is_in_flight = true;
         self.start(Owner::Backup, task);
@@ -153,6 +222,10 @@ impl Archiver {
         self.backups.is_in_flight = false;
         self.backups.stage = match (std::mem::take(&mut self.backups.stage), reply) {
             (Stage::Capturing, Reply::Captured(capture)) => self.begin_upload(capture),
+            (Stage::Checking(seal, at_ms), Reply::Backups(catalog)) => {
+                self.finish_check(seal, at_ms, &catalog)
+            }
+            (Stage::Checking(..), _) => self.retry_backup(Stage::Capturing),
             (Stage::Storing(upload), Reply::Done) => Stage::Comparing(upload),
             (Stage::Comparing(Upload { seal, part, rest }), Reply::Bytes(read)) if read == part => {
                 // The next part can then reuse this memory.
@@ -166,10 +239,7 @@ impl Archiver {
             (Stage::Claiming(seal), Reply::Listed(claims)) => Stage::Claimed(seal, claims),
             (Stage::Sealing(seal), Reply::Done) => Stage::Proving(seal),
             (Stage::Proving(seal), Reply::Bytes(_)) => Stage::Listing(seal),
-            (Stage::Listing(seal), Reply::Backups(catalog)) => {
-                self.finish_backup(seal, &catalog);
-                Stage::Idle
-            }
+            (Stage::Listing(seal), Reply::Backups(catalog)) => self.finish_backup(seal, &catalog),
             (stage, _) => self.retry_backup(stage),
         };
     }
@@ -179,30 +249,64 @@ impl Archiver {
         let Some(folder) = current.filter(|folder| self.backups.folder == Some(*folder)) else {
             return self.retry_backup(Stage::Capturing);
         };
+        if let Some(seal) = self.backups.completed
+            && self.is_idle(seal, &capture)
+        {
+            return Stage::Checking(seal, capture.taken_at_ms);
+        }
 
         self.claimer.renew();
         let number = self.next_random();
         let id =
             BackupId { folder, index: capture.index, taken_at_ms: capture.taken_at_ms, number };
+        self.backups.begun = Some(id);
         let old_objects =
             capture.database.archived().filter(|stub| stub.id().folder != folder).count();
         Stage::next_part(Seal { id, parts: 0, old_objects }, capture)
     }
 
-    fn finish_backup(&mut self, seal: Seal, catalog: &Catalog) {
+    /// Whether a backup of `capture` would serve no better than the `completed` one.
+    fn is_idle(&self, completed: Seal, capture: &Capture) -> bool {
+        capture.last_change.is_within(completed.id.index)
+            && self.backups.garbage == Garbage::Released
+            && self.now_ms < self.backups.expires_at_ms
+            && !self.claimer.servers.are_mixed
+    }
+
+    fn finish_check(&mut self, seal: Seal, at_ms: u64, catalog: &Catalog) -> Stage {
+        if catalog.newest() != Some(seal) {
+            self.backups.expires_at_ms = 0;
+            return Stage::Capturing;
+        }
+        self.succeed(Notice::BackupUnchanged(seal, at_ms))
+    }
+
+    fn finish_backup(&mut self, seal: Seal, catalog: &Catalog) -> Stage {
         if !catalog.is_complete(seal) {
-            return self.notify(Notice::BackupDamaged);
+            self.notify(Notice::BackupDamaged);
+            return self.retry_backup(Stage::Idle);
         }
         // A restore would choose the higher backup, which may be of another history and name any object.
         if catalog.newest().is_some_and(|newest| newest.id.index > seal.id.index) {
-            return self.notify(Notice::BackupOutranked);
+            self.notify(Notice::BackupOutranked);
+            return self.retry_backup(Stage::Idle);
         }
 
+        self.backups.completed = Some(seal);
+        self.backups.expires_at_ms = self.after(IDLE_BACKUP_MS);
         self.pruner.due_at_ms = 0;
         if self.backups.garbage == Garbage::Releasing {
             self.backups.garbage = Garbage::Released;
         }
-        self.notify(Notice::BackedUp(seal));
+        self.succeed(Notice::BackedUp(seal))
+    }
+
+    fn succeed(&mut self, notice: Notice) -> Stage {
+        if self.backups.ending == Ending::Running {
+            self.backups.ending = Ending::Done;
+        }
+        self.notify(notice);
+        Stage::Idle
     }
 
     const fn retry_backup(&mut self, stage: Stage) -> Stage {
@@ -226,5 +330,7 @@ impl Upload {
     }
 }
 
+/// The age at which a backup is repeated although nothing has changed, in case the storage has damaged it.
+pub const IDLE_BACKUP_MS: u64 = 86_400_000;
 /// The pause before a failed request is repeated.
 const RETRY_MS: u64 = 1000;

@@ -60,7 +60,12 @@ impl Catalog {
     /// The highest backup that has its seal and all its parts.
     #[must_use]
     pub fn newest(&self) -> Option<Seal> {
-        self.seals().find(|seal| self.is_complete(*seal))
+        self.complete().next()
+    }
+
+    /// The complete backups from the highest down.
+    pub(super) fn complete(&self) -> impl Iterator<Item = Seal> {
+        self.seals().filter(|seal| self.is_complete(*seal))
     }
 
     /// The seals from the highest down, including those whose parts are missing.
@@ -76,10 +81,9 @@ impl Catalog {
         self.0.contains(&File::Seal(seal)) && (0..seal.parts).all(has_part)
     }
 
-    /// The files of all backups below the newest, with the seals last.
-    pub(super) fn replaced(&self) -> Vec<File> {
-        let Some(kept) = self.newest() else { return Vec::new() };
-        self.0.iter().copied().filter(|file| file.id() < kept.id).collect()
+    /// All parts, and then all seals.
+    pub(super) fn files(&self) -> impl Iterator<Item = File> {
+        self.0.iter().copied()
     }
 }
 

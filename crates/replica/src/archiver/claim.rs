@@ -17,6 +17,8 @@ pub struct Servers {
     pub own: Option<NodeId>,
     /// The other members of the cluster or the other live gateways.
     pub others: Vec<Voter>,
+    /// Whether one of them runs another version, which may report the backup of an idle cluster as overdue.
+    pub are_mixed: bool,
 }
 
 /// Another server that votes on a claim.
@@ -54,7 +56,7 @@ struct Run {
     folder: Folder,
     first: u32,
     count: u32,
-    /// The number of claims that had begun when a backup last asked for a new one.
+    /// The number of claims that had begun when a backup or the pruner last asked for a new one.
     outdated: u32,
 }
 
@@ -265,7 +267,11 @@ impl Archiver {
     /// When a running original has certainly stored a claim that this cluster, if it is a copy, does not know (A8).
     pub(super) fn outwaited_at_ms(&self, proof: &Proof) -> u64 {
         let wait_ms = if planted(Fault::CopyDeletesEarly) { 0 } else { proof.interval_ms };
-        self.claimer.started_at_ms.unwrap_or(self.now_ms).saturating_add(wait_ms.saturating_mul(2))
+        self.started_at_ms().saturating_add(wait_ms.saturating_mul(2))
+    }
+
+    pub(super) fn started_at_ms(&self) -> u64 {
+        self.claimer.started_at_ms.unwrap_or(self.now_ms)
     }
 
     pub(super) fn has_outwaited(&self, proof: &Proof) -> bool {
@@ -289,6 +295,11 @@ impl Claimer {
     pub(super) fn is_renewed(&self, proof: &Proof) -> bool {
         let Some((run, id)) = self.run.zip(proof.confirmed) else { return false };
         (run.outdated..run.count).contains(&(id.number as u32).wrapping_sub(run.first))
+    }
+
+    /// Whether the last logged claim is this archiver's.
+    pub(super) fn is_latest(&self, proof: &Proof) -> bool {
+        proof.latest.is_some_and(|id| self.has_made(id))
     }
 
     fn is_outdated(&self) -> bool {

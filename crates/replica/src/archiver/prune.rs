@@ -1,9 +1,11 @@
-//! Deletes the backups below the highest complete one (A17). Like a sweep, it first looks for a copy of the cluster (A8),
-//! whose log indexes say nothing about this cluster's backups.
+//! Deletes the backups below the highest complete one (A17), and abandoned parts (A22). Like a sweep, it first looks for a
+//! copy of the cluster (A8), whose log indexes say nothing about this cluster's backups. That also finds a successor's claim.
 //!
 //! It does not depend on a new backup, for which full storage may have no space.
 
-use super::catalog::File;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::catalog::{BackupId, Catalog, File, Seal};
 use super::{Archiver, BackupTask, Owner, Reply, Task};
 use crate::archive::{Folder, ObjectId, View};
 
@@ -15,6 +17,16 @@ pub(super) struct Pruner {
     pub(super) has_failed: bool,
     /// Whether a deletion has failed since the last listing.
     is_failing: bool,
+    /// The listed backups that have lacked their seal at some time.
+    unsealed: BTreeMap<BackupId, Unsealed>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unsealed {
+    /// It may be the running upload of a successor.
+    Noted,
+    /// This term gave it up, or has had a claim confirmed since the noting.
+    Abandoned,
 }
 
 /// The stages after the first listing have the files to delete.
@@ -22,27 +34,90 @@ pub(super) struct Pruner {
 enum Stage {
     #[default]
     Idle,
-    ListingBackups(Folder),
+    /// The listing began at this time.
+    ListingBackups(Folder, u64),
     ListingClaims(Vec<File>),
     Listed(Vec<File>, Vec<ObjectId>),
     Ready(Vec<File>),
     Deleting(Vec<File>),
 }
 
+impl Pruner {
+    /// Deletes the parts of an upload that this term will never seal.
+    pub(super) fn abandon(&mut self, id: BackupId) {
+        // Beyond this, a listing finds it like any other.
+        if self.unsealed.len() < UNLISTED {
+            self.unsealed.insert(id, Unsealed::Abandoned);
+        }
+        self.due_at_ms = 0;
+    }
+
+    pub(super) fn interrupt(&mut self) {
+        self.stage = Stage::Idle;
+    }
+}
+
 impl Archiver {
+    /// Whether earlier backups were being listed or deleted at the last poll.
+    #[must_use]
+    pub const fn is_pruning(&self) -> bool {
+        !matches!(self.pruner.stage, Stage::Idle)
+    }
+
     /// Starts the next request. The storage must be current.
     pub(super) fn prune(&mut self, view: View<'_>, folder: Folder) {
-        let is_due = self.pruner.due_at_ms <= self.now_ms && self.has_outwaited(&view.head().proof);
+        let proof = &view.head().proof;
+        // Only a listing that begins after the confirmation may show that a seal is missing.
+        if matches!(self.pruner.stage, Stage::Idle) && self.claimer.is_renewed(proof) {
+            for state in self.pruner.unsealed.values_mut().filter(|it| **it == Unsealed::Noted) {
+                *state = Unsealed::Abandoned;
+                self.pruner.due_at_ms = 0;
+            }
+        }
+
+        let is_due = self.pruner.due_at_ms <= self.now_ms && self.has_outwaited(proof);
         self.pruner.stage = match std::mem::take(&mut self.pruner.stage) {
             Stage::Idle if is_due => {
                 self.pruner.due_at_ms = self.after(self.period_ms);
                 self.start(Owner::Prune, Task::Backup(BackupTask::List(folder)));
-                Stage::ListingBackups(folder)
+                Stage::ListingBackups(folder, self.now_ms)
             }
             Stage::Listed(_, claims) if self.report_foreign(view, &claims) => Stage::Idle,
             Stage::Listed(files, _) | Stage::Ready(files) => self.delete_next(folder, files),
             stage => stage,
         };
+    }
+
+    /// The replaced and the abandoned files of a listing, with the seals last.
+    fn choose_files(&mut self, catalog: &Catalog, began_at_ms: u64) -> Vec<File> {
+        let listed: BTreeSet<_> = catalog.files().map(File::id).collect();
+        let sealed: BTreeSet<_> = catalog.seals().map(|seal| seal.id).collect();
+        let unsealed = &mut self.pruner.unsealed;
+        unsealed.retain(|id, _| listed.contains(id));
+        for id in listed.difference(&sealed).filter(|id| Some(**id) != self.backups.begun) {
+            unsealed.entry(*id).or_insert_with(|| {
+                self.claimer.renew();
+                Unsealed::Noted
+            });
+        }
+
+        // After a late seal, a backup is complete until a deletion that any later term has sent takes effect. Without
+        // other servers, no paused process can still send one, so storage with space for only two backups recovers.
+        let is_settled = self.claimer.servers.others.is_empty()
+            && self.started_at_ms().saturating_add(SETTLE_MS) <= began_at_ms;
+        let unsealed = &self.pruner.unsealed;
+        let is_safe = |seal: &Seal| {
+            self.backups.completed == Some(*seal) || is_settled && !unsealed.contains_key(&seal.id)
+        };
+        let kept = catalog
+            .newest()
+            .filter(is_safe)
+            .or_else(|| catalog.complete().skip(1).find(|seal| !unsealed.contains_key(&seal.id)));
+
+        let is_replaced = |id| kept.is_some_and(|kept| id < kept.id);
+        let is_abandoned =
+            |id| !sealed.contains(&id) && unsealed.get(&id) == Some(&Unsealed::Abandoned);
+        catalog.files().filter(|file| is_replaced(file.id()) || is_abandoned(file.id())).collect()
     }
 
     fn delete_next(&mut self, folder: Folder, mut files: Vec<File>) -> Stage {
@@ -57,9 +132,9 @@ impl Archiver {
 
     pub(super) fn advance_pruning(&mut self, reply: Reply) {
         self.pruner.stage = match (std::mem::take(&mut self.pruner.stage), reply) {
-            (Stage::ListingBackups(folder), Reply::Backups(catalog)) => {
+            (Stage::ListingBackups(folder, began_at_ms), Reply::Backups(catalog)) => {
                 self.start(Owner::Prune, Task::Backup(BackupTask::ListClaims(folder)));
-                Stage::ListingClaims(catalog.replaced())
+                Stage::ListingClaims(self.choose_files(&catalog, began_at_ms))
             }
             (Stage::ListingClaims(files), Reply::Listed(claims)) => Stage::Listed(files, claims),
             (Stage::Deleting(files), Reply::Done | Reply::Missing) => Stage::Ready(files),
@@ -75,3 +150,8 @@ impl Archiver {
         };
     }
 }
+
+/// How long after a term's start the deletions of earlier terms may still take effect.
+const SETTLE_MS: u64 = 120_000;
+/// The most abandoned uploads that are remembered while listings fail.
+const UNLISTED: usize = 64;

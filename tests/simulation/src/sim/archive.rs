@@ -192,6 +192,7 @@ impl World {
     }
 
     fn inject_fault(&mut self) -> Outcome {
+        self.disturb_backups();
         match self.random.below(600) {
             0..=2 => {
                 self.outage_until_ms = self.now_ms + self.random.between(500, 15_000);

@@ -28,7 +28,7 @@ pub(crate) struct Proof {
     /// Claims of earlier rounds may belong to terms that `runs` has dropped.
     remembered_from: u32,
     /// The last logged claim. No other one can become confirmed.
-    latest: Option<ObjectId>,
+    pub(crate) latest: Option<ObjectId>,
     /// Whether `latest` is stored, and the servers vote on it.
     is_pending: bool,
     pub(crate) confirmed: Option<ObjectId>,

@@ -198,6 +198,21 @@ impl Step {
     }
 }
 
+impl Step {
+    /// Whether an archiver submits the step without any work to do, and a restore needs nothing of it (A20).
+    pub(crate) fn is_bookkeeping(&self) -> bool {
+        use FaultOp::{Stalled, Swept, Uploads};
+        use ProofOp::{Claim, Confirm, Seen, Stored};
+
+        matches!(
+            *self.0,
+            Op::Round(..)
+                | Op::Proof(Claim { .. } | Stored(_) | Seen { .. } | Confirm(_))
+                | Op::Fault(Stalled(_) | Swept { .. } | Uploads { .. })
+        )
+    }
+}
+
 /// The calls that load `object` from position `next` on, in parts of at most `most` items.
 pub(super) fn load_calls(
     object: Arc<Object>,

@@ -156,7 +156,11 @@ impl Cluster {
         let others = (0..self.servers.len()).filter(|it| *it != self.leader);
         let others =
             others.map(|it| Voter { node: node(it), is_up: Some(it) != self.down }).collect();
-        self.archiver.set_servers(Servers { own: Some(node(self.leader)), others });
+        self.archiver.set_servers(Servers {
+            own: Some(node(self.leader)),
+            others,
+            are_mixed: false,
+        });
         for (id, task) in std::mem::take(&mut self.delayed) {
             self.execute(site, id, task);
         }

@@ -1,14 +1,17 @@
 //! Periodic backups. After every change to the storage, each folder's newest complete backup must restore whole.
+//!
+//! Leaders are deposed while their seal is on its way, and the storage is then full, so that the successor can only delete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rollcall_replica::Directory;
 use rollcall_replica::archive::{Folder, ObjectId};
-use rollcall_replica::archiver::{BackupTask, Catalog, Reply, Seal};
+use rollcall_replica::archiver::{BackupTask, Catalog, Reply, Seal, Task};
 use rollcall_replica::consensus::ids::{ClusterId, Index};
 use rollcall_storage::backup::{self, Backup};
 
+use super::storage::LATE_MS;
 use super::{ERASE_WITHIN_MS, World};
 use crate::sim::{Failure, Outcome};
 
@@ -16,6 +19,14 @@ use crate::sim::{Failure, Outcome};
 pub(super) struct Periodic {
     /// The states that archivers have copied.
     captured: BTreeMap<(Folder, Index), Directory>,
+    /// The term of each copy, by its date and index.
+    copies: BTreeMap<(u64, Index), u64>,
+    /// The last copy of each term.
+    last_copy: BTreeMap<u64, Directory>,
+    /// The highest backup of each folder that was sealed within its term. Only a higher one may be given up.
+    floor: BTreeMap<Folder, Seal>,
+    /// Until this time, the storage refuses parts.
+    full_until_ms: u64,
     /// The newest complete backup of each folder, and its decoded state.
     newest: BTreeMap<Folder, (Seal, Directory)>,
 }
@@ -46,12 +57,65 @@ impl World {
     pub(super) fn forget_backups(&mut self) {
         if let Some(periodic) = &mut self.periodic {
             periodic.newest.clear();
+            periodic.floor.clear();
         }
+    }
+
+    /// Asks the newest archiver for a final backup. The run goes on afterwards.
+    pub(super) fn disturb_backups(&mut self) {
+        if self.periodic.is_none() {
+            return;
+        }
+        let is_stopping = self.fails(50);
+        let Some(process) = self.archivers.values_mut().next_back() else { return };
+        if is_stopping && !process.archiver.has_final_backup() {
+            process.stopping_at.get_or_insert(process.directory.revision());
+            process.archiver.request_final_backup();
+        }
+    }
+
+    /// Sometimes replaces the leader that sends a seal, and returns that request's delay.
+    pub(super) fn depose_sealer(&mut self, task: &Task) -> Option<u64> {
+        let is_seal = matches!(task, Task::Put(name, _) if name.ends_with(".seal"));
+        if !is_seal || self.servers.is_some() || !self.fails(6) {
+            return None;
+        }
+        self.elect();
+        self.periodic.as_mut()?.full_until_ms = self.now_ms + self.random.below(LATE_MS);
+        Some(self.random.below(LATE_MS / 2))
+    }
+
+    pub(super) fn lacks_space_for(&self, task: &Task) -> bool {
+        let is_full = self.periodic.as_ref().is_some_and(|it| self.now_ms < it.full_until_ms);
+        is_full && matches!(task, Task::Put(name, _) if name.ends_with(".part"))
+    }
+
+    pub(super) fn check_final_backup(&mut self, term: u64) -> Outcome {
+        let process = self.archivers.get_mut(&term).expect("the archiver was just polled");
+        let is_done = process.archiver.has_final_backup();
+        let Some(revision) = process.stopping_at.take_if(|_| is_done) else { return Ok(()) };
+        let periodic = self.periodic.as_ref().expect("the run has backups");
+        let is_current = self.archivers.keys().next_back() == Some(&term);
+        if is_current && !periodic.newest.values().any(|(_, state)| state.revision() >= revision) {
+            return Err(self.failure("a final backup has every write", format!("{revision:?}")));
+        }
+        Ok(())
+    }
+
+    /// Compares a backup that an archiver calls unchanged with the copy for which it stands.
+    pub(super) fn check_unchanged(&self, term: u64, seal: Seal) -> Outcome {
+        let periodic = self.periodic.as_ref().expect("the run has backups");
+        let stored = &periodic.captured[&(seal.id.folder, seal.id.index)];
+        if !has_same_data(stored, &periodic.last_copy[&term]) {
+            return Err(self.failure("only an unchanged backup is kept", seal.name()));
+        }
+        Ok(())
     }
 
     /// A copy has the state that the archiver's own server has applied, which may be outdated.
     pub(super) fn execute_for_backup(&mut self, task: BackupTask, term: Option<u64>) -> Reply {
-        let Some(process) = term.and_then(|term| self.archivers.get(&term)) else {
+        let Some((term, process)) = term.and_then(|term| self.archivers.get_key_value(&term))
+        else {
             return Reply::Failed;
         };
         let state = &process.directory;
@@ -60,6 +124,8 @@ impl World {
             && let Some(folder) = state.database().archive_status().folder
         {
             periodic.captured.insert((folder, state.applied()), state.clone());
+            periodic.copies.insert((self.now_ms, state.applied()), *term);
+            periodic.last_copy.insert(*term, state.clone());
         }
         execute(task, &self.objects, state, self.now_ms)
     }
@@ -71,12 +137,19 @@ impl World {
             let folder = Folder::parse(folder).expect("a backup is in a folder");
             let newest = Catalog::of(folder, names(&self.objects, folder)).newest();
             let previous = periodic.newest.get(&folder).map(|(seal, _)| *seal);
-            if newest < previous || ObjectId::parse(changed).is_some() {
+            if newest < periodic.floor.get(&folder).copied() || ObjectId::parse(changed).is_some() {
                 return Err(self.failure(RESTORES, format!("{changed} was deleted or is misnamed")));
             }
+            if newest.is_none() {
+                periodic.newest.remove(&folder);
+            }
             if let Some(seal) = newest
-                && newest > previous
+                && newest != previous
             {
+                let term = periodic.copies.get(&(seal.id.taken_at_ms, seal.id.index));
+                if term == self.archivers.keys().next_back() {
+                    periodic.floor.insert(folder, seal);
+                }
                 let state =
                     self.restore_whole(seal, &periodic.captured[&(folder, seal.id.index)])?;
                 periodic.newest.insert(folder, (seal, state));
@@ -116,13 +189,15 @@ impl World {
         Ok(state)
     }
 
-    /// Requires that healthy storage has a recent backup, and soon no file of any other.
+    /// Requires that healthy storage has a recent or an unchanged backup, and soon no file of any other.
     pub(super) fn check_last_backup(&mut self) -> Outcome {
-        if self.periodic.is_none() {
-            return Ok(());
-        }
+        let Some(periodic) = &self.periodic else { return Ok(()) };
         let newest = self.current_backups().newest();
-        if newest.is_none_or(|seal| seal.id.taken_at_ms + 2 * EVERY_MS < self.now_ms) {
+        let is_current = |Seal { id, .. }| {
+            self.now_ms <= id.taken_at_ms + 2 * EVERY_MS
+                || has_same_data(&periodic.captured[&(id.folder, id.index)], &self.log.actual)
+        };
+        if !newest.is_some_and(is_current) {
             return Err(self.failure("the newest backup is recent", format!("{newest:?}")));
         }
 
@@ -136,6 +211,15 @@ impl World {
         let folder = self.database().archive_status().folder;
         folder.map(|folder| Catalog::of(folder, names(&self.objects, folder))).unwrap_or_default()
     }
+}
+
+fn has_same_data(one: &Directory, other: &Directory) -> bool {
+    let counters = |state: &Directory| (state.revision(), state.next_number());
+    let stubs = |state: &Directory| state.database().archived().collect::<Vec<_>>();
+    counters(one) == counters(other)
+        && stubs(one) == stubs(other)
+        && one.database().messages() == other.database().messages()
+        && one.database().state() == other.database().state()
 }
 
 pub(super) fn execute(

@@ -114,7 +114,7 @@ impl Servers {
         let others = others
             .map(|it| archiver::Voter { node: NodeId(it), is_up: links.contains_key(&it) })
             .collect();
-        archiver::Servers { own: Some(NodeId(node)), others }
+        archiver::Servers { own: Some(NodeId(node)), others, are_mixed: false }
     }
 
     pub(super) fn hand_over(&mut self, term: Term) -> Outcome {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rollcall_replica::Directory;
 use rollcall_replica::archive::ObjectId;
 use rollcall_replica::archiver::{Archiver, Notice, Reply, Task, TaskId};
+use rollcall_shared::id::Revision;
 
 use super::reads::OBJECTS;
 use super::servers::{Caller, Term};
@@ -14,7 +15,9 @@ use crate::sim::{Count, Failure, Outcome};
 
 /// A server that was elected, and may not know yet that its term is over.
 pub(super) struct Process {
-    archiver: Archiver,
+    pub(super) archiver: Archiver,
+    /// The revision at which a final backup was requested.
+    pub(super) stopping_at: Option<Revision>,
     /// The leader that runs the archiver, if the run has a cluster.
     pub(super) host: Option<Term>,
     /// The last state that the server has published.
@@ -46,8 +49,14 @@ impl World {
         let archiver = archiver.with_backups(self.next_backup_interval());
         let directory = self.log.actual.clone();
         self.scheduled += 1;
-        let process =
-            Process { archiver, host, directory, paused_until_ms: 0, stops_at_ms: u64::MAX };
+        let process = Process {
+            archiver,
+            stopping_at: None,
+            host,
+            directory,
+            paused_until_ms: 0,
+            stops_at_ms: u64::MAX,
+        };
         self.archivers.insert(self.scheduled, process);
     }
 
@@ -109,7 +118,11 @@ impl World {
         if notices.iter().any(|it| matches!(it, Notice::SharedFolder(_))) {
             return Err(self.failure(OBJECTS, "an own object counts as foreign".to_owned()));
         }
+        self.check_final_backup(term)?;
         for notice in &notices {
+            if let Notice::BackupUnchanged(seal, _) = notice {
+                self.check_unchanged(term, *seal)?;
+            }
             if let Notice::Unreadable(archived) = notice {
                 self.report_if_cold(archived);
             }
@@ -126,7 +139,11 @@ impl World {
         {
             return self.schedule(delay_ms, Due::Reply(term, id, Reply::Failed));
         }
-        let is_out = self.now_ms < self.outage_until_ms && !matches!(task, Task::Call(_));
+        if let Some(delay_ms) = self.depose_sealer(&task) {
+            return self.schedule(delay_ms, Due::Request(task, sender));
+        }
+        let is_out = self.now_ms < self.outage_until_ms && !matches!(task, Task::Call(_))
+            || self.lacks_space_for(&task);
         let delay_ms = self.delay_ms();
         if !is_out && !self.fails(10) {
             return self.schedule(delay_ms, Due::Request(task, sender));

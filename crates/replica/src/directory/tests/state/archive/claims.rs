@@ -45,7 +45,7 @@ impl Rig {
         let others = || (2..).map(NodeId).zip(others);
         let up =
             others().map(|(node, it)| Voter { node, is_up: !matches!(it, Other::Down) }).collect();
-        self.archiver.set_servers(Servers { own: Some(NodeId(1)), others: up });
+        self.archiver.set_servers(Servers { own: Some(NodeId(1)), others: up, are_mixed: false });
         for _ in 0..seconds {
             self.run(1);
             let Some(probe) = self.app.database().archive_probe() else { continue };

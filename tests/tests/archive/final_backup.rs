@@ -1,0 +1,197 @@
+//! Periodic backups of servers that are idle or stop, and a restore after a deposed leader's late seal.
+
+use std::{fs, time::Duration};
+
+use futures::future::join_all;
+use rollcall_tests::{
+    api::{self, JSON},
+    cluster::Cluster,
+    etcd::Etcd,
+    http::{self, Connection, Metrics, wait_for_backup},
+    server::{Server, StorageMode},
+    wire::Client,
+};
+use serde_json::json;
+
+use crate::{
+    mock::{LOCATION, MockBucket, Operation},
+    periodic::{assert_has, borrowed, in_directory, serve_beside_bucket, site_with_bucket, until},
+    rooms::{Site, assert_filled, files, fill, folder, wait_ready},
+};
+
+const RARELY: &str = "--backup-every-s=15min";
+
+fn rare(mut flags: Vec<String>) -> Vec<String> {
+    flags.push(RARELY.to_owned());
+    flags
+}
+
+fn seals(bucket: &MockBucket) -> Vec<String> {
+    bucket.state().objects.keys().filter(|name| name.ends_with(".seal")).cloned().collect()
+}
+
+#[tokio::test]
+async fn a_single_server_backs_up_after_a_signal_and_after_a_drain() {
+    for is_drained in [false, true] {
+        let site = Site::new();
+        let flags = rare(in_directory(&site, "archive"));
+        let mut server = site.serve("old", &flags).await;
+        let _client = Client::new(&server).await;
+        fill(&server, 30).await;
+        if is_drained {
+            site.ask(&server, "drain --over 1s", 0).await;
+        } else {
+            server.terminate();
+        }
+        assert!(server.exited().await.success());
+
+        site.run("restore archive --data-dir new", 0).await;
+        assert_filled(&site.serve("new", &flags).await, 30).await;
+    }
+}
+
+#[tokio::test]
+async fn a_write_during_the_stop_is_backed_up_or_not_acknowledged() {
+    let site = Site::new();
+    let mut flags = rare(in_directory(&site, "archive"));
+    flags.push("--shutdown-notice-ms=0".to_owned());
+    let mut server = site.serve("old", &flags).await;
+    let mut unused = Connection::open(&server).await;
+    let body = json!({ "changes": [{ "room": "docs/000", "key": "late", "set": 1 }] }).to_string();
+    api::send(&server, "POST /v1/commits", JSON, &body).await.expect(200);
+
+    server.terminate();
+    server.wait_for_log("storing a final backup").await;
+    let late = tokio::spawn(async move { unused.send("POST /v1/commits", JSON, &body).await });
+    assert!(late.await.is_err(), "the connection has outlived the start of the backup");
+    assert!(server.exited().await.success());
+    assert_has(&site.run("restore archive --check", 0).await.stdout, &["1 state key"]);
+}
+
+#[tokio::test]
+async fn the_last_gateway_backs_up_whether_the_others_stop_earlier_or_with_it() {
+    let etcd = Etcd::start(1).await;
+    for (name, order) in [("apart", &[&[1][..], &[2]][..]), ("together", &[&[1, 2][..]])] {
+        let (site, bucket) = site_with_bucket().await;
+        let flags = [rare(bucket.flags()), vec![site.rules_flag()]].concat();
+        let logs = [etcd.address(name), etcd.address(name)];
+        let mut cluster =
+            Cluster::of_gateways_with(&logs, StorageMode::OnDisk, &borrowed(&flags)).await;
+        fill(cluster.server(2), 20).await;
+
+        for ids in order {
+            ids.iter().for_each(|id| cluster.terminate(*id));
+            for id in *ids {
+                assert!(cluster.exited(*id).await.success());
+            }
+        }
+        let checked = site.run(&format!("restore {LOCATION} --check"), 0).await;
+        assert_has(&checked.stdout, &["20 messages, 20 state keys"]);
+    }
+}
+
+#[tokio::test]
+async fn a_failing_final_backup_ends_at_its_deadline_or_with_a_second_signal() {
+    let stop = async |is_forced: bool| {
+        let (site, bucket) = site_with_bucket().await;
+        let flags = [rare(bucket.flags()), vec!["--session-grace-ms=5s".to_owned()]].concat();
+        let mut server = serve_beside_bucket(&site, "data", flags).await;
+        let mut client = Client::new(&server).await;
+        client.register("ann", 1).await;
+        until("the first backup is sealed", || !seals(&bucket).is_empty()).await;
+        site.wait_for_status(&server, " ago").await;
+        fill(&server, 1).await;
+        bucket.refuse(|request| matches!(request, Operation::Put(_)).then_some("AccessDenied"));
+
+        server.terminate();
+        assert_has(&server.wait_for_log("storing a final backup").await, &["last_backup_age="]);
+        if is_forced {
+            server.terminate();
+            return assert_eq!(server.exited().await.code(), Some(1));
+        }
+        // The shipped stop timeouts allow this much.
+        let exit = async {
+            while server.is_running() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(40), exit).await.expect("the server exits");
+        assert!(server.exited().await.success());
+        assert_has(&server.wait_for_log("cannot store a final").await, &["last_backup_age=3"]);
+        assert_has(
+            &site.run(&format!("restore {LOCATION} --check"), 0).await.stdout,
+            &["0 messages"],
+        );
+
+        // The session has outlasted its grace period.
+        server.begin_restart();
+        server.listens().await;
+        wait_ready(&server).await;
+        http::get(&server, "/v1/users/ann").await.expect(200);
+    };
+    tokio::join!(stop(false), stop(true));
+}
+
+/// Waits until no server has seen a new backup or a growing age for three intervals.
+async fn wait_until_idle(bucket: &MockBucket, servers: &[&Server]) -> Vec<String> {
+    for _ in 0..10 {
+        let before = seals(bucket);
+        for _ in 0..3 {
+            join_all(servers.iter().map(|server| wait_for_backup(server))).await;
+        }
+        if !before.is_empty() && seals(bucket) == before {
+            return before;
+        }
+    }
+    panic!("an idle cluster keeps storing backups");
+}
+
+#[tokio::test]
+async fn an_idle_cluster_stores_nothing_reports_a_young_backup_and_replaces_a_deleted_one() {
+    let (_site, bucket) = site_with_bucket().await;
+    let flags = [bucket.flags(), vec!["--backup-every-s=1".to_owned()]].concat();
+    let cluster = Cluster::on_disk(3, &borrowed(&flags)).await;
+    let servers = [1, 2, 3].map(|id| cluster.server(id));
+    let _client = Client::new(servers[0]).await;
+    fill(servers[0], 1).await;
+    wait_until_idle(&bucket, &servers).await;
+
+    bucket.state().objects.retain(|name, _| !name.contains("/backups/"));
+    until("the backup is replaced", || !seals(&bucket).is_empty()).await;
+
+    // A change that takes no revision, and cannot be backed up, ages the backup on every server.
+    bucket.refuse(|request| {
+        matches!(request, Operation::Put(bytes) if !bytes.is_empty()).then_some("QuotaExceeded")
+    });
+    http::request(servers[0], "POST", "/v1/sequence", "").await.expect(200);
+    let ages = |server| Metrics::wait_for(server, "rollcall_backup_age_seconds", |age| age > 3.0);
+    join_all(servers.map(ages)).await;
+}
+
+#[tokio::test]
+async fn idle_gateways_store_nothing() {
+    let (_site, bucket) = site_with_bucket().await;
+    let etcd = Etcd::start(1).await;
+    let flags = [bucket.flags(), vec!["--backup-every-s=1".to_owned()]].concat();
+    let logs = [etcd.address("log"), etcd.address("log")];
+    let cluster = Cluster::of_gateways_with(&logs, StorageMode::OnDisk, &borrowed(&flags)).await;
+    fill(cluster.server(1), 1).await;
+    wait_until_idle(&bucket, &[cluster.server(1), cluster.server(2)]).await;
+}
+
+#[tokio::test]
+async fn a_restore_passes_over_a_late_seal_and_says_so() {
+    let site = Site::new();
+    let mut server = site.serve("old", &rare(in_directory(&site, "archive"))).await;
+    fill(&server, 3).await;
+    let backups = site.path("archive").join(folder(&server).await).join("backups");
+    server.terminate();
+    server.exited().await;
+    assert!(!files(&backups).is_empty());
+
+    let late = format!("{:020}-1-{:016x}.2-0.seal", u32::MAX, 1);
+    fs::write(backups.join(&late), "").unwrap();
+    let restored = site.run("restore archive --data-dir new", 0).await;
+    assert_has(&restored.stdout, &["3 messages"]);
+    assert_has(&restored.stderr, &["warning: ", &late]);
+}
