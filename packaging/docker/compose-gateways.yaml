@@ -8,6 +8,8 @@ x-gateway: &gateway
   image: rollcall
   command: [gateway]
   restart: unless-stopped
+  # With `backup_every_s`, the last gateway stores a backup before it exits.
+  stop_grace_period: 45s
   secrets: [cluster, postgres, nats]
   depends_on:
     postgres: {condition: service_healthy}

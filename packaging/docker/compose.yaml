@@ -8,6 +8,8 @@ name: rollcall
 x-server: &server
   image: rollcall
   restart: unless-stopped
+  # With `backup_every_s`, a single server stores a backup before it exits.
+  stop_grace_period: 45s
   secrets: [cluster]
   # Lets the replication thread run at nice -5 (20 - 25), so that CPU load does not trigger leader elections.
   # SYS_NICE would have no effect, as the image does not run as root. With rootless Docker, remove this limit.

@@ -47,7 +47,8 @@ fn a_pod_outlives_the_dns_cache_before_it_stops() {
     };
     let delay = seconds("sleep: {seconds: ");
     assert!(delay > 30 && seconds("minReadySeconds: ") >= 30);
-    assert!(seconds("terminationGracePeriodSeconds: ") > delay + 30);
+    // The notice takes 5 s, and a stop with a final backup up to 40 s.
+    assert!(seconds("terminationGracePeriodSeconds: ") > delay + 45);
 }
 
 #[tokio::test]
