@@ -19,9 +19,11 @@ pub(crate) mod rules;
 mod storage;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rollcall_replica::Database;
 use rollcall_replica::archive::RoomKey;
+use rollcall_replica::operation::Operation;
 
 pub(crate) use fetcher::{Fetcher, Held, Progress};
 pub(crate) use folders::Folders;
@@ -42,6 +44,8 @@ pub(crate) struct Archive {
     pub(crate) budgets: budgets::Budgets,
     pub(crate) backups: backups::Backups,
     pub(crate) other_backups: other_backups::OtherBackups,
+    /// Whether a backup that has run out of memory is being repeated.
+    needs_reserve: AtomicBool,
     pub(crate) final_backup: final_backup::FinalBackup,
     pub(crate) sweeps: driver::Sweeps,
     pub(crate) estimates: falls::Estimates,
@@ -82,9 +86,20 @@ impl Archive {
             budgets: budgets::Budgets::default(),
             backups: backups::Backups::default(),
             other_backups: other_backups::OtherBackups::default(),
+            needs_reserve: AtomicBool::new(false),
             final_backup: final_backup::FinalBackup::default(),
             sweeps: driver::Sweeps::default(),
             estimates: falls::Estimates::default(),
         }
+    }
+
+    /// Whether these writes would take the memory that the running backup needs to complete (A23).
+    pub(crate) fn starves_backup<'a>(
+        &self,
+        mut writes: impl Iterator<Item = Operation<'a>>,
+    ) -> bool {
+        self.needs_reserve.load(Ordering::Relaxed)
+            && !self.storage.context.memory.has_reserve(0)
+            && writes.any(Operation::stores_data)
     }
 }

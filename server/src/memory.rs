@@ -106,6 +106,11 @@ impl Memory {
         self.pressure().has_reserve(bytes as u64)
     }
 
+    /// The bytes in use beyond the line at which [`Self::has_reserve`] ends.
+    pub(crate) fn shortage(&self) -> u64 {
+        self.pressure().shortage()
+    }
+
     /// Takes a sample, and returns the time until the next.
     fn sample(&self, limit: Option<Limit>) -> Duration {
         let Some(mut sample) = limit.and_then(measure) else { return LIMIT_INTERVAL };

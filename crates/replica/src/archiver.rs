@@ -6,6 +6,7 @@
 //! through its stages, `sweep` deletes unreferenced objects, and `claim` proves that the storage is current.
 //! `unreadable` keeps failing objects out of the jobs, and `uploads` reports failing uploads.
 //! `backup` stores the whole state, `prune` deletes earlier and abandoned backups, and `catalog` names them.
+//! `retained` limits the memory of an upload.
 
 mod backup;
 mod catalog;
@@ -16,6 +17,7 @@ mod job;
 mod plan;
 mod prune;
 mod recent;
+mod retained;
 mod sweep;
 mod unreadable;
 mod uploads;
@@ -35,6 +37,7 @@ pub use claim::{Servers, Voter};
 use job::Job;
 use plan::Planner;
 use prune::Pruner;
+pub use retained::Abandonment;
 use sweep::Sweeper;
 use unreadable::Unreadable;
 use uploads::Uploads;
@@ -155,6 +158,8 @@ pub enum Notice {
     BackedUp(Seal),
     /// This backup is still complete, and had the whole state at this time, in Unix milliseconds.
     BackupUnchanged(Seal, u64),
+    /// An upload has given up its copy of the state, and will start again.
+    BackupAbandoned(Abandonment),
     /// The storage has confirmed a part of a backup, and then lacked it or returned other bytes.
     BackupDamaged,
     /// The folder has a backup of a higher log index than the one just stored.
@@ -279,6 +284,7 @@ impl Archiver {
             if !is_latest {
                 self.interrupt_backups();
             }
+            self.limit_upload();
             let may_work = self.has_access(view) && self.claim(view);
             self.watch_claims(view, may_work);
             if may_work {

@@ -10,7 +10,9 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rollcall_archive::Error;
 use rollcall_replica::archive::Condition;
-use rollcall_replica::archiver::{Archiver, BackupTask, Notice, Reply, Servers, Task, Voter};
+use rollcall_replica::archiver::{
+    Abandonment, Archiver, BackupTask, Notice, Reply, Servers, Task, Voter,
+};
 use rollcall_shared::wire::MemberState;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,6 +48,7 @@ async fn follow_roles(archive: &Archive, backend: &dyn Backend, context: &Contex
     loop {
         let role = *roles.borrow_and_update();
         archive.sweeps.0.store(0, Ordering::Relaxed);
+        archive.needs_reserve.store(false, Ordering::Relaxed);
         if role == ArchiveRole::Unused {
             archive.storage.set_access(None);
         }
@@ -80,12 +83,14 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
         }
         let state = backend.state();
         archiver.set_date(context.time.date());
+        archiver.set_shortage(context.memory.shortage());
         archiver.set_surplus(context.memory.surplus(state.database.stored_bytes()));
         while let Some((id, task)) = archiver.poll(clock::monotonic_millis(), &state.database) {
             let expected =
                 if archiver.is_recheck(id) { Expected::Unreadable } else { Expected::Success };
             tasks.push(async move { (id, execute(archive, backend, task, expected).await) });
         }
+        archive.needs_reserve.store(archiver.needs_reserve(), Ordering::Relaxed);
         archive.final_backup.relay(&mut archiver);
         let is_used = is_in_use(&state.database, context);
         drop(state);
@@ -178,6 +183,18 @@ fn log(context: &Context, notice: &Notice) {
             "cannot prove the archive's storage current; handing over to another server, check the `archive` setting"
         ),
         Notice::BackedUp(seal) => tracing::debug!(seal = seal.name(), "backup stored"),
+        Notice::BackupAbandoned(Abandonment::Stalled) => throttled_warn!(
+            log,
+            "archive",
+            "stalled",
+            "a backup's upload has stalled; starting again, check the storage's permissions and free space"
+        ),
+        Notice::BackupAbandoned(Abandonment::Memory) => throttled_warn!(
+            log,
+            "archive",
+            "memory",
+            "a backup has run out of memory; starting again, and refusing writes if it needs their memory"
+        ),
         Notice::BackupDamaged => throttled_warn!(
             log,
             "archive",

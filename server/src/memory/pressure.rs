@@ -132,6 +132,10 @@ impl Pressure {
         self.guarded().is_none_or(|sample| sample.used() + bytes < sample.percent(RESERVE_PERCENT))
     }
 
+    pub(super) fn shortage(&self) -> u64 {
+        self.guarded().map_or(0, |it| it.used().saturating_sub(it.percent(RESERVE_PERCENT)))
+    }
+
     fn guarded(&self) -> Option<Sample> {
         self.latest.filter(|sample| self.guards(*sample))
     }

@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::{
     mock::{LOCATION, MockBucket, Operation},
     periodic::{assert_has, borrowed, in_directory, serve_beside_bucket, site_with_bucket, until},
-    rooms::{Site, assert_filled, files, fill, folder, wait_ready},
+    rooms::{Site, assert_filled, commit, files, fill, folder, wait_ready},
 };
 
 const RARELY: &str = "--backup-every-s=15min";
@@ -194,4 +194,40 @@ async fn a_restore_passes_over_a_late_seal_and_says_so() {
     let restored = site.run("restore archive --data-dir new", 0).await;
     assert_has(&restored.stdout, &["3 messages"]);
     assert_has(&restored.stderr, &["warning: ", &late]);
+}
+
+#[tokio::test]
+async fn a_full_server_gives_up_a_failing_upload_for_its_memory_and_completes_a_working_one() {
+    let (site, bucket) = site_with_bucket().await;
+    let flags = [bucket.flags(), vec!["--backup-every-s=1".to_owned()]].concat();
+    let mut server = serve_beside_bucket(&site, "data", flags).await;
+    let replace_all = async |server: &Server| {
+        for room in 0..40 {
+            let set = |key| json!({ "room": format!("{room}"), "key": format!("{key}"), "set": "x".repeat(10_000) });
+            commit(server, &json!({ "changes": (0..20).map(set).collect::<Vec<_>>() })).await;
+        }
+    };
+    replace_all(&server).await;
+    server.kill9();
+
+    bucket.refuse(|request| {
+        matches!(request, Operation::Put(bytes) if !bytes.is_empty()).then_some("AccessDenied")
+    });
+    server.fake_full_memory();
+    server.begin_restart();
+    server.listens().await;
+    server.wait_for_log("archive storage request failed").await;
+    replace_all(&server).await;
+    server.wait_for_log("a backup has run out of memory").await;
+
+    bucket.refuse(|_| None);
+    let replace_forever = async {
+        loop {
+            replace_all(&server).await;
+        }
+    };
+    tokio::select! {
+        () = wait_for_backup(&server) => {}
+        () = replace_forever => {}
+    }
 }

@@ -6,6 +6,7 @@
 use std::fmt;
 
 use super::catalog::{BackupId, Catalog, File, Seal};
+use super::retained::Retained;
 use super::{Archiver, Notice, Owner, Reply, Task};
 use crate::Database;
 use crate::archive::{Folder, ObjectId, View};
@@ -63,6 +64,7 @@ pub(super) struct Backups {
     pub(super) completed: Option<Seal>,
     expires_at_ms: u64,
     ending: Ending,
+    retained: Retained,
 }
 
 /// The progress of the final backup.
@@ -115,6 +117,10 @@ struct Upload {
 }
 
 impl Backups {
+    const fn holds_copy(&self) -> bool {
+        matches!(self.stage, Stage::Storing(_) | Stage::Comparing(_))
+    }
+
     /// Keeps the objects that a sweep has just noted until a later state is backed up. That backup starts at once, so
     /// that the next sweep need not wait.
     pub(super) const fn hold_garbage(&mut self) {
@@ -142,6 +148,28 @@ impl Archiver {
     #[must_use]
     pub fn has_final_backup(&self) -> bool {
         self.backups.ending == Ending::Done
+    }
+
+    /// Sets the bytes in use beyond the memory's reserve. Call it before each poll.
+    pub const fn set_shortage(&mut self, bytes: u64) {
+        self.backups.retained.shortage = bytes;
+    }
+
+    /// Whether writes that replace data must leave the reserve alone, so that the running backup can complete.
+    #[must_use]
+    pub const fn needs_reserve(&self) -> bool {
+        self.backups.holds_copy() && self.backups.retained.needs_reserve(self.now_ms)
+    }
+
+    /// Abandons an upload that stalls or exhausts the memory, also during a request or an outage.
+    pub(super) fn limit_upload(&mut self) {
+        if self.backups.holds_copy()
+            && let Some(cause) = self.backups.retained.poll(self.now_ms)
+        {
+            self.abandon_upload();
+            self.backups.due_at_ms = self.after(self.backups.every_ms.unwrap_or(0).min(RESTART_MS));
+            self.notify(Notice::BackupAbandoned(cause));
+        }
     }
 
     /// Starts over as a new term would, because another archiver may be deleting this one's last upload (A22).
@@ -230,6 +258,7 @@ impl Archiver {
             (Stage::Comparing(Upload { seal, part, rest }), Reply::Bytes(read)) if read == part => {
                 // The next part can then reuse this memory.
                 drop((read, part));
+                self.backups.retained.handle_part(self.now_ms);
                 Stage::next_part(Seal { parts: seal.parts + 1, ..seal }, rest)
             }
             (Stage::Comparing(upload), Reply::Bytes(_) | Reply::Missing) => {
@@ -260,6 +289,7 @@ impl Archiver {
         let id =
             BackupId { folder, index: capture.index, taken_at_ms: capture.taken_at_ms, number };
         self.backups.begun = Some(id);
+        self.backups.retained.handle_start(self.now_ms);
         let old_objects =
             capture.database.archived().filter(|stub| stub.id().folder != folder).count();
         Stage::next_part(Seal { id, parts: 0, old_objects }, capture)
@@ -293,6 +323,7 @@ impl Archiver {
         }
 
         self.backups.completed = Some(seal);
+        self.backups.retained.is_starved = false;
         self.backups.expires_at_ms = self.after(IDLE_BACKUP_MS);
         self.pruner.due_at_ms = 0;
         if self.backups.garbage == Garbage::Releasing {
@@ -332,5 +363,7 @@ impl Upload {
 
 /// The age at which a backup is repeated although nothing has changed, in case the storage has damaged it.
 pub const IDLE_BACKUP_MS: u64 = 86_400_000;
+/// The longest pause after an abandoned upload.
+const RESTART_MS: u64 = 10_000;
 /// The pause before a failed request is repeated.
 const RETRY_MS: u64 = 1000;

@@ -8,7 +8,7 @@ use super::keys::Key;
 use super::session::Lookup;
 use super::timeline::Timeline;
 use super::{Database, Directory, StoredMessage};
-use crate::command::{Idempotency, Publication};
+use crate::command::{Idempotency, Mutation, Publication};
 use crate::operation::Operation;
 
 impl Directory {
@@ -46,6 +46,18 @@ impl Directory {
         *self =
             Self { database, members, applied, earlier_entries, grace, ..Self::new(first, bounds) };
         self.loading = is_loading.then(Box::default);
+    }
+}
+
+impl Operation<'_> {
+    /// Whether the operation stores data, even if it replaces or evicts as much. A copy of the state keeps that in memory.
+    #[must_use]
+    pub fn stores_data(self) -> bool {
+        let Self::Commit { commit, .. } = self else {
+            return self.is_stored() && self.payload_bytes() > 0;
+        };
+        let only_deletes = commit.changes.iter().all(|(_, change)| *change == Mutation::Delete);
+        !only_deletes || !commit.messages.is_empty()
     }
 }
 

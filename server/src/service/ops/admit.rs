@@ -95,7 +95,8 @@ impl Admission {
 
         let mut admitted = Admitted { operations, only_as_retry: false };
         admitted.only_as_retry =
-            self.service.exceeds_memory(admitted.writes().map(Write::operation));
+            self.service.exceeds_memory(admitted.writes().map(Write::operation))
+                || self.service.archive.starves_backup(admitted.writes().map(Write::operation));
         if admitted.only_as_retry && !may_be_retry {
             return Err(Rejected(None, self.service.refuse_growth()));
         }

@@ -61,13 +61,15 @@ impl World {
         }
     }
 
-    /// Asks the newest archiver for a final backup. The run goes on afterwards.
+    /// Asks the newest archiver for a final backup, after which the run goes on, or changes its memory's shortage.
     pub(super) fn disturb_backups(&mut self) {
         if self.periodic.is_none() {
             return;
         }
         let is_stopping = self.fails(50);
+        let shortage = if self.fails(10) { 8 << 20 } else { 0 };
         let Some(process) = self.archivers.values_mut().next_back() else { return };
+        process.archiver.set_shortage(shortage);
         if is_stopping && !process.archiver.has_final_backup() {
             process.stopping_at.get_or_insert(process.directory.revision());
             process.archiver.request_final_backup();

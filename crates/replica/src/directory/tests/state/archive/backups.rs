@@ -310,4 +310,48 @@ fn a_cluster_keeps_two_backups_until_its_leader_has_completed_one() {
     assert_eq!(site.catalog().seals().count(), 2);
 }
 
+#[test]
+fn a_stalled_upload_frees_its_memory_and_its_parts_and_starts_again() {
+    let refuses_parts: fn(&mut Site) = |site| site.capacity = PARTS + 1;
+    let hangs: fn(&mut Site) = |site| site.hangs = |task| stores(task, ".000001.part");
+    for fail in [refuses_parts, hangs] {
+        let mut site = Site::new();
+        let first = site.newest();
+        site.change();
+        fail(&mut site);
+        site.run(65);
+        assert_eq!((Arc::strong_count(&site.copies), site.parts().len()), (2, PARTS + 1));
+        site.run(6);
+        assert_eq!((Arc::strong_count(&site.copies), site.parts().len()), (1, PARTS));
+
+        site.capacity = usize::MAX;
+        site.hangs = |_| false;
+        site.run(10);
+        assert!(site.newest() > first);
+    }
+}
+
+#[test]
+fn an_upload_gives_way_to_growing_memory_and_its_retry_claims_the_reserve_while_it_moves() {
+    let mut site = Site::new();
+    let first = site.newest();
+    site.change();
+    site.capacity = PARTS + 1;
+    site.rig.archiver.set_shortage(20 << 20);
+    site.run(10);
+    assert_eq!((Arc::strong_count(&site.copies), site.rig.archiver.needs_reserve()), (2, false));
+
+    site.rig.archiver.set_shortage(25 << 20);
+    site.run(1);
+    assert_eq!((Arc::strong_count(&site.copies), site.parts().len()), (1, PARTS));
+    site.run(11);
+    assert!(site.rig.archiver.needs_reserve());
+    site.run(5);
+    assert!(!site.rig.archiver.needs_reserve());
+
+    site.capacity = usize::MAX;
+    site.run(2);
+    assert!(site.newest() > first, "a server that stays beyond its reserve completes backups");
+}
+
 const PARTS: usize = 3;
