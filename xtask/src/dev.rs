@@ -129,7 +129,7 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
 }
 
 /// The commit of the latest release.
-pub(crate) const RELEASED: &str = "1c8ec798";
+pub(crate) const RELEASED: &str = "18f7865b";
 
 #[cfg(test)]
 mod tests {

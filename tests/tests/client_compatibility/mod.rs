@@ -17,10 +17,13 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const RELEASES: [&str; 8] =
-    ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"];
+const RELEASES: [&str; 9] = [
+    "4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798",
+    "18f7865b",
+];
 /// The releases whose Python and npm packages are frozen.
-const PACKAGED: [&str; 5] = ["bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"];
+const PACKAGED: [&str; 6] =
+    ["bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798", "18f7865b"];
 const MODULE: &str = r#"{ "type": "module", "exports": "./index.js" }"#;
 
 /// The name under which a project has the current npm package. A release's package is named after its commit.
@@ -29,8 +32,9 @@ const CURRENT: &str = "rollcall-client";
 #[tokio::test]
 async fn the_python_programs_work() {
     let programs = RELEASES.map(|release| (release, "program.py"));
-    let workers = ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"]
-        .map(|release| (release, "worker.py"));
+    let workers =
+        ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798", "18f7865b"]
+            .map(|release| (release, "worker.py"));
     for (release, file) in programs.into_iter().chain(workers) {
         let (server, mut python) = (server_for(release), python(&format!("{release}/{file}")));
         assert_eq!(within(release, output(python.arg(server.url()))).await, "ok\n");
@@ -54,16 +58,19 @@ async fn the_released_python_packages_work() {
 
 #[tokio::test]
 async fn the_python_package_keeps_its_names_and_parameters() {
-    for release in ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"] {
+    for release in
+        ["f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798", "18f7865b"]
+    {
         assert_eq!(output(&mut python(&format!("{release}/signatures.py"))).await, "ok\n");
     }
 }
 
 #[tokio::test]
 async fn the_http_back_ends_work() {
-    for release in
-        ["6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"]
-    {
+    for release in [
+        "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798",
+        "18f7865b",
+    ] {
         // Set no timeout here. The Python script has its own, so that it always stops the server that it starts.
         let mut python = python(&format!("{release}/backend.py"));
         let directory = new_directory();
@@ -98,8 +105,8 @@ async fn the_react_applications_work_and_the_types_compile() {
 }
 
 #[tokio::test]
-async fn the_programs_of_1c8ec798_work_with_its_package_and_the_current_one() {
-    check_chat_programs("1c8ec798").await;
+async fn the_programs_of_18f7865b_work_with_its_package_and_the_current_one() {
+    check_chat_programs("18f7865b").await;
 }
 
 /// Runs the TypeScript programs of a release from 022eca23 on.

@@ -17,8 +17,10 @@ use rollcall_tests::{
 use serde_json::json;
 use tokio::process::Command;
 
-const RELEASES: [&str; 8] =
-    ["4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798"];
+const RELEASES: [&str; 9] = [
+    "4d150c8", "6aee268", "f04dab1a", "bccc726c", "022eca23", "c6b93d70", "37bc7243", "1c8ec798",
+    "18f7865b",
+];
 
 fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)

@@ -12,6 +12,9 @@ mod program;
 #[path = "../../releases/022eca23/program.rs"]
 mod program_022eca23;
 #[allow(deprecated)]
+#[path = "../../releases/18f7865b/program.rs"]
+mod program_18f7865b;
+#[allow(deprecated)]
 #[path = "../../releases/1c8ec798/program.rs"]
 mod program_1c8ec798;
 #[allow(deprecated)]
@@ -35,6 +38,9 @@ mod types;
 #[allow(warnings, clippy::all, reason = "only compiled")]
 #[path = "../../releases/022eca23/types.rs"]
 mod types_022eca23;
+#[allow(warnings, clippy::all, reason = "only compiled")]
+#[path = "../../releases/18f7865b/types.rs"]
+mod types_18f7865b;
 #[allow(warnings, clippy::all, reason = "only compiled")]
 #[path = "../../releases/1c8ec798/types.rs"]
 mod types_1c8ec798;
@@ -118,6 +124,14 @@ async fn the_rust_program_with_typed_content_works() {
     let config = include_str!("../../releases/1c8ec798/rollcall.toml");
     let server = Server::with_auth(config, &[secret], &[]);
     within("the program", program_1c8ec798::run(server.url())).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_with_narrow_permissions_works() {
+    let secret = ("secret.txt", include_str!("../../releases/18f7865b/secret.txt"));
+    let config = include_str!("../../releases/18f7865b/rollcall.toml");
+    let server = Server::with_auth(config, &[secret], &[]);
+    within("the program", program_18f7865b::run(server.url())).await.expect("the program succeeds");
 }
 
 #[test]
