@@ -22,6 +22,9 @@ mod replay;
 /// Flags that keep the stored sessions from expiring during a test.
 const LONG_GRACE: &[&str] = &["--session-grace-ms", "3600000"];
 
+/// Files with their real date need this flag once they are about 100 days old. The others are dated 100 years ahead.
+const NEXT_NUMBER: &str = "--next-number=9000000000000000";
+
 /// Starts three servers on copies of the sample data directories for this storage format version.
 async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     for id in 1..=3 {
@@ -55,7 +58,9 @@ async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Serv
     let (backup, folder) = (home.join("backup"), home.join("data"));
     fs::write(&backup, unpack(&data(format).join("backup.gz"))).expect("the file is writable");
     let [backup, into] = [&backup, &folder].map(|path| path.display().to_string());
-    let restored = run(&["restore", &backup, "--data-dir", &into]).await;
+    let mut restore = vec!["restore", &backup, "--data-dir", &into];
+    restore.extend((format < "3").then_some(NEXT_NUMBER));
+    let restored = run(&restore).await;
     assert!(restored.stdout.contains(&format!("{users} users")), "{restored:?}");
     Server::with_storage(StorageMode::In(folder), &[LONG_GRACE, flags].concat())
 }
@@ -238,7 +243,8 @@ async fn rescued_state_is_restored(format: &str, report: &str) {
     let archive = archive_of(format, home.path());
     let file = home.path().join("rescued");
     fs::write(file, unpack(&data(format).join("rescued.gz"))).expect("the file is writable");
-    assert_restores("rescued", &archive, home.path(), &Recording::new(format, report)).await;
+    let source = if format == "8" { &["rescued", NEXT_NUMBER][..] } else { &["rescued"] };
+    assert_restores(source, &archive, home.path(), &Recording::new(format, report)).await;
 }
 
 #[tokio::test]
@@ -246,11 +252,12 @@ async fn a_periodic_backup_of_release_1_0_is_restored_whole() {
     let home = new_directory();
     let archive = unpack_archive(&data("9").join("periodic-backup.json.gz"), home.path());
     let recording = Recording::new("9", "backup.json.gz");
-    assert_restores("archive", &archive, home.path(), &recording).await;
+    assert_restores(&["archive"], &archive, home.path(), &recording).await;
 }
 
-async fn assert_restores(source: &str, archive: &str, home: &Path, recording: &Recording) {
-    let restored = run_with(&["restore", source, "--data-dir=data", archive], &[], home).await;
+async fn assert_restores(source: &[&str], archive: &str, home: &Path, recording: &Recording) {
+    let restore = [&["restore", "--data-dir=data", archive], source].concat();
+    let restored = run_with(&restore, &[], home).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     let config = recording.flag();
     let flags = [LONG_GRACE, &[&config, archive]].concat();
