@@ -195,7 +195,8 @@ fn the_pure_crates_do_no_io_and_read_no_clock() {
         }
         file.lines_where(|line| {
             let code = line.split("//").next().unwrap_or_default();
-            // The release check gives a few randomized tests more cases.
+            // CI and the release check give a few randomized tests more cases.
+            let code = code.replace("std::env::var_os(\"MORE_CASES\")", "");
             let code = code.replace("std::env::var_os(\"ALL_CASES\")", "");
             banned.iter().any(|name| code.contains(name))
         })

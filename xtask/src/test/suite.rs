@@ -45,6 +45,9 @@ impl Server {
         if has_memory_directory() {
             task = task.env("MEMORY_TMPDIR", MEMORY_DIRECTORY);
         }
+        if self.scope != Scope::Development {
+            task = task.env("MORE_CASES", "1");
+        }
         if self.scope == Scope::All {
             task = task.env("ALL_CASES", "1");
         }

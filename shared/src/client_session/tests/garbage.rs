@@ -5,7 +5,7 @@ use super::*;
 
 #[test]
 fn session_survives_random_input() {
-    for seed in 0..1000 {
+    for seed in 0..std::env::var_os("MORE_CASES").map_or(100, |_| 1000) {
         let mut world = Garbage::new(seed);
         for step in 0..120 {
             world.take_outputs();

@@ -4,7 +4,7 @@ mod downlink;
 mod listeners;
 mod network;
 
-use network::{Line, Network, SEEDS, Transport};
+use network::{Line, Network, Transport, seeds};
 
 use super::*;
 
@@ -207,7 +207,7 @@ fn a_long_queue_carries_each_message_once() {
 
 #[test]
 fn a_swinging_queue_causes_no_failover() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut network = Network::new(&line("congested"), Transport::WebSocket, 3, seed);
         let mut random = Random::new(seed);
         network.line.messages = 1;

@@ -12,8 +12,13 @@ use proptest::prelude::*;
 
 use world::{FaultScope, World};
 
+fn cases() -> u32 {
+    let usual = std::env::var_os("MORE_CASES").map_or(12, |_| 60);
+    std::env::var_os("ALL_CASES").map_or(usual, |_| 150)
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("ALL_CASES").map_or(60, |_| 150)))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn client_and_cluster_converge_after_faults(seed in any::<u64>()) {

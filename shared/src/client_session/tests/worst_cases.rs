@@ -386,9 +386,11 @@ fn primary_moves(seed: u64, rtt: impl Fn(&mut Random) -> u64) -> u32 {
 
 #[test]
 fn primary_does_not_flap_among_similar_servers() {
-    let even: Vec<u32> = (0..3).map(|seed| primary_moves(seed, |it| 2 + it.below(58))).collect();
+    let seeds = std::env::var_os("MORE_CASES").map_or(1, |_| 3);
+    let even: Vec<u32> =
+        (0..seeds).map(|seed| primary_moves(seed, |it| 2 + it.below(58))).collect();
     let wifi: Vec<u32> =
-        (0..3)
+        (0..seeds)
             .map(|seed| {
                 primary_moves(seed, |it| {
                     if it.below(5) == 0 { 20 + it.below(200) } else { 2 + it.below(6) }

@@ -114,8 +114,13 @@ fn every_kind_of_message_of_the_core_was_recorded() {
     assert!(RECORDED.iter().any(snapshot), "no part of a snapshot was recorded");
 }
 
+fn cases() -> u32 {
+    let usual = std::env::var_os("MORE_CASES").map_or(6, |_| 120);
+    std::env::var_os("ALL_CASES").map_or(usual, |_| 400)
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("ALL_CASES").map_or(120, |_| 400)))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {

@@ -59,6 +59,8 @@ fn hash(directory: &Directory) -> u64 {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("MORE_CASES").map_or(32, |_| 256)))]
+
     #[test]
     fn snapshot_round_trips_through_chunks(
         commands in any_commands(),
@@ -420,6 +422,8 @@ fn builder_accepts_chunks_only_in_sequence() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("MORE_CASES").map_or(32, |_| 256)))]
+
     /// A state restored into a new incarnation is unchanged except for its counters, and can itself be snapshotted
     /// and restored.
     #[test]

@@ -25,7 +25,7 @@ const ADDRESSES: [&str; 3] = ["10.0.0.1:80", "10.0.0.1:81", "10.0.0.1:80 {\"a\":
 const FIRST: u64 = 1000;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("MORE_CASES").map_or(16, |_| 128)))]
 
     #[test]
     fn directory_matches_the_reference_model(

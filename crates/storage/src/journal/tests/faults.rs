@@ -59,7 +59,7 @@ fn fails(seed: u64, prepare: impl Fn(&Run), after: fn(&mut Run)) -> Result<(), F
 
 #[test]
 fn durable_records_survive_a_failure_at_any_operation() {
-    for seed in 0..2 {
+    for seed in 0..std::env::var_os("MORE_CASES").map_or(1, |_| 2) {
         let mut whole = Run::new(seed, settings(seed));
         run_with_restarts(&mut whole).unwrap();
         for operation in 1..=whole.folder.operations() {
@@ -74,7 +74,7 @@ fn durable_records_survive_a_failure_at_any_operation() {
 
 #[test]
 fn durable_records_survive_a_full_disk() {
-    for seed in 0..2 {
+    for seed in 0..std::env::var_os("MORE_CASES").map_or(1, |_| 2) {
         let mut capacity = 0;
         while let Err(why) = fails(
             seed,

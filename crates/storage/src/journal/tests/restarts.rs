@@ -17,7 +17,8 @@ enum End {
 #[test]
 fn durable_records_survive_random_crashes() {
     let only = option_env!("SEED").and_then(|seed| seed.parse().ok());
-    let usual = std::env::var_os("ALL_CASES").map_or(600, |_| 1500);
+    let usual = std::env::var_os("MORE_CASES").map_or(60, |_| 600);
+    let usual = std::env::var_os("ALL_CASES").map_or(usual, |_| 1500);
     let count = option_env!("SEEDS").and_then(|count| count.parse().ok()).unwrap_or(usual);
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);
     let bad: Vec<_> =

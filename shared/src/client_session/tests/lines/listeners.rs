@@ -6,7 +6,7 @@ use super::*;
 fn listeners(size: u64) -> impl Iterator<Item = Network> {
     let mut line = line("congested");
     line.queue_ms = 0;
-    (0..SEEDS).map(move |seed| {
+    (0..seeds()).map(move |seed| {
         let mut network = Network::new(&line, Transport::WebSocket, size, seed);
         network.rig.watch("a");
         network.finish(1);

@@ -76,7 +76,7 @@ impl Network {
         let mut all = Vec::new();
         for transport in [Transport::WebSocket, Transport::Polling] {
             for size in [1, 3, 5] {
-                all.extend((0..SEEDS).map(|seed| Self::new(line, transport, size, seed)));
+                all.extend((0..seeds()).map(|seed| Self::new(line, transport, size, seed)));
             }
         }
         all
@@ -336,7 +336,10 @@ impl Network {
     }
 }
 
-pub(super) const SEEDS: u64 = 10;
+pub(super) fn seeds() -> u64 {
+    std::env::var_os("MORE_CASES").map_or(2, |_| 10)
+}
+
 /// By this time, the unused connections are on standby.
 const START_MS: u64 = 12_000;
 /// A server accepts no connection with a longer round trip.

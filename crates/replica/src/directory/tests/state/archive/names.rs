@@ -85,7 +85,7 @@ impl Rig {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(std::env::var_os("MORE_CASES").map_or(6, |_| 24)))]
 
     #[test]
     fn the_name_filter_never_misses(
