@@ -7,6 +7,9 @@ on:
   workflow_call:
 permissions:
   contents: read
+env:
+  # Warnings are errors, so a newer compiler could fail a tag. stable.yml tries the newest one.
+  RUSTUP_TOOLCHAIN: "1.95"
 concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
@@ -16,17 +19,19 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     env:
+      MORE_CASES: 1
       ALL_CASES: 1
     strategy:
       fail-fast: false
       matrix:
-        group: [quick, lint, search, package, storage, clients, browser]
+        group: [quick, server, lint, search, package, storage, clients, browser]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.group }}
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: target/tools
           key: tools-${{ matrix.group }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/cross.rs', '**/package-lock.json') }}
@@ -36,7 +41,8 @@ jobs:
     runs-on: macos-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask test 'dev smoke'
       - run: cargo test --locked

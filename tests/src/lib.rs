@@ -49,6 +49,7 @@ use std::{
     fmt::Display,
     hash::{BuildHasher, Hasher},
     io::Write as _,
+    sync::OnceLock,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -56,6 +57,18 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// How long a test waits for an expected event before it fails. Generous, to allow for busy machines.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+const PATIENT_TIMEOUT: Duration = Duration::from_mins(2);
+
+static TIMEOUT: OnceLock<Duration> = OnceLock::new();
+
+/// Makes [`server`] and [`wire`] wait much longer in this process, for tests that must pass on any machine.
+pub fn be_patient() {
+    TIMEOUT.get_or_init(|| PATIENT_TIMEOUT);
+}
+
+fn patience() -> Duration {
+    TIMEOUT.get().copied().unwrap_or(TEST_TIMEOUT)
+}
 
 /// The maximum size of a WebSocket message in bytes (docs/reference/limits.md).
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;

@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 pub use crate::port::free_port;
-use crate::{TEST_TIMEOUT, port::Port, process, tokens, wire::eventually};
+use crate::{patience, port::Port, process, tokens, wire::eventually};
 use log::{Log, RESTART_MARKER, follow_lines};
 
 pub(crate) mod log;
@@ -182,7 +182,7 @@ impl Server {
 
     fn launch_plan(plan: Plan) -> Self {
         let mut server = Self::spawn(plan);
-        let line = server.stdout.recv_timeout(TEST_TIMEOUT).ok();
+        let line = server.stdout.recv_timeout(patience()).ok();
         server.read_startup_line(line);
         server
     }
@@ -197,7 +197,7 @@ impl Server {
     /// Kills the server and starts it again on the same port with the same flags.
     pub fn restart(&mut self) {
         self.begin_restart();
-        let line = self.stdout.recv_timeout(TEST_TIMEOUT).ok();
+        let line = self.stdout.recv_timeout(patience()).ok();
         self.read_startup_line(line);
     }
 
@@ -245,7 +245,7 @@ impl Server {
     /// error.
     pub async fn starts_or_refuses(&mut self) -> Result<(), (Option<i32>, String)> {
         self.begin_restart();
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         loop {
             if let Ok(line) = self.stdout.try_recv() {
                 self.read_startup_line(Some(line));
@@ -268,7 +268,7 @@ impl Server {
 
     /// Waits asynchronously until the server listens.
     pub async fn listens(&mut self) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         let line = loop {
             match self.stdout.try_recv() {
                 Ok(line) => break Some(line),
@@ -346,7 +346,7 @@ impl Server {
 
     /// Waits for the process to exit.
     pub async fn exited(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         loop {
             if let Some(status) = self.child.try_wait().expect("the child can be polled") {
                 return status;

@@ -21,7 +21,7 @@ use tokio_tungstenite::{
     tungstenite::{Message, client::IntoClientRequest, protocol::WebSocketConfig},
 };
 
-use crate::{MESSAGE_BYTES_MAX, TEST_TIMEOUT, random_client_id, schema, server::Server};
+use crate::{MESSAGE_BYTES_MAX, patience, random_client_id, schema, server::Server};
 
 /// One WebSocket connection to a server.
 #[derive(Debug)]
@@ -185,7 +185,7 @@ impl Client {
     }
 
     async fn retry_as(&mut self, id: u64, kind: &str, payload: Value) -> Value {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         loop {
             let reply = self.request_as(id, kind, payload.clone()).await;
             if reply["payload"]["retry"] != true || Instant::now() >= deadline {
@@ -237,7 +237,7 @@ impl Client {
 
     /// Waits for the reply to a request. Returns `None` if the connection closes first.
     pub async fn reply_unless_closed(&mut self, id: u64) -> Option<Value> {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         loop {
             if let Some(at) = self.inbox.iter().position(|message| message["id"] == id) {
                 return self.inbox.remove(at);
@@ -312,7 +312,7 @@ impl Client {
 
     /// Waits until the server closes the connection, and returns the close code if it sent one.
     pub async fn close_code(&mut self) -> Option<u16> {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         while self.closed.is_none() {
             if let Some(message) = self.receive("the close", deadline).await {
                 self.inbox.push_back(message);
@@ -349,7 +349,7 @@ impl Client {
     }
 
     async fn find(&mut self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let deadline = Instant::now() + patience();
         let mut seen = 0;
         loop {
             while seen < self.inbox.len() {
@@ -420,11 +420,11 @@ pub fn revision(payload: &Value) -> u64 {
     payload["revision"].as_u64().unwrap_or_else(|| panic!("no revision in {payload}"))
 }
 
-/// Awaits a future, and panics after [`TEST_TIMEOUT`].
+/// Awaits a future, and panics after [`crate::TEST_TIMEOUT`].
 pub async fn within<F: Future>(what: &str, due: F) -> F::Output {
-    match timeout(TEST_TIMEOUT, due).await {
+    match timeout(patience(), due).await {
         Ok(output) => output,
-        Err(_) => panic!("{what} took more than {TEST_TIMEOUT:?}"),
+        Err(_) => panic!("{what} took more than {:?}", patience()),
     }
 }
 
@@ -454,7 +454,7 @@ async fn poll<T>(
     loop {
         match check().await {
             Ok(value) => return value,
-            Err(why) => assert!(began.elapsed() < TEST_TIMEOUT, "{what}: {why}"),
+            Err(why) => assert!(began.elapsed() < patience(), "{what}: {why}"),
         }
         tokio::time::sleep((began.elapsed() / 4).clamp(POLL, longest_pause)).await;
     }

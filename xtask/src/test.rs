@@ -72,7 +72,7 @@ impl Test {
         }
         let pool = Pool { name: self.name.clone(), repeat: self.repeat };
         let run = Run::new(workspace, &self.command(), pool);
-        if self.group.is_none() && self.filter.is_none() {
+        if self.has_log_files() {
             let logs = workspace.target.join("test-logs");
             writeln!(out, "the output of each step goes to {}", logs.display())?;
             run.side_by_side(&steps, &logs)?;
@@ -89,6 +89,15 @@ impl Test {
             errors.len()
         )?;
         Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    /// Whether steps run side by side and write to files. Otherwise they run in order, and print their progress.
+    fn has_log_files(&self) -> bool {
+        self.is_whole_run() && self.scope() != Scope::Development
+    }
+
+    const fn is_whole_run(&self) -> bool {
+        self.group.is_none() && self.filter.is_none()
     }
 
     /// The command that runs a single step in the same build.
@@ -138,6 +147,11 @@ impl Test {
             }
         }
         plan::build_for(&mut selected, self.scope().build());
+
+        // A newcomer's machine may be arbitrarily slow, and its user sees the progress.
+        if self.is_whole_run() && self.scope() == Scope::Development {
+            selected = selected.into_iter().map(Step::without_timeout).collect();
+        }
         Ok(selected)
     }
 

@@ -30,12 +30,18 @@ pub(super) const STEPS: &[&str] = &[
     "dist",
     "docs",
     "docs wasm",
+    "macos",
+    "planted faults of simulation and checker",
+    "planted faults of the server",
+    "test backend",
+    "test browser_engines",
     "test packages",
     "test pods",
     "xtask on Windows",
     // Only the omitted modules need these.
     "azurite",
     "bundles",
+    "editors",
     "examples",
     "firefox and webkit",
     "generator",
@@ -53,16 +59,19 @@ pub(super) const MODULES: Modules = &[
     // The console's views
     ("end_to_end", "accessibility:: backend:: cluster_panel:: crowd:: health_text::"),
     ("end_to_end", "console_on_call:: console_pusher:: console_refusals::"),
+    ("end_to_end", "console_repair:: sub_path::"),
     ("end_to_end", "many_people:: real_input:: two_pages::"),
+    // The client's use of tabs and navigation, and the browser's errors
+    ("end_to_end", "navigation:: recipes:: refusals:: tabs::"),
+    // React in a browser. `npm` and `client_compatibility` run the hooks without one.
+    ("browser_apps", "react::"),
     // Bundlers and other engines
-    ("backend", "bundlers::"),
-    ("browser_engines", "other_engines::"),
     ("end_to_end", "bundled::"),
     ("npm", "bundlers:: react_native::"),
     ("scenarios", "::hermes"),
     // Other products
     ("archive", "azure::"),
-    ("browser_apps", "editors::third_party::"),
+    ("browser_apps", "editors:: handles::"),
     ("http_clients", "fuzzer:: generated::"),
     // Older releases
     ("client_compatibility", "older_typescript::"),

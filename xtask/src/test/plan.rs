@@ -176,7 +176,7 @@ fn builds(profile: &'static str, build: Build) -> [Step; 11] {
         call(Lint, "macos", &["make"], cross::macos)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
         call(Lint, "docs", &["make"], move |workspace| build.document(workspace)),
-        call(Quick, "build simulator", &[], cargo("build --bin simulate")),
+        call(Group::Server, "build simulator", &[], cargo("build --bin simulate")),
         // Unit tests do not need `web`. If another step does, it runs first in this lane.
         Step { group: None, ..call(Quick, "build", &["make"], dev::build).slow() },
         call(Package, "optimized build", &["make", "web"], optimized).slow(),
@@ -210,7 +210,7 @@ fn checks(workspace: &Workspace) -> [Step; 13] {
     let simulate = workspace.binary("debug").with_file_name("simulate").display().to_string();
     let simulate = Task::new(simulate).args(["--seeds", "100"]);
     [
-        task(Quick, "fmt", &[], Task::words("cargo fmt --all --check")),
+        task(Lint, "fmt", &[], Task::words("cargo fmt --all --check")),
         call(Lint, "lint python", &["virtualenv"], lint::python),
         call(Lint, "deployment files", &["virtualenv", "node"], dist::check::files)
             .installing("actionlint (in target/tools)"),
@@ -220,7 +220,7 @@ fn checks(workspace: &Workspace) -> [Step; 13] {
         call(Clients, "types", &["javascript", "npm"], types::run),
         call(Lint, "lint javascript", &["javascript", "web", "npm"], lint::javascript),
         call(Lint, "browser versions", &["javascript", "web"], lint::browser_versions),
-        task(Quick, "short simulation", &["build simulator"], simulate),
+        task(Group::Server, "short simulation", &["build simulator"], simulate),
         call(Lint, "clippy yew", &["wasm target"], yew_chat::lint),
         // These two lock the browser client's build directory, so they follow the steps that read it.
         task(Lint, "clippy wasm", &["wasm target"], wasm("check --package rollcall-shared")),
@@ -228,8 +228,10 @@ fn checks(workspace: &Workspace) -> [Step; 13] {
     ]
 }
 
-/// The integration tests with their groups and prerequisites. One that is not listed is a quick one.
+/// The integration tests with their groups and prerequisites. One that is not listed needs only the server.
 const SUITES: &[(&str, Group, &[&str])] = &[
+    ("basics", Quick, &[]),
+    ("tidy", Quick, &[]),
     ("end_to_end", Browser, &["chromium", "packaged", "bundles", "nginx"]),
     (
         "browser_apps",
@@ -308,7 +310,7 @@ fn units(server: Server) -> [Step; 2] {
 
 fn integration(workspace: &Workspace, name: &str, server: Server) -> Step {
     let listed = SUITES.iter().find(|(suite, ..)| *suite == name);
-    let &(_, group, needs) = listed.unwrap_or(&("", Quick, &[]));
+    let &(_, group, needs) = listed.unwrap_or(&("", Group::Server, &[]));
     tests(group, &format!("test {name}"), needs, server, suite(workspace, name, server))
 }
 

@@ -156,7 +156,7 @@ impl<'a> Run<'a> {
         }
         let timeout = match step.action {
             Action::Call(_) => step.timeout,
-            Action::Tests(_) => step.timeout * self.pool.time_factor(),
+            Action::Tests(_) => step.timeout.saturating_mul(self.pool.time_factor()),
         };
         if !runs_after(timeout) {
             return None;

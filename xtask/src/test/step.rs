@@ -34,8 +34,10 @@ pub(super) enum Action {
 /// A set of `cargo xtask test` steps that can run as one CI job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Group {
-    /// Unit, protocol, CLI and cluster tests, and a short simulation
+    /// Unit tests, the project's rules, and a few tests on real servers
     Quick,
+    /// Protocol, CLI, cluster and compatibility tests, and a short simulation
+    Server,
     /// Linters, documentation, licenses and the checks for other systems
     Lint,
     /// The simulator and the model checker
@@ -126,7 +128,9 @@ impl Step {
             .map_or_else(|| ALL_SUITES.to_owned(), |store| format!("gateways to {store}"));
         let action = Action::Tests(Tests { server, suites });
         let merged = step(Group::Quick, &name, &[], action).on(Lane::Suites);
-        if server.store.is_none() { merged.slow() } else { merged }
+        let merged = if server.store.is_none() { merged.slow() } else { merged };
+        let timeout = steps.iter().map(|step| step.timeout).fold(merged.timeout, Duration::max);
+        Self { timeout, ..merged }
     }
 
     /// The arguments of `cargo xtask test` that repeat this step, for the tests whose names contain `test`.
@@ -147,6 +151,10 @@ impl Step {
 
     pub(super) fn installing(self, what: &'static str) -> Self {
         Self { installs: Some(what), ..self }
+    }
+
+    pub(super) fn without_timeout(self) -> Self {
+        Self { timeout: Duration::MAX, ..self }
     }
 
     /// Extends the timeout of a step that compiles the workspace or runs many suites.

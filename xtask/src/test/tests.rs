@@ -1,5 +1,7 @@
 //! Which steps and tests the arguments select.
 
+use std::time::Duration;
+
 use clap::ValueEnum as _;
 
 use super::step::Lane;
@@ -139,9 +141,36 @@ fn suites_wait_for_the_optimized_build_only_with_all() {
 #[test]
 fn the_quick_tests_need_only_compilers() {
     let mut steps = Test::default().select(&workspace()).unwrap();
-    assert!(names(&steps).contains(&"test wire"));
+    let suites: Vec<_> = steps.iter().flat_map(Step::suites).map(|suite| &suite.name).collect();
+    assert_eq!(suites, ["units", "basics", "tidy"]);
     steps.retain(|step| step.installs.is_some());
     assert_eq!(names(&steps), ["make", "wasm target"]);
+}
+
+#[test]
+fn the_quick_tests_print_their_progress_and_have_no_timeout() {
+    let steps = Test::default().select(&workspace()).unwrap();
+    let suites: Vec<_> = steps.iter().filter(|step| step.tests().is_some()).collect();
+    for step in steps.iter().chain([&Step::merge(&suites)]) {
+        assert_eq!(step.timeout, Duration::MAX, "{}", step.name);
+    }
+    assert!(!Test::default().has_log_files());
+
+    assert!(all().iter().all(|step| step.timeout < Duration::MAX));
+    assert!(Test { ci: true, ..Test::default() }.has_log_files());
+}
+
+#[test]
+fn ci_runs_every_test_of_the_groups_quick_and_server() {
+    let workspace = workspace();
+    let ci = Test { ci: true, ..Test::default() }.select(&workspace).unwrap();
+    let is_everyday = |step: &&Step| matches!(step.group, Some(Group::Quick | Group::Server));
+    for step in all().iter().filter(is_everyday) {
+        let kept = ci.iter().find(|kept| kept.name == step.name).expect(&step.name);
+        for (suite, kept) in step.suites().iter().zip(kept.suites()) {
+            assert_eq!((&suite.prefixes, &suite.skipped), (&kept.prefixes, &kept.skipped));
+        }
+    }
 }
 
 #[test]
@@ -150,12 +179,11 @@ fn ci_keeps_the_linters_and_the_product_tests_without_the_slow_tools() {
     assert!(include_str!("../../../README.md").contains("`cargo xtask test --ci`"));
 
     let steps = Test { ci: true, ..Test::default() }.select(&workspace()).unwrap();
-    let kept =
-        ["clippy", "clippy yew", "macos", "ai example types", "dart", "seaweedfs", "proxies"];
+    let kept = ["fmt", "clippy", "clippy yew", "ai example types", "dart", "seaweedfs", "proxies"];
     for name in kept {
         assert!(names(&steps).contains(&name), "{name}");
     }
-    for name in ["cargo-deb", "examples", "metro", "test packages"] {
+    for name in ["cargo-deb", "examples", "macos", "metro", "test packages"] {
         assert!(!names(&steps).contains(&name), "{name}");
     }
 
@@ -165,7 +193,7 @@ fn ci_keeps_the_linters_and_the_product_tests_without_the_slow_tools() {
     };
     assert!(runs("scenarios::chat::a::served") && !runs("scenarios::chat::a::hermes"));
     assert!(runs("browser_apps::ai::a") && !runs("browser_apps::ai_chat::a"));
-    assert!(runs("browser_apps::editors::a") && runs("end_to_end::new_module::a"));
+    assert!(runs("end_to_end::mixed_releases::a") && runs("end_to_end::new_module::a"));
 }
 
 #[test]
@@ -205,7 +233,7 @@ fn the_groups_together_are_the_release_check() {
     for &group in Group::value_variants() {
         let test = Test { all: true, group: Some(group), ..Test::default() };
         let steps = test.select(&workspace).unwrap();
-        assert_eq!(names(&steps).contains(&"test wire"), group == Group::Quick);
+        assert_eq!(names(&steps).contains(&"test wire"), group == Group::Server);
         remaining.retain(|step| !names(&steps).contains(&&*step.name));
     }
     assert_eq!(names(&remaining), [""; 0]);
@@ -215,11 +243,12 @@ fn the_groups_together_are_the_release_check() {
 }
 
 #[test]
-fn only_the_release_check_runs_all_randomized_cases() {
+fn the_number_of_randomized_cases_grows_with_the_scope() {
     let workspace = workspace();
-    for scope in [Scope::Ci, Scope::All] {
+    for scope in [Scope::Development, Scope::Ci, Scope::All] {
         let server = suite::Server::optimized(OPTIMIZED, scope);
         let command = server.command(&workspace, Task::new("cargo")).to_string();
+        assert_eq!(command.contains("MORE_CASES=1"), scope != Scope::Development);
         assert_eq!(command.contains("ALL_CASES=1"), scope == Scope::All);
     }
 }
