@@ -7,6 +7,8 @@ on:
 permissions:
   contents: read
 env:
+  # The compiler of test.yml. It overrides rust-toolchain.toml.
+  RUSTUP_TOOLCHAIN: "1.95"
   # Each crate follows its dependencies.
   CRATES: rollcall-io rollcall-shared rollcall-client
 defaults:
@@ -18,7 +20,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 5
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - name: Check that the tag names the version of the server and of the Python client
         run: |
           if [[ ! $GITHUB_REF_NAME =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-rc\.[0-9]+)?$ ]]; then
@@ -38,7 +40,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo xtask dist
       - name: Check that the binary is static, as the wheel's tags promise
         if: runner.os == 'Linux'
@@ -52,7 +55,7 @@ jobs:
       # Every platform builds the same clients and package `rollcall-server`, so only one uploads them.
       - if: matrix.runner != 'ubuntu-24.04'
         run: rm target/dist/{.,registry}/{rollcall-server-[0-9]*,rollcall?client-*}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-server-${{ matrix.runner }}
           path: |
@@ -61,7 +64,7 @@ jobs:
             target/dist/*.whl
             target/dist/*.deb
           if-no-files-found: error
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: npm-${{ matrix.runner }}
           path: target/dist/registry/*.tgz
@@ -71,7 +74,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Build the crates from their packages
         run: |
           read -ra crates <<< "$CRATES"
@@ -84,7 +88,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - name: Build the image, send a message through it, and save it for `docker load`
         run: |
           image="rollcall:${GITHUB_REF_NAME#v}"
@@ -92,7 +96,7 @@ jobs:
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           python3 packaging/smoke.py docker run --rm --init --network host "$image"
           docker save "$image" | gzip > "rollcall-image-${GITHUB_REF_NAME#v}-$(uname -m).tar.gz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-image-${{ matrix.runner }}
           path: rollcall-image-*.tar.gz
@@ -104,7 +108,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true
@@ -131,13 +135,15 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       # Trusted publishing needs npm 11.5.1 or later, which the latest Node.js 24 includes.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 24
           check-latest: true
-      - uses: actions/download-artifact@v4
+          # A job that publishes restores no cache.
+          package-manager-cache: false
+      - uses: actions/download-artifact@v8
         with:
           pattern: npm-*
           merge-multiple: true
@@ -157,7 +163,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-server-*
           merge-multiple: true
@@ -178,7 +184,8 @@ jobs:
       # Trusted publishing cannot create a crate, so the first publication uses a token.
       HAS_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN != '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - if: env.HAS_TOKEN != 'true'
         id: trusted
         uses: rust-lang/crates-io-auth-action@v1
@@ -203,7 +210,7 @@ jobs:
     permissions:
       packages: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-image-*
           merge-multiple: true

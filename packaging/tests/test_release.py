@@ -68,6 +68,24 @@ class ReleaseTest(unittest.TestCase):
         for job in writers:
             self.assertLessEqual({"version", "test", "server", "crates", "image"}, prerequisites(job), job)
 
+    def test_a_tag_is_tested_and_built_with_the_declared_compiler(self):
+        version = workflow(".github/workflows/test.yml")["env"]["RUSTUP_TOOLCHAIN"]
+        self.assertIn(f'rust-version = "{version}"', (ROOT / "Cargo.toml").read_text())
+        self.assertIn(f"FROM rust:{version}-", (ROOT / "packaging/docker/Dockerfile").read_text())
+
+        for name in ["release", "test"]:
+            current = workflow(f".github/workflows/{name}.yml")
+            self.assertEqual(current["env"]["RUSTUP_TOOLCHAIN"], version)
+            for job, settings in current["jobs"].items():
+                commands = "\n".join(step.get("run", "") for step in settings.get("steps", []))
+                before, cargo, _ = commands.partition("cargo ")
+                self.assertTrue(not cargo or 'rustup toolchain install "$RUSTUP_TOOLCHAIN"' in before, job)
+
+    def test_the_newest_compiler_gates_nothing(self):
+        stable = workflow(".github/workflows/stable.yml")
+        self.assertEqual(stable["env"]["RUSTUP_TOOLCHAIN"], "stable")
+        self.assertEqual(set(stable["on"]), {"schedule", "workflow_dispatch"})
+
     def test_every_packed_binary_must_carry_a_message(self):
         for job, command in [("server", "npx"), ("server", "pipx"), ("image", "docker")]:
             self.assertIn(f"packaging/smoke.py {command} ", script(job))
