@@ -34,6 +34,14 @@ impl Format {
         self.within(|| postcard::to_extend(value, bytes))
     }
 
+    /// Passes the encoding of `value` to `sink` in small parts, so that it is never in memory as a whole.
+    ///
+    /// # Errors
+    /// The value cannot be represented in this format.
+    pub fn stream<T: Serialize>(self, value: &T, sink: impl FnMut(&[u8])) -> postcard::Result<()> {
+        self.within(|| postcard::serialize_with_flavor(value, Sink(sink)))
+    }
+
     /// Decodes a value from the start of `bytes`, and returns it with the remaining bytes.
     ///
     /// # Errors
@@ -79,6 +87,25 @@ impl Format {
         let done = work();
         CURRENT.set(before);
         done
+    }
+}
+
+struct Sink<F>(F);
+
+impl<F: FnMut(&[u8])> postcard::ser_flavors::Flavor for Sink<F> {
+    type Output = ();
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        (self.0)(bytes);
+        Ok(())
+    }
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 

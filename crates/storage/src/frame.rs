@@ -123,32 +123,34 @@ pub(crate) fn read_preamble(
 }
 
 /// Appends a frame to `out`.
-///
-/// # Panics
-/// If the content is 4 GiB or larger, which no caller produces.
 pub(crate) fn push(out: &mut Vec<u8>, salt: u64, number: u64, kind: FrameKind, content: &[u8]) {
     let begin = out.len();
-    push_header(out, salt, number, kind, content);
+    out.extend_from_slice(&header(salt, number, kind, content.len(), checksum(salt, content)));
     out.extend_from_slice(content);
     out.resize(begin + size(content.len()), 0);
 }
 
-/// Like [`push`], without the content and its padding.
-pub(crate) fn push_header(
-    out: &mut Vec<u8>,
+/// The header of a frame whose content has `length` bytes and the checksum `content_crc`.
+///
+/// # Panics
+/// If the content is 4 GiB or larger, which no caller produces.
+pub(crate) fn header(
     salt: u64,
     number: u64,
     kind: FrameKind,
-    content: &[u8],
-) {
-    let length = u32::try_from(content.len()).expect("a frame has less than 4 GiB");
-    let begin = out.len();
-    out.extend_from_slice(&(kind as u32).to_le_bytes());
-    out.extend_from_slice(&length.to_le_bytes());
-    out.extend_from_slice(&number.to_le_bytes());
-    out.extend_from_slice(&checksum(salt, content).to_le_bytes());
-    let crc = checksum(salt, &out[begin..]);
-    out.extend_from_slice(&crc.to_le_bytes());
+    length: usize,
+    content_crc: u32,
+) -> [u8; FRAME] {
+    let length = u32::try_from(length).expect("a frame has less than 4 GiB");
+    let mut header = [0; FRAME];
+    header[..4].copy_from_slice(&(kind as u32).to_le_bytes());
+    header[4..8].copy_from_slice(&length.to_le_bytes());
+    header[8..16].copy_from_slice(&number.to_le_bytes());
+    header[16..20].copy_from_slice(&content_crc.to_le_bytes());
+
+    let crc = checksum(salt, &header[..20]);
+    header[20..].copy_from_slice(&crc.to_le_bytes());
+    header
 }
 
 /// The size in bytes of a frame with `content` bytes of content, including header and padding.
@@ -227,9 +229,15 @@ pub(crate) fn find(file: &[u8], salt: u64, offset: usize, from: u64) -> Option<u
         .find(|at| read_frame(file, salt, *at).is_ok_and(|frame| frame.number >= from))
 }
 
-fn checksum(salt: u64, bytes: &[u8]) -> u32 {
+/// Starts the checksum of a frame's header or content.
+pub(crate) fn hasher(salt: u64) -> Hasher {
     let mut hasher = Hasher::new();
     hasher.update(&salt.to_le_bytes());
+    hasher
+}
+
+fn checksum(salt: u64, bytes: &[u8]) -> u32 {
+    let mut hasher = hasher(salt);
     hasher.update(bytes);
     hasher.finalize()
 }

@@ -10,16 +10,16 @@ mod start;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::{Index, Lsn};
 use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_replica::consensus::log::Snapshot;
 
 use crate::error::Failed;
 use crate::folder::Folder;
-use crate::frame::{self, FrameKind};
+use crate::frame;
+use crate::group::Group;
 use crate::names;
-use crate::record::{self, Line, SnapshotRef, State};
+use crate::record::{Line, SnapshotRef, State};
 use crate::recovery::RetainedSegment;
 use crate::salts::Salts;
 use crate::segment::{self, Segment};
@@ -73,9 +73,7 @@ pub struct Journal<F: Folder> {
     /// All segments that are still needed, oldest first. The last one is being written.
     segments: VecDeque<RetainedSegment>,
     spare: Option<F::File>,
-    /// The encoded records that are buffered for the next journal write, and their format version.
-    group: Vec<u8>,
-    format: Format,
+    group: Group,
     /// The positions of the last appended, the last written and the last durable record.
     appended: Lsn,
     written: Lsn,
@@ -160,29 +158,16 @@ impl<F: Folder> Journal<F> {
             _ => {}
         }
         if let Some(line) = Line::new(record, staged) {
-            self.follow_format();
-            line.push(self.format, &mut self.group);
+            self.group.advance_to(self.stored.log.format().for_files());
+            self.group.push(line);
         }
         Ok(())
-    }
-
-    /// Switches to the log's format version if it has advanced. The buffered records are re-encoded, because
-    /// records that are written together share one format.
-    fn follow_format(&mut self) {
-        let format = self.stored.log.format().for_files();
-        if format > self.format {
-            let buffered = std::mem::take(&mut self.group);
-            for line in record::lines(self.format, &buffered).expect("buffered records are valid") {
-                line.push(format, &mut self.group);
-            }
-            self.format = format;
-        }
     }
 
     /// The size in bytes of the records that are buffered for the next journal write.
     #[must_use]
     pub const fn buffered(&self) -> usize {
-        self.group.len()
+        self.group.bytes()
     }
 
     /// Writes the buffered group.
@@ -195,13 +180,12 @@ impl<F: Folder> Journal<F> {
     pub fn write(&mut self) -> Result<(), Failed> {
         assert!(!self.unsynced, "the previous group is not synced");
         if !self.group.is_empty() {
-            let size = frame::size(self.group.len()) as u64;
-            if !self.segment.has_space(size) || self.segment.format() != self.format {
+            let size = frame::size(self.group.bytes()) as u64;
+            if !self.segment.has_space(size) || self.segment.format() != self.group.format() {
                 self.roll(self.before.clone(), &[], size)?;
             }
-            self.segment.push(FrameKind::Group, &self.group)?;
+            self.segment.push(&self.group)?;
             self.group.clear();
-            self.group.shrink_to(segment::MAX_RETAINED_BUFFER);
             self.unsynced = true;
         }
         self.written = self.appended;
@@ -392,7 +376,7 @@ impl<F: Folder> Journal<F> {
         if self.group.is_empty() {
             self.before = State::of(&self.stored);
         }
-        Line::Base(snapshot).push(self.format, &mut self.group);
+        self.group.push(Line::Base(snapshot));
         self.snapshots.buffered = Some(snapshot);
         self.snapshots.base_data = self.snapshots.next_data;
     }
@@ -486,9 +470,9 @@ impl Snapshots {
     }
 }
 
-/// The memory that the rooms' data of a snapshot takes.
+/// The memory that the deletable data of a snapshot takes.
 fn data_bytes(snapshot: Option<&Arc<Snapshot>>) -> u64 {
-    snapshot.map_or(0, |snapshot| snapshot.directory.database().stored_bytes() as u64)
+    snapshot.map_or(0, |snapshot| snapshot.directory.deletable_bytes() as u64)
 }
 
 #[cfg(test)]

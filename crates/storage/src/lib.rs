@@ -33,6 +33,7 @@ mod error;
 pub mod folder;
 mod frame;
 pub mod gateway;
+mod group;
 mod journal;
 pub mod memory;
 mod names;

@@ -74,8 +74,10 @@ impl Line {
 
 /// Decodes the records of a group.
 pub(crate) fn lines(format: Format, group: &[u8]) -> Result<Vec<Line>, &'static str> {
-    format.read_all(group).map_err(|_| "cannot decode a record")
+    format.read_all(group).map_err(|_| UNDECODABLE)
 }
+
+pub(crate) const UNDECODABLE: &str = "cannot decode a record";
 
 /// The header of a journal segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,6 +20,7 @@ use crate::backup;
 use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::Folder;
 use crate::frame::{self, At, FileKind, FrameKind, Preamble};
+use crate::group::ShrinkingReader;
 use crate::names;
 use crate::record::{self, End, Line, SegmentHead, SnapshotRef};
 use crate::segment;
@@ -49,6 +50,8 @@ pub(crate) struct Found {
     bytes: Vec<u8>,
     /// The offset of each frame of records, and the place of its content in `bytes`.
     groups: Vec<(u64, Range<usize>)>,
+    /// The frames of an oversized segment, in place of `bytes` and `groups`.
+    decoded: Vec<(u64, Vec<Line>)>,
     pub(crate) end: End,
     pub(crate) frames: u64,
     sealed: bool,
@@ -186,15 +189,32 @@ impl Found {
 
     /// Decodes one frame of records at a time, each with its offset.
     fn decode(&self) -> impl Iterator<Item = Result<(u64, Vec<Line>), Damage>> {
-        self.groups.iter().cloned().map(|(offset, content)| {
+        let encoded = self.groups.iter().cloned().map(|(offset, content)| {
             let damage = |what: &str| Damage { file: self.name(), offset, what: what.into() };
             Ok((offset, record::lines(self.format, &self.bytes[content]).map_err(damage)?))
-        })
+        });
+        encoded.chain(self.decoded.iter().cloned().map(Ok))
+    }
+
+    /// Decodes a segment that holds a restored backup at once, because its bytes would not fit beside its records.
+    /// Format 2 has two layouts, which only a whole frame tells apart.
+    fn decode_if_oversized(mut self) -> Result<Self, Damage> {
+        if self.bytes.len() <= OVERSIZED_BYTES || self.format == Format(2) {
+            return Ok(self);
+        }
+
+        let mut reader = ShrinkingReader::new(self.format, std::mem::take(&mut self.bytes));
+        for (offset, content) in std::mem::take(&mut self.groups) {
+            let damage = || Damage { file: self.name(), offset, what: record::UNDECODABLE.into() };
+            let lines = reader.group(content.start, content.end).ok_or_else(damage)?;
+            self.decoded.push((offset, lines));
+        }
+        Ok(self)
     }
 
     /// The records of a recovered segment within [`KEPT_BYTES`] of the journal's end.
     pub(crate) fn lines(&self) -> impl Iterator<Item = Line> {
-        assert!(!self.bytes.is_empty(), "the replay kept this segment");
+        assert!(!self.bytes.is_empty() || !self.decoded.is_empty(), "the replay kept this segment");
         self.decode().flat_map(|group| group.expect("the replay decoded these records").1)
     }
 
@@ -320,7 +340,8 @@ fn read_segment<F: Folder>(
     let end = end.unwrap_or(End { number, salt, offset: offset as u64 });
     bytes.truncate(offset);
     bytes.shrink_to_fit();
-    Ok((Found { format, head, bytes, groups, end, frames, sealed }, cut))
+    let found = Found { format, head, bytes, groups, decoded: Vec::new(), end, frames, sealed };
+    Ok((found.decode_if_oversized()?, cut))
 }
 
 /// Replays the segments' records onto a state whose log holds only the snapshot.
@@ -339,7 +360,7 @@ fn replay(stored: Stored, segments: &mut VecDeque<Found>) -> Result<Stored, Open
             lines.iter().try_for_each(|line| replay.take(line)).map_err(fault)?;
         }
         if left > KEPT_BYTES {
-            (segment.bytes, segment.groups) = Default::default();
+            (segment.bytes, segment.groups, segment.decoded) = Default::default();
         }
         left -= segment.end.offset;
     }
@@ -440,5 +461,7 @@ impl Replay {
     }
 }
 
+/// Only a single record makes a segment larger than this. Tests use a small size, so that they take both paths.
+const OVERSIZED_BYTES: usize = if cfg!(test) { 2048 } else { segment::BYTES as usize };
 /// How many bytes of the newest segments stay in memory after the replay, so that opening the journal can merge them.
 pub(crate) const KEPT_BYTES: u64 = segment::BYTES / 4;

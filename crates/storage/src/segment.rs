@@ -7,6 +7,7 @@ use rollcall_replica::Format;
 use crate::error::Failed;
 use crate::folder::{File, Folder};
 use crate::frame::{self, FileKind, FrameKind, Preamble};
+use crate::group::Group;
 use crate::names;
 use crate::record::{End, SegmentHead};
 
@@ -165,31 +166,58 @@ impl<F: File> Segment<F> {
         self.offset + size + TAIL_RESERVE <= self.bytes
     }
 
-    /// Appends a frame, without syncing it.
-    pub(crate) fn push(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), Failed> {
-        self.write(kind, content)?;
-        self.offset += frame::size(content.len()) as u64;
+    /// Appends a frame of records, without syncing it.
+    pub(crate) fn push(&mut self, group: &Group) -> Result<(), Failed> {
+        self.write(FrameKind::Group, group)?;
+        self.offset += frame::size(group.bytes()) as u64;
         self.frames += 1;
         self.marked = false;
         Ok(())
     }
 
-    fn write(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), Failed> {
-        self.buffer.clear();
-        frame::push_header(&mut self.buffer, self.preamble.salt, self.frames, kind, content);
-        let (mut at, end) = (self.offset, self.offset + frame::size(content.len()) as u64);
-        // One record can hold a whole backup, which must not be copied in one piece.
-        let mut parts = content.chunks(MAX_RETAINED_BUFFER).peekable();
-        while at < end {
-            self.buffer.extend_from_slice(parts.next().unwrap_or_default());
-            if parts.peek().is_none() {
-                self.buffer.resize((end - at) as usize, 0);
+    /// Writes a frame at the end. A large one takes several writes, of which the last has the header with the checksum.
+    fn write(&mut self, kind: FrameKind, group: &Group) -> Result<(), Failed> {
+        let Self { file, buffer, offset, .. } = self;
+        let mut checksum = frame::hasher(self.preamble.salt);
+        let mut at = *offset + frame::size(0) as u64;
+        let mut written = Ok(());
+
+        // The buffer starts with the space for the header.
+        buffer.clear();
+        buffer.resize(frame::size(0), 0);
+        group.encode(|part| {
+            buffer.extend_from_slice(part);
+            if buffer.len() >= BUFFER_BYTES {
+                let content = &buffer[frame::size(0)..];
+                checksum.update(content);
+                if written.is_ok() {
+                    written = file.write_at(at, content);
+                }
+                at += content.len() as u64;
+                buffer.truncate(frame::size(0));
             }
-            self.file.write_at(at, &self.buffer).map_err(Failed::new("write", &self.name))?;
-            at += self.buffer.len() as u64;
-            self.buffer.clear();
-        }
-        Ok(())
+        });
+
+        checksum.update(&buffer[frame::size(0)..]);
+        let padding = frame::size(group.bytes()) - frame::size(0) - group.bytes();
+        buffer.resize(buffer.len() + padding, 0);
+        let header = frame::header(
+            self.preamble.salt,
+            self.frames,
+            kind,
+            group.bytes(),
+            checksum.finalize(),
+        );
+
+        let written = written.and_then(|()| {
+            if at > *offset + header.len() as u64 {
+                file.write_at(at, &buffer[header.len()..])?;
+                buffer.truncate(header.len());
+            }
+            buffer[..header.len()].copy_from_slice(&header);
+            file.write_at(*offset, buffer)
+        });
+        written.map_err(Failed::new("write", &self.name))
     }
 
     /// Makes all frames durable.
@@ -200,7 +228,7 @@ impl<F: File> Segment<F> {
     /// Writes a marker that declares all earlier frames durable, after the last frame, unless there already is one.
     pub(crate) fn mark(&mut self) -> Result<(), Failed> {
         if !self.marked {
-            self.write(FrameKind::Group, &[])?;
+            self.write(FrameKind::Group, &Group::new(self.format()))?;
             self.marked = true;
         }
         Ok(())
@@ -209,8 +237,10 @@ impl<F: File> Segment<F> {
     /// Writes the segment's end marker, once the next segment is durable. The marker is not synced, because losing
     /// it in a crash loses no data.
     pub(crate) fn seal(mut self) -> Result<(), Failed> {
-        self.push(FrameKind::Seal, &[])?;
-        self.file.truncate(self.offset).map_err(Failed::new("cut", &self.name))
+        self.write(FrameKind::Seal, &Group::new(self.format()))?;
+        self.file
+            .truncate(self.offset + frame::size(0) as u64)
+            .map_err(Failed::new("cut", &self.name))
     }
 }
 
@@ -218,5 +248,5 @@ impl<F: File> Segment<F> {
 const PAGE: &[u8] = &[0; 4096];
 /// How many bytes of zeros are written between two syncs when a segment file is preallocated.
 const ZEROS: u64 = 1 << 20;
-/// The largest write buffer that is reused for the next frame, in bytes.
-pub(crate) const MAX_RETAINED_BUFFER: usize = 8 << 20;
+/// The bytes of a frame that are collected for one write. Tests use few, so that their frames take several writes.
+const BUFFER_BYTES: usize = if cfg!(test) { 512 } else { 1 << 20 };

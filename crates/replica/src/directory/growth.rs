@@ -1,4 +1,5 @@
-//! Serves the memory guard: estimates what a write would add to the rooms' data, recognizes retries, and frees a state.
+//! Serves the memory guard: estimates what a write would add and what a restore needs, recognizes retries, and frees
+//! ended sessions or a whole state.
 //!
 //! Unlike `admission`, this decides no log entry's result, so a release may change it.
 
@@ -6,10 +7,12 @@ use rollcall_shared::id::{ClientId, RequestId, Revision, RoomName};
 
 use super::keys::Key;
 use super::session::Lookup;
+use super::snapshot::ITEM_BYTES;
 use super::timeline::Timeline;
-use super::{Database, Directory, StoredMessage};
-use crate::command::{Idempotency, Mutation, Publication};
+use super::{Database, Directory, ERASURE, StoredMessage};
+use crate::command::{Call, EndedSession, Forgotten, Idempotency, Mutation, Publication, batches};
 use crate::operation::Operation;
+use crate::webhooks::Backlog;
 
 impl Directory {
     /// Whether the log would answer this request of a session as a retry, without applying it.
@@ -23,6 +26,41 @@ impl Directory {
     #[must_use]
     pub fn knows_key(&self, key: &Idempotency) -> bool {
         self.keys.records.contains_key(&Key { subject: key.subject.clone(), key: key.key.clone() })
+    }
+
+    /// The calls that forget the oldest ended sessions, until the others take at most `spared_bytes`. Like an eviction
+    /// (R35), that leaves a returning client's unanswered writes with an unknown outcome.
+    #[must_use]
+    pub fn forget_oldest_sessions(&self, spared_bytes: usize) -> Vec<Call> {
+        if self.format() < ERASURE {
+            return Vec::new();
+        }
+
+        let mut excess = self.ended_bytes().saturating_sub(spared_bytes);
+        let oldest = self.ended.iter().map_while(|(_, client)| {
+            let session = self.sessions.get(client).filter(|_| excess > 0)?;
+            excess = excess.saturating_sub(SESSION_BYTES + session.results.len() * RESULT_BYTES);
+            Some(EndedSession { client: client.clone(), generation: session.generation })
+        });
+        let forget = |sessions| Call::ForgetSessions(Forgotten { sessions, subject: None });
+        batches(oldest.take(FORGOTTEN_AT_ONCE)).into_iter().map(forget).collect()
+    }
+
+    /// Drops the ended sessions of a restored backup. No client resends a write to another cluster incarnation.
+    pub fn drop_ended_sessions(&mut self) {
+        while let Some(oldest) = self.ended.get_min().cloned() {
+            self.remove_ended(&oldest);
+        }
+    }
+
+    /// The size of everything that commands can delete in bulk. A snapshot still holds it afterwards.
+    #[must_use]
+    pub fn deletable_bytes(&self) -> usize {
+        self.database.stored_bytes() + self.database.webhooks.bytes() + self.ended_bytes()
+    }
+
+    fn ended_bytes(&self) -> usize {
+        self.ended.len() * SESSION_BYTES + self.ended_results * RESULT_BYTES
     }
 
     /// Keeps only what a server needs to vote, and to authorize and forward writes (R11a).
@@ -66,6 +104,14 @@ impl Database {
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
         self.state().bytes() + self.messages().bytes()
+    }
+
+    /// The memory that the log entries of a restore take beside this state, with which they share only the data (R26).
+    #[must_use]
+    pub fn restore_overhead_bytes(&self) -> usize {
+        let queued: usize = self.webhooks.iter().map(Backlog::len).sum();
+        let items = self.state().len() + self.messages().len() + self.registrations() + queued;
+        items * ITEM_BYTES
     }
 
     /// By about how much `operation` would raise [`Self::stored_bytes`]. It is 0 for a write that replaces, deletes or
@@ -140,3 +186,9 @@ impl Database {
         self.messages().growth(room.prefix().as_str(), Timeline::Public, added)
     }
 }
+
+/// The measured memory of an ended session, and of each of its results.
+const SESSION_BYTES: usize = 400;
+const RESULT_BYTES: usize = 160;
+/// Listing this many sessions takes a few milliseconds of the caller's thread.
+const FORGOTTEN_AT_ONCE: usize = 10_000;

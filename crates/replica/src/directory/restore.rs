@@ -83,6 +83,12 @@ impl Directory {
             return false;
         }
         let Ok(loaded) = builder.finish() else { return false };
+        self.load_whole(loaded);
+        true
+    }
+
+    /// Restores `loaded` like its chunks would, and shares all of its memory.
+    pub fn load_whole(&mut self, loaded: Self) {
         let earlier_entries = loaded.earlier_entries.saturating_add(loaded.applied.0);
         let mut database = loaded.database.clone();
         database.set_revision(self.first);
@@ -99,7 +105,6 @@ impl Directory {
         // could retry them.
         self.call_results = CallResults::default();
         self.clear_attachments();
-        true
     }
 
     /// After a restore from a backup, forgets which gateways each session was connected to. Gateways are identified

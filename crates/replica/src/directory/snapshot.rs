@@ -175,6 +175,9 @@ impl Directory {
             last = item.place();
             items.push(item);
         }
+        // A restore holds all of its chunks at once.
+        items.shrink_to_fit();
+
         let next = rest.peek().map(|_| Cursor(last));
         Piece { from: from.clone(), items, next }
     }
@@ -375,6 +378,8 @@ const fn text(text: &str) -> usize {
     LENGTH + text.len()
 }
 
+/// The memory of an item in a decoded chunk, without what it shares with the state.
+pub(super) const ITEM_BYTES: usize = size_of::<Item>();
 /// The maximum encoded size of an enum or `Option` tag.
 const TAG: usize = 1;
 /// The maximum encoded size of an integer.

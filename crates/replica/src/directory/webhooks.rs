@@ -4,6 +4,7 @@
 
 mod backlog;
 mod event;
+mod growth;
 
 use std::sync::Arc;
 

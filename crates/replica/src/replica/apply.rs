@@ -25,7 +25,7 @@ impl Replica {
             let op = entry.op.clone();
             // `Entry::bytes` estimates the size in memory but omits long names, so the encoded size can be larger.
             let bytes = entry.bytes().max(encoded_bytes(entry) as u64);
-            let stored = self.directory.database().stored_bytes();
+            let before = self.directory.deletable_bytes();
             let cost = if matches!(op, Op::Command(Command::Load(_))) { LOAD_COST } else { 1 };
             self.budget.spend(cost, bytes);
             self.applied = next;
@@ -41,11 +41,11 @@ impl Replica {
                 }
             }
 
-            let freed = stored.saturating_sub(self.directory.database().stored_bytes());
-            let is_point = self.compactor.count(next, bytes, freed as u64);
+            let freed = before.saturating_sub(self.directory.deletable_bytes());
+            self.compactor.count(bytes, freed as u64);
             // Take no snapshot until the cluster is in use, because a server with an empty disk may still need the
-            // log's bootstrap entry, INIT (R26).
-            if is_point && self.directory.applied() > Index(0) {
+            // log's bootstrap entry, INIT (R26). The entries of a large restore make one due right then.
+            if self.directory.applied() > Index(0) && self.compactor.take_point(next) {
                 state = Some((next, self.directory.clone()));
             }
         }

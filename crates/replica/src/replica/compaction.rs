@@ -32,7 +32,7 @@ pub(super) struct Compactor {
     every_bytes: u64,
     /// The total size of the log entries applied since a snapshot was last due.
     bytes: u64,
-    /// The size of the room data that those entries have removed. The last snapshot still holds it in memory.
+    /// The size of the data that those entries have removed. The last snapshot still holds it in memory.
     freed: u64,
     pub(super) erasure: Deadline,
     /// Whether the state has ever been current in this process. A read or an archiver may then still be using it.
@@ -53,16 +53,18 @@ impl Compactor {
         }
     }
 
-    /// Counts the `bytes` of the next applied entry and the bytes that it has `freed`, and returns whether a snapshot is
-    /// due at its index.
+    /// Counts the `bytes` of the next applied entry and the bytes that it has `freed`.
+    pub(super) const fn count(&mut self, bytes: u64, freed: u64) {
+        self.bytes += bytes;
+        self.freed += freed;
+    }
+
+    /// Returns whether a snapshot is due at the index of the entry that was counted last, and then counts from zero.
     ///
     /// Snapshot indexes depend only on the log, so all servers choose the same ones (R11). The exception is a
     /// server that starts from an extra snapshot, taken to erase messages. It matches the others again from the
     /// next multiple of `every_entries`.
-    pub(super) fn count(&mut self, index: Index, bytes: u64, freed: u64) -> bool {
-        self.bytes += bytes;
-        self.freed += freed;
-
+    pub(super) fn take_point(&mut self, index: Index) -> bool {
         let is_point = self.bytes >= self.every_bytes
             || self.freed >= self.every_bytes.max(MIN_FREED_BYTES)
             || index.0.is_multiple_of(self.every_entries);

@@ -22,7 +22,7 @@ impl<F: Folder> Journal<F> {
         let (node, number, last) = (self.stored.node, previous.number + 1, state.last);
         let (previous, snapshot) = (Some(previous), self.snapshots.base);
         let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot };
-        let preamble = Preamble { format: self.format, salt: self.salts.next() };
+        let preamble = Preamble { format: self.group.format(), salt: self.salts.next() };
         let (regular, spare) = (self.settings.segment_bytes, self.spare.take());
         let make = |spare, bytes| {
             let size = Size::with_reserve(bytes, regular);
@@ -57,7 +57,7 @@ impl<F: Folder> Journal<F> {
             let mut group = Vec::new();
             if !entries.is_empty() {
                 let line = Line::Adopt { epoch: self.stored.established, keep: index, entries };
-                line.push(self.format, &mut group);
+                line.push(self.group.format(), &mut group);
             }
             match self.roll(State { last: index, ..State::of(&self.stored) }, &group, 0) {
                 // There was no disk space for a new journal segment. The current one is still usable, and the next sync

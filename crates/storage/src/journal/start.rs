@@ -13,6 +13,7 @@ use super::{Journal, Settings, Snapshots};
 use crate::error::{Failed, OpenError};
 use crate::folder::Folder;
 use crate::frame::Preamble;
+use crate::group::Group;
 use crate::names;
 use crate::record::{Line, SegmentHead, SnapshotRef, State};
 use crate::recovery::{Cut, Found, KEPT_BYTES, Recovered, RetainedSegment, recover};
@@ -99,11 +100,10 @@ impl<F: Folder> Journal<F> {
             max_threshold: u64::MAX,
             salts,
             stored: Stored { restored: None, ..stored.clone() },
-            format: segment.format(),
+            group: Group::new(segment.format()),
             segment,
             segments,
             spare: None,
-            group: Vec::new(),
             appended: Lsn(0),
             written: Lsn(0),
             durable: Lsn(0),

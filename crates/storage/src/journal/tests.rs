@@ -12,6 +12,7 @@ mod space;
 use std::collections::BTreeMap;
 
 use super::*;
+use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Index;
 use rollcall_shared::id::NodeId;
 

@@ -9,8 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rollcall_log_store::{Secret, Settings};
 use rollcall_replica::Format;
-use rollcall_replica::command::Command;
-use rollcall_replica::consensus::ids::{ClusterId, Index, Position};
+use rollcall_replica::consensus::ids::{ClusterId, Position};
 use rollcall_replica::directory::{Bounds, Directory};
 use rollcall_replica::gateway::state::State as ReplicatedState;
 use rollcall_shared::id::Revision;
@@ -176,10 +175,9 @@ impl Base {
         let mut directory = directory
             .in_format(Format(self.format))
             .with_grace(Duration::from_millis(self.session_grace_ms));
-        let restored = restored
-            .map(|state| state.clone().limited_to(directory.format()).with_webhook_gaps(first));
-        for (index, piece) in (1..).zip(restored.iter().flat_map(Directory::pieces)) {
-            directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
+        if let Some(state) = restored {
+            let state = state.clone().limited_to(directory.format());
+            directory.load_whole(state.with_webhook_gaps(first));
         }
         ReplicatedState { position: Position(begins_at), gateways: BTreeMap::new(), directory }
     }

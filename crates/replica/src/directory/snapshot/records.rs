@@ -312,8 +312,9 @@ impl Builder {
             Record::Import(id, progress) => database.imports.insert(id, progress),
             Record::Loaded(key, at_ms) => database.archive.insert_load(key, at_ms),
             Record::Queued(name, types, recorded) => {
+                let recorded = database.webhooks.share(recorded, database.messages());
                 let backlog = database.webhooks.get_mut(&name).ok_or(BadPiece::Order)?;
-                backlog.push(types, Arc::new(recorded));
+                backlog.push(types, recorded);
             }
         }
         if fits { Ok(()) } else { Err(BadPiece::Full) }

@@ -419,3 +419,30 @@ fn reopened_session_names_the_oldest_one_whose_results_it_kept() {
     run_session(&mut directory, "a", 1);
     assert_eq!(directory.results_since(&client), Some(directory.session_number(recreated)));
 }
+
+#[test]
+fn forgetting_spares_the_newest_ended_sessions_and_no_retry_is_applied_again() {
+    let mut app = super::app::App::new();
+    let generations = ["b", "a", "c", "d"].map(|name| run_session(&mut app.directory, name, 2));
+    let half = app.directory.deletable_bytes() / 2;
+    assert!(app.directory.forget_oldest_sessions(half).is_empty(), "format 4 lacks the call");
+
+    app.apply(&Command::Format(Format(8)));
+    let calls = app.directory.forget_oldest_sessions(half);
+    // This session returns before the call is applied.
+    let reopened = run_session(&mut app.directory, "a", 0);
+    calls.into_iter().for_each(|call| drop(app.call(call)));
+
+    let next_number = app.directory.next_number();
+    assert_eq!(take(&mut app.directory, "b", generations[0], 1), Written::NotCurrent);
+    for (name, generation) in [("a", reopened), ("c", generations[2]), ("d", generations[3])] {
+        assert!(matches!(take(&mut app.directory, name, generation, 1), Written::Applied(_)));
+    }
+    run_session(&mut app.directory, "b", 0);
+    assert_eq!(take(&mut app.directory, "b", generations[0], 1), Written::NotCurrent);
+    assert_eq!(app.directory.results_since(&ClientId::new("b").unwrap()), None);
+    assert_eq!(app.directory.next_number(), next_number);
+
+    app.directory.drop_ended_sessions();
+    assert_eq!(app.directory.deletable_bytes(), 0);
+}

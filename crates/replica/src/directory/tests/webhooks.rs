@@ -2,6 +2,7 @@
 
 use rollcall_shared::id::Revision;
 use rollcall_shared::json::{Field as _, Object};
+use rollcall_shared::meta::Data;
 
 use super::app::{App, message};
 use crate::Format;
@@ -267,4 +268,38 @@ fn a_skipped_event_becomes_a_gap_for_one_endpoint() {
     let backlog = app.database().webhooks().get("app").unwrap();
     assert_eq!((backlog.gap(), backlog.dropped()), (Some((Revision(1), Revision(2))), 2));
     assert_eq!(backlog.gap_for(Revision(2)), None, "the wider gap must not be replaced");
+}
+
+#[test]
+fn only_a_backlog_that_is_behind_and_below_its_limit_is_enlarged() {
+    let large = Publication { data: Data::trusted(&"1".repeat(100_000)), ..message("a/x") };
+    let enlarges = |app: &App, publication| {
+        let write = Write::Publish { publication, sent_at_ms: 0, after: None };
+        app.database().webhooks().is_enlarged_by(write.operation())
+    };
+    let mut app = App::new();
+    app.call(Call::SetWebhooks(vec![endpoint("app", "a/", 1 << 20)]));
+    assert!(!enlarges(&app, message("a/x")));
+
+    (0..3).for_each(|_| app.publish(large.clone()));
+    assert!(enlarges(&app, message("a/x")) && !enlarges(&app, message("b/x")));
+    assert!(!app.database().webhooks().is_enlarged_by(Write::Close.operation()));
+
+    (0..8).for_each(|_| app.publish(large.clone()));
+    assert!(!enlarges(&app, message("a/x")), "it evicts an older event");
+}
+
+#[test]
+fn loaded_backlogs_share_a_message_with_each_other_and_with_the_history() {
+    let mut app = App::new();
+    app.call(Call::SetWebhooks(vec![endpoint("one", "", 9999), endpoint("two", "", 9999)]));
+    app.publish(Publication { data: Data::trusted(&"1".repeat(100)), ..message("a/x") });
+    app.restore();
+
+    let stored = app.database().messages().retained(Revision(1)).unwrap();
+    let address = |data: &Data| format!("{:p}", data.as_str().as_ptr());
+    for backlog in app.database().webhooks().iter() {
+        let queued = backlog.batch_with(Revision(0), 9999, |event| Some(address(event.message?.1)));
+        assert_eq!(queued.unwrap().events, [address(&stored.message.data)]);
+    }
 }

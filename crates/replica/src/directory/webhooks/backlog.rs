@@ -200,6 +200,10 @@ impl Backlog {
         true
     }
 
+    pub(super) fn find(&self, revision: Revision) -> Option<&Arc<Recorded>> {
+        self.position(revision).ok().map(|at| &self.queue[at].1)
+    }
+
     fn position(&self, revision: Revision) -> Result<usize, usize> {
         self.queue.binary_search_by_key(&revision, |(_, recorded)| recorded.revision)
     }

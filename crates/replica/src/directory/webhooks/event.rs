@@ -290,6 +290,15 @@ impl Recorded {
         is_queued.then_some(types)
     }
 
+    /// Makes a message use the memory of `own`, if that is equal to its data.
+    pub(super) fn share_data(&mut self, own: &Data) {
+        if let Detail::Message { data, .. } = &mut self.detail
+            && data.as_str() == own.as_str()
+        {
+            *data = own.clone();
+        }
+    }
+
     /// The JSON objects of the selected events, in delivery order.
     pub(super) fn encode(&self, selected: EventTypes) -> Vec<String> {
         let encode = |kind: EventType| {
