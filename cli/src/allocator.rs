@@ -14,6 +14,23 @@ pub(crate) fn live_bytes() -> u64 {
     LIVE.load(Ordering::Relaxed).try_into().unwrap_or(0)
 }
 
+/// Turns transparent huge pages off for this process, unless an allocator's options ask for them.
+///
+/// Many kernels give them unasked, and each thread then takes several pages of 2 MiB. jemalloc's `thp:never` does not
+/// prevent that.
+pub(crate) fn avoid_huge_pages() {
+    let mut options = ["_RJEM_MALLOC_CONF", "GLIBC_TUNABLES"].into_iter().flat_map(std::env::var);
+    if !options.any(|options| asks_for_huge_pages(&options)) {
+        // If a sandbox refuses the call, the memory guard still counts the pages.
+        let _ = nix::sys::prctl::set_thp_disable(true);
+    }
+}
+
+fn asks_for_huge_pages(options: &str) -> bool {
+    let choices = ["thp:always", "thp:default", "metadata_thp:auto", "glibc.malloc.hugetlb=1"];
+    choices.iter().any(|choice| options.contains(choice))
+}
+
 /// Returns freed pages to the kernel.
 #[cfg(feature = "jemalloc")]
 #[expect(unsafe_code, reason = "the safe wrapper has no call without a value")]

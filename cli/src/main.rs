@@ -34,6 +34,8 @@ use settings::flags::{self, GlobalArgs};
 
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
+    allocator::avoid_huge_pages();
+    #[cfg(target_os = "linux")]
     rollcall_server::memory::Allocator::declare(allocator::live_bytes, allocator::release);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if cfg!(target_feature = "crt-static") {
