@@ -211,7 +211,8 @@ pub enum RunError {
     Removed,
     /// The state could not be persisted.
     Storage,
-    /// A gateway can no longer use its log store, or a server refuses to start a new log beside backups.
+    /// A gateway can no longer use its log store, or a server refuses to start a new log beside backups or
+    /// needs a state that it has freed.
     Log(String),
 }
 
@@ -234,3 +235,8 @@ impl fmt::Display for RunError {
 }
 
 impl std::error::Error for RunError {}
+
+/// The message of the [`RunError::Log`] with which a member exits under R11a. Not a stable API.
+#[doc(hidden)]
+pub const STATE_FREED: &str = "this server freed its state to receive a snapshot within its memory limit, and now \
+                               needs that state; restart it";

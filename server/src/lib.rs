@@ -46,7 +46,7 @@ pub use backend::cluster::data;
 pub use backend::folder::FolderError;
 pub use backend::gateway::{STORE_RESUMED, resume_store};
 pub use config::Config;
-pub use error::{LogError, RunError, StartError};
+pub use error::{LogError, RunError, STATE_FREED, StartError};
 pub use limits::connections::raise_file_limit;
 pub use net::cluster_secret::SecretError;
 pub use net::tls::TlsError;

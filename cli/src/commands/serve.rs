@@ -3,6 +3,8 @@
 //! This module handles the flags, the startup line and signals. The server itself is in the `rollcall-server`
 //! library.
 
+mod exit;
+
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::Read as _;
@@ -13,12 +15,13 @@ use std::time::Duration;
 use clap::Args;
 use rollcall_io::units::Unit::Milliseconds;
 use rollcall_server::config::{self, Config};
-use rollcall_server::{Reloader, RunError, Server, StartError};
+use rollcall_server::{Reloader, Server};
 use rollcall_shared::id::NodeId;
 use tokio::signal::unix::Signal;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use self::exit::{run_failure, start_failure};
 use super::signals::Signals;
 use crate::output;
 use crate::output::failure::Failure;
@@ -301,22 +304,6 @@ fn even_cluster_note(members: usize) -> Option<String> {
             even - 1
         )),
         _ => None,
-    }
-}
-
-/// Distinguishes invalid settings (a usage error) from other startup failures.
-fn start_failure(id: NodeId, error: &StartError) -> Failure {
-    let text = format!("server {id}: {error}");
-    if error.is_of_settings() { Failure::Usage(text) } else { Failure::Refused(text) }
-}
-
-fn run_failure(id: NodeId, is_gateway: bool, error: &RunError) -> Failure {
-    let text = format!("server {id}: {error}");
-    match error {
-        _ if error.is_store_resumed() => Failure::StoreResumed(text),
-        // A member has refused to found a cluster beside backups, which no restart fixes.
-        RunError::Log(_) if !is_gateway => Failure::Usage(text),
-        _ => Failure::Refused(text),
     }
 }
 

@@ -1,7 +1,5 @@
 //! Drives the [`Gate`] between the shards and a replica or gateway.
 
-use std::time::Duration;
-
 use rollcall_replica::command::{CallId, Called};
 use rollcall_replica::gate::{Gate, Share, Verdict};
 use rollcall_replica::{ClientInput, ClientOutput, Refused};
@@ -33,8 +31,8 @@ pub(super) struct Intake {
 }
 
 impl Intake {
-    pub(super) fn new(calls: CallPort, timeout: Duration) -> Self {
-        Self { gate: Gate::new(timeout), calls, refusals: Vec::new() }
+    pub(super) const fn new(calls: CallPort, gate: Gate<Box<WaitingCall>>) -> Self {
+        Self { gate, calls, refusals: Vec::new() }
     }
 
     /// Waits until a call has arrived, or a waiting request can proceed. Cancel safe.

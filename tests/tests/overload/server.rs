@@ -54,7 +54,7 @@ impl Server {
         let machine = Machine::new(id, conditions, store);
         Self {
             id,
-            gate: Gate::new(machine.timeout()),
+            gate: machine.gate(),
             machine,
             admission,
             admitted: VecDeque::new(),

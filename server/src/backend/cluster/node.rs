@@ -19,6 +19,7 @@ use futures::future::BoxFuture;
 use rollcall_replica::clock::READ_INTERVAL;
 use rollcall_replica::consensus::StopReason;
 use rollcall_replica::consensus::ids::{Lsn, PeerLink};
+use rollcall_replica::gate::Gate;
 use rollcall_replica::{Config, Input, MemberChange, Output, Relayed, Replica, Unchanged};
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
@@ -34,7 +35,7 @@ use crate::backend::{
     BATCHES, Batch, CallPort, Offer, Shards, State, StopResult, ToShard, founding,
 };
 use crate::config::InvalidConfig;
-use crate::error::RunError;
+use crate::error::{RunError, STATE_FREED};
 use crate::runtime::clock;
 use crate::runtime::timer::Timer;
 use round::Round;
@@ -132,7 +133,7 @@ impl Node {
             access,
             founding: async move { founding::check(&context.config).await }.fuse().boxed(),
             state: published.state(),
-            intake: Intake::new(calls, Config::TIMEOUT),
+            intake: Intake::new(calls, Gate::new(Config::TIMEOUT)),
             published,
             replica,
             storage,
@@ -484,7 +485,7 @@ impl Node {
                     StopReason::Superseded => Err(RunError::Superseded),
                     StopReason::Removed => Err(RunError::Removed),
                     StopReason::Storage => Err(RunError::Storage),
-                    StopReason::Released => Err(RunError::Log(RELEASED.to_owned())),
+                    StopReason::Released => Err(RunError::Log(STATE_FREED.to_owned())),
                 });
             }
         }
@@ -496,8 +497,6 @@ impl Node {
     }
 }
 
-const RELEASED: &str = "this server released its state to receive a snapshot within its memory limit, and now needs \
-                        that state; restart it";
 /// The most client inputs processed in one event loop iteration, about 1 to 2 ms of work.
 const CLIENT_INPUTS_PER_ROUND: usize = 1_024;
 /// Up to this many client inputs are handled without first flushing output to peers.
