@@ -181,7 +181,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
           description: >-
-            At 80% of a cgroup's limit, the server refuses writes that add data. Add memory or delete data, and run
+            At 80% of its limit, the server refuses writes that add data. Add memory or delete data, and run
             `rollcall check-config` for budgets that fit; see docs/operations/storage.md.
 
       - alert: RollcallDiskNearlyFull

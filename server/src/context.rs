@@ -84,7 +84,7 @@ impl Context {
         let store = archive::open(&config).map_err(StartError::Config)?;
         archive::log(&config, &access.rooms, store.as_ref());
 
-        let memory = Memory::new(config.tuning.memory_guard);
+        let memory = Memory::new(&config.tuning);
         let too_large = memory.usage().and_then(|usage| {
             budgets::warning(
                 usage.limit,

@@ -12,7 +12,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rollcall_replica::consensus::config::Headroom;
+use rollcall_replica::{Database, Directory};
 
+use crate::config::Tuning;
 use crate::platform::anonymous_bytes;
 pub(crate) use limit::{Limit, Limits};
 pub(crate) use pressure::{Level, Usage};
@@ -43,26 +45,28 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Takes the first sample. `may_refuse` is the setting `memory_guard`.
-    pub(crate) fn new(may_refuse: bool) -> Arc<Self> {
-        let pressure = Mutex::new(Pressure::new(may_refuse));
-        let memory = Self { limits: Limits::find(), is_full: AtomicBool::new(false), pressure };
-        memory.sample(memory.limits.read());
+    /// Takes the first sample.
+    pub(crate) fn new(tuning: &Tuning) -> Arc<Self> {
+        let limits = Limits::find(tuning.memory_limit_bytes);
+        let pressure = Mutex::new(Pressure::new(tuning.memory_guard));
+        let memory = Self { limits, is_full: AtomicBool::new(false), pressure };
+        memory.sample(memory.limits.read(), 0);
         Arc::new(memory)
     }
 
     /// Keeps sampling until this is dropped. It needs a thread, because loading the state blocks the caller's.
-    pub(crate) fn watch(self: &Arc<Self>) {
+    pub(crate) fn watch(self: &Arc<Self>, count_sockets: impl Fn() -> u64 + Send + 'static) {
         let Some(Usage { limit, .. }) = self.usage() else { return };
         if limit.bytes() < SMALLEST_LIMIT_MIB << 20 {
             tracing::warn!(
-                "{limit} may not hold a full server's buffers; allow at least {SMALLEST_LIMIT_MIB} MiB"
+                "{limit} may not hold a full server's buffers; allow at least {SMALLEST_LIMIT_MIB} MiB, \
+                 which takes a machine with 512"
             );
         }
 
         let memory = Arc::downgrade(self);
-        if let Err(error) = thread::Builder::new().name("memory".into()).spawn(move || run(&memory))
-        {
+        let thread = thread::Builder::new().name("memory".into());
+        if let Err(error) = thread.spawn(move || run(&memory, count_sockets)) {
             tracing::warn!(%error, "cannot watch the memory; raise the limit of threads");
         }
     }
@@ -80,6 +84,54 @@ impl Memory {
     /// Whether a write may add `growth` to the `stored` bytes of state and messages.
     pub(crate) fn admits(&self, stored: usize, growth: usize) -> bool {
         self.pressure().admits(stored, growth)
+    }
+
+    /// Notes the current `stored` bytes, which writes may refill after a deletion.
+    pub(crate) fn observe(&self, stored: usize) {
+        self.pressure().observe(stored);
+    }
+
+    /// The memory that ended sessions may keep, or `None` while there is no need to forget any.
+    pub(crate) fn ended_session_bytes(&self) -> Option<u64> {
+        self.pressure().ended_session_bytes()
+    }
+
+    /// Whether the server must also refuse what no budget of state or messages counts.
+    pub(crate) fn lacks_reserve(&self) -> bool {
+        self.is_full() && self.pressure().lacks_reserve()
+    }
+
+    /// Whether nothing is left but what the kernel and the program's code need.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.is_full() && self.pressure().is_exhausted()
+    }
+
+    /// Drops the ended sessions of a restored backup if memory is short, because its log entries would copy them.
+    /// Warns if those entries may still not fit.
+    pub(crate) fn prepare_restore(&self, restored: &mut Directory) {
+        self.sample(self.limits.read(), 0);
+        if !self.headroom().fits_copy {
+            restored.drop_ended_sessions();
+            self.sample(self.limits.read(), 0);
+        }
+
+        self.warn_of_restore(restored.database());
+    }
+
+    /// Warns if a server with this limit cannot start from the backup `database`, which is in memory.
+    pub(crate) fn warn_of_restore(&self, database: &Database) {
+        if let Some(needed) = self.restore_shortfall(database) {
+            tracing::warn!(
+                "a server needs a memory limit of about {} MiB for its first start from this backup; \
+                 add memory for that start",
+                needed.div_ceil(1 << 20)
+            );
+        }
+    }
+
+    /// The limit that a server needs to start from a backup of `database`, if the present one is too low.
+    pub(crate) fn restore_shortfall(&self, database: &Database) -> Option<u64> {
+        self.pressure().shortfall(database.restore_overhead_bytes() as u64)
     }
 
     /// By how much the `stored` bytes have grown since the memory became full, as they do when a room is loaded.
@@ -112,7 +164,8 @@ impl Memory {
     }
 
     /// Takes a sample, and returns the time until the next.
-    fn sample(&self, limit: Option<Limit>) -> Duration {
+    fn sample(&self, limit: Option<Limit>, sockets: u64) -> Duration {
+        let measure = |limit| measure(limit, sockets * SOCKET_BYTES);
         let Some(mut sample) = limit.and_then(measure) else { return LIMIT_INTERVAL };
         let should_release = self.pressure().should_release(sample);
         if should_release && let Some(allocator) = ALLOCATOR.get() {
@@ -142,7 +195,7 @@ impl Memory {
     }
 }
 
-fn run(memory: &Weak<Memory>) {
+fn run(memory: &Weak<Memory>, count_sockets: impl Fn() -> u64) {
     let mut limit = None;
     let mut read_at = Instant::now();
     while let Some(memory) = memory.upgrade() {
@@ -152,15 +205,17 @@ fn run(memory: &Weak<Memory>) {
             read_at = Instant::now();
         }
 
-        let pause = memory.sample(limit);
+        let pause = memory.sample(limit, count_sockets());
         drop(memory);
         thread::sleep(pause);
     }
 }
 
-fn measure(limit: Limit) -> Option<Sample> {
-    let live = ALLOCATOR.get().map(|allocator| (allocator.live_bytes)());
-    Some(Sample { limit, live, resident: anonymous_bytes().or(live)? })
+/// `kernel_bytes` is memory that counts toward the limit, but not toward the process's resident size.
+fn measure(limit: Limit, kernel_bytes: u64) -> Option<Sample> {
+    let live = ALLOCATOR.get().map(|allocator| (allocator.live_bytes)() + kernel_bytes);
+    let resident = anonymous_bytes().map(|bytes| bytes + kernel_bytes);
+    Some(Sample { limit, live, resident: resident.or(live)? })
 }
 
 fn log(Usage { used, limit, level }: Usage) {
@@ -182,5 +237,7 @@ fn log(Usage { used, limit, level }: Usage) {
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
 /// The queues of writes and of replication have fixed sizes, which must fit into a full server's reserve.
 const SMALLEST_LIMIT_MIB: u64 = 256;
+/// The kernel's memory for an idle TCP socket, with its file and its entry in an epoll set.
+const SOCKET_BYTES: u64 = 4 << 10;
 /// How often the limit is read again.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);

@@ -134,7 +134,7 @@ impl Server {
         warnings.extend(store.iter().flat_map(|it| archive::warnings(config, it)));
 
         let endpoints = webhooks::load(config, &access.pusher).unwrap_or_default();
-        if let Some(limit) = Limits::find().read() {
+        if let Some(limit) = Limits::find(config.tuning.memory_limit_bytes).read() {
             let backlogs = webhooks::backlogs(&endpoints);
             warnings.extend(budgets::warning(limit, &config.tuning, &access.rooms, backlogs));
         }
@@ -190,7 +190,8 @@ impl Server {
         }
         let joined_log = gateway::JoinedLog::acquire(&mut config, &urls).await?;
         let context = Arc::new(Context::new(config, urls)?);
-        context.memory.watch();
+        let watched = Arc::downgrade(&context);
+        context.memory.watch(move || watched.upgrade().map_or(0, |it| it.metrics.connections()));
         let source: Box<dyn Source> = match joined_log {
             Some(joined_log) => Box::new(Gateway::new(Arc::clone(&context), joined_log)),
             None => Box::new(Box::pin(Member::open(Arc::clone(&context))).await?),

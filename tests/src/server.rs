@@ -99,9 +99,14 @@ impl Server {
 
     /// Starts a server with the given storage and additional flags.
     pub fn with_storage(storage: StorageMode, flags: &[&str]) -> Self {
+        Self::wrapped(Vec::new(), storage, flags)
+    }
+
+    /// Like [`Self::with_storage`], with a [wrapper](Self::wrap) from the first start on.
+    pub fn wrapped(wrapper: Vec<String>, storage: StorageMode, flags: &[&str]) -> Self {
         let flags = [LONG_TIMEOUT_FLAGS, flags].concat();
-        let plan = Plan { storage, ..Plan::new(Endpoint::FREE, new_directory(), owned(&flags)) };
-        Self::launch_plan(plan)
+        let plan = Plan::new(Endpoint::FREE, new_directory(), owned(&flags));
+        Self::launch_plan(Plan { storage, wrapper, ..plan })
     }
 
     /// Starts a server that listens on all interfaces.

@@ -69,13 +69,19 @@ impl Member {
             settings.compaction.bytes = settings.compaction.bytes.min(bytes);
         }
 
-        let opened = match &context.config.data_dir {
+        let mut opened = match &context.config.data_dir {
             Some(path) => Some(open_data_dir(path, &settings, &context, seed).await?),
             None => None,
         };
-        let stored = opened.as_ref().map(|opened| opened.stored.clone());
-        let mut stored = stored.unwrap_or_else(|| Stored::empty(context.config.id));
+        // A second reference would keep the memory of a restored backup from being freed.
+        let mut stored = Stored::empty(context.config.id);
+        if let Some(opened) = &mut opened {
+            std::mem::swap(&mut stored, &mut opened.stored);
+        }
         check_archive(&context, &stored)?;
+        if let Some(restored) = &mut stored.restored {
+            context.memory.prepare_restore(restored);
+        }
         // Only its peers can tell an empty member of a cluster whether it founds or joins.
         stored.is_bootstrap_held =
             !context.config.members.is_empty() && founding::is_guarded(&context.config, &stored);

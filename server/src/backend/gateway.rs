@@ -180,7 +180,7 @@ impl JoinedLog {
             () = log.halted() => return Ok(None),
         };
         let missing = at.saturating_sub(initial.state.position.0);
-        if !Memory::new(config.tuning.memory_guard).headroom().fits_copy {
+        if !Memory::new(&config.tuning).headroom().fits_copy {
             if let Ok(Some(manifest)) = Manifest::find(&mut log.records(), &base).await {
                 initial.release_if_outdated(manifest.position, &base);
             }

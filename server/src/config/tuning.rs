@@ -79,10 +79,14 @@ pub struct Tuning {
     /// Delay and refuse writes beyond the cluster's capacity. If false, an overload can outlast its cause
     #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
     pub(crate) admission_control: bool,
-    /// Refuse writes that add data, and take snapshots early, when this server uses 80% of its cgroup's memory limit.
+    /// Refuse writes that add data, and take snapshots early, when this server uses 80% of its memory limit.
     /// If false, the kernel may kill it, also at every restart. A program that embeds the server only gets warnings
     #[arg(long, value_name = "BOOLEAN", default_value_t = true, action = ArgAction::Set)]
     pub(crate) memory_guard: bool,
+    /// State the memory that this server may use on Linux, in bytes, if it shares its machine or cannot see its
+    /// container's limit. A cgroup's lower limit still applies [default: derived from the machine's memory]
+    #[arg(long, value_name = "BYTES", value_parser = Bytes.parser(16 << 20..=1 << 44))]
+    pub(crate) memory_limit_bytes: Option<u64>,
     /// Retain this many changes for subscribers that resume with `since`
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,
           value_parser = count(0..=100_000_000))]

@@ -1,4 +1,5 @@
-//! Compares the configured memory budgets with the limit, and finds values that fit.
+//! Compares the configured memory budgets with the limit, and finds values that fit. The budgets are the rows of
+//! docs/internals/memory.md that a setting in bytes bounds.
 
 use rollcall_io::units::Unit;
 use rollcall_replica::Rules;
@@ -11,7 +12,10 @@ struct Budget {
     key: &'static str,
     /// The words that name its table. Empty at the top level.
     table: String,
+    /// The memory that the setting allows in all.
     bytes: u64,
+    /// How many structures the setting bounds, each by itself.
+    count: u64,
 }
 
 /// A warning if the budgets leave less than a quarter of the limit. `backlogs` has each webhook's name and
@@ -30,10 +34,11 @@ pub(crate) fn warning<'a>(
 
     // The rest is for connections, sessions and a restart.
     let cap = common_cap(&budgets, limit.bytes() / 8 * 5);
-    let value = Unit::Bytes.format(cap);
     let lowered: Vec<_> = budgets.iter().filter(|budget| budget.bytes > cap).collect();
-    let settings =
-        lowered.iter().map(|Budget { key, table, .. }| format!("{key} = \"{value}\"{table}"));
+    let settings = lowered.iter().map(|Budget { key, table, count, .. }| {
+        let value = Unit::Bytes.format((cap / count / MIB).max(1) * MIB);
+        format!("{key} = \"{value}\"{table}")
+    });
     let settings = settings.collect::<Vec<_>>().join(", ");
     let evicts = lowered.iter().any(|budget| budget.key == "message_bytes");
     Some(format!(
@@ -48,9 +53,11 @@ fn list<'a>(
     rules: &Rules,
     backlogs: impl Iterator<Item = (&'a str, u64)>,
 ) -> Vec<Budget> {
-    let top = |key, bytes: usize| Budget { key, table: String::new(), bytes: bytes as u64 };
-    let mut budgets =
-        vec![top("buffer_bytes", tuning.buffer_bytes), top("history_bytes", tuning.history_bytes)];
+    let top =
+        |key, bytes: usize| Budget { key, table: String::new(), bytes: bytes as u64, count: 1 };
+    let history = top("history_bytes", HISTORY_QUEUES * tuning.history_bytes);
+    let history = Budget { count: HISTORY_QUEUES as u64, ..history };
+    let mut budgets = vec![top("buffer_bytes", tuning.buffer_bytes), history];
 
     for rule in std::iter::once(rules.top()).chain(rules.iter()) {
         let table = rule.prefix.as_ref().map(|prefix| format!(" in the rule {prefix:?}"));
@@ -66,6 +73,7 @@ fn list<'a>(
         key: "backlog_bytes",
         table: format!(" in the webhook {name:?}"),
         bytes,
+        count: 1,
     }));
     budgets
 }
@@ -86,6 +94,8 @@ fn common_cap(budgets: &[Budget], mut available: u64) -> u64 {
     (cap / MIB).max(1) * MIB
 }
 
+/// The queues of presence events, deletions, edits, reactions and state changes.
+const HISTORY_QUEUES: usize = 5;
 const MIB: u64 = 1 << 20;
 
 #[cfg(test)]
@@ -103,12 +113,12 @@ mod tests {
     fn only_the_largest_budgets_are_lowered() {
         assert_eq!(check(Limit::Cgroup(2048 * MIB), Vec::new(), &[]), None);
         assert_eq!(
-            check(Limit::Machine(1024 * MIB), Vec::new(), &[]).unwrap(),
-            "the memory budgets add up to 1376 MiB, which is over three quarters of the machine's memory of \
-             1024 MiB; add memory, or set buffer_bytes = \"288MiB\""
+            check(Limit::Swapping(1024 * MIB), Vec::new(), &[]).unwrap(),
+            "the memory budgets add up to 1504 MiB, which is over three quarters of the machine's memory of \
+             1024 MiB; add memory, or set buffer_bytes = \"208MiB\", state_bytes = \"208MiB\""
         );
         let small = check(Limit::Cgroup(256 * MIB), Vec::new(), &[]).unwrap();
-        let settings = r#"set buffer_bytes = "42MiB", state_bytes = "42MiB", message_bytes = "42MiB" (a lower"#;
+        let settings = r#"set buffer_bytes = "40MiB", history_bytes = "8MiB", state_bytes = "40MiB", message_bytes = "40MiB" (a lower"#;
         assert!(small.contains(settings), "{small}");
     }
 
@@ -121,7 +131,7 @@ mod tests {
             ..Rule::default()
         };
         let text = check(Limit::Cgroup(2048 * MIB), vec![rule], &[("app", 512 * MIB)]).unwrap();
-        let settings = r#"set buffer_bytes = "309MiB", state_bytes = "309MiB" in the rule "docs/", backlog_bytes = "309MiB" in the webhook "app""#;
-        assert!(text.contains("add up to 2912 MiB") && text.ends_with(settings), "{text}");
+        let settings = r#"set buffer_bytes = "266MiB", state_bytes = "266MiB" in the rule "docs/", backlog_bytes = "266MiB" in the webhook "app""#;
+        assert!(text.contains("add up to 3040 MiB") && text.ends_with(settings), "{text}");
     }
 }

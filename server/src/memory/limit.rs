@@ -1,5 +1,5 @@
-//! Finds the memory that this process may use, from the files of Linux: the lowest limit of its cgroup (v1 or v2) and
-//! that cgroup's ancestors, or the machine's memory.
+//! Finds the memory that this process may use, from the setting `memory_limit_bytes` and the files of Linux: the limits
+//! of its cgroup (v1 or v2) and that cgroup's ancestors, and the machine's memory.
 
 use std::fmt;
 use std::fs;
@@ -8,23 +8,44 @@ use std::path::{Component, Path, PathBuf};
 /// The memory that this process may use, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limit {
+    Setting(u64),
     Cgroup(u64),
+    /// What a machine without swap has left beside its operating system.
     Machine(u64),
+    /// A machine's whole memory. Swap lets a process exceed it.
+    Swapping(u64),
 }
 
 impl Limit {
     pub(crate) const fn bytes(self) -> u64 {
         match self {
-            Self::Cgroup(bytes) | Self::Machine(bytes) => bytes,
+            Self::Setting(bytes)
+            | Self::Cgroup(bytes)
+            | Self::Machine(bytes)
+            | Self::Swapping(bytes) => bytes,
         }
+    }
+
+    fn of_machine(total: u64, swap: u64) -> Self {
+        if swap > 0 {
+            return Self::Swapping(total);
+        }
+
+        // The kernel's own tables grow with the memory.
+        let system = (SYSTEM_BYTES + total / 32).min(total / 2);
+        // Equal machines report slightly different totals, and equal limits give equal snapshot indexes (R11).
+        Self::Machine((total - system) / MACHINE_STEP_BYTES * MACHINE_STEP_BYTES)
     }
 }
 
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mib = self.bytes() >> 20;
         match self {
-            Self::Cgroup(bytes) => write!(f, "the cgroup's memory limit of {} MiB", bytes >> 20),
-            Self::Machine(bytes) => write!(f, "the machine's memory of {} MiB", bytes >> 20),
+            Self::Setting(_) => write!(f, "the memory_limit_bytes of {mib} MiB"),
+            Self::Cgroup(_) => write!(f, "the cgroup's memory limit of {mib} MiB"),
+            Self::Machine(_) => write!(f, "the {mib} MiB that the machine has for this server"),
+            Self::Swapping(_) => write!(f, "the machine's memory of {mib} MiB"),
         }
     }
 }
@@ -32,6 +53,7 @@ impl fmt::Display for Limit {
 /// The places that state the limit.
 #[derive(Debug)]
 pub(crate) struct Limits {
+    setting: Option<u64>,
     proc: PathBuf,
     mounts: Vec<Mount>,
 }
@@ -52,24 +74,29 @@ enum Version {
 }
 
 impl Limits {
-    pub(crate) fn find() -> Self {
-        Self::under(Path::new("/proc"))
+    /// `setting` is `memory_limit_bytes`.
+    pub(crate) fn find(setting: Option<u64>) -> Self {
+        Self { setting, ..Self::under(Path::new("/proc")) }
     }
 
     fn under(proc: &Path) -> Self {
         let mounts = text(&proc.join("self/mountinfo")).lines().filter_map(Mount::parse).collect();
-        Self { proc: proc.to_owned(), mounts }
+        Self { setting: None, proc: proc.to_owned(), mounts }
     }
 
     /// The current limit, or `None` on a system without these files.
     pub(crate) fn read(&self) -> Option<Limit> {
-        let machine = field(&self.proc.join("meminfo"), "MemTotal:")? * 1024;
+        let meminfo = self.proc.join("meminfo");
+        let total = field(&meminfo, "MemTotal:")? * 1024;
+        let swap = field(&meminfo, "SwapTotal:").unwrap_or(0);
+        let stated = self.setting.filter(|bytes| *bytes <= total);
+        let own = stated.map_or_else(|| Limit::of_machine(total, swap), Limit::Setting);
+
         let groups = text(&self.proc.join("self/cgroup"));
         let lowest = self.mounts.iter().filter_map(|mount| mount.limit(&groups)).min();
-
         // Version 1 writes a huge number for "no limit".
-        let binding = lowest.filter(|bytes| (1..machine).contains(bytes));
-        Some(binding.map_or(Limit::Machine(machine), Limit::Cgroup))
+        let binding = lowest.filter(|bytes| (1..own.bytes()).contains(bytes));
+        Some(binding.map_or(own, Limit::Cgroup))
     }
 }
 
@@ -102,7 +129,8 @@ impl Mount {
             texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
         };
         match self.version {
-            Version::V2 => read("memory.max"),
+            // Above `memory.high`, the kernel throttles a process until it hardly runs.
+            Version::V2 => read("memory.max").into_iter().chain(read("memory.high")).min(),
             Version::V1 => {
                 // This also covers the ancestors above the mount's root.
                 let statistics = self.point.join(relative).join("memory.stat");
@@ -142,11 +170,15 @@ fn text(file: &Path) -> String {
     String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned()
 }
 
+/// The memory of a small Linux system's kernel and services, and of the page cache for their code.
+const SYSTEM_BYTES: u64 = 64 << 20;
+const MACHINE_STEP_BYTES: u64 = 8 << 20;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const MACHINE: Option<Limit> = Some(Limit::Machine(8 << 30));
+    const MACHINE: Option<Limit> = Some(Limit::Swapping(8 << 30));
     const V1: &str = "cgroup cgroup rw,cpu,memory";
     const V2: &str = "cgroup2 cgroup2 rw,nsdelegate";
     const UNLIMITED: &str = "9223372036854771712\n";
@@ -167,7 +199,7 @@ mod tests {
         );
         write("self/mountinfo", &mounts);
         write("self/cgroup", groups);
-        write("meminfo", "MemTotal:        8388608 kB\nMemFree:  1 kB\n");
+        write("meminfo", "MemTotal:        8388608 kB\nMemFree:  1 kB\nSwapTotal: 4 kB\n");
         files.iter().for_each(|(name, text)| write(&format!("c g/{name}"), text));
         Limits::under(directory.path()).read()
     }
@@ -188,6 +220,35 @@ mod tests {
         assert_eq!(of("max\n", "max\n"), MACHINE);
         assert_eq!(of("max\n", "17179869184\n"), MACHINE, "the limit exceeds the machine");
         assert_eq!(of("", "garbage"), MACHINE);
+    }
+
+    #[test]
+    fn version_2_takes_a_lower_throttling_limit() {
+        let of =
+            |high| limit(V2, "/", "0::/\n", &[("memory.max", "8192\n"), ("memory.high", high)]);
+        assert_eq!(of("4096\n"), Some(Limit::Cgroup(4096)));
+        assert_eq!(of("max\n"), Some(Limit::Cgroup(8192)));
+    }
+
+    #[test]
+    fn a_machine_without_swap_leaves_room_for_its_system_unless_the_setting_states_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let of = |total_kib: u64, swap_kib: u64, setting_mib: Option<u64>| {
+            let meminfo = format!("MemTotal: {total_kib} kB\nSwapTotal: {swap_kib} kB\n");
+            fs::write(directory.path().join("meminfo"), meminfo).unwrap();
+            let setting = setting_mib.map(|mib| mib << 20);
+            Limits { setting, ..Limits::under(directory.path()) }.read().unwrap()
+        };
+
+        assert_eq!(of(222_000, 0, None), Limit::Machine(144 << 20));
+        assert_eq!(of(222_300, 0, None), Limit::Machine(144 << 20));
+        assert_eq!(of(100 << 10, 0, None), Limit::Machine(48 << 20));
+        assert_eq!(of(200 << 10, 1, None), Limit::Swapping(200 << 20));
+
+        for swap_kib in [0, 1] {
+            assert_eq!(of(222_000, swap_kib, Some(180)), Limit::Setting(180 << 20));
+        }
+        assert_eq!(of(222_000, 0, Some(512)), Limit::Machine(144 << 20));
     }
 
     #[test]

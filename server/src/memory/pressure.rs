@@ -43,13 +43,23 @@ pub(super) struct Pressure {
     /// The size of the state and messages when the memory became full. The history and snapshots still hold deleted
     /// data until later writes displace it, so writes may refill this size before the memory has fallen.
     ceiling: Option<usize>,
+    /// The largest size that has fitted below [`FULL_PERCENT`] of this limit. Writes may refill it too, because the
+    /// level can fall and rise again before the deleted data is freed.
+    fitted: usize,
     /// The least [`Sample::unused`] since freed memory was last released.
     least_unused: i64,
 }
 
 impl Pressure {
     pub(super) const fn new(may_refuse: bool) -> Self {
-        Self { may_refuse, latest: None, level: Level::Normal, ceiling: None, least_unused: 0 }
+        Self {
+            may_refuse,
+            latest: None,
+            level: Level::Normal,
+            ceiling: None,
+            fitted: 0,
+            least_unused: 0,
+        }
     }
 
     pub(super) fn usage(&self) -> Option<Usage> {
@@ -70,7 +80,10 @@ impl Pressure {
         };
 
         if self.level != Level::Full {
-            self.ceiling = None;
+            self.fitted = self.fitted.max(self.ceiling.take().unwrap_or(0));
+        }
+        if self.latest.is_some_and(|latest| sample.limit.bytes() < latest.limit.bytes()) {
+            self.fitted = 0;
         }
         self.least_unused = self.least_unused.min(sample.unused());
         self.latest = Some(sample);
@@ -80,8 +93,38 @@ impl Pressure {
     pub(super) fn admits(&mut self, stored: usize, growth: usize) -> bool {
         let Some(sample) = self.latest.filter(|_| self.level == Level::Full) else { return true };
         let ceiling = *self.ceiling.get_or_insert(stored);
-        let has_reserve = sample.resident < sample.percent(MAX_PERCENT);
-        growth == 0 || (has_reserve && stored + growth <= ceiling)
+        let most = if self.has_reserve(0) { ceiling.max(self.fitted) } else { ceiling };
+        let has_space = sample.resident < sample.percent(MAX_PERCENT);
+        growth == 0 || (has_space && stored + growth <= most)
+    }
+
+    /// Notes the current size of the state and messages.
+    pub(super) fn observe(&mut self, stored: usize) {
+        if self.level != Level::Full {
+            self.fitted = self.fitted.max(stored);
+        }
+    }
+
+    /// The memory that ended sessions may keep, if the memory is low.
+    pub(super) fn ended_session_bytes(&self) -> Option<u64> {
+        let sample = self.guarded().filter(|_| self.level >= Level::Low)?;
+        Some(sample.limit.bytes() / ENDED_SESSIONS_DIVISOR)
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.guarded().is_some_and(|sample| sample.used() >= sample.percent(MAX_PERCENT))
+    }
+
+    pub(super) fn lacks_reserve(&self) -> bool {
+        let is_fragmented = |sample: Sample| sample.resident >= sample.percent(MAX_PERCENT);
+        !self.has_reserve(0) || self.guarded().is_some_and(is_fragmented)
+    }
+
+    /// The limit that a server needs to hold `extra` more bytes for a moment, if this one is too low.
+    pub(super) fn shortfall(&self, extra: u64) -> Option<u64> {
+        let sample = self.guarded()?;
+        let needed = (sample.used() + extra) / MAX_PERCENT * 100;
+        (needed > sample.limit.bytes()).then_some(needed)
     }
 
     pub(super) fn surplus(&mut self, stored: usize) -> usize {
@@ -140,9 +183,9 @@ impl Pressure {
         self.latest.filter(|sample| self.guards(*sample))
     }
 
-    /// A machine has swap and other processes, so its size does not tell when the kernel kills this one.
+    /// With swap, a machine's size does not tell when the kernel kills this process.
     const fn guards(&self, sample: Sample) -> bool {
-        self.may_refuse && sample.live.is_some() && matches!(sample.limit, Limit::Cgroup(_))
+        self.may_refuse && sample.live.is_some() && !matches!(sample.limit, Limit::Swapping(_))
     }
 }
 
@@ -174,13 +217,15 @@ impl Sample {
 /// The alert `RollcallMemoryLow` has the same threshold.
 const LOW_PERCENT: u64 = 70;
 const FULL_PERCENT: u64 = 80;
-/// Work that can wait does so from here on.
+/// From here on, work that can wait does so, and new users and longer webhook backlogs are refused.
 const RESERVE_PERCENT: u64 = 88;
 /// The most that the server plans to use. The rest is for the kernel's buffers and the program's code.
 const MAX_PERCENT: u64 = 92;
 /// A level ends this far below its start.
 const HYSTERESIS_PERCENT: u64 = 2;
 const FRAGMENTATION_PERCENT: u64 = 10;
+/// At 256 MiB, this share holds about 4,000 short visits.
+const ENDED_SESSIONS_DIVISOR: u64 = 32;
 /// How fast the memory can grow, in bytes per millisecond, as during a start.
 const FASTEST_BYTES_MS: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_millis(10);
@@ -218,9 +263,9 @@ mod tests {
     }
 
     #[test]
-    fn without_the_setting_a_cgroup_or_a_count_of_allocations_it_only_warns() {
+    fn with_swap_or_without_the_setting_or_a_count_of_allocations_it_only_warns() {
         let full = sample(95, 99);
-        let machine = Sample { limit: Limit::Machine(100 * UNIT), ..full };
+        let machine = Sample { limit: Limit::Swapping(100 * UNIT), ..full };
         for (may_refuse, sample) in
             [(false, full), (true, machine), (true, Sample { live: None, ..full })]
         {
@@ -229,7 +274,59 @@ mod tests {
             assert!(pressure.admits(1000, 1000) && !pressure.should_release(sample));
             assert_eq!((pressure.journal_bytes(), pressure.step_bytes()), (None, None));
             assert!(pressure.has_reserve(UNIT) && pressure.headroom().fits_copy);
+            assert!(!pressure.is_exhausted() && pressure.ended_session_bytes().is_none());
         }
+    }
+
+    #[test]
+    fn a_machine_without_swap_and_a_stated_limit_are_guarded() {
+        for limit in [Limit::Machine(100 * UNIT), Limit::Setting(100 * UNIT)] {
+            let usage = Pressure::new(true).update(Sample { limit, ..sample(81, 81) });
+            assert_eq!(usage.level, Level::Full);
+        }
+    }
+
+    #[test]
+    fn a_size_that_has_fitted_is_admitted_again_while_the_reserve_lasts() {
+        let mut pressure = Pressure::new(true);
+        pressure.update(sample(80, 80));
+        assert!(!pressure.admits(1000, 1));
+        pressure.update(sample(77, 80));
+        pressure.update(sample(80, 83));
+        assert!(pressure.admits(600, 400) && !pressure.admits(600, 401));
+
+        pressure.update(sample(77, 80));
+        pressure.observe(1100);
+        pressure.update(sample(80, 83));
+        pressure.observe(1200);
+        assert!(pressure.admits(600, 500) && !pressure.admits(600, 501));
+
+        pressure.update(sample(88, 88));
+        assert!(!pressure.admits(700, 1));
+        pressure.update(Sample { limit: Limit::Cgroup(99 * UNIT), ..sample(81, 81) });
+        assert!(!pressure.admits(700, 1), "a lower limit has not held that size");
+    }
+
+    #[test]
+    fn the_reserve_ends_before_the_memory_is_exhausted() {
+        let at = |live, resident| {
+            let mut pressure = Pressure::new(true);
+            pressure.update(sample(live, resident));
+            (pressure.lacks_reserve(), pressure.is_exhausted())
+        };
+        assert_eq!([at(75, 85), at(87, 91)], [(false, false); 2]);
+        assert_eq!([at(88, 88), at(80, 92), at(91, 95)], [(true, false); 3]);
+        assert_eq!(at(92, 92), (true, true));
+    }
+
+    #[test]
+    fn ended_sessions_have_a_share_only_while_memory_is_low() {
+        let mut pressure = Pressure::new(true);
+        let shares = [69, 70].map(|used| {
+            pressure.update(sample(used, used));
+            pressure.ended_session_bytes()
+        });
+        assert_eq!(shares, [None, Some(100 * UNIT / 32)]);
     }
 
     #[test]

@@ -260,6 +260,8 @@ async fn serve_shard(
     if number == 0 {
         let service = Arc::clone(&shard.service);
         links.spawn_local(async move { service.reserve_for_apps().await });
+        let service = Arc::clone(&shard.service);
+        links.spawn_local(async move { service.tend_memory().await });
     }
     let host = Host::new(Rc::clone(&shard), first, peers);
     // As a task of `links`, this would wait behind all busy connections for each turn.

@@ -1,7 +1,13 @@
 //! This server's memory and disk: the refusal of growth, and the warnings and metrics that precede it.
+//! docs/internals/memory.md lists what grows.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
+use rollcall_replica::Database;
 use rollcall_replica::operation::Operation;
-use rollcall_shared::wire::{Error, StatusWarning};
+use rollcall_shared::wire::{Error, ErrorCode, StatusWarning};
+use tokio::time::sleep;
 
 use super::{Service, error_texts};
 use crate::health::{LOW_DISK, LOW_MEMORY};
@@ -19,7 +25,61 @@ impl Service {
         }
 
         let database = &self.backend.state().database;
-        self.lacks_memory_for(writes.into_iter().map(|write| database.growth(write)).sum())
+        let lacks_reserve = self.context.memory.lacks_reserve();
+        let mut growth = 0;
+        for write in writes {
+            if lacks_reserve && needs_reserve(database, write) {
+                return true;
+            }
+            growth += database.growth(write);
+        }
+        self.lacks_memory_for(growth)
+    }
+
+    /// Refuses a user's new connection while connections must not take more memory.
+    pub(crate) fn admit_user(&self) -> Result<(), Error> {
+        if self.refuses_users() { Err(self.refuse_connection()) } else { Ok(()) }
+    }
+
+    /// Refuses any new client before its upgrade, once not even the memory for its `Hello` is left.
+    pub(crate) fn admit_socket(&self) -> Result<(), Error> {
+        if self.context.memory.is_exhausted() { self.admit_user() } else { Ok(()) }
+    }
+
+    pub(super) fn refuses_users(&self) -> bool {
+        self.context.memory.lacks_reserve() && self.context.metrics.connections() > FEW_USERS as u64
+    }
+
+    /// Released clients take the reason `memory_full` as final, and this refusal is worth a retry.
+    fn refuse_connection(&self) -> Error {
+        self.context.metrics.limited("memory_guard");
+        let warning =
+            "memory is nearly exhausted; refusing new users until memory is added or freed";
+        self.context.throttled_log.warn("memory", warning);
+
+        let message = "this server is close to its memory limit and refuses new users (`memory_guard`); \
+                       try another server";
+        Error::new(ErrorCode::Overloaded, message)
+    }
+
+    /// Tells the guard how much data fits, and forgets the oldest ended sessions while the memory is low.
+    pub(crate) async fn tend_memory(&self) -> Infallible {
+        let memory = &self.context.memory;
+        loop {
+            sleep(TEND_INTERVAL).await;
+            memory.observe(self.backend.state().database.stored_bytes());
+            let Some(spared_bytes) = memory.ended_session_bytes() else { continue };
+
+            let calls = self.backend.calls();
+            let directory = calls.directory().await;
+            let oldest = directory.map(|state| state.forget_oldest_sessions(spared_bytes as usize));
+            for call in oldest.unwrap_or_default() {
+                // The next round lists the remaining sessions again.
+                if calls.call(call).await.is_err() {
+                    break;
+                }
+            }
+        }
     }
 
     /// Counts a refusal, and returns its error.
@@ -35,15 +95,14 @@ impl Service {
     }
 
     pub(super) fn capacity_warnings(&self) -> impl Iterator<Item = StatusWarning> {
-        self.memory_warning().into_iter().chain(self.disk_warning())
+        [self.memory_warning(), self.restore_warning(), self.disk_warning()].into_iter().flatten()
     }
 
     pub(super) fn add_memory(&self, now: &mut Scrape) {
         let Some(Usage { used, limit, .. }) = self.context.memory.usage() else { return };
-        let help =
-            "Memory in use by this process, without the page cache and freed memory, in bytes";
+        let help = "Memory in use by this process and its sockets, without the page cache and freed memory, in bytes";
         now.gauge("memory_used_bytes", help, used);
-        let help = "Memory limit of this process's cgroup, or else the machine's memory, in bytes";
+        let help = "Memory that this process may use, from memory_limit_bytes, its cgroup or its machine, in bytes";
         now.gauge("memory_limit_bytes", help, limit.bytes());
     }
 
@@ -56,6 +115,21 @@ impl Service {
             "Server {} uses {} MiB of {limit}; add memory or delete data",
             self.context.node(),
             used >> 20
+        );
+        Some(StatusWarning::new(LOW_MEMORY.to_owned(), message))
+    }
+
+    fn restore_warning(&self) -> Option<StatusWarning> {
+        // A gateway restores a backup without log entries.
+        if self.context.config.log.is_some() {
+            return None;
+        }
+
+        let needed = self.context.memory.restore_shortfall(&self.backend.state().database)?;
+        let message = format!(
+            "Server {} would need a memory limit of about {} MiB to start from its own backup",
+            self.context.node(),
+            needed.div_ceil(1 << 20)
         );
         Some(StatusWarning::new(LOW_MEMORY.to_owned(), message))
     }
@@ -81,5 +155,18 @@ impl Service {
     }
 }
 
+/// Whether a write takes memory that no budget of state or messages counts: a registration, or an event for a webhook
+/// receiver that is behind.
+fn needs_reserve(database: &Database, write: Operation<'_>) -> bool {
+    let is_join = matches!(write, Operation::Connect { username, device, .. }
+        if database.registration(username, device).is_none());
+
+    is_join && database.registrations() > FEW_USERS || database.webhooks().is_enlarged_by(write)
+}
+
+/// So few connections or registrations do not fill the memory, and a back end may need one to delete data.
+const FEW_USERS: usize = 100;
+/// Visitors add a few megabytes at most in this time.
+const TEND_INTERVAL: Duration = Duration::from_secs(1);
 /// The space for preallocated journal segments and for a restart.
 const DISK_RESERVE_BYTES: u64 = 44 << 20;

@@ -86,6 +86,8 @@ pub(crate) struct State {
     pub(super) counted_as: Option<top::Client>,
     /// Whether a `Hello` is waiting for JWT signing keys or a read point (read index).
     pub(crate) is_logging_in: bool,
+    /// Whether a `Hello` has passed the memory guard.
+    pub(super) is_admitted: bool,
     /// Whether the token of the `Hello` still has to be checked for revocation against up-to-date state. If that
     /// check cannot be made, the connection keeps its permissions. Later requests then get a retryable error rather
     /// than an authentication error.

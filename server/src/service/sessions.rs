@@ -93,6 +93,11 @@ impl Sessions<'_> {
             }
             return;
         }
+        if let Err(error) = self.admit(link) {
+            self.service.respond(link, ticket, Err(error));
+            return link.close(Closing::AfterQueue(CloseCode::TryLater));
+        }
+
         link.state().follows_members = hello.members == Some(true);
         let is_anonymous = link.state().grant.as_ref().is_some_and(Grant::is_anonymous);
         let named = hello.session.filter(|_| !is_anonymous);
@@ -112,6 +117,17 @@ impl Sessions<'_> {
         }
         self.announce_link(link);
         self.outbox.submit(ClientInput::Open { link: link.id(), request: ticket.id });
+    }
+
+    /// Checks the memory for a new user. Operators, token renewals and a closing page's last writes always pass.
+    fn admit(&self, link: &Link) -> Result<(), Error> {
+        let mut state = link.state();
+        let is_operator = state.grant.as_ref().is_some_and(|grant| grant.rights.admin);
+        if !(state.is_admitted || state.borrows_session || is_operator) {
+            self.service.admit_user()?;
+        }
+        state.is_admitted = true;
+        Ok(())
     }
 
     fn borrow_session(&self, link: &Link, request: RequestId, session: SessionNumber) {

@@ -48,6 +48,12 @@ impl Service {
         if self.context.metrics.is_overloaded(clock::now()) {
             add("write_backlog", "The cluster is overloaded: it receives more writes than it can apply; run `rollcall top` to find the busiest users".to_owned());
         }
+        if self.refuses_users() {
+            add("memory_users", "New users are refused, because this server's memory is nearly exhausted; add memory or delete data".to_owned());
+        }
+        if self.context.memory.lacks_reserve() && database.webhooks().is_growing() {
+            add("memory_webhooks", "Messages are refused, because undelivered webhook events fill this server's memory; repair the receiver, lower its backlog_bytes or add memory".to_owned());
+        }
         if self.lacks_memory_for(FREE_BYTES) {
             add("memory_guard", "State and messages cannot grow, because this server is close to its memory limit; add memory or delete data".to_owned());
         }

@@ -1,5 +1,9 @@
 //! Servers whose memory or disk runs out: they warn first, refuse growth instead of being killed, and restart.
 
+mod growth;
+mod limits;
+mod restore;
+
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -89,19 +93,7 @@ async fn a_server_at_three_quarters_of_its_limit_admits_growth() {
     let server = cgroup.start(&[]);
     let rooms = fill(&server).await;
 
-    // Writes move the use in uneven steps, so this moves the limit instead.
-    eventually("the server uses three quarters of its limit", async || {
-        let metrics = Metrics::of(&server).await;
-        let used = metrics.value("rollcall_memory_used_bytes");
-        let share = used / metrics.value("rollcall_memory_limit_bytes");
-        if (0.735..0.76).contains(&share) {
-            return Ok(());
-        }
-        cgroup.resize(((used / 0.75) as u64).div_ceil(1 << 20));
-        Err(format!("it uses {share}"))
-    })
-    .await;
-
+    cgroup.fit(&server, 0.735..0.76).await;
     let changes =
         json!([{ "room": format!("room{rooms}"), "key": "k", "set": "x".repeat(10_000) }]);
     post(&server, "/v1/commits", &json!({ "changes": changes })).await.unwrap();
@@ -282,7 +274,7 @@ fn check_config_names_settings_that_fit_the_limit() {
     };
 
     let warning = check("");
-    assert_contains(&warning, &["1376 MiB", "the cgroup's memory limit of 256 MiB"]);
+    assert_contains(&warning, &["1504 MiB", "the cgroup's memory limit of 256 MiB"]);
     let (_, advice) = warning.split_once("or set ").unwrap();
     let (settings, _) = advice.split_once(" (").unwrap();
     let fitted = check(&settings.replace(", ", "\n"));
@@ -372,8 +364,12 @@ async fn wait_for_headline(server: &Server, headline: &str) {
 }
 
 fn anonymous_bytes(server: &Server) -> f64 {
+    status_bytes(server, "RssAnon:")
+}
+
+fn status_bytes(server: &Server, field: &str) -> f64 {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let (_, rest) = status.split_once("RssAnon:").unwrap();
+    let (_, rest) = status.split_once(field).unwrap();
     rest.split_whitespace().next().unwrap().parse::<f64>().unwrap() * 1024.0
 }
 
@@ -402,6 +398,29 @@ impl Cgroup {
         cgroup
     }
 
+    fn unenforced(mib: u64) -> Self {
+        let cgroup = Self::Files(new_directory());
+        cgroup.resize(mib);
+        cgroup
+    }
+
+    /// Moves the limit until the server uses this share of it. Writes would move the use in uneven steps.
+    async fn fit(&self, server: &Server, shares: Range<f64>) {
+        eventually("the server uses the share", async || {
+            let metrics = Metrics::of(server).await;
+            let used = metrics.value("rollcall_memory_used_bytes");
+            let share = used / metrics.value("rollcall_memory_limit_bytes");
+            if shares.contains(&share) {
+                return Ok(());
+            }
+            self.resize(
+                (used / shares.start.midpoint(shares.end) / f64::from(1 << 20)).round() as u64
+            );
+            Err(format!("it uses {share}"))
+        })
+        .await;
+    }
+
     fn resize(&self, mib: u64) {
         let write = |file: PathBuf| fs::write(file, (mib << 20).to_string()).unwrap();
         match self {
@@ -427,13 +446,16 @@ impl Cgroup {
         words.into_iter().map(str::to_owned).collect()
     }
 
-    /// Starts a server whose history of changes is the same share of [`LIMIT_MIB`] as the default is of 512 MiB.
     fn start(&self, flags: &[&str]) -> Server {
-        let scaled = ["--history-bytes=6MiB", "--room-message-bytes=64KiB", "--threads=2"];
-        let mut server = Server::on_disk(&[&scaled, flags].concat());
+        let mut server = Server::on_disk(&[&SCALED, flags].concat());
         server.wrap(self.wrapper());
         server.restart();
         server
+    }
+
+    /// Starts a server whose first start from this data directory is within the limit.
+    fn start_in(&self, storage: StorageMode) -> Server {
+        Server::wrapped(self.wrapper(), storage, &SCALED)
     }
 }
 
@@ -446,5 +468,7 @@ impl Drop for Cgroup {
 }
 
 const LIMIT_MIB: u64 = 96;
+/// The history of changes is the same share of [`LIMIT_MIB`] as the default is of 512 MiB.
+const SCALED: [&str; 3] = ["--history-bytes=6MiB", "--room-message-bytes=64KiB", "--threads=2"];
 /// The values per room.
 const KEYS: u64 = 20;

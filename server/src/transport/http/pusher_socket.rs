@@ -82,7 +82,8 @@ fn admit(exchange: &Exchange, request: &Request<Body>) -> Result<(Purpose, Admis
         report(Reason::Origin, &format!("refused origin {origin}; add it to the app's `origins`"));
         return Err(close::ORIGIN_REFUSED);
     }
-    let admission = upgrade::admit(headers, remote, service).map_err(|error| {
+    let admission = service.admit_user().and_then(|()| upgrade::admit(headers, remote, service));
+    let admission = admission.map_err(|error| {
         report(Reason::of(error.code), &error.message);
         match context.config.tuning.client_address_header {
             _ if error.retry => close::UNAVAILABLE,

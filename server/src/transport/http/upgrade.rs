@@ -99,6 +99,7 @@ pub(super) fn admit(
     if !service.is_accepting() {
         return Err(Error::new(ErrorCode::Overloaded, "shutting down"));
     }
+    service.admit_socket()?;
     let slot = Arc::clone(&service.links).try_acquire_owned().map_err(|_| full(context))?;
     client_address::require_named(headers, remote.peer, context)?;
     let Some(peer) = client_address::client(headers, remote.peer, &context.config) else {
