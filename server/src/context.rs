@@ -74,7 +74,7 @@ pub(crate) struct Context {
 
 impl Context {
     /// Reads the files that the configuration names.
-    pub(crate) fn new(config: Config, urls: Vec<String>) -> Result<Self, StartError> {
+    pub(crate) fn new(mut config: Config, urls: Vec<String>) -> Result<Self, StartError> {
         let cluster_secret = ClusterSecret::load(config.cluster_secret.as_deref());
         let cluster_secret = cluster_secret.map_err(StartError::Secret)?;
         let commit = config.commit;
@@ -96,6 +96,7 @@ impl Context {
         if let Some(text) = too_large {
             tracing::warn!("{text}");
         }
+        memory.fit_history(&mut config.tuning);
 
         Ok(Self {
             memory,

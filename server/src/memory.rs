@@ -60,7 +60,7 @@ impl Memory {
         if limit.bytes() < SMALLEST_LIMIT_MIB << 20 {
             tracing::warn!(
                 "{limit} may not hold a full server's buffers; allow at least {SMALLEST_LIMIT_MIB} MiB, \
-                 which takes a machine with 512"
+                 or use a machine with 512 MiB"
             );
         }
 
@@ -144,6 +144,14 @@ impl Memory {
         self.pressure().step_bytes()
     }
 
+    /// Lowers the default of `history_bytes` to a sixteenth of a limit below 512 MiB.
+    pub(crate) fn fit_history(&self, tuning: &mut Tuning) {
+        let is_default = tuning.history_bytes == Tuning::default().history_bytes;
+        if is_default && let Some(bytes) = self.pressure().history_bytes() {
+            tuning.history_bytes = tuning.history_bytes.min(bytes as usize);
+        }
+    }
+
     /// The journal size at which a snapshot must start, so that a restart fits into memory.
     pub(crate) fn journal_bytes(&self) -> Option<u64> {
         self.pressure().journal_bytes()
@@ -158,7 +166,7 @@ impl Memory {
         self.pressure().has_reserve(bytes as u64)
     }
 
-    /// The bytes in use beyond the line at which [`Self::has_reserve`] ends.
+    /// The bytes in use beyond the line up to which a backup's copy of the state may grow.
     pub(crate) fn shortage(&self) -> u64 {
         self.pressure().shortage()
     }

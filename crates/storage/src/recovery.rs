@@ -461,7 +461,7 @@ impl Replay {
     }
 }
 
-/// Only a single record makes a segment larger than this. Tests use a small size, so that they take both paths.
+/// Only a single group makes a segment larger than this. Tests use a small size, so that they take both paths.
 const OVERSIZED_BYTES: usize = if cfg!(test) { 2048 } else { segment::BYTES as usize };
 /// How many bytes of the newest segments stay in memory after the replay, so that opening the journal can merge them.
 pub(crate) const KEPT_BYTES: u64 = segment::BYTES / 4;

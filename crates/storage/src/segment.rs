@@ -199,6 +199,8 @@ impl<F: File> Segment<F> {
         });
 
         checksum.update(&buffer[frame::size(0)..]);
+        let length = (at - *offset) as usize + buffer.len() - 2 * frame::size(0);
+        assert_eq!(length, group.bytes(), "records encode the same way twice");
         let padding = frame::size(group.bytes()) - frame::size(0) - group.bytes();
         buffer.resize(buffer.len() + padding, 0);
         let header = frame::header(

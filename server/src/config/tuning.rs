@@ -91,7 +91,8 @@ pub struct Tuning {
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,
           value_parser = count(0..=100_000_000))]
     pub(crate) history_changes: usize,
-    /// Limit the memory for retained changes, in bytes; --history-changes also applies
+    /// Limit the memory for each queue of retained changes, in bytes; --history-changes also applies. The default falls to a
+    /// sixteenth of a lower memory limit than 512 MiB
     #[arg(long, value_name = "BYTES", default_value = "32MiB",
           value_parser = size(0..=64 << 30))]
     pub(crate) history_bytes: usize,

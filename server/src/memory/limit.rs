@@ -89,8 +89,12 @@ impl Limits {
         let meminfo = self.proc.join("meminfo");
         let total = field(&meminfo, "MemTotal:")? * 1024;
         let swap = field(&meminfo, "SwapTotal:").unwrap_or(0);
-        let stated = self.setting.filter(|bytes| *bytes <= total);
-        let own = stated.map_or_else(|| Limit::of_machine(total, swap), Limit::Setting);
+        let own = match self.setting {
+            Some(bytes) if bytes <= total => Limit::Setting(bytes),
+            // A machine reports less than its nominal size.
+            Some(_) => Limit::of_machine(total, 0),
+            None => Limit::of_machine(total, swap),
+        };
 
         let groups = text(&self.proc.join("self/cgroup"));
         let lowest = self.mounts.iter().filter_map(|mount| mount.limit(&groups)).min();
@@ -247,8 +251,8 @@ mod tests {
 
         for swap_kib in [0, 1] {
             assert_eq!(of(222_000, swap_kib, Some(180)), Limit::Setting(180 << 20));
+            assert_eq!(of(222_000, swap_kib, Some(256)), Limit::Machine(144 << 20));
         }
-        assert_eq!(of(222_000, 0, Some(512)), Limit::Machine(144 << 20));
     }
 
     #[test]

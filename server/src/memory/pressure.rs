@@ -115,6 +115,7 @@ impl Pressure {
         self.guarded().is_some_and(|sample| sample.used() >= sample.percent(MAX_PERCENT))
     }
 
+    /// Unlike [`Self::has_reserve`], this also counts freed memory that the allocator cannot return.
     pub(super) fn lacks_reserve(&self) -> bool {
         let is_fragmented = |sample: Sample| sample.resident >= sample.percent(MAX_PERCENT);
         !self.has_reserve(0) || self.guarded().is_some_and(is_fragmented)
@@ -158,6 +159,11 @@ impl Pressure {
         self.guarded().map(Sample::step_bytes)
     }
 
+    /// The history holds replaced values, which a full server keeps accepting, so it must fit into the reserve.
+    pub(super) fn history_bytes(&self) -> Option<u64> {
+        self.guarded().map(|sample| 4 * sample.step_bytes())
+    }
+
     /// A journal can reach twice the size at which its snapshot starts.
     pub(super) fn journal_bytes(&self) -> Option<u64> {
         let sample = self.guarded()?;
@@ -176,7 +182,7 @@ impl Pressure {
     }
 
     pub(super) fn shortage(&self) -> u64 {
-        self.guarded().map_or(0, |it| it.used().saturating_sub(it.percent(RESERVE_PERCENT)))
+        self.guarded().map_or(0, |it| it.used().saturating_sub(it.percent(COPY_PERCENT)))
     }
 
     fn guarded(&self) -> Option<Sample> {
@@ -219,6 +225,8 @@ const LOW_PERCENT: u64 = 70;
 const FULL_PERCENT: u64 = 80;
 /// From here on, work that can wait does so, and new users and longer webhook backlogs are refused.
 const RESERVE_PERCENT: u64 = 88;
+/// From here on, a backup's copy of the state must not grow. A server can rest at its reserve, and its log swings by a step.
+const COPY_PERCENT: u64 = 90;
 /// The most that the server plans to use. The rest is for the kernel's buffers and the program's code.
 const MAX_PERCENT: u64 = 92;
 /// A level ends this far below its start.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rollcall_replica::Database;
 use rollcall_replica::operation::Operation;
-use rollcall_shared::wire::{Error, ErrorCode, StatusWarning};
+use rollcall_shared::wire::{Error, StatusWarning};
 use tokio::time::sleep;
 
 use super::{Service, error_texts};
@@ -38,7 +38,15 @@ impl Service {
 
     /// Refuses a user's new connection while connections must not take more memory.
     pub(crate) fn admit_user(&self) -> Result<(), Error> {
-        if self.refuses_users() { Err(self.refuse_connection()) } else { Ok(()) }
+        if !self.refuses_users() {
+            return Ok(());
+        }
+
+        self.context.metrics.limited("memory_guard");
+        let warning =
+            "memory is nearly exhausted; refusing new users until memory is added or freed";
+        self.context.throttled_log.warn("memory", warning);
+        Err(error_texts::no_memory_for_user())
     }
 
     /// Refuses any new client before its upgrade, once not even the memory for its `Hello` is left.
@@ -48,18 +56,6 @@ impl Service {
 
     pub(super) fn refuses_users(&self) -> bool {
         self.context.memory.lacks_reserve() && self.context.metrics.connections() > FEW_USERS as u64
-    }
-
-    /// Released clients take the reason `memory_full` as final, and this refusal is worth a retry.
-    fn refuse_connection(&self) -> Error {
-        self.context.metrics.limited("memory_guard");
-        let warning =
-            "memory is nearly exhausted; refusing new users until memory is added or freed";
-        self.context.throttled_log.warn("memory", warning);
-
-        let message = "this server is close to its memory limit and refuses new users (`memory_guard`); \
-                       try another server";
-        Error::new(ErrorCode::Overloaded, message)
     }
 
     /// Tells the guard how much data fits, and forgets the oldest ended sessions while the memory is low.

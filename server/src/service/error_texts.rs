@@ -51,6 +51,13 @@ pub(crate) fn memory_full() -> Error {
     because(ErrorCode::Overloaded, error_reason::MEMORY_FULL, message).retry_after_ms(1000)
 }
 
+/// The error for a connection or join without memory. It lacks the reason `memory_full`, which clients take as final.
+pub(crate) fn no_memory_for_user() -> Error {
+    let message = "this server is close to its memory limit and refuses new connections and joins (`memory_guard`); \
+                   request not applied, retry later";
+    Error::new(ErrorCode::Overloaded, message).retry_after_ms(1000)
+}
+
 /// The error for a request over the rate limit that `setting` configures.
 pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
     let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);

@@ -467,6 +467,7 @@ impl Drop for Cgroup {
     }
 }
 
+const LIMIT: &str = "rollcall_memory_limit_bytes";
 const LIMIT_MIB: u64 = 96;
 /// The history of changes is the same share of [`LIMIT_MIB`] as the default is of 512 MiB.
 const SCALED: [&str; 3] = ["--history-bytes=6MiB", "--room-message-bytes=64KiB", "--threads=2"];

@@ -1,7 +1,8 @@
 //! Serves the memory guard: estimates what a write would add and what a restore needs, recognizes retries, and frees
 //! ended sessions or a whole state.
 //!
-//! Unlike `admission`, this decides no log entry's result, so a release may change it.
+//! Unlike `admission`, this decides no log entry's result, so a release may change it. A change can move the snapshot
+//! indexes, so that a transfer between two releases starts again instead of resuming (R11).
 
 use rollcall_shared::id::{ClientId, RequestId, Revision, RoomName};
 

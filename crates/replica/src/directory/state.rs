@@ -447,8 +447,16 @@ impl Room {
 impl StoredEntry {
     /// Shares the value's memory with the entry `id` of `own`, if the two values are equal.
     pub(super) fn share_value(&mut self, id: &EntryId, own: &RoomStates) {
-        let own = own.entries.get(id).map(|entry| entry.value.to_data());
-        if let Some(value) = own.filter(|value| value.as_str() == self.value.as_str()) {
+        self.share(own.entries.get(id).map(|entry| entry.value.to_data()));
+    }
+
+    /// Shares the value's memory with its undelivered webhook event.
+    pub(super) fn share_queued_value(&mut self, webhooks: &super::webhooks::Webhooks) {
+        self.share(webhooks.queued_value(self.revision).cloned());
+    }
+
+    fn share(&mut self, other: Option<Data>) {
+        if let Some(value) = other.filter(|value| value.as_str() == self.value.as_str()) {
             self.value = value;
         }
     }

@@ -333,8 +333,8 @@ const RESTING_DELAY: Duration = Duration::from_millis(100);
 const MAX_RESTING_PLACES: usize = 4 * RESTING_PLACES;
 /// Fewer would make the batches so small that a server under a CPU quota applies a third less.
 pub(super) const MIN_PLACES: usize = 32;
-/// A gateway cannot tell a store that turns slow from an overload. This many let it write 60 times a second through syncs
-/// of 200 ms, and a whole batch would cost a busy gateway more goodput.
+/// A gateway cannot tell a store that turns slow from an overload. With half as many, three gateways refuse some of 200
+/// writes a second once syncs take 200 ms. More would cost goodput under a CPU quota.
 pub(super) const MIN_GATEWAY_PLACES: usize = 256;
 const MAX_PLACES: usize = 8_192;
 /// As much as the journal writes with one sync.

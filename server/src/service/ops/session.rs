@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rollcall_replica::Directory;
 use rollcall_replica::command::Write;
-use rollcall_shared::wire::{Error, Request};
+use rollcall_shared::wire::{Error, ErrorCode, Request};
 
 use super::admit::Input;
 use crate::auth::Grant;
@@ -88,16 +88,22 @@ impl Shard {
 
     /// Submits a write that exceeds the memory, if the log has its result.
     fn submit_if_retry(&self, link: &Rc<Link>, ticket: Ticket, write: Write) {
+        let is_join = matches!(write, Write::Connect { .. });
         let check = async move |shard: &Self, link: &Rc<Link>| {
             if shard.must_confirm(link) {
                 shard.confirm_write(link).await?;
             }
             let client = link.state().client.clone();
-            shard
-                .require_retry(|directory| {
-                    client.is_some_and(|client| directory.knows_request(&client, ticket.id))
-                })
-                .await
+            let checked = shard.require_retry(|directory| {
+                client.is_some_and(|client| directory.knows_request(&client, ticket.id))
+            });
+            match checked.await {
+                // A client would give up a registration that it restores after an outage.
+                Err(error) if is_join && error.code == ErrorCode::Overloaded => {
+                    Err(error_texts::no_memory_for_user())
+                }
+                result => result,
+            }
         };
         self.pause_for(link, ticket, check, move |shard, link, ()| {
             submit(shard, link, ticket, write);

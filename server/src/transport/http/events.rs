@@ -46,7 +46,9 @@ pub(super) async fn open(api: Api, request: Parts) -> Result<Reply, ApiError> {
     if cluster.is_empty() {
         return Err(error_texts::not_readable().into());
     }
-    service.admit_user()?;
+    if !api.caller.grant.as_ref().is_some_and(|grant| grant.rights.admin) {
+        service.admit_user()?;
+    }
     let admission = upgrade::admit(&request.headers, &api.exchange.remote, service)?;
     subscribe.since = since(&cluster);
     let mut reply = stream_reply(String::new());

@@ -148,6 +148,7 @@ async fn serve_one_shot(
 fn open(exchange: &Exchange, headers: &HeaderMap, from: IpAddr) -> Result<Reply, ApiError> {
     let service = exchange.service();
     let context = Arc::clone(&service.context);
+    service.admit_socket()?;
     let admission = admit(exchange, headers, from)?;
     let id = Id::random(context.node()).ok_or_else(error_texts::unexpected)?;
     let (pipe, end) = context.pipes.open(id.secret, from);

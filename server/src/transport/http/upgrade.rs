@@ -65,7 +65,8 @@ pub(super) async fn client(
         let message = format!("unsupported subprotocol; use {SUBPROTOCOL}\n");
         return text(StatusCode::BAD_REQUEST, message);
     }
-    let admission = match admit(request.headers(), &remote, service) {
+    let admitted = service.admit_socket().and_then(|()| admit(request.headers(), &remote, service));
+    let admission = match admitted {
         Ok(admission) => admission,
         Err(error) => {
             let from =
@@ -99,7 +100,6 @@ pub(super) fn admit(
     if !service.is_accepting() {
         return Err(Error::new(ErrorCode::Overloaded, "shutting down"));
     }
-    service.admit_socket()?;
     let slot = Arc::clone(&service.links).try_acquire_owned().map_err(|_| full(context))?;
     client_address::require_named(headers, remote.peer, context)?;
     let Some(peer) = client_address::client(headers, remote.peer, &context.config) else {

@@ -7,7 +7,7 @@ use rollcall_tests::wire::{log_in, settles};
 use super::*;
 
 #[tokio::test]
-async fn low_memory_forgets_the_oldest_visitors_and_their_retries_apply_nothing_twice() {
+async fn low_memory_forgets_the_oldest_visitors_and_tells_them_so() {
     let mut server = Server::on_disk(&["--session-grace-ms=100"]);
     let mut visitors = Vec::new();
     for _ in 0..300 {
@@ -16,8 +16,12 @@ async fn low_memory_forgets_the_oldest_visitors_and_their_retries_apply_nothing_
         visitors.push(visitor.id().to_owned());
     }
     Metrics::wait_for(&server, "rollcall_sessions", |live| live == 0.0).await;
-    let is_remembered = async |server: &Server, id: &str| {
-        let welcome = Client::with_id(server, id).await.call_as(9, "Hello", json!({})).await;
+    // A look reopens the session. Its connection stays, so that the session does not end again.
+    let mut returned = Vec::new();
+    let mut is_remembered = async |server: &Server, id: &str| {
+        let mut client = Client::with_id(server, id).await;
+        let welcome = client.call_as(9, "Hello", json!({})).await;
+        returned.push(client);
         // Without this field, a client must not resend its writes.
         welcome["results_since"].is_u64()
     };
@@ -26,7 +30,6 @@ async fn low_memory_forgets_the_oldest_visitors_and_their_retries_apply_nothing_
     server.fake_full_memory();
     server.restart();
     let newest = visitors.pop().unwrap();
-    // Each look reopens a session, so the next one is at another.
     let mut oldest = visitors.iter();
     settles("an old visitor is forgotten", async || {
         let id = oldest.next().expect("not all are remembered");
@@ -81,26 +84,76 @@ async fn without_its_reserve_a_server_refuses_new_users_but_serves_operators_and
         users.push(user);
     }
     fill(&server).await;
-    Client::new(&server).await.call("Hello", json!({})).await;
-
-    cgroup.fit(&server, 0.89..0.91).await;
-    let mut late = Client::new(&server).await;
-    let error = late.refused("Hello", json!({}), "overloaded").await;
-    assert!(error["retry"] == true && error["reason"] != "memory_full", "{error}");
-    late.expect_close(1013).await;
-    assert_contains(&status(&server).await["why"].to_string(), &["New users are refused"]);
-    assert_eq!(api::send(&server, "GET /v1/events?room=chat", "", "").await.status, 503);
-
     let join = json!({ "username": "another/0" });
-    assert_eq!(users[0].refused("ConnectUser", join, "overloaded").await["reason"], "memory_full");
+    let is_retryable = |reply: &Value| {
+        reply["payload"]["retry"] == true && reply["payload"]["reason"] != "memory_full"
+    };
+    let refusals = async || {
+        let mut late = Client::new(&server).await;
+        let hello = late.request("Hello", json!({})).await;
+        if !is_retryable(&hello) {
+            return Err(hello.to_string());
+        }
+        late.expect_close(1013).await;
+        Ok(())
+    };
+    settles("a user is refused after its upgrade", async || {
+        cgroup.fit(&server, 0.885..0.905).await;
+        refusals().await
+    })
+    .await;
+    log_in(&server, &http::operator_key(&server).await).await;
+
+    cgroup.resize(LIMIT_MIB / 2);
+    Metrics::wait_for(&server, LIMIT, |bytes| bytes == (LIMIT_MIB << 19) as f64).await;
+    assert_contains(&status(&server).await["why"].to_string(), &["New users are refused"]);
+    assert_eq!(http::upgrade(&server, "").await.status, 503);
+    let stream = api::send(&server, "GET /v1/events?room=chat", "", "").await;
+    assert!(stream.text().contains("retry") || stream.status == 503, "{}", stream.text());
+    assert!(is_retryable(&users[0].request("ConnectUser", join).await));
     users[0].call("Hello", json!({})).await;
     users[0].register("chat/0", 2).await;
     users[0].unregister("chat/0").await;
-    log_in(&server, &http::operator_key(&server).await).await;
     commit(&server, 0, None).await.unwrap();
 
-    cgroup.fit(&server, 0.95..0.99).await;
-    assert_eq!(http::upgrade(&server, "").await.status, 503);
     cgroup.fit(&server, 0.735..0.76).await;
     Client::new(&server).await.call("Hello", json!({})).await;
 }
+
+#[tokio::test]
+async fn the_default_history_of_replaced_values_fits_into_a_full_servers_reserve() {
+    let server = Server::on_disk(&["--memory-limit-bytes=64MiB", "--threads=2"]);
+    fill(&server).await;
+    for _ in 0..150 {
+        commit(&server, 0, Some("b")).await.unwrap();
+    }
+    let used = Metrics::of(&server).await.value("rollcall_memory_used_bytes");
+    assert!(used < (64 << 20) as f64, "it uses {used} bytes");
+}
+
+#[tokio::test]
+async fn a_server_refills_what_was_deleted_although_its_memory_was_not_full_in_between() {
+    let cgroup = Cgroup::unenforced(LIMIT_MIB);
+    let server = cgroup.start(&[]);
+    let rooms = fill(&server).await;
+    let before = Metrics::of(&server).await.value(STATE);
+
+    // These are the oldest values, so only a snapshot still holds them.
+    for room in 0..rooms / 4 {
+        commit(&server, room, None).await.unwrap();
+    }
+    Metrics::wait_for(&server, "rollcall_memory_used_bytes", |used| {
+        used < 0.77 * (LIMIT_MIB << 20) as f64
+    })
+    .await;
+
+    // Replaced values now fill the history, so the memory is full again with less state.
+    for _ in 0..40 {
+        commit(&server, rooms - 1, Some("b")).await.unwrap();
+    }
+    fill(&server).await;
+    let after = Metrics::of(&server).await.value(STATE);
+    assert!(after > 0.98 * before, "{after} bytes instead of {before}");
+}
+
+const STATE: &str = r#"rollcall_state_bytes{prefix="*"}"#;

@@ -43,5 +43,3 @@ fn huge_pages_are_off_unless_the_allocator_is_asked_for_them() {
     server.restart();
     assert_eq!(allows(&server.pid().to_string()), allows("self"));
 }
-
-const LIMIT: &str = "rollcall_memory_limit_bytes";

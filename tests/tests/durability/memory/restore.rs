@@ -20,6 +20,7 @@ async fn a_server_starts_from_the_backup_of_a_full_one_and_restarts_before_its_f
         if has_started {
             let server = Server::with_storage(storage.clone(), &["--journal-bytes=1GiB"]);
             assert_eq!(first_letter(&server, 0).await, "a");
+            assert_eq!(Metrics::of(&server).await.value("rollcall_storage_snapshots_total"), 0.0);
         }
 
         let mut server = cgroup.start_in(storage);

@@ -270,7 +270,8 @@ impl Builder {
             Record::Date(date_ms) => database.webhooks.date_ms = Some(date_ms),
             Record::Endpoint(endpoint, progress) => database.webhooks.insert(endpoint, progress),
             Record::StateTransition(it) => database.state_mut().0.transition = Some(it),
-            Record::StateEntry(id, entry) => {
+            Record::StateEntry(id, mut entry) => {
+                entry.share_queued_value(&database.webhooks);
                 let (state, rules) = database.state_mut();
                 state.restore_entry(&id, entry, rules);
             }

@@ -12,7 +12,7 @@ use rollcall_shared::wire::{
 use serde::{Deserialize, Serialize};
 
 use super::Endpoint;
-use crate::command::{AnnouncedErasure, Edit, StoredPresence};
+use crate::command::{AnnouncedErasure, Edit, Mutation, StoredPresence};
 use crate::directory::room_of;
 use crate::format::OnlySince;
 use crate::scan::Rooms;
@@ -297,6 +297,11 @@ impl Recorded {
         {
             *data = own.clone();
         }
+    }
+
+    pub(super) fn state_value(&self) -> Option<&Data> {
+        let Detail::State(event) = &self.detail else { return None };
+        if let Mutation::Set { value, .. } = &event.operation { Some(value) } else { None }
     }
 
     /// The JSON objects of the selected events, in delivery order.

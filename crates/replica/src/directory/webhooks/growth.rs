@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use rollcall_shared::id::{Prefix, Username};
+use rollcall_shared::id::{Prefix, Revision, Username};
+use rollcall_shared::meta::Data;
 
 use super::{Backlog, EventType, Recorded, Webhooks};
 use crate::command::{MessageOptions, Mutation, Publication};
@@ -12,10 +13,10 @@ use crate::directory::Messages;
 use crate::operation::Operation;
 
 impl Webhooks {
-    /// The size of all undelivered events, as `backlog_bytes` counts it.
+    /// The size of the largest backlog. Endpoints share their events, so a sum would count them several times.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.iter().map(|backlog| backlog.bytes() as usize).sum()
+        self.iter().map(|backlog| backlog.bytes() as usize).max().unwrap_or(0)
     }
 
     /// Whether a receiver is behind, and its backlog has not reached `backlog_bytes`.
@@ -51,6 +52,11 @@ impl Webhooks {
             recorded.share_data(&stored.message.data);
         }
         Arc::new(recorded)
+    }
+
+    /// The value of the state change at `revision`, if a backlog holds it.
+    pub(in crate::directory) fn queued_value(&self, revision: Revision) -> Option<&Data> {
+        self.iter().find_map(|backlog| backlog.find(revision))?.state_value()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command::{Edit, Editor, MessageOptions, Publication, Reaction};
+use crate::webhooks::{Endpoint, EventType};
 
 fn text(bytes: usize) -> Data {
     Data::trusted(&"1".repeat(bytes))
@@ -98,4 +99,20 @@ fn only_a_longer_edit_and_a_new_reaction_grow_a_message() {
     let deletion = Write::Delete { room: room.clone(), revision };
     let writes = [edit(100), edit(130), react(true), react(false), deletion];
     assert_eq!(writes.map(|write| app.database().growth(write.operation())), [0, 30, 5, 0, 0]);
+}
+
+#[test]
+fn a_loaded_value_shares_its_memory_with_its_webhook_event() {
+    let mut app = App::with_state(Rule::default(), Vec::new());
+    let events = [EventType::StateChanged].into_iter().collect();
+    let endpoint = Endpoint { name: "app".to_owned(), events, prefix: None, backlog_bytes: 9999 };
+    app.call(Call::SetWebhooks(vec![endpoint]));
+    app.change([sized("a:key", 1000)]);
+    let revision = app.directory.revision();
+    app.restore();
+
+    let queued = app.database().webhooks().queued_value(revision).unwrap();
+    let room = "a".parse().unwrap();
+    let stored = app.database().state().entries(&room, None, None).next().unwrap();
+    assert_eq!(queued.as_str().as_ptr(), stored.value.as_str().as_ptr());
 }
