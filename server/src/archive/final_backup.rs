@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rollcall_replica::archiver::Archiver;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Archive;
 use crate::backend::Backend;
@@ -16,7 +16,6 @@ pub(crate) struct FinalBackup {
     is_planned: AtomicBool,
     is_requested: AtomicBool,
     stored: Notify,
-    pruned: Notify,
 }
 
 impl FinalBackup {
@@ -32,61 +31,53 @@ impl FinalBackup {
         }
         if archiver.has_final_backup() {
             self.stored.notify_one();
-            if !archiver.is_pruning() {
-                self.pruned.notify_one();
-            }
         }
     }
 }
 
 impl Archive {
-    /// Decides whether a server that stops now may be the last one. Of gateways that stop together, that is the coordinator.
+    /// Decides whether a server that stops now may be the last one. Any gateway may, because the others can leave meanwhile.
     pub(crate) fn plan_final_backup(&self, backend: &dyn Backend, context: &Context) {
-        let cluster = backend.cluster();
-        let is_founded = !cluster.id.is_empty();
+        let is_founded = !backend.cluster().id.is_empty();
         if context.config.tuning.backup_every_s.is_none() || !is_founded {
             return;
         }
 
-        let is_coordinator = context.config.log.is_some() && cluster.leader == Some(context.node());
-        if is_coordinator || is_alone(backend, context) {
+        if context.config.log.is_some() || is_alone(backend, context) {
             self.final_backup.is_planned.store(true, Ordering::Relaxed);
         } else {
-            self.log_omission();
+            tracing::info!(last_backup_age = %self.backup_age(), "{OMITTED}");
         }
     }
 
     /// Waits for the backup, unless other gateways stay. No client may get a response any more, and the driver must run.
     pub(crate) async fn take_final_backup(&self, backend: &dyn Backend, context: &Context) {
-        let alone = async {
-            while !is_alone(backend, context) {
-                sleep(POLL_INTERVAL).await;
+        let began = Instant::now();
+        while !is_alone(backend, context) {
+            let is_coordinator = backend.cluster().leader == Some(context.node());
+            if !is_coordinator && began.elapsed() >= SUCCESSION_TIMEOUT {
+                return tracing::info!(last_backup_age = %self.backup_age(), "{OMITTED}");
             }
-        };
-        if timeout(OTHERS_TIMEOUT, alone).await.is_err() {
-            return self.log_omission();
+            if began.elapsed() >= OTHERS_TIMEOUT {
+                return tracing::warn!(last_backup_age = %self.backup_age(),
+                    "{OMITTED}; if they are stopping too, keep the log store, which may have newer writes");
+            }
+            sleep(POLL_INTERVAL).await;
         }
 
         // The restart that repairs the storage's settings must not be a long outage.
         let is_stalled = backend.state().database.archive_faults().is_stalled;
-        let deadline = Instant::now() + if is_stalled { STALLED_TIMEOUT } else { TIMEOUT };
+        let patience = if is_stalled { STALLED_TIMEOUT } else { TIMEOUT };
         // A second signal or the supervisor may end the process before the result is logged.
         tracing::info!(last_backup_age = %self.backup_age(), "storing a final backup");
         self.final_backup.is_requested.store(true, Ordering::Relaxed);
 
-        if timeout_at(deadline, self.final_backup.stored.notified()).await.is_ok() {
+        if timeout(patience, self.final_backup.stored.notified()).await.is_ok() {
             tracing::info!("the last backup has every acknowledged write");
-            let deadline = deadline.min(Instant::now() + PRUNE_TIMEOUT);
-            let _ = timeout_at(deadline, self.final_backup.pruned.notified()).await;
         } else {
             tracing::error!(last_backup_age = %self.backup_age(),
                 "cannot store a final backup; keep the data directory or log store, which may have newer writes");
         }
-    }
-
-    fn log_omission(&self) {
-        tracing::info!(last_backup_age = %self.backup_age(),
-            "stopping without a final backup, because there are other servers");
     }
 
     fn backup_age(&self) -> String {
@@ -98,11 +89,12 @@ fn is_alone(backend: &dyn Backend, context: &Context) -> bool {
     matches!(&backend.cluster().members[..], [only] if only.status.node == context.node())
 }
 
+const OMITTED: &str = "stopping without a final backup, because there are other servers";
 /// The stop timeouts in `packaging` must exceed this by 10 s, for closing connections and leaving the log.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STALLED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the replaced backup's deletion may delay the exit. The next term deletes the rest.
-const PRUNE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a coordinator waits for other gateways that are stopping too.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long another gateway waits to succeed a coordinator that has just given up. It delays that coordinator's backup.
+const SUCCESSION_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -267,11 +267,7 @@ impl Archiver {
     /// When a running original has certainly stored a claim that this cluster, if it is a copy, does not know (A8).
     pub(super) fn outwaited_at_ms(&self, proof: &Proof) -> u64 {
         let wait_ms = if planted(Fault::CopyDeletesEarly) { 0 } else { proof.interval_ms };
-        self.started_at_ms().saturating_add(wait_ms.saturating_mul(2))
-    }
-
-    pub(super) fn started_at_ms(&self) -> u64 {
-        self.claimer.started_at_ms.unwrap_or(self.now_ms)
+        self.claimer.started_at_ms.unwrap_or(self.now_ms).saturating_add(wait_ms.saturating_mul(2))
     }
 
     pub(super) fn has_outwaited(&self, proof: &Proof) -> bool {

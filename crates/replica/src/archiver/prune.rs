@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalog::{BackupId, Catalog, File, Seal};
+use super::catalog::{BackupId, Catalog, File};
 use super::{Archiver, BackupTask, Owner, Reply, Task};
 use crate::archive::{Folder, ObjectId, View};
 
@@ -34,8 +34,7 @@ enum Unsealed {
 enum Stage {
     #[default]
     Idle,
-    /// The listing began at this time.
-    ListingBackups(Folder, u64),
+    ListingBackups(Folder),
     ListingClaims(Vec<File>),
     Listed(Vec<File>, Vec<ObjectId>),
     Ready(Vec<File>),
@@ -58,12 +57,6 @@ impl Pruner {
 }
 
 impl Archiver {
-    /// Whether earlier backups were being listed or deleted at the last poll.
-    #[must_use]
-    pub const fn is_pruning(&self) -> bool {
-        !matches!(self.pruner.stage, Stage::Idle)
-    }
-
     /// Starts the next request. The storage must be current.
     pub(super) fn prune(&mut self, view: View<'_>, folder: Folder) {
         let proof = &view.head().proof;
@@ -80,7 +73,7 @@ impl Archiver {
             Stage::Idle if is_due => {
                 self.pruner.due_at_ms = self.after(self.period_ms);
                 self.start(Owner::Prune, Task::Backup(BackupTask::List(folder)));
-                Stage::ListingBackups(folder, self.now_ms)
+                Stage::ListingBackups(folder)
             }
             Stage::Listed(_, claims) if self.report_foreign(view, &claims) => Stage::Idle,
             Stage::Listed(files, _) | Stage::Ready(files) => self.delete_next(folder, files),
@@ -89,7 +82,7 @@ impl Archiver {
     }
 
     /// The replaced and the abandoned files of a listing, with the seals last.
-    fn choose_files(&mut self, catalog: &Catalog, began_at_ms: u64) -> Vec<File> {
+    fn choose_files(&mut self, catalog: &Catalog) -> Vec<File> {
         let listed: BTreeSet<_> = catalog.files().map(File::id).collect();
         let sealed: BTreeSet<_> = catalog.seals().map(|seal| seal.id).collect();
         let unsealed = &mut self.pruner.unsealed;
@@ -101,17 +94,12 @@ impl Archiver {
             });
         }
 
-        // After a late seal, a backup is complete until a deletion that any later term has sent takes effect. Without
-        // other servers, no paused process can still send one, so storage with space for only two backups recovers.
-        let is_settled = self.claimer.servers.others.is_empty()
-            && self.started_at_ms().saturating_add(SETTLE_MS) <= began_at_ms;
+        // After a late seal, a backup is complete only until a deletion that a later term has sent takes effect. So
+        // unless this term has completed the highest one, an earlier one stays too.
         let unsealed = &self.pruner.unsealed;
-        let is_safe = |seal: &Seal| {
-            self.backups.completed == Some(*seal) || is_settled && !unsealed.contains_key(&seal.id)
-        };
         let kept = catalog
             .newest()
-            .filter(is_safe)
+            .filter(|seal| self.backups.completed == Some(*seal))
             .or_else(|| catalog.complete().skip(1).find(|seal| !unsealed.contains_key(&seal.id)));
 
         let is_replaced = |id| kept.is_some_and(|kept| id < kept.id);
@@ -132,9 +120,9 @@ impl Archiver {
 
     pub(super) fn advance_pruning(&mut self, reply: Reply) {
         self.pruner.stage = match (std::mem::take(&mut self.pruner.stage), reply) {
-            (Stage::ListingBackups(folder, began_at_ms), Reply::Backups(catalog)) => {
+            (Stage::ListingBackups(folder), Reply::Backups(catalog)) => {
                 self.start(Owner::Prune, Task::Backup(BackupTask::ListClaims(folder)));
-                Stage::ListingClaims(self.choose_files(&catalog, began_at_ms))
+                Stage::ListingClaims(self.choose_files(&catalog))
             }
             (Stage::ListingClaims(files), Reply::Listed(claims)) => Stage::Listed(files, claims),
             (Stage::Deleting(files), Reply::Done | Reply::Missing) => Stage::Ready(files),
@@ -151,7 +139,5 @@ impl Archiver {
     }
 }
 
-/// How long after a term's start the deletions of earlier terms may still take effect.
-const SETTLE_MS: u64 = 120_000;
 /// The most abandoned uploads that are remembered while listings fail.
 const UNLISTED: usize = 64;

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use rollcall_shared::id::NodeId;
-
 use super::*;
-use crate::archiver::{BackupTask, Capture, Catalog, Seal, Servers, Voter};
+use crate::archiver::{BackupTask, Capture, Catalog, Seal, Servers};
 
 /// Backups every ten seconds. Sweeps are ten seconds apart too, and so is a term's first deletion from its start.
 struct Site {
@@ -259,23 +257,10 @@ fn a_backup_with_a_late_seal_replaces_no_other() {
         if has_successor {
             site.elect();
         }
-        site.run(if has_successor { 110 } else { 300 });
+        site.run(300);
         site.execute(deletion.unwrap());
         assert_eq!(site.newest(), first);
     }
-}
-
-#[test]
-fn full_storage_loses_a_backup_that_an_earlier_term_has_replaced() {
-    let mut site = Site::new();
-    let seal = site.stop_before_seal();
-    site.execute(seal);
-    let second = site.newest();
-
-    site.capacity = 2 * PARTS;
-    site.elect();
-    site.run(135);
-    assert!(site.newest() > second);
 }
 
 #[test]
@@ -304,10 +289,12 @@ fn a_cluster_keeps_two_backups_until_its_leader_has_completed_one() {
 
     site.capacity = 0;
     site.elect();
-    let others = vec![Voter { node: NodeId(2), is_up: false }];
-    site.rig.archiver.set_servers(Servers { others, ..Servers::default() });
     site.run(300);
     assert_eq!(site.catalog().seals().count(), 2);
+
+    site.capacity = 3 * PARTS;
+    site.run(30);
+    assert_eq!(site.parts(), site.newest().part_names().collect());
 }
 
 #[test]
