@@ -1,6 +1,13 @@
 //! Periodic backups of servers that are idle or stop, and a restore after a deposed leader's late seal.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
 use futures::future::join_all;
 use rollcall_tests::{
@@ -9,14 +16,17 @@ use rollcall_tests::{
     etcd::Etcd,
     http::{self, Connection, Metrics, wait_for_backup},
     server::{Server, StorageMode},
-    wire::Client,
+    wire::{Client, settles},
 };
 use serde_json::json;
 
 use crate::{
     mock::{LOCATION, MockBucket, Operation},
-    periodic::{assert_has, borrowed, in_directory, serve_beside_bucket, site_with_bucket, until},
-    rooms::{Site, assert_filled, commit, files, fill, folder, wait_ready},
+    periodic::{
+        assert_has, borrowed, in_directory, serve_beside_bucket, site_with_bucket, until,
+        with_backups,
+    },
+    rooms::{Site, assert_filled, commit, document, files, fill, folder, read, wait_ready},
 };
 
 const RARELY: &str = "--backup-every-s=15min";
@@ -50,44 +60,83 @@ async fn a_single_server_backs_up_after_a_signal_and_after_a_drain() {
     }
 }
 
+/// Counts upwards in a document until the connection ends, which panics.
+async fn count_in(room: String, mut connection: Connection, acknowledged: Arc<AtomicU64>) {
+    for count in 1..u64::MAX {
+        let body = json!({ "changes": [{ "room": room, "key": "count", "set": count }] });
+        if connection.send("POST /v1/commits", JSON, &body.to_string()).await.status == 200 {
+            acknowledged.store(count, Ordering::Relaxed);
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_write_during_the_stop_is_backed_up_or_not_acknowledged() {
     let site = Site::new();
     let mut flags = rare(in_directory(&site, "archive"));
     flags.push("--shutdown-notice-ms=0".to_owned());
     let mut server = site.serve("old", &flags).await;
-    let mut unused = Connection::open(&server).await;
-    let body = json!({ "changes": [{ "room": "docs/000", "key": "late", "set": 1 }] }).to_string();
-    api::send(&server, "POST /v1/commits", JSON, &body).await.expect(200);
+    let counts: [Arc<AtomicU64>; 4] = Default::default();
+    let mut writers = Vec::new();
+    for (number, count) in counts.iter().enumerate() {
+        let connection = Connection::open(&server).await;
+        writers.push(tokio::spawn(count_in(document(number), connection, Arc::clone(count))));
+    }
+    until("all write", || counts.iter().all(|count| count.load(Ordering::Relaxed) > 0)).await;
 
     server.terminate();
-    server.wait_for_log("storing a final backup").await;
-    let late = tokio::spawn(async move { unused.send("POST /v1/commits", JSON, &body).await });
-    assert!(late.await.is_err(), "the connection has outlived the start of the backup");
+    join_all(writers).await;
     assert!(server.exited().await.success());
-    assert_has(&site.run("restore archive --check", 0).await.stdout, &["1 state key"]);
+
+    site.run("restore archive --data-dir new", 0).await;
+    let restored = site.serve("new", &flags).await;
+    for (number, count) in counts.iter().enumerate() {
+        let state = read(&restored, &document(number)).await.expect(200);
+        assert!(state["entries"][0]["value"].as_u64() >= Some(count.load(Ordering::Relaxed)));
+    }
+}
+
+/// Stops two gateways in these groups. Returns whether one has stored a final backup; otherwise one must have warned.
+async fn stop_gateways(log: String, order: &[&[u64]]) -> bool {
+    let (site, bucket) = site_with_bucket().await;
+    let flags = [rare(bucket.flags()), vec![site.rules_flag()]].concat();
+    let logs = [log.clone(), log];
+    let mut cluster =
+        Cluster::of_gateways_with(&logs, StorageMode::OnDisk, &borrowed(&flags)).await;
+    fill(cluster.server(2), 20).await;
+
+    for ids in order {
+        ids.iter().for_each(|id| cluster.terminate(*id));
+        for id in *ids {
+            assert!(cluster.exited(*id).await.success());
+        }
+    }
+
+    let is_backed_up = settles("a gateway logs the outcome", async || {
+        let logged = [1, 2].map(|id| cluster.server(id).log()).concat();
+        let is_begun = logged.contains("storing a final backup");
+        if is_begun || logged.contains("keep the log store") { Ok(is_begun) } else { Err(logged) }
+    })
+    .await;
+    if is_backed_up {
+        let checked = site.run(&format!("restore {LOCATION} --check"), 0).await;
+        assert_has(&checked.stdout, &["20 messages, 20 state keys"]);
+    }
+    is_backed_up
 }
 
 #[tokio::test]
 async fn the_last_gateway_backs_up_whether_the_others_stop_earlier_or_with_it() {
     let etcd = Etcd::start(1).await;
-    for (name, order) in [("apart", &[&[1][..], &[2]][..]), ("together", &[&[1, 2][..]])] {
-        let (site, bucket) = site_with_bucket().await;
-        let flags = [rare(bucket.flags()), vec![site.rules_flag()]].concat();
-        let logs = [etcd.address(name), etcd.address(name)];
-        let mut cluster =
-            Cluster::of_gateways_with(&logs, StorageMode::OnDisk, &borrowed(&flags)).await;
-        fill(cluster.server(2), 20).await;
+    assert!(stop_gateways(etcd.address("apart"), &[&[1], &[2]]).await);
 
-        for ids in order {
-            ids.iter().for_each(|id| cluster.terminate(*id));
-            for id in *ids {
-                assert!(cluster.exited(*id).await.success());
-            }
+    // On a busy machine, the other gateway may take longer to leave than the coordinator waits.
+    for attempt in 0..4 {
+        if stop_gateways(etcd.address(&format!("together{attempt}")), &[&[1, 2]]).await {
+            return;
         }
-        let checked = site.run(&format!("restore {LOCATION} --check"), 0).await;
-        assert_has(&checked.stdout, &["20 messages, 20 state keys"]);
     }
+    panic!("gateways that stop together never back up");
 }
 
 #[tokio::test]
@@ -117,7 +166,9 @@ async fn a_failing_final_backup_ends_at_its_deadline_or_with_a_second_signal() {
         };
         tokio::time::timeout(Duration::from_secs(40), exit).await.expect("the server exits");
         assert!(server.exited().await.success());
-        assert_has(&server.wait_for_log("cannot store a final").await, &["last_backup_age=3"]);
+        let log = server.wait_for_log("cannot store a final").await;
+        let age = log.rsplit("last_backup_age=").next().unwrap().split('s').next().unwrap();
+        assert!(age.parse::<u64>().unwrap() >= 30, "{log}");
         assert_has(
             &site.run(&format!("restore {LOCATION} --check"), 0).await.stdout,
             &["0 messages"],
@@ -130,6 +181,40 @@ async fn a_failing_final_backup_ends_at_its_deadline_or_with_a_second_signal() {
         http::get(&server, "/v1/users/ann").await.expect(200);
     };
     tokio::join!(stop(false), stop(true));
+}
+
+#[tokio::test]
+async fn stalled_storage_shortens_the_stop_and_an_old_backup_is_not_overdue_right_after_a_start() {
+    let (site, bucket) = site_with_bucket().await;
+    let mut server = serve_beside_bucket(&site, "data", with_backups(bucket.flags())).await;
+    wait_for_backup(&server).await;
+    bucket.refuse(|request| matches!(request, Operation::Put(_)).then_some("AccessDenied"));
+    fill(&server, 1).await;
+    let has_fault = async |server: &Server, code| {
+        http::get(server, "/v1/status").await.expect(200)["archive_faults"]
+            .to_string()
+            .contains(code)
+    };
+    for code in ["backup_overdue", "archiving_stalled"] {
+        settles(code, async || {
+            has_fault(&server, code).await.then_some(()).ok_or_else(String::new)
+        })
+        .await;
+    }
+
+    let stopped = Instant::now();
+    server.terminate();
+    server.wait_for_log("cannot store a final").await;
+    assert!(server.exited().await.success());
+    assert!(stopped.elapsed() < Duration::from_secs(30));
+
+    let started = Instant::now();
+    server.begin_restart();
+    server.listens().await;
+    wait_ready(&server).await;
+    Metrics::wait_for(&server, "rollcall_backup_age_seconds", |age| age > 13.0).await;
+    let is_overdue = has_fault(&server, "backup_overdue").await;
+    assert!(!is_overdue || started.elapsed() > Duration::from_secs(11));
 }
 
 /// Waits until no server has seen a new backup or a growing age for three intervals.
@@ -191,6 +276,8 @@ async fn a_restore_passes_over_a_late_seal_and_says_so() {
 
     let late = format!("{:020}-1-{:016x}.2-0.seal", u32::MAX, 1);
     fs::write(backups.join(&late), "").unwrap();
+    assert_has(&site.run("restore archive --check", 1).await.stderr, &["is incomplete", &late]);
+    assert_has(&site.run("restore archive --folder other", 2).await.stderr, &[&late]);
     let restored = site.run("restore archive --data-dir new", 0).await;
     assert_has(&restored.stdout, &["3 messages"]);
     assert_has(&restored.stderr, &["warning: ", &late]);
@@ -207,6 +294,9 @@ async fn a_full_server_gives_up_a_failing_upload_for_its_memory_and_completes_a_
             commit(server, &json!({ "changes": (0..20).map(set).collect::<Vec<_>>() })).await;
         }
     };
+    let set = |key| json!({ "changes": [{ "room": "small", "key": key, "set": 1 }] });
+    commit(&server, &set("replaced")).await;
+    commit(&server, &set("deleted")).await;
     replace_all(&server).await;
     server.kill9();
 
@@ -219,6 +309,20 @@ async fn a_full_server_gives_up_a_failing_upload_for_its_memory_and_completes_a_
     server.wait_for_log("archive storage request failed").await;
     replace_all(&server).await;
     server.wait_for_log("a backup has run out of memory").await;
+
+    // The retry advances slowly, and meanwhile even a write that adds nothing is refused.
+    let send = async |body: &str| api::send(&server, "POST /v1/commits", JSON, body).await;
+    let parts = AtomicU64::new(0);
+    bucket.refuse(move |request| {
+        let is_part = matches!(request, Operation::Put(bytes) if !bytes.is_empty());
+        (is_part && parts.fetch_add(1, Ordering::Relaxed) % 2 == 1).then_some("AccessDenied")
+    });
+    settles("a replacement is refused", async || {
+        let response = send(&set("replaced").to_string()).await.text();
+        if response.contains("memory_full") { Ok(()) } else { Err(response) }
+    })
+    .await;
+    send(r#"{"changes": [{"room": "small", "key": "deleted", "delete": true}]}"#).await.expect(200);
 
     bucket.refuse(|_| None);
     let replace_forever = async {

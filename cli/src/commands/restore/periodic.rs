@@ -26,7 +26,8 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
         output::stderr_line(format_args!("warning: {doubt}"));
     }
 
-    if let Some(warning) = loaded.passed_over(chosen) {
+    let passed_over = loaded.passed_over(chosen);
+    if let Some(warning) = &passed_over {
         output::stderr_line(format_args!("warning: {warning}"));
     }
 
@@ -49,6 +50,11 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
     }
 
     let Some(target) = target else {
+        if passed_over.is_some() {
+            return Err(refused(
+                "the folder's latest backup is incomplete, so a restore would use this earlier one",
+            ));
+        }
         return output::line("the backup is intact; nothing was written");
     };
     let (restored, mut archive) = target.finish(loaded).map_err(refused)?;
@@ -94,7 +100,8 @@ fn choose<'a>(
         match source.load(candidate) {
             Ok(loaded) => {
                 output::stderr_line(describe(candidate, &loaded));
-                for omission in omissions(&loaded, candidates) {
+                for omission in omissions(&loaded, candidates).chain(loaded.passed_over(candidate))
+                {
                     output::stderr_line(format_args!("  warning: {omission}"));
                 }
             }
