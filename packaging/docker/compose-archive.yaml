@@ -8,7 +8,7 @@ x-credentials: &credentials
   AWS_SECRET_ACCESS_KEY: ${ARCHIVE_SECRET:?set it as shown in compose-archive.yaml}
 
 x-server: &server
-  depends_on: [seaweedfs]
+  depends_on: [seaweedfs, bucket]
   environment:
     <<: *credentials
     AWS_ENDPOINT_URL: http://seaweedfs:8333
@@ -24,13 +24,23 @@ services:
   seaweedfs:
     image: chrislusf/seaweedfs:4.18
     restart: unless-stopped
-    # The first upload creates the bucket.
     command: [server, -s3, -dir=/data, -master.telemetry=false, -master.volumeSizeLimitMB=1024, -volume.max=64]
     environment:
       <<: *credentials
       # The default of seven volumes delays the first uploads by 15 s.
       WEED_MASTER_VOLUME_GROWTH_COPY_1: 1
     volumes: ["archive:/data"]
+  # Creates the bucket and exits. With `backup_every_s`, a new cluster waits for it.
+  bucket:
+    image: chrislusf/seaweedfs:4.18
+    depends_on: [seaweedfs]
+    entrypoint: [sh, -c]
+    command:
+      - |
+        until echo s3.bucket.list | weed shell -master=seaweedfs:9333 | grep -q 'rollcall.*size'; do
+          echo s3.bucket.create -name rollcall | weed shell -master=seaweedfs:9333
+          sleep 1
+        done
 
 volumes:
   archive:
