@@ -7,19 +7,18 @@ use rollcall_replica::archiver::{Catalog, Seal};
 use rollcall_replica::consensus::ids::{ClusterId, Index};
 use rollcall_storage::backup::Origin;
 
-/// A single server's start that may not have seen the backups in its folder.
+/// A single server's start that may not have seen its own backups.
 #[derive(Clone, Copy)]
 pub(crate) struct UncheckedStart {
-    pub(crate) folder: Folder,
     /// The last entry of the log at that time.
     pub(crate) last: Index,
     pub(crate) at_ms: u64,
 }
 
 impl UncheckedStart {
-    /// Whether this backup would have refused the start. The server's own later ones are beyond `last` too.
+    /// Whether this backup of the server's cluster would have refused the start. Later ones are beyond `last` too.
     pub(crate) fn lacks(self, Seal { id, .. }: Seal) -> bool {
-        id.folder == self.folder && id.index > self.last && id.taken_at_ms < self.at_ms
+        id.index > self.last && id.taken_at_ms < self.at_ms
     }
 }
 

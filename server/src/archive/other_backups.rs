@@ -1,38 +1,49 @@
 //! Looks for backups whose history this cluster may lack, for the fault `other_backups`. A start cannot refuse them all (A19).
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use rollcall_archive::Store;
 use rollcall_replica::Database;
 use rollcall_replica::archive::Folder;
 use rollcall_replica::archiver::Seal;
+use rollcall_replica::consensus::ids::ClusterId;
 use tokio::time::sleep;
 
 use crate::backend::Backend;
 use crate::context::Context;
 use crate::stored_backups;
 
-/// The highest seal of each folder, as last listed.
 #[derive(Default)]
-pub(crate) struct OtherBackups(Mutex<Vec<Seal>>);
+pub(crate) struct OtherBackups(Mutex<Listed>);
+
+#[derive(Default)]
+struct Listed {
+    /// The highest seal of each folder.
+    seals: Vec<Seal>,
+    /// The folders that this cluster incarnation has used, as before `new-folder`.
+    own_folders: BTreeSet<Folder>,
+}
 
 impl OtherBackups {
     /// The folders to report. There are none until this server knows its own.
     pub(crate) fn folders(&self, database: &Database, context: &Context) -> Vec<Folder> {
         let own = database.archive_status();
         let Some(current) = own.folder else { return Vec::new() };
+        let listed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_included = |seal: &&Seal| {
-            if seal.id.folder == current {
+            if seal.id.folder == current || listed.own_folders.contains(&seal.id.folder) {
                 return !context.unchecked_start.get().is_some_and(|start| start.lacks(**seal));
             }
-            // Only a restore dates an old folder. One that the cluster has left otherwise may be ahead of it.
+            // An earlier incarnation's folder may be ahead of this one, unless a restore has dated it.
             let old = own.old_folders.iter().find(|old| old.folder == seal.id.folder);
             old.and_then(|old| old.backup_at_ms).is_some_and(|at_ms| seal.id.taken_at_ms <= at_ms)
         };
 
-        let seals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let folders = seals.iter().filter(|seal| !is_included(seal)).map(|seal| seal.id.folder);
+        let folders =
+            listed.seals.iter().filter(|seal| !is_included(seal)).map(|seal| seal.id.folder);
         folders.filter(|folder| !context.config.tuning.ignore_backups.contains(folder)).collect()
     }
 
@@ -43,21 +54,51 @@ impl OtherBackups {
             return std::future::pending().await;
         };
 
+        // Until then, no backup can be told to be this cluster's.
+        while backend.state().database.archive_probe().is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
+
         loop {
             // The probe reports an outage.
             let Ok(seals) = stored_backups::find(store).await else {
                 sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = seals;
+            let own_folders = self.own_folders(backend, store, &seals).await;
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Listed { seals, own_folders };
 
             let is_quiet = self.folders(&backend.state().database, context).is_empty();
             let pause = if is_quiet { QUIET_INTERVAL } else { FAULT_INTERVAL };
             sleep(pause.min(tuning.erase_within() / 4)).await;
         }
     }
+
+    /// The current folder, and the old ones whose backup is this cluster incarnation's.
+    async fn own_folders(
+        &self,
+        backend: &dyn Backend,
+        store: &Store,
+        seals: &[Seal],
+    ) -> BTreeSet<Folder> {
+        let status = backend.state().database.archive_status();
+        let cluster = ClusterId(u64::from_str_radix(&backend.cluster().id, 16).unwrap_or_default());
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).own_folders.clone();
+
+        let mut own = BTreeSet::from_iter(status.folder);
+        for old in status.old_folders.iter().filter(|old| old.backup_at_ms.is_none()) {
+            let Some(seal) = seals.iter().find(|seal| seal.id.folder == old.folder) else {
+                continue;
+            };
+            let is_own = known.contains(&old.folder)
+                || stored_backups::is_of(store, *seal, cluster).await.unwrap_or(false);
+            own.extend(is_own.then_some(old.folder));
+        }
+        own
+    }
 }
 
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const QUIET_INTERVAL: Duration = Duration::from_secs(900);
 const FAULT_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use rollcall_replica::archive::Folder;
 use rollcall_replica::archiver::Seal;
 use rollcall_replica::consensus::ids::ClusterId;
 use rollcall_replica::consensus::journal::Stored;
-use rollcall_storage::backup::{last_state, last_state_while};
+use rollcall_storage::backup::last_state_while;
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, InvalidConfig, archive};
@@ -45,7 +45,7 @@ pub(super) async fn check_log(context: &Context, stored: &Stored) -> Result<(), 
     if let Some(state) = last_state_while(&stored.log, Directory::is_blank) {
         check_blank(config, cluster, &state).await.map_err(|mut refusal| {
             if is_single && !config.members.is_empty() {
-                refusal.reason += ". If the other members are running, do neither: empty the data directory, so that \
+                refusal.reason += ". If the other members are running, empty the data directory instead, so that \
                     this server joins them";
             }
             refusal
@@ -100,30 +100,17 @@ async fn check_image(
     let guard = Guard::open(&context.config)?;
     let last = stored.log.last();
     let is_ahead = |seal: &Seal| seal.id.index > last && !guard.ignores(seal.id.folder);
-    // An outage then looks like an unmounted directory.
     let listing = timeout(PATIENCE, persist(|| stored_backups::find(&guard.store)));
     let mut seals = listing.await.unwrap_or_default();
-    // Most starts end here, without a replay of the log.
+    // Without any seal, the storage may be unreachable or unmounted, so the comparison must be repeated later.
     if !seals.is_empty() && !seals.iter().any(is_ahead) {
         return Ok(());
     }
+    context.unchecked_start.get_or_init(|| UncheckedStart { last, at_ms: clock::unix_millis() });
 
-    let Some(own) = last_state(&stored.log).map(|state| state.database().archive_status()) else {
-        return Ok(());
-    };
-    if let Some(folder) = own.folder {
-        let at_ms = clock::unix_millis();
-        context.unchecked_start.get_or_init(|| UncheckedStart { folder, last, at_ms });
-    }
-
-    let ahead = if let Some(seal) = seals.iter().find(|seal| Some(seal.id.folder) == own.folder) {
-        Some(*seal).filter(is_ahead)
-    } else {
-        // The image may be older than the folder.
-        let is_old = |folder| own.old_folders.iter().any(|old| old.folder == folder);
-        seals.retain(|seal| is_ahead(seal) && !is_old(seal.id.folder));
-        timeout(PATIENCE, persist(|| guard.first_of(cluster, &seals))).await.unwrap_or_default()
-    };
+    seals.retain(is_ahead);
+    let search = timeout(PATIENCE, persist(|| guard.first_of(cluster, &seals)));
+    let ahead = search.await.unwrap_or_default();
     let Some(Seal { id, .. }) = ahead else { return Ok(()) };
 
     let (location, folder) = (guard.location(), id.folder);
@@ -187,7 +174,7 @@ async fn persist<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> 
         match request().await {
             Ok(found) => return found,
             Err(error) => tracing::warn!(%error,
-                "cannot look for backups in the archive; waiting before the start"),
+                "cannot look for backups in the archive; waiting before the start. The bucket must exist and be reachable"),
         }
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(2 * pause);

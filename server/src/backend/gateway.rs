@@ -30,7 +30,7 @@ use rollcall_log_store::{Entry as StoreEntry, Event, Log, Request as StoreReques
 use rollcall_replica::Directory;
 use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Position;
-use rollcall_replica::gateway::entry::{Entry, GatewayInfo};
+use rollcall_replica::gateway::entry::{Entry, GatewayInfo, Unreadable};
 use rollcall_replica::gateway::format_switch::Wait;
 use rollcall_replica::gateway::state::State as ReplicatedState;
 use rollcall_shared::id::NodeId;
@@ -142,9 +142,7 @@ impl JoinedLog {
             rollback::wait_until_usable(&log, &base, &known).await;
             return Ok(None);
         }
-        if config.tuning.backup_every_s.is_some() && initial.state.directory.is_blank() {
-            Box::pin(check_blank(config, &log, &base, &initial)).await?;
-        }
+        Box::pin(check_blank(config, &log, &base, &initial)).await?;
         known.retain(|known| known.directory == checkpoint.directory);
         // Check the log store against only the last two checkpoints (records of how far a gateway saw the log).
         // This gateway's own are at the end of the list. Each checkpoint adds conditions to etcd transactions, so
@@ -237,8 +235,17 @@ async fn check_blank(
     base: &Base,
     initial: &InitialState,
 ) -> Result<(), StartError> {
+    if config.tuning.backup_every_s.is_none() || !initial.state.directory.is_blank() {
+        return Ok(());
+    }
+
+    // The first data ends the replay, which the start is about to repeat.
+    let replay_while_blank = |state: &mut ReplicatedState, at, entry| {
+        state.replay(at, entry)?;
+        state.directory.is_blank().then_some(()).ok_or(Unreadable)
+    };
     let mut state = initial.state.clone();
-    if resume::catch_up(log, &mut state).await.is_err() || !state.directory.is_blank() {
+    if resume::catch_up_with(log, &mut state, replay_while_blank).await.is_err() {
         return Ok(());
     }
     let checked = founding::check_blank(config, base.directory(), &state.directory).await;

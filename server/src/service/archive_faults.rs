@@ -94,7 +94,8 @@ fn other_backups(folders: &[Folder]) -> Option<ArchiveFault> {
     let names = folders.iter().map(Folder::to_string).collect::<Vec<_>>().join(",");
     let message = format!(
         "The archive has backups with history that this cluster may lack; compare them with `rollcall restore LOCATION \
-         --check`. Then export this cluster's new writes and restore one, or restart with --ignore-backups {names}"
+         --check`. To go back to such a backup, export this cluster's new writes first. To keep this cluster, \
+         restart with --ignore-backups {names}"
     );
     Some(ArchiveFault::new(OTHER_BACKUPS.to_owned(), message))
 }

@@ -156,6 +156,49 @@ async fn an_old_disk_image_is_refused_and_both_ways_on_work() {
 }
 
 #[tokio::test]
+async fn a_rescued_cluster_reports_the_backup_only_if_its_image_was_older() {
+    let site = Site::new();
+    let flags = with_backups(in_directory(&site, "archive"));
+    back_up(&site, "data", &flags, 1).await;
+    copy_directory(&site.path("data"), &site.path("image"));
+    let old = back_up(&site, "data", &flags, 3).await;
+    for data in ["data", "image"] {
+        site.run(&format!("rescue {data}.backup --data-dir {data} --outdated"), 0).await;
+        site.run(&format!("restore {data}.backup --data-dir from-{data}"), 0).await;
+    }
+
+    let current = serve_beside_bucket(&site, "from-data", flags.clone()).await;
+    wait_for_backup(&current).await;
+    wait_for_faults(&current, &[]).await;
+    let flags = ignoring(&flags, &folder(&current).await);
+    drop(current);
+
+    let outdated = serve_beside_bucket(&site, "from-image", flags).await;
+    site.wait_for_status(&outdated, &format!("--ignore-backups {old}")).await;
+}
+
+#[tokio::test]
+async fn a_clusters_own_earlier_folder_is_no_fault() {
+    let site = Site::new();
+    let flags = with_backups(in_directory(&site, "archive"));
+    let server = serve_beside_bucket(&site, "data", flags.clone()).await;
+    fill(&server, 1).await;
+    wait_for_backup(&server).await;
+    let old = folder(&server).await;
+    site.ask(&server, "archive new-folder --force", 0).await;
+    drop(server);
+    let new = back_up(&site, "data", &flags, 1).await;
+    assert_ne!(new, old);
+
+    // The fault names all folders at once, so another cluster's shows that the listing is done.
+    let other = back_up(&site, "other", &ignoring(&flags, &format!("{old},{new}")), 1).await;
+    let server = serve_beside_bucket(&site, "data", flags).await;
+    let status = wait_for_faults(&server, &["other_backups"]).await;
+    let message = status["archive_faults"][0]["message"].as_str().unwrap();
+    assert!(message.ends_with(&format!("--ignore-backups {other}")), "{message}");
+}
+
+#[tokio::test]
 async fn an_outage_delays_only_a_start_without_data_and_the_comparison_follows() {
     let (site, bucket) = site_with_bucket().await;
     let flags = with_backups(bucket.flags());

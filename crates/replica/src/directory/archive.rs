@@ -102,7 +102,8 @@ pub(crate) struct Head {
     pub(crate) proof: Arc<Proof>,
     #[serde(with = "Since::<7>")]
     pub(crate) faults: Faults,
-    /// For each folder that a restore left behind, the date of that backup in Unix milliseconds.
+    /// For each folder that a restore left behind, the date of that backup in Unix milliseconds. A rescue's file also
+    /// dates its current folder.
     #[serde(with = "Since::<9>")]
     backup_dates: BTreeMap<Folder, u64>,
 }
@@ -434,7 +435,8 @@ impl Directory {
     pub fn taken_at(mut self, at_ms: u64) -> Self {
         let has_objects = self.database.archive_status().objects > 0;
         let head = Arc::make_mut(&mut self.database.archive.head);
-        head.backup_dates.retain(|folder, _| head.old_folders.contains(folder));
+        head.backup_dates
+            .retain(|folder, _| head.old_folders.contains(folder) || head.folder == Some(*folder));
         let left = if head.is_fresh {
             head.old_folders.last().copied()
         } else {
@@ -446,6 +448,17 @@ impl Directory {
             head.backup_dates.entry(folder).or_insert(at_ms);
         }
         self
+    }
+
+    /// Gives the folder of a rescued state the date of its log's last call, which a restore then prefers to the file's.
+    /// Every periodic backup logs a claim after its copy, so the state includes exactly those up to that date.
+    #[must_use]
+    pub fn rescued_at(self, last_call_ms: Option<u64>) -> Self {
+        let format = self.format();
+        let at_ms = last_call_ms.unwrap_or(self.database.archive.head.round_at_ms);
+        let mut dated = self.taken_at(at_ms);
+        dated.database.archive.limit_to(format);
+        dated
     }
 }
 

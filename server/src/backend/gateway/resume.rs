@@ -105,7 +105,7 @@ async fn successor(
 }
 
 /// Brings `state` up to date by applying all later entries of the log.
-pub(super) async fn catch_up(log: &Log, state: &mut ReplicatedState) -> io::Result<()> {
+async fn catch_up(log: &Log, state: &mut ReplicatedState) -> io::Result<()> {
     catch_up_with(log, state, ReplicatedState::replay).await
 }
 
