@@ -32,7 +32,7 @@ impl Program {
     pub fn spawn(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap_or_else(|error| {
             let program = command.as_std().get_program().display();
-            panic!("cannot start {program}: {error}; `cargo xtask test` installs it")
+            panic!("cannot start {program}: {error}; `cargo xtask test SUITE` installs it")
         });
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         Self { child, lines }
@@ -90,7 +90,7 @@ pub fn optional_tool(directory: &str, program: &str) -> PathBuf {
     let folders = std::iter::once(own).chain(std::env::split_paths(&path));
     folders.map(|folder| folder.join(program)).find(|file| file.is_file()).unwrap_or_else(|| {
         panic!(
-            "`{program}` is missing; `cargo xtask test` installs it if micromamba is on the PATH"
+            "`{program}` is missing; `cargo xtask test SUITE` installs it if micromamba is on the PATH"
         )
     })
 }

@@ -8,7 +8,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{TEST_TIMEOUT, server::Server};
+use crate::{patience, server::Server};
 
 /// A TCP connection to a server.
 #[derive(Debug)]
@@ -140,7 +140,7 @@ impl RawLink {
     /// Reads more data into the buffer. Returns `false` if the connection has closed or failed.
     async fn fill(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.buffer);
-        match timeout(TEST_TIMEOUT, read).await {
+        match timeout(patience(), read).await {
             Ok(Ok(count)) => count > 0,
             Ok(Err(_)) => false,
             Err(_) => panic!("the read timed out; unread: {} bytes", self.buffer.len()),

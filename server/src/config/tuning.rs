@@ -85,7 +85,7 @@ pub struct Tuning {
     pub(crate) memory_guard: bool,
     /// State the memory that this server may use on Linux, in bytes, if it shares its machine or cannot see its
     /// container's limit. A cgroup's lower limit still applies [default: derived from the machine's memory]
-    #[arg(long, value_name = "BYTES", value_parser = Bytes.parser(16 << 20..=1 << 44))]
+    #[arg(long, value_name = "BYTES", value_parser = Bytes.parser(1 << 20..=1 << 44))]
     pub(crate) memory_limit_bytes: Option<u64>,
     /// Retain this many changes for subscribers that resume with `since`
     #[arg(long, value_name = "COUNT", default_value_t = 65_536,

@@ -7,9 +7,13 @@ use std::path::Path;
 use rollcall_tests::server::binary;
 use tokio::process::Command;
 
-#[tokio::test]
-async fn every_call_works_in_node_deno_bun_and_workerd() {
-    run("runtimes.mjs").await;
+mod other_runtimes {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_call_works_in_node_deno_bun_and_workerd() {
+        run("runtimes.mjs").await;
+    }
 }
 
 #[tokio::test]

@@ -59,7 +59,7 @@ async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Serv
     fs::write(&backup, unpack(&data(format).join("backup.gz"))).expect("the file is writable");
     let [backup, into] = [&backup, &folder].map(|path| path.display().to_string());
     let mut restore = vec!["restore", &backup, "--data-dir", &into];
-    restore.extend((format < "3").then_some(NEXT_NUMBER));
+    restore.extend(["1", "2", "2-extended"].contains(&format).then_some(NEXT_NUMBER));
     let restored = run(&restore).await;
     assert!(restored.stdout.contains(&format!("{users} users")), "{restored:?}");
     Server::with_storage(StorageMode::In(folder), &[LONG_GRACE, flags].concat())

@@ -30,11 +30,8 @@ pub(super) const STEPS: &[&str] = &[
     "dist",
     "docs",
     "docs wasm",
-    "macos",
     "planted faults of simulation and checker",
     "planted faults of the server",
-    "test backend",
-    "test browser_engines",
     "test packages",
     "test pods",
     "xtask on Windows",
@@ -66,12 +63,14 @@ pub(super) const MODULES: Modules = &[
     // React in a browser. `npm` and `client_compatibility` run the hooks without one.
     ("browser_apps", "react::"),
     // Bundlers and other engines
+    ("backend", "bundlers:: other_runtimes::"),
+    ("browser_engines", "other_engines::"),
     ("end_to_end", "bundled::"),
     ("npm", "bundlers:: react_native::"),
     ("scenarios", "::hermes"),
     // Other products
     ("archive", "azure::"),
-    ("browser_apps", "editors:: handles::"),
+    ("browser_apps", "editors::"),
     ("http_clients", "fuzzer:: generated::"),
     // Older releases
     ("client_compatibility", "older_typescript::"),

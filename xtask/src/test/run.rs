@@ -173,6 +173,10 @@ impl<'a> Run<'a> {
 
     /// Names a failed step's log, and the commands that rerun its failed tests or else the step.
     fn advice(&self, step: &Step, log: Option<PathBuf>, mut reruns: BTreeSet<String>) -> String {
+        // The name of merged suites would also select those that this run has left out.
+        if reruns.is_empty() && step.suites().len() > 1 {
+            reruns.extend(step.suites().iter().map(|suite| format!("'{}'", suite.step)));
+        }
         if reruns.is_empty() {
             reruns.insert(step.arguments(self.pool.name.as_deref()));
         }

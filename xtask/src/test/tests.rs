@@ -179,11 +179,11 @@ fn ci_keeps_the_linters_and_the_product_tests_without_the_slow_tools() {
     assert!(include_str!("../../../README.md").contains("`cargo xtask test --ci`"));
 
     let steps = Test { ci: true, ..Test::default() }.select(&workspace()).unwrap();
-    let kept = ["fmt", "clippy", "clippy yew", "ai example types", "dart", "seaweedfs", "proxies"];
+    let kept = ["fmt", "clippy", "clippy yew", "macos", "ai example types", "dart", "seaweedfs", "proxies"];
     for name in kept {
         assert!(names(&steps).contains(&name), "{name}");
     }
-    for name in ["cargo-deb", "examples", "macos", "metro", "test packages"] {
+    for name in ["cargo-deb", "examples", "metro", "test packages"] {
         assert!(!names(&steps).contains(&name), "{name}");
     }
 
@@ -193,6 +193,7 @@ fn ci_keeps_the_linters_and_the_product_tests_without_the_slow_tools() {
     };
     assert!(runs("scenarios::chat::a::served") && !runs("scenarios::chat::a::hermes"));
     assert!(runs("browser_apps::ai::a") && !runs("browser_apps::ai_chat::a"));
+    assert!(runs("backend::a") && runs("browser_engines::chromium"));
     assert!(runs("end_to_end::mixed_releases::a") && runs("end_to_end::new_module::a"));
 }
 

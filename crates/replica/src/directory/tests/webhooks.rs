@@ -272,7 +272,7 @@ fn a_skipped_event_becomes_a_gap_for_one_endpoint() {
 
 #[test]
 fn only_a_backlog_that_is_behind_and_below_its_limit_is_enlarged() {
-    let large = Publication { data: Data::trusted(&"1".repeat(100_000)), ..message("a/x") };
+    let large = Publication { data: Data::trusted(&"1".repeat(10_000)), ..message("a/x") };
     let enlarges = |app: &App, publication| {
         let write = Write::Publish { publication, sent_at_ms: 0, after: None };
         app.database().webhooks().is_enlarged_by(write.operation())
@@ -281,11 +281,11 @@ fn only_a_backlog_that_is_behind_and_below_its_limit_is_enlarged() {
     app.call(Call::SetWebhooks(vec![endpoint("app", "a/", 1 << 20)]));
     assert!(!enlarges(&app, message("a/x")));
 
-    (0..3).for_each(|_| app.publish(large.clone()));
+    (0..30).for_each(|_| app.publish(large.clone()));
     assert!(enlarges(&app, message("a/x")) && !enlarges(&app, message("b/x")));
     assert!(!app.database().webhooks().is_enlarged_by(Write::Close.operation()));
 
-    (0..8).for_each(|_| app.publish(large.clone()));
+    (0..80).for_each(|_| app.publish(large.clone()));
     assert!(!enlarges(&app, message("a/x")), "it evicts an older event");
 }
 
