@@ -875,7 +875,7 @@ export type ServerMessage = {
   payload: {
     /** The faults of the archive, if there are any. */
     archive_faults?: ArchiveFault[];
-    /** The age of the newest periodic backup, in milliseconds. It requires the same permission as `version`. */
+    /** The time since a periodic backup last had every write, in milliseconds. It requires the same permission as `version`. */
     backup_age_ms?: number;
     /** The id of the cluster incarnation; empty until the server knows it. */
     cluster: string;

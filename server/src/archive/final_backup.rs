@@ -93,8 +93,8 @@ const OMITTED: &str = "stopping without a final backup, because there are other 
 /// The stop timeouts in `packaging` must exceed this by 10 s, for closing connections and leaving the log.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STALLED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a coordinator waits for other gateways that are stopping too.
-const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a coordinator waits for other gateways that are stopping too. On a slow store, leaving takes them up to 2.4 s.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long another gateway waits to succeed a coordinator that has just given up. It delays that coordinator's backup.
 const SUCCESSION_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -258,10 +258,7 @@ async fn serve_shard(
     let members = Rc::clone(&shard);
     links.spawn_local(async move { members.links.notify_member_changes().await });
     if number == 0 {
-        let service = Arc::clone(&shard.service);
-        links.spawn_local(async move { service.reserve_for_apps().await });
-        let service = Arc::clone(&shard.service);
-        links.spawn_local(async move { service.tend_memory().await });
+        links.spawn_local(run_upkeep(Arc::clone(&shard.service)));
     }
     let host = Host::new(Rc::clone(&shard), first, peers);
     // As a task of `links`, this would wait behind all busy connections for each turn.
@@ -338,6 +335,11 @@ async fn receive_connections(
         // Let existing connections run before accepting more.
         tokio::task::yield_now().await;
     }
+}
+
+/// The tasks that a server needs only once.
+async fn run_upkeep(service: Arc<Service>) {
+    tokio::join!(service.reserve_for_apps(), service.tend_memory());
 }
 
 async fn drain_on_request(shard: Rc<Shard>) {

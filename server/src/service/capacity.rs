@@ -1,7 +1,6 @@
 //! This server's memory and disk: the refusal of growth, and the warnings and metrics that precede it.
 //! docs/internals/memory.md lists what grows.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rollcall_replica::Database;
@@ -59,7 +58,7 @@ impl Service {
     }
 
     /// Tells the guard how much data fits, and forgets the oldest ended sessions while the memory is low.
-    pub(crate) async fn tend_memory(&self) -> Infallible {
+    pub(crate) async fn tend_memory(&self) {
         let memory = &self.context.memory;
         loop {
             sleep(TEND_INTERVAL).await;

@@ -51,7 +51,7 @@ objects! {
         pub warnings: Option<Vec<StatusWarning>>,
         /// On a gateway, the pending switch to a newer storage format. It requires the same permission as `version`.
         pub format_switch: Option<FormatSwitch>,
-        /// The age of the newest periodic backup, in milliseconds. It requires the same permission as `version`.
+        /// The time since a periodic backup last had every write, in milliseconds. It requires the same permission as `version`.
         pub backup_age_ms: Option<u64>,
     }
 

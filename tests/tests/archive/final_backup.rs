@@ -96,47 +96,33 @@ async fn a_write_during_the_stop_is_backed_up_or_not_acknowledged() {
     }
 }
 
-/// Stops two gateways in these groups. Returns whether one has stored a final backup; otherwise one must have warned.
-async fn stop_gateways(log: String, order: &[&[u64]]) -> bool {
-    let (site, bucket) = site_with_bucket().await;
-    let flags = [rare(bucket.flags()), vec![site.rules_flag()]].concat();
-    let logs = [log.clone(), log];
-    let mut cluster =
-        Cluster::of_gateways_with(&logs, StorageMode::OnDisk, &borrowed(&flags)).await;
-    fill(cluster.server(2), 20).await;
+#[tokio::test]
+async fn the_last_gateway_backs_up_whether_the_other_has_left_or_is_still_leaving() {
+    let etcd = Etcd::start(1).await;
+    for (name, waits_for_exit) in [("apart", true), ("together", false)] {
+        let (site, bucket) = site_with_bucket().await;
+        let flags = [rare(bucket.flags()), vec![site.rules_flag()]].concat();
+        let logs = [etcd.address(name), etcd.address(name)];
+        let mut cluster =
+            Cluster::of_gateways_with(&logs, StorageMode::OnDisk, &borrowed(&flags)).await;
+        fill(cluster.server(2), 20).await;
+        let coordinator = cluster.leader().await;
+        let other = cluster.others(coordinator)[0];
 
-    for ids in order {
-        ids.iter().for_each(|id| cluster.terminate(*id));
-        for id in *ids {
-            assert!(cluster.exited(*id).await.success());
+        // After the coordinator has left, its successor is the last gateway.
+        let [first, last] =
+            if waits_for_exit { [coordinator, other] } else { [other, coordinator] };
+        cluster.terminate(first);
+        cluster.server(first).wait_for_log("stopping without a final backup").await;
+        if waits_for_exit {
+            assert!(cluster.exited(first).await.success());
         }
-    }
+        cluster.terminate(last);
+        assert!(cluster.exited(last).await.success());
 
-    let is_backed_up = settles("a gateway logs the outcome", async || {
-        let logged = [1, 2].map(|id| cluster.server(id).log()).concat();
-        let is_begun = logged.contains("storing a final backup");
-        if is_begun || logged.contains("keep the log store") { Ok(is_begun) } else { Err(logged) }
-    })
-    .await;
-    if is_backed_up {
         let checked = site.run(&format!("restore {LOCATION} --check"), 0).await;
         assert_has(&checked.stdout, &["20 messages, 20 state keys"]);
     }
-    is_backed_up
-}
-
-#[tokio::test]
-async fn the_last_gateway_backs_up_whether_the_others_stop_earlier_or_with_it() {
-    let etcd = Etcd::start(1).await;
-    assert!(stop_gateways(etcd.address("apart"), &[&[1], &[2]]).await);
-
-    // On a busy machine, the other gateway may take longer to leave than the coordinator waits.
-    for attempt in 0..4 {
-        if stop_gateways(etcd.address(&format!("together{attempt}")), &[&[1, 2]]).await {
-            return;
-        }
-    }
-    panic!("gateways that stop together never back up");
 }
 
 #[tokio::test]

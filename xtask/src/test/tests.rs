@@ -179,7 +179,16 @@ fn ci_keeps_the_linters_and_the_product_tests_without_the_slow_tools() {
     assert!(include_str!("../../../README.md").contains("`cargo xtask test --ci`"));
 
     let steps = Test { ci: true, ..Test::default() }.select(&workspace()).unwrap();
-    let kept = ["fmt", "clippy", "clippy yew", "macos", "ai example types", "dart", "seaweedfs", "proxies"];
+    let kept = [
+        "fmt",
+        "clippy",
+        "clippy yew",
+        "macos",
+        "ai example types",
+        "dart",
+        "seaweedfs",
+        "proxies",
+    ];
     for name in kept {
         assert!(names(&steps).contains(&name), "{name}");
     }
