@@ -43,6 +43,15 @@ fn the_service_starts_after_the_clock_is_synchronized() {
 }
 
 #[test]
+fn the_service_reads_the_documented_environment_file_if_it_exists() {
+    let file = "/etc/rollcall/environment";
+    assert_line("packaging/debian/rollcall.service", &format!("EnvironmentFile=-{file}"));
+    for page in ["docs/deployment/archive-credentials.md", "docs/deployment/install.md"] {
+        assert!(read(page).contains(&format!("`{file}`")), "{page} does not name {file}");
+    }
+}
+
+#[test]
 fn deployments_grant_scheduling_priority() {
     assert_line("packaging/debian/rollcall.service", "LimitNICE=-5");
     assert_line("packaging/docker/compose.yaml", "ulimits: {nice: 25}");
