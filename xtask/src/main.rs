@@ -12,6 +12,7 @@ mod figures;
 mod fuzz;
 mod javascript;
 mod lint;
+mod machine;
 mod notices;
 mod npm;
 mod orphans;

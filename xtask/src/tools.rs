@@ -202,6 +202,18 @@ pub(crate) fn systemd(workspace: &Workspace) -> Result {
     ensure_on_path(workspace, "the check of the package", &["systemd-analyze"], "systemd")
 }
 
+/// Ensures that the tools for building and running a Debian machine are installed.
+pub(crate) fn qemu(workspace: &Workspace) -> Result {
+    let needed_by = "the virtual machine";
+    let programs = ["qemu-system-x86_64", "socat"];
+    ensure_on_path(workspace, needed_by, &programs, "qemu-system-x86 socat")?;
+
+    let files = ["sbin/debootstrap", "sbin/mkfs.ext4", "share/keyrings/debian-archive-keyring.gpg"];
+    let are_installed = || files.iter().all(|file| Path::new("/usr").join(file).exists());
+    let packages = "debootstrap e2fsprogs debian-archive-keyring";
+    ensure_installed(workspace, &format!("{needed_by} needs {packages}"), are_installed, packages)
+}
+
 /// Ensures that etcd is installed.
 pub(crate) fn etcd(workspace: &Workspace) -> Result {
     server(workspace, "the test of the log in etcd", "etcd")

@@ -34,10 +34,12 @@ pub(super) const STEPS: &[&str] = &[
     "planted faults of the server",
     "test packages",
     "test pods",
+    "virtual machine",
     "xtask on Windows",
     // Only the omitted modules need these.
     "azurite",
     "bundles",
+    "debian image",
     "editors",
     "examples",
     "firefox and webkit",

@@ -12,8 +12,8 @@ use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::yew_chat::{self, YewChat};
 use crate::{
-    cross, dev, dist, example, javascript, lint, npm, packaged, python, search, site, smoke, tools,
-    types, web,
+    cross, dev, dist, example, javascript, lint, machine, npm, packaged, python, search, site,
+    smoke, tools, types, web,
 };
 
 /// The steps that only a group or a filter selects. In the optimized build, `simulation` includes the seeds of the short one,
@@ -34,6 +34,8 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, scope: Scope) -
     let dist = move |workspace: &Workspace| dist::check::debian(workspace, profile);
     let needs = [optimized.step, "node", "systemd", "flit", "cargo-deb", "cargo-bundle-licenses"];
     steps.push(call(Package, "dist", &needs, dist).on(Lane::Package));
+    let needs = ["dist", "debian image"];
+    steps.push(call(Package, "virtual machine", &needs, machine::run).on(Lane::Package).slow());
     steps.push(call(Package, "crates", &[], dist::check::crates));
     steps.extend(checks(workspace));
     steps
@@ -58,6 +60,8 @@ pub(super) fn build_for(steps: &mut [Step], build: Build) {
 
 const OTHER_BROWSERS: &str =
     "firefox-esr, webkit2gtk-driver, xvfb (apt-get, as root); geckodriver (in target/tools)";
+const DEBIAN_IMAGE: &str =
+    "QEMU, socat, debootstrap (apt-get, as root); a Debian system and moto (in target)";
 
 fn installations() -> Vec<Step> {
     let install = |name, what, needs, function: fn(&Workspace) -> Result| Step {
@@ -116,6 +120,7 @@ fn installations() -> Vec<Step> {
             tools::schemathesis,
         ),
         install("namespaces", "iproute2, util-linux (apt-get, as root)", &[], tools::namespaces),
+        install("debian image", DEBIAN_IMAGE, &[], machine::image),
         install("pipx", "pipx from PyPI (in target/tools)", &[], tools::pipx),
         install("flit", "flit_core from PyPI (in target/tools)", &[], |workspace| {
             tools::flit(workspace).map(drop)
