@@ -22,6 +22,8 @@ from rooms import ROOM_BYTES, Rooms
 
 # Emulation is slow, so the host writes most of the state that fills the machine.
 PREPARED_BYTES = 70_000_000
+# The allocator takes a few huge pages before the program can turn them off.
+EARLY_HUGE_PAGES_KIB = 8192
 DOCS = Path(__file__).parents[2] / "docs/deployment"
 # What a person on the machine has set after the first two steps.
 SESSION = "cd /etc/rollcall; export ROLLCALL_CA=cert.pem CURL_CA_BUNDLE=cert.pem\n"
@@ -167,8 +169,9 @@ def connect(machine: Machine, rooms: Rooms) -> None:
 
 
 def check_huge_pages(machine: Machine) -> None:
-    line = machine.run(f"grep AnonHugePages /proc/{service(machine, 'MainPID')}/smaps_rollup")
-    assert line.split()[1] == "0", line
+    report = machine.run(f"cd /proc/{service(machine, 'MainPID')}; cat status smaps_rollup")
+    fields = dict(re.findall(r"(\w+):\s+(\d+)", report))
+    assert fields["THP_enabled"] == "0" and int(fields["AnonHugePages"]) <= EARLY_HUGE_PAGES_KIB, report
 
 
 def service(machine: Machine, name: str) -> str:
