@@ -39,3 +39,5 @@ cp "$root"/boot/vmlinuz-* "$1/kernel"
 rm -r "$root"/boot/* "$root"/var/cache/apt/archives/*.deb "$root"/var/lib/apt/lists/*
 mkfs.ext4 -q -d "$root" "$1/disk" 3G
 rm -rf --one-file-system "$root"
+# Let a user who ran this with sudo delete the result.
+chown -R --reference="$1/.." "$1"
