@@ -20,6 +20,7 @@ const [{ fork }, { parseArgs }] = await Promise.all(["node:child_process", "node
  * @property {number} [users]
  * @property {number} [seconds]
  * @property {boolean} [disk]
+ * @property {boolean} [gateways]
  * @property {boolean} [nginx]
  * @property {string} [tls] The directory of the certificate and its key.
  * @property {string} [generator]
@@ -58,6 +59,7 @@ Options:
   --servers COUNT   Change the number of servers in the scenarios with spare capacity
   --no-control      Skip their run with --admission-control=false, which servers up to 0.8.0 lack
   --disk            Store on disk, as the restarts always do
+  --gateways        Run gateways on PostgreSQL in the first three scenarios
   --nginx           Connect through the manual's nginx configuration
   --tls             Use TLS with RSA-4096, which nginx terminates if present
   --generator FILE  Run flood and uneven with this binary's \`bench\` [default: the server]

@@ -2,6 +2,7 @@
 
 import { run, sleep } from "../socket_io/systems.mjs";
 import { sockets } from "./cluster.mjs";
+import { startPostgres } from "./delays.mjs";
 import { Load } from "./load.mjs";
 import { fs, once } from "./modules.mjs";
 import { applyQuota, liftQuotas } from "./quota.mjs";
@@ -87,7 +88,10 @@ export async function flood(options) {
 
 /** @param {Options} options */
 async function startWarm(options) {
-  const system = await SYSTEMS[options.system].start(options, options.users ?? 150);
+  const users = options.users ?? 150;
+  const system = options.gateways
+    ? await startRollcall(options, users, { store: await startPostgres(1) })
+    : await SYSTEMS[options.system].start(options, users);
   // Standby connections open, and Node.js compiles its hot paths, before the quota applies.
   for (let sent = 0; sent < (options.system === "socket.io" ? 30_000 : 3000);) {
     const load = new Load(system.users);
