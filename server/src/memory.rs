@@ -115,17 +115,8 @@ impl Memory {
             self.sample(self.limits.read(), 0);
         }
 
-        self.warn_of_restore(restored.database());
-    }
-
-    /// Warns if a server with this limit cannot start from the backup `database`, which is in memory.
-    pub(crate) fn warn_of_restore(&self, database: &Database) {
-        if let Some(needed) = self.restore_shortfall(database) {
-            tracing::warn!(
-                "a server needs a memory limit of about {} MiB for its first start from this backup; \
-                 add memory for that start",
-                needed.div_ceil(1 << 20)
-            );
+        if let Some(needed) = self.restore_shortfall(restored.database()) {
+            warn_of_restore(needed);
         }
     }
 
@@ -203,6 +194,25 @@ impl Memory {
     }
 }
 
+/// Names the memory that a server needs to start from the backup `database`, which this process has loaded. That server
+/// may have another limit than this process, so every large backup counts.
+pub(crate) fn describe_restore(database: &Database) {
+    let Some(sample) = Limits::find(None).read().and_then(|limit| measure(limit, 0)) else {
+        return;
+    };
+    let needed = sample.needed_for(database.restore_overhead_bytes() as u64);
+    if needed > sample.limit.bytes().min(LARGE_RESTORE_BYTES) {
+        warn_of_restore(needed);
+    }
+}
+
+fn warn_of_restore(needed: u64) {
+    let mib = needed.div_ceil(1 << 20);
+    tracing::warn!(
+        "a server needs a memory limit of about {mib} MiB for its first start from this backup"
+    );
+}
+
 fn run(memory: &Weak<Memory>, count_sockets: impl Fn() -> u64) {
     let mut limit = None;
     let mut read_at = Instant::now();
@@ -245,6 +255,8 @@ fn log(Usage { used, limit, level }: Usage) {
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
 /// The queues of writes and of replication have fixed sizes, which must fit into a full server's reserve.
 const SMALLEST_LIMIT_MIB: u64 = 256;
+/// A restore that needs less fits the smallest machines.
+const LARGE_RESTORE_BYTES: u64 = 100 << 20;
 /// The kernel's memory for an idle TCP socket, with its file and its entry in an epoll set.
 const SOCKET_BYTES: u64 = 4 << 10;
 /// How often the limit is read again.

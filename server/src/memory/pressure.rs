@@ -124,7 +124,7 @@ impl Pressure {
     /// The limit that a server needs to hold `extra` more bytes for a moment, if this one is too low.
     pub(super) fn shortfall(&self, extra: u64) -> Option<u64> {
         let sample = self.guarded()?;
-        let needed = (sample.used() + extra) / MAX_PERCENT * 100;
+        let needed = sample.needed_for(extra);
         (needed > sample.limit.bytes()).then_some(needed)
     }
 
@@ -209,6 +209,11 @@ impl Sample {
     /// The resident memory that holds no allocation. It is negative if allocated pages are untouched.
     fn unused(self) -> i64 {
         self.live.map_or(0, |live| self.resident.cast_signed() - live.cast_signed())
+    }
+
+    /// The limit at which this process could hold `extra` more bytes for a moment.
+    pub(super) fn needed_for(self, extra: u64) -> u64 {
+        (self.used() + extra) / MAX_PERCENT * 100
     }
 
     fn step_bytes(self) -> u64 {

@@ -106,10 +106,16 @@ impl Service {
         if level == Level::Normal {
             return None;
         }
+
+        let database = &self.backend.state().database;
         let message = format!(
-            "Server {} uses {} MiB of {limit}; add memory or delete data",
+            "Server {} uses {} MiB of {limit}, with {} MiB of state and messages, {} MiB of undelivered \
+             webhook events and {} connections; add memory or delete data",
             self.context.node(),
-            used >> 20
+            used >> 20,
+            database.stored_bytes() >> 20,
+            database.webhooks().bytes() >> 20,
+            self.context.metrics.connections()
         );
         Some(StatusWarning::new(LOW_MEMORY.to_owned(), message))
     }

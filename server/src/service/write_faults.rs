@@ -49,7 +49,11 @@ impl Service {
             add("write_backlog", "The cluster is overloaded: it receives more writes than it can apply; run `rollcall top` to find the busiest users".to_owned());
         }
         if self.refuses_users() {
-            add("memory_users", "New users are refused, because this server's memory is nearly exhausted; add memory or delete data".to_owned());
+            add(
+                "memory_users",
+                "New users are refused, because this server's memory is nearly exhausted"
+                    .to_owned(),
+            );
         }
         if self.context.memory.lacks_reserve() && database.webhooks().is_growing() {
             add("memory_webhooks", "Messages are refused, because undelivered webhook events fill this server's memory; repair the receiver, lower its backlog_bytes or add memory".to_owned());

@@ -106,7 +106,8 @@ async fn without_its_reserve_a_server_refuses_new_users_but_serves_operators_and
 
     cgroup.resize(LIMIT_MIB / 2);
     Metrics::wait_for(&server, LIMIT, |bytes| bytes == (LIMIT_MIB << 19) as f64).await;
-    assert_contains(&status(&server).await["why"].to_string(), &["New users are refused"]);
+    let causes = ["New users are refused", "0 MiB of undelivered webhook events and 11"];
+    assert_contains(&status(&server).await.to_string(), &causes);
     assert_eq!(http::upgrade(&server, "").await.status, 503);
     let stream = api::send(&server, "GET /v1/events?room=chat", "", "").await;
     assert!(stream.text().contains("retry") || stream.status == 503, "{}", stream.text());

@@ -16,9 +16,8 @@ use tokio::sync::mpsc as async_mpsc;
 use super::{DataError, Restored, read_parts, safe_next_number};
 use crate::backend::folder::{DiskFolder, lock_folder};
 use crate::backend::ownership::give_to_owner;
-use crate::config::Tuning;
 use crate::config::archive::default_in;
-use crate::memory::Memory;
+use crate::memory;
 use crate::runtime::{background, clock};
 
 /// Where the archived rooms of a restored backup are.
@@ -95,7 +94,7 @@ pub(super) fn install(
     // A failure from here on may still leave a restored state, so the objects must stay.
     let folder = uploads.map(|uploads| uploads.keep().to_string());
     warn_of_webhooks(&directory);
-    Memory::new(&Tuning::default()).warn_of_restore(directory.database());
+    memory::describe_restore(directory.database());
 
     // A young backup's revision is near the clock, so the margin above it decides where each of its restores starts.
     let age_ms = clock::unix_millis().saturating_sub(head.taken_at);
