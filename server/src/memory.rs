@@ -98,7 +98,7 @@ impl Memory {
 
     /// Whether the server must also refuse what no budget of state or messages counts.
     pub(crate) fn lacks_reserve(&self) -> bool {
-        self.is_full() && self.pressure().lacks_reserve()
+        self.is_full() && self.pressure().lacks_reserve
     }
 
     /// Whether nothing is left but what the kernel and the program's code need.

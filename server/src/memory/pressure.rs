@@ -40,6 +40,8 @@ pub(super) struct Pressure {
     may_refuse: bool,
     latest: Option<Sample>,
     level: Level,
+    /// Unlike [`Self::has_reserve`], this ends below its start, and counts memory that the allocator cannot return.
+    pub(super) lacks_reserve: bool,
     /// The size of the state and messages when the memory became full. The history and snapshots still hold deleted
     /// data until later writes displace it, so writes may refill this size before the memory has fallen.
     ceiling: Option<usize>,
@@ -56,6 +58,7 @@ impl Pressure {
             may_refuse,
             latest: None,
             level: Level::Normal,
+            lacks_reserve: false,
             ceiling: None,
             fitted: 0,
             least_unused: 0,
@@ -78,6 +81,11 @@ impl Pressure {
         } else {
             Level::Normal
         };
+
+        let margin = if self.lacks_reserve { HYSTERESIS_PERCENT } else { 0 };
+        let is_short = sample.used() >= sample.percent(RESERVE_PERCENT - margin);
+        let is_fragmented = sample.resident >= sample.percent(MAX_PERCENT);
+        self.lacks_reserve = self.level == Level::Full && (is_short || is_fragmented);
 
         if self.level != Level::Full {
             self.fitted = self.fitted.max(self.ceiling.take().unwrap_or(0));
@@ -113,12 +121,6 @@ impl Pressure {
 
     pub(super) fn is_exhausted(&self) -> bool {
         self.guarded().is_some_and(|sample| sample.used() >= sample.percent(MAX_PERCENT))
-    }
-
-    /// Unlike [`Self::has_reserve`], this also counts freed memory that the allocator cannot return.
-    pub(super) fn lacks_reserve(&self) -> bool {
-        let is_fragmented = |sample: Sample| sample.resident >= sample.percent(MAX_PERCENT);
-        !self.has_reserve(0) || self.guarded().is_some_and(is_fragmented)
     }
 
     /// The limit that a server needs to hold `extra` more bytes for a moment, if this one is too low.
@@ -325,11 +327,18 @@ mod tests {
         let at = |live, resident| {
             let mut pressure = Pressure::new(true);
             pressure.update(sample(live, resident));
-            (pressure.lacks_reserve(), pressure.is_exhausted())
+            (pressure.lacks_reserve, pressure.is_exhausted())
         };
         assert_eq!([at(75, 85), at(87, 91)], [(false, false); 2]);
         assert_eq!([at(88, 88), at(80, 92), at(91, 95)], [(true, false); 3]);
         assert_eq!(at(92, 92), (true, true));
+
+        let mut pressure = Pressure::new(true);
+        let lacks = [88, 86, 85].map(|used| {
+            pressure.update(sample(used, used));
+            pressure.lacks_reserve
+        });
+        assert_eq!(lacks, [true, true, false]);
     }
 
     #[test]

@@ -112,7 +112,9 @@ impl Database {
     pub fn restore_overhead_bytes(&self) -> usize {
         let queued: usize = self.webhooks.iter().map(Backlog::len).sum();
         let items = self.state().len() + self.messages().len() + self.registrations() + queued;
-        items * ITEM_BYTES
+
+        // The allocator adds up to a quarter, and the freed backup's pages return only while the state is being rebuilt.
+        items * ITEM_BYTES * 7 / 4
     }
 
     /// By about how much `operation` would raise [`Self::stored_bytes`]. It is 0 for a write that replaces, deletes or
