@@ -67,7 +67,7 @@ impl Test {
         if let Some(free) = tools::free_megabytes(&workspace.target).filter(|free| *free < DISK_MB)
         {
             eprintln!(
-                "note: {free} MB of disk space are free; a first full run needs {DISK_MB} MB"
+                "note: {free} MB of disk space are free; a first run with --ci or --all needs {DISK_MB} MB"
             );
         }
         let pool = Pool { name: self.name.clone(), repeat: self.repeat };

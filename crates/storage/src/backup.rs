@@ -6,6 +6,7 @@
 mod stream;
 
 use rollcall_replica::archiver::Capture;
+use rollcall_replica::command::Command;
 use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::{ClusterId, Index};
 use rollcall_replica::consensus::log::Log;
@@ -160,6 +161,16 @@ pub fn last_state_while(log: &Log, condition: fn(&Directory) -> bool) -> Option<
         }
     }
     directory.filter(|state| is_complete && condition(state))
+}
+
+/// The date of the last call after the log's snapshot, in Unix milliseconds.
+#[must_use]
+pub fn last_call_ms(log: &Log) -> Option<u64> {
+    let dates = log.scan(log.snapshot_index().next()).filter_map(|entry| match &entry.op {
+        Op::Command(Command::Call(submitted)) => Some(submitted.at_ms),
+        _ => None,
+    });
+    dates.last()
 }
 
 /// Whether a data directory with these files contains no server state, so that a backup can be restored into it.

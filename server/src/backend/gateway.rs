@@ -189,7 +189,6 @@ impl JoinedLog {
             initial.source = CatchUp::SnapshotOrLog;
         }
         config.id = node;
-        let joined = Position(at);
         Ok(Some(Self {
             log,
             base,
@@ -197,7 +196,7 @@ impl JoinedLog {
             folder,
             checkpoint,
             checkpoint_file,
-            joined,
+            joined: Position(at),
             token,
             to_log,
             events,

@@ -63,16 +63,8 @@ impl Service {
         loop {
             sleep(TEND_INTERVAL).await;
             memory.observe(self.backend.state().database.stored_bytes());
-            let Some(spared_bytes) = memory.ended_session_bytes() else { continue };
-
-            let calls = self.backend.calls();
-            let directory = calls.directory().await;
-            let oldest = directory.map(|state| state.forget_oldest_sessions(spared_bytes as usize));
-            for call in oldest.unwrap_or_default() {
-                // The next round lists the remaining sessions again.
-                if calls.call(call).await.is_err() {
-                    break;
-                }
+            if let Some(spared_bytes) = memory.ended_session_bytes() {
+                self.forget_oldest_sessions(spared_bytes as usize).await;
             }
         }
     }

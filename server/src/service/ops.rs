@@ -10,6 +10,7 @@ pub(crate) mod archive;
 pub(crate) mod caller;
 mod clear;
 pub(crate) mod erase;
+mod forget;
 mod held;
 pub(crate) mod import;
 mod paused;

@@ -6,9 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use rollcall_replica::Directory;
-use rollcall_replica::command::Command;
 use rollcall_replica::consensus::config::Members;
-use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::{ClusterId, Epoch, Index};
 use rollcall_replica::consensus::journal::Stored;
 use rollcall_shared::id::NodeId;
@@ -91,7 +89,7 @@ impl Remains {
         let failed = |why| DataError::Io(file.to_owned(), why);
         let (_, index) = self.newest();
         let next_number = next_number_after_rescue(self.directory.next_number());
-        let last_call_ms = self.last_call_ms();
+        let last_call_ms = backup::last_call_ms(&self.stored().log);
         let directory = self.directory.with_numbers_from(next_number).rescued_at(last_call_ms);
         let head = Backup::of(self.cluster, index, &directory, clock::unix_millis());
         let salt = getrandom::u64().map_err(|why| failed(std::io::Error::other(why)))?;
@@ -100,16 +98,6 @@ impl Remains {
             unfinished.write_all(&part).map_err(failed)?;
         }
         unfinished.finish()
-    }
-
-    /// The date of the last call after the log's snapshot, in Unix milliseconds.
-    fn last_call_ms(&self) -> Option<u64> {
-        let log = &self.stored().log;
-        let dates = log.scan(log.snapshot_index().next()).filter_map(|entry| match &entry.op {
-            Op::Command(Command::Call(submitted)) => Some(submitted.at_ms),
-            _ => None,
-        });
-        dates.last()
     }
 
     const fn stored(&self) -> &Stored {
