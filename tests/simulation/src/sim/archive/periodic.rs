@@ -71,7 +71,7 @@ impl World {
         let Some(process) = self.archivers.values_mut().next_back() else { return };
         process.archiver.set_shortage(shortage);
         if is_stopping && !process.archiver.has_final_backup() {
-            process.stopping_at.get_or_insert(process.directory.revision());
+            process.stopping_at.get_or_insert_with(|| process.directory.revision());
             process.archiver.request_final_backup();
         }
     }

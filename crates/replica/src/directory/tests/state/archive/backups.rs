@@ -246,7 +246,7 @@ fn a_backup_with_a_late_seal_replaces_no_other() {
             {
                 let is_late = matches!(&task, Task::Delete(name) if name.ends_with(".part"));
                 let reply = if is_late { Reply::Failed } else { site.execute(task.clone()) };
-                deletion = deletion.or(is_late.then_some(task));
+                deletion = deletion.or_else(|| is_late.then_some(task));
                 site.rig.archiver.handle(id, reply);
             }
             assert!(site.rig.app.now_ms < first.id.taken_at_ms + 60_000, "nothing is deleted");
