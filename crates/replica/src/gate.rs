@@ -100,22 +100,12 @@ impl<C> Default for Gate<C> {
 }
 
 impl<C> Gate<C> {
-    /// Creates a gate before a replica that gives a write up to `timeout`.
+    /// Creates a gate before a state machine that gives a write up to `timeout`.
     #[must_use]
     pub fn new(timeout: Duration) -> Self {
-        Self::with_floor(timeout, limit::MIN_PLACES)
-    }
-
-    /// Creates a gate before a gateway.
-    #[must_use]
-    pub fn for_gateway() -> Self {
-        Self::with_floor(crate::gateway::Config::CUTOFF, limit::MIN_GATEWAY_PLACES)
-    }
-
-    fn with_floor(timeout: Duration, floor: usize) -> Self {
         Self {
             timeout,
-            in_flight: InFlight::new(Limit::new(timeout, floor)),
+            in_flight: InFlight::new(Limit::new(timeout)),
             lanes: Lanes::default(),
             refused: BTreeMap::new(),
             retry_at: Instant::default(),

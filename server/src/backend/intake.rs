@@ -1,5 +1,7 @@
 //! Drives the [`Gate`] between the shards and a replica or gateway.
 
+use std::time::Duration;
+
 use rollcall_replica::command::{CallId, Called};
 use rollcall_replica::gate::{Gate, Share, Verdict};
 use rollcall_replica::{ClientInput, ClientOutput, Refused};
@@ -31,8 +33,8 @@ pub(super) struct Intake {
 }
 
 impl Intake {
-    pub(super) const fn new(calls: CallPort, gate: Gate<Box<WaitingCall>>) -> Self {
-        Self { gate, calls, refusals: Vec::new() }
+    pub(super) fn new(calls: CallPort, timeout: Duration) -> Self {
+        Self { gate: Gate::new(timeout), calls, refusals: Vec::new() }
     }
 
     /// Waits until a call has arrived, or a waiting request can proceed. Cancel safe.
@@ -114,7 +116,10 @@ fn report(metrics: &Metrics, now: Instant, why: Refused) {
         return;
     }
     if !metrics.is_overloaded(now) {
-        tracing::warn!("overloaded; refusing writes, see `rollcall top`");
+        tracing::warn!(
+            "overloaded; refusing writes, see `rollcall top`; if the load is light and the store is slow, \
+             set `admission_control = false`"
+        );
     }
     metrics.refused_for_backlog(now);
 }

@@ -61,6 +61,7 @@ async fn operators_see_it(gateway: &Server) {
     let refusals = r#"rollcall_limited_total{limit="write_backlog"}"#;
     assert!(Metrics::of(gateway).await.value(refusals) > 0.0);
     gateway.wait_for_log("overloaded; refusing writes").await;
+    gateway.wait_for_log("set `admission_control = false`").await;
 }
 
 /// The sockets open only now, because one that is not read answers no heartbeat.

@@ -8,7 +8,6 @@ use rollcall_replica::consensus::ids::{Boot, ClusterId, Lsn, Position, ProcessId
 use rollcall_replica::consensus::journal::Stored;
 use rollcall_replica::consensus::timings::Timings;
 use rollcall_replica::directory::Bounds;
-use rollcall_replica::gate::Gate;
 use rollcall_replica::gateway::entry::{Entry, GatewayInfo};
 use rollcall_replica::gateway::{self, Gateway, state::State};
 use rollcall_replica::{
@@ -46,10 +45,10 @@ impl Machine {
         }
     }
 
-    pub(crate) fn gate<C>(&self) -> Gate<C> {
+    pub(crate) const fn timeout(&self) -> Duration {
         match self {
-            Self::Replica(..) => Gate::new(Config::TIMEOUT),
-            Self::Gateway(..) => Gate::for_gateway(),
+            Self::Replica(..) => Config::TIMEOUT,
+            Self::Gateway(..) => gateway::Config::CUTOFF,
         }
     }
 

@@ -116,14 +116,3 @@ fn a_disk_that_turns_slow_under_light_load_refuses_nothing() {
     world.run(10_000, CAPACITY / 2);
     assert_eq!((world.tally.refused, world.tally.failed), (0, 0));
 }
-
-#[test]
-fn a_store_that_turns_slow_under_light_load_refuses_nothing() {
-    let conditions = Conditions { backend: Backend::Gateways, speed: 25, ..Conditions::EVEN };
-    let mut world = World::with(conditions, Admission::On, LateCalls::Dropped);
-    world.run(2_000, 200);
-    world.conditions.sync_ms = 200..=200;
-    world.run(15_000, 200);
-    let tally = world.finish();
-    assert_eq!((tally.refused, tally.failed), (0, 0));
-}

@@ -54,7 +54,7 @@ impl Server {
         let machine = Machine::new(id, conditions, store);
         Self {
             id,
-            gate: machine.gate(),
+            gate: Gate::new(machine.timeout()),
             machine,
             admission,
             admitted: VecDeque::new(),

@@ -18,8 +18,6 @@ pub(super) struct Limit {
     /// The longest time that a write may take behind the gate.
     timeout: Duration,
     places: usize,
-    /// No cut goes below this.
-    floor: usize,
     round: Round,
     /// The mean delay of the last round.
     delay: Duration,
@@ -64,11 +62,10 @@ struct Baseline {
 }
 
 impl Limit {
-    pub(super) fn new(timeout: Duration, floor: usize) -> Self {
+    pub(super) fn new(timeout: Duration) -> Self {
         Self {
             timeout,
-            places: RESTING_PLACES.max(floor),
-            floor,
+            places: RESTING_PLACES,
             round: Round::after(0),
             delay: Duration::ZERO,
             base_delay: Baseline::at(Duration::MAX),
@@ -154,7 +151,7 @@ impl Limit {
         let has_timed_out = now.since(admitted_at) >= Config::TIMEOUT;
         if has_timed_out && admitted_at >= self.cut_at && !self.waits_for_disks(now, self.echo_age)
         {
-            self.cut(now, self.floor);
+            self.cut(now, MIN_PLACES);
             self.round.follows_timeout = true;
         }
     }
@@ -197,7 +194,7 @@ impl Limit {
             self.peak = 0;
         }
 
-        if self.places > self.floor || !self.is_saturated(now, round) {
+        if self.places > MIN_PLACES || !self.is_saturated(now, round) {
             self.stuck_since = None;
         } else if now.since(*self.stuck_since.get_or_insert(now)) >= PERIOD {
             // The fewest places did not help, so the disks or the network have become slower.
@@ -210,7 +207,7 @@ impl Limit {
         let is_pressed = self.is_pressed(now, round);
         if self.is_saturated(now, round) {
             self.saturated_rounds = self.saturated_rounds.saturating_add(1);
-            self.cut(now, if is_pressed { self.floor } else { self.resting() });
+            self.cut(now, if is_pressed { MIN_PLACES } else { self.resting() });
             self.round.has_reached_limit = round.has_reached_limit;
             return;
         }
@@ -286,8 +283,7 @@ impl Limit {
     /// The limit while no write waits.
     fn resting(&self) -> usize {
         let scale = self.least_delay().div_duration_f64(RESTING_DELAY);
-        let scaled = (RESTING_PLACES as f64 * scale) as usize;
-        scaled.clamp(RESTING_PLACES, MAX_RESTING_PLACES).max(self.floor)
+        ((RESTING_PLACES as f64 * scale) as usize).clamp(RESTING_PLACES, MAX_RESTING_PLACES)
     }
 
     fn cut(&mut self, now: Instant, fewest: usize) {
@@ -332,10 +328,7 @@ const RESTING_DELAY: Duration = Duration::from_millis(100);
 /// Without a maximum, a slowly growing queue would raise the baseline and the limit with it.
 const MAX_RESTING_PLACES: usize = 4 * RESTING_PLACES;
 /// Fewer would make the batches so small that a server under a CPU quota applies a third less.
-pub(super) const MIN_PLACES: usize = 32;
-/// A gateway cannot tell a store that turns slow from an overload. With half as many, three gateways refuse some of 200
-/// writes a second once syncs take 200 ms. More would cost goodput under a CPU quota.
-pub(super) const MIN_GATEWAY_PLACES: usize = 256;
+const MIN_PLACES: usize = 32;
 const MAX_PLACES: usize = 8_192;
 /// As much as the journal writes with one sync.
 const DISK_PLACES: usize = 4_096;

@@ -19,7 +19,6 @@ use futures::future::BoxFuture;
 use rollcall_replica::clock::READ_INTERVAL;
 use rollcall_replica::consensus::StopReason;
 use rollcall_replica::consensus::ids::{Lsn, PeerLink};
-use rollcall_replica::gate::Gate;
 use rollcall_replica::{Config, Input, MemberChange, Output, Relayed, Replica, Unchanged};
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
@@ -133,7 +132,7 @@ impl Node {
             access,
             founding: async move { founding::check(&context.config).await }.fuse().boxed(),
             state: published.state(),
-            intake: Intake::new(calls, Gate::new(Config::TIMEOUT)),
+            intake: Intake::new(calls, Config::TIMEOUT),
             published,
             replica,
             storage,

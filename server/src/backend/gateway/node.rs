@@ -11,7 +11,6 @@ use bytes::Bytes;
 use futures::future::{FusedFuture as _, FutureExt as _};
 use rollcall_log_store::{Event, Log, Request as StoreRequest};
 use rollcall_replica::consensus::ids::{Index, Position};
-use rollcall_replica::gate::Gate;
 use rollcall_replica::gateway::state::State as ReplicatedState;
 use rollcall_replica::gateway::trimmer::{Finished, Trimmer};
 use rollcall_replica::gateway::{Config, Gateway, Input, Output};
@@ -137,7 +136,7 @@ impl Node {
         let mut node = Self {
             format_switch: FormatSwitch::new(&log, &base, source, predecessor, &mut gateway),
             state: published.state(),
-            intake: Intake::new(calls, Gate::for_gateway()),
+            intake: Intake::new(calls, Config::CUTOFF),
             published,
             gateway,
             started,
