@@ -11,7 +11,8 @@ pub(crate) fn is_requested(query: &str) -> bool {
 
 pub(crate) fn without_unparsable(xml: &str) -> String {
     ENTRIES.iter().fold(xml.to_owned(), |xml, (entry, field)| {
-        let (open, close) = (format!("<{entry}>"), format!("</{entry}>"));
+        let open = format!("<{entry}>");
+        let close = format!("</{entry}>");
         let pieces = xml.split_inclusive(&close).map(|piece| match piece.split_once(&open) {
             Some((before, rest)) if rest.ends_with(&close) && is_unparsable(rest, field) => before,
             _ => piece,

@@ -113,7 +113,8 @@ async fn check_image(
     let ahead = search.await.unwrap_or_default();
     let Some(Seal { id, .. }) = ahead else { return Ok(()) };
 
-    let (location, folder) = (guard.location(), id.folder);
+    let location = guard.location();
+    let folder = id.folder;
     let reason = format!(
         "{location} has a backup of this server that is ahead of the data directory (entry {} against {}), as after \
          a return to an old disk image. To continue from the backup, run `rollcall restore {location} --folder \

@@ -143,7 +143,8 @@ fn omissions(loaded: &Loaded, candidates: &[Candidate]) -> impl Iterator<Item = 
         };
         let to_ms = ancestor.taken_at_ms();
         (from_ms < to_ms).then(|| {
-            let (from, to) = (date(from_ms), date(to_ms));
+            let from = date(from_ms);
+            let to = date(to_ms);
             format!("this backup lacks what was written to folder {folder} from {from} to {to}")
         })
     })
