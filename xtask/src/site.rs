@@ -16,7 +16,7 @@ use crate::workspace::Workspace;
 use redirects::Redirects;
 
 /// The paths copied into the site: pages, and the files that they link to.
-const PARTS: [&str; 11] = [
+const PARTS: [&str; 10] = [
     "CONTRIBUTING.md",
     "SECURITY.md",
     "README.md",
@@ -26,7 +26,6 @@ const PARTS: [&str; 11] = [
     "client-python/README.md",
     "client/examples/presence.rs",
     "docs",
-    "examples/dart/rollcall.dart",
     "packaging",
 ];
 

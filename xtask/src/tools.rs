@@ -173,7 +173,8 @@ pub(crate) fn seaweedfs(workspace: &Workspace) -> Result {
 
 /// Installs the Dart SDK, if possible.
 pub(crate) fn dart(workspace: &Workspace) -> Result {
-    OptionalTool::DART.install(workspace)
+    OptionalTool::DART.install(workspace)?;
+    OptionalTool::DART.write_version(workspace)
 }
 
 fn from_conda_forge(workspace: &Workspace, package: &str, prefix: &Path) -> Result {

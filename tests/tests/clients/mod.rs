@@ -15,6 +15,7 @@ mod lazy;
 mod older_clients;
 mod outages;
 mod partial;
+mod ports;
 mod reasons;
 mod rooms;
 mod server_urls;

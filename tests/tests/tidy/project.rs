@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Directories that contain no project sources.
-const SKIPPED: [&str; 4] = [".git", "target", "rollcall-data", "node_modules"];
+const SKIPPED: [&str; 5] = [".git", ".dart_tool", "target", "rollcall-data", "node_modules"];
 
 /// A text file of the project; its path is relative to the workspace.
 pub(crate) struct File {

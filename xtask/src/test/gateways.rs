@@ -34,6 +34,7 @@ const EXCEPTIONS: &[&str] = &[
     // The store assigns a gateway's id, and outlives the gateway.
     "wire sessions::server_reports_its_configured_id",
     "clients dart::the_example_loses_and_doubles_nothing",
+    "clients ports::the_client_loses_and_doubles_nothing",
     "clients outages::registration_is_renewed_after_an_in_memory",
     // An exposed gateway needs a cluster secret and a URL.
     "wire first_release::status_counts_are_redacted_on_exposed_or_authenticated_servers",

@@ -73,7 +73,7 @@ fn without_missing_tools(workspace: &Workspace, tests: &Tests) -> Tests {
     let mut tests = tests.clone();
     for tool in OptionalTool::ALL.iter().filter(|tool| !tool.is_installed(workspace)) {
         let suites = tests.suites.iter_mut().filter(|suite| suite.name != UNITS);
-        suites.for_each(|suite| suite.skipped.push(tool.tests));
+        suites.for_each(|suite| suite.skipped.extend(tool.tests()));
     }
     tests
 }

@@ -1,6 +1,7 @@
 //! The tools that Debian lacks. They come from conda-forge, and without micromamba their tests are skipped.
 
 use std::path::PathBuf;
+use std::{env, fs};
 
 use super::from_conda_forge;
 use crate::process::{Result, on_path};
@@ -12,7 +13,7 @@ pub(crate) struct OptionalTool {
     program: &'static str,
     package: &'static str,
     /// The module of the integration tests that need the tool. With a leading `::`, it can have any parent.
-    pub(crate) tests: &'static str,
+    tests: &'static str,
 }
 
 impl OptionalTool {
@@ -27,6 +28,12 @@ impl OptionalTool {
 
     pub(super) const DART: Self =
         Self { directory: "dart", program: "dart", package: "dart-sdk=3.12.1", tests: "dart::" };
+
+    /// The modules to skip without the tool.
+    pub(crate) fn tests(&self) -> impl Iterator<Item = &'static str> {
+        let drives_ports = self.program == "dart" && env::var_os("ROLLCALL_DRIVER").is_none();
+        [self.tests].into_iter().chain(drives_ports.then_some("ports::"))
+    }
 
     pub(crate) fn is_installed(&self, workspace: &Workspace) -> bool {
         self.is_pinned(workspace) || on_path(self.program)
@@ -48,6 +55,16 @@ impl OptionalTool {
         eprintln!(
             "note: skipping the `{tests}` tests; put `micromamba` or `{program}` on the PATH to run them"
         );
+        Ok(())
+    }
+
+    /// Writes the file `version`, which `dart analyze` needs and conda-forge's SDK lacks.
+    pub(super) fn write_version(&self, workspace: &Workspace) -> Result {
+        let file = self.prefix(workspace).join("version");
+        if self.is_pinned(workspace) && !file.exists() {
+            let (_, version) = self.package.split_once('=').expect("the package has a version");
+            fs::write(file, format!("{version}\n"))?;
+        }
         Ok(())
     }
 

@@ -1,14 +1,11 @@
-// Runs the example client for dart.rs. It reads one command per line, prints
-// one JSON event per line, and leaves the room when its input ends.
-//
-// Arguments: the first URL, a JSON map from server ports to proxy ports, and
-// optionally the member's name.
+// The driver of the example that users have copied from 1.0. "Testing a port"
+// on the protocol page describes its arguments and lines.
 
 import 'dart:async';
 import 'dart:convert';
 import 'dart:io';
 
-import '../../../../examples/dart/rollcall.dart';
+import '../../../releases/18f7865b/rollcall.dart';
 
 Future<void> main(List<String> arguments) async {
   HttpOverrides.global = _ThroughProxies(jsonDecode(arguments[1]) as Json);

@@ -1,4 +1,4 @@
-//! The Dart example on a slow line and behind a load balancer.
+//! A port on a slow line and behind a load balancer.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -18,16 +18,20 @@ use tokio::{
     time::timeout,
 };
 
-use super::{DRIVER, dart};
+use super::Driver;
+
+#[tokio::test]
+async fn the_client_enters_a_large_room_on_a_slow_line() {
+    enter_a_large_room_on_a_slow_line(&Driver::chosen()).await;
+}
 
 /// The snapshot takes longer than a probe, a response and three heartbeats may.
-#[tokio::test]
-async fn the_example_enters_a_large_room_on_a_slow_line() {
+pub(crate) async fn enter_a_large_room_on_a_slow_line(driver: &Driver) {
     let server = Server::with(&["--heartbeat-ms=2000", "--session-grace-ms=600000"]);
     fill_the_room(&server).await;
     let line = SlowLine::new(Duration::from_millis(100), 50_000);
     let ports = json!({ server.address().port().to_string(): line.open(server.address()).port() });
-    let mut ann = start(&server.url(), &ports).await;
+    let mut ann = start(driver, &server.url(), &ports).await;
 
     ann.send("send 1").await;
     let mut events = events_until(&mut ann, "sent").await;
@@ -36,12 +40,14 @@ async fn the_example_enters_a_large_room_on_a_slow_line() {
 
     let roster = events.iter().find(|event| event["type"] == "roster").expect("Ann has joined");
     assert_eq!(roster["value"].as_array().map(Vec::len), Some(MEMBERS + 1));
-    let is_idle_close = |event: &Value| event["value"] == "connection closed with 4003";
+    let is_idle_close = |event: &Value| {
+        event["type"] == "reconnecting" && event["value"].to_string().contains("4003")
+    };
     assert!(!events.iter().any(is_idle_close), "the server took Ann for dead");
 }
 
 #[tokio::test]
-async fn the_example_prefers_its_own_url_and_tries_advertised_ones_in_between() {
+async fn the_client_prefers_its_own_url_and_tries_advertised_ones_in_between() {
     let cluster = Cluster::strict(3, &[]).await;
     let target = cluster.address(cluster.leader().await);
     let paths = Paths { balancer: listen().await, advertised: listen().await };
@@ -51,7 +57,7 @@ async fn the_example_prefers_its_own_url_and_tries_advertised_ones_in_between() 
     for id in cluster.running() {
         ports.insert(cluster.address(id).port(), advertised.port());
     }
-    let mut ann = start(&format!("ws://{balancer}/ws"), &json!(ports)).await;
+    let mut ann = start(&Driver::chosen(), &format!("ws://{balancer}/ws"), &json!(ports)).await;
     paths.serve_one_send(&mut ann, Path::Balancer, target).await.shutdown().await;
 
     // The balancer refuses, and the advertised addresses hang.
@@ -69,7 +75,7 @@ async fn the_example_prefers_its_own_url_and_tries_advertised_ones_in_between() 
 }
 
 #[tokio::test]
-async fn the_example_leaves_a_frozen_server_that_it_knows_by_another_name() {
+async fn the_client_leaves_a_frozen_server_that_it_knows_by_another_name() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let leader = cluster.leader().await;
     let target = cluster.address(leader);
@@ -81,7 +87,7 @@ async fn the_example_leaves_a_frozen_server_that_it_knows_by_another_name() {
         let path = if id == leader { alias } else { advertised };
         ports.insert(cluster.address(id).port(), path.port());
     }
-    let mut ann = start(&format!("ws://{alias}/ws"), &json!(ports)).await;
+    let mut ann = start(&Driver::chosen(), &format!("ws://{alias}/ws"), &json!(ports)).await;
     let _connections = paths.serve_one_send(&mut ann, Path::Balancer, target).await;
 
     cluster.stop(leader).await;
@@ -148,9 +154,8 @@ async fn listen() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.expect("a port is free")
 }
 
-async fn start(url: &str, ports: &Value) -> Program {
-    let mut ann = Program::start(dart().args(["run", DRIVER, url, &ports.to_string(), "ann"]));
-    events_until(&mut ann, "token").await;
+async fn start(driver: &Driver, url: &str, ports: &Value) -> Program {
+    let mut ann = driver.start(url, ports, Some("ann")).await;
     ann.send("token unused").await;
     ann
 }

@@ -1,0 +1,164 @@
+// The public calls. Each encodes its arguments before its first `await`.
+
+import 'dart:async';
+import 'dart:convert';
+import 'dart:io' show HttpClient;
+
+import 'call.dart';
+import 'calls.dart';
+import 'errors.dart';
+import 'events.dart';
+import 'feed.dart';
+import 'random.dart';
+import 'servers.dart';
+import 'session.dart';
+import 'tokens.dart';
+import 'transport.dart';
+import 'values.dart';
+import 'wire.dart';
+
+part 'handles.dart';
+
+/// A client on another transport, for the package's tests.
+Rollcall clientOf(Session session) => Rollcall._(session);
+
+/// A session with a cluster, kept across connections and servers.
+///
+/// Calls wait for a connection and are retried until `timeout`. They fail with a
+/// [RollcallException], and take the values that their arguments have when they are made.
+final class Rollcall {
+  /// Starts to connect to one of [servers], which are `ws://` or `wss://` URLs.
+  ///
+  /// [getToken] must return a new token for the same user at each call. [device] names this
+  /// installation, and is random by default. [heartbeatInterval] asks for a slower heartbeat than
+  /// the server's. [httpClient] must return a new client for each connection, for example with your
+  /// own certificate authority.
+  Rollcall({
+    required Iterable<String> servers,
+    FutureOr<String> Function()? getToken,
+    String? device,
+    Duration timeout = const Duration(seconds: 15),
+    Duration? heartbeatInterval,
+    HttpClient Function() httpClient = HttpClient.new,
+  }) : _session = Session(
+         (url, listener) => WebSocketTransport(url, listener, httpClient),
+         Servers(servers),
+         Tokens(getToken),
+         device: device ?? randomId(9),
+         timeout: timeout,
+         heartbeat: heartbeatInterval,
+       );
+
+  Rollcall._(this._session);
+
+  final Session _session;
+
+  /// [Connected], [Reconnecting], [RenewalFailed], [RegistrationLost] and at last [Closed].
+  Stream<RollcallEvent> get events => _session.events.stream;
+
+  bool get isConnected => _session.link.isConnected;
+
+  /// The subject of the token, once a server has accepted it.
+  String? get subject => _session.link.welcome?['subject'] as String?;
+
+  /// Joins exactly this [room] as [name], which defaults to the token's subject.
+  ///
+  /// The room's events start with its last [history] messages. Handles with the same room and name
+  /// share one registration, which a further join changes only if it has [meta].
+  Future<Room> join(
+    String room, {
+    String? name,
+    Map<String, Object?>? meta,
+    int history = 0,
+  }) async {
+    final fields = jsonDecode(encodePayload({'meta': ?meta})) as Json;
+    if (name == null && _session.link.welcome == null) await _session.call(Kind.ping, {}, (_) {});
+    name ??= subject;
+    if (name == null || name.contains('/')) {
+      const message = 'pass a name without a slash, or a token whose subject is one';
+      throw const RollcallException(ErrorCode.invalidArgument, message, field: 'name');
+    }
+
+    final username = '$room/$name';
+    final feed = _session.createFeed(
+      {'room': room},
+      (room: room, username: username, history: history),
+    );
+    try {
+      await _session.registrations.register(username, meta == null ? null : fields);
+      await feed.start();
+    } on RollcallException catch (error) {
+      feed.close(error);
+      rethrow;
+    }
+    return Room._(_session, feed, room, name);
+  }
+
+  /// Follows the presence of up to 1,000 [usernames].
+  Future<Watch> watchUsers(Iterable<String> usernames) async {
+    final names = usernames.toList();
+    // Servers refuse an empty list, but a contact list starts as one.
+    if (names.isEmpty) return Watch._(_session.createFeed({}));
+    return _watch({'usernames': names});
+  }
+
+  /// Follows the presence of the usernames that start with [prefix], such as `general/`.
+  Future<Watch> watchPrefix(String prefix) => _watch({'prefix': prefix});
+
+  /// Registers this device of [username] until [disconnectUser] or [close]. Returns the revision.
+  ///
+  /// The address is optional, and [ip] may be `observed`. The client restores the registration
+  /// after an outage, and undoes a call that has timed out.
+  Future<int> connectUser(
+    String username, {
+    Map<String, Object?>? meta,
+    String? ip,
+    int? port,
+  }) async {
+    _session.checkOpen();
+    return _session.registrations.register(username, {'meta': ?meta, 'ip': ?ip, 'port': ?port});
+  }
+
+  /// Ends a registration. If the call times out, the client completes it later.
+  Future<void> disconnectUser(String username) async {
+    _session.checkOpen();
+    final done = _session.registrations.unregister(username);
+    for (final feed in _session.roomsOf(username)) {
+      feed.close(left, isRequested: true);
+    }
+    return done;
+  }
+
+  /// Looks up 1 to 1,000 [usernames].
+  Future<Lookup> getUserAddress(Iterable<String> usernames) => _session.call(
+    Kind.lookup,
+    {'usernames': usernames.toList()},
+    (found) =>
+        Lookup(readMembers(found['users'], ''), readList(found['unknown']), readRevision(found)),
+  );
+
+  /// Reserves [count] consecutive numbers above all earlier ones, and returns the first.
+  Future<int> getSequenceNumber({int count = 1}) =>
+      _session.call(Kind.sequence, {'count': count}, (reserved) => reserved['first'] as int);
+
+  /// Sends a new token now, for example after the user has gained a permission.
+  Future<void> refreshToken() async {
+    await _session.call(Kind.ping, {}, (_) {});
+    await _session.link.renew();
+  }
+
+  /// Replaces a dead connection within 2 s, and skips the wait before the next attempt.
+  ///
+  /// Call it when the application returns to the foreground, and when the network changes.
+  void wake() => _session.link.wake();
+
+  /// Spends up to 2 s on pending calls and on ending the registrations, and then disconnects.
+  Future<void> close() => _session.close();
+
+  Future<Watch> _watch(Json filter) async {
+    encodePayload(filter);
+    final feed = _session.createFeed(filter);
+    await feed.start();
+    return Watch._(feed);
+  }
+}

@@ -1,0 +1,199 @@
+// One WebSocket: matches responses to requests, and joins their parts. It retries nothing.
+
+import 'dart:async';
+import 'dart:convert';
+
+import 'errors.dart';
+import 'random.dart';
+import 'transport.dart';
+import 'watchdog.dart';
+import 'wire.dart';
+
+/// Receives a whole response. If it throws, the connection closes.
+typedef OnResponse = void Function(Json payload, RollcallException? error);
+
+/// The client id and its request ids, which outlive connections and sessions.
+final class Identity {
+  final String origin = 'client/${randomId(18)}';
+  int _lastId = 0;
+
+  int nextId() => ++_lastId;
+}
+
+abstract interface class ConnectionListener {
+  void handleOpen();
+
+  void handleEvent(String type, Json payload);
+
+  /// A transfer explains why responses are late.
+  void handleProgress();
+
+  void handleClose(RollcallException cause);
+}
+
+final class Connection implements TransportListener {
+  /// The handshake and the `Welcome` may each take [_openTimeout].
+  Connection(
+    Dial dial,
+    Uri url,
+    this._identity,
+    Patience patience,
+    this._openTimeout,
+    this._listener,
+  ) {
+    _watchdog = Watchdog(patience, _ping, _timeOut);
+    _transport = dial(url, this);
+    _limitOpening();
+  }
+
+  final Identity _identity;
+  final Duration _openTimeout;
+  final ConnectionListener _listener;
+
+  /// The unanswered requests by id, oldest first. Pings are apart, because they overtake others.
+  final Map<int, _Pending> _pending = {};
+  final Map<int, int> _pings = {};
+  late final Watchdog _watchdog;
+  late final Transport _transport;
+  Timer? _opening;
+  Timer? _wakeDeadline;
+  int _sent = 0;
+  bool _isWelcomed = false;
+  bool _isClosed = false;
+
+  bool get isWelcomed => _isWelcomed;
+
+  void handleWelcome(Duration heartbeat) {
+    _isWelcomed = true;
+    _opening?.cancel();
+    _wakeDeadline?.cancel();
+    _watchdog.interval = heartbeat;
+  }
+
+  /// [payload] is JSON text, and [envelope] has further fields of the message.
+  void request(String type, int id, String payload, OnResponse onResponse, [Json? envelope]) {
+    _pending[id] = _Pending(_send(type, id, payload, envelope), onResponse);
+    if (_isWelcomed && _pending.length == 1) _watchdog.awaitResponse();
+  }
+
+  void wake() {
+    if (_isWelcomed) return _watchdog.wake();
+    _wakeDeadline ??= Timer(probeTimeout, () => _timeOut('the network has changed'));
+  }
+
+  void close(RollcallException cause) {
+    if (_isClosed) return;
+    _isClosed = true;
+
+    _opening?.cancel();
+    _wakeDeadline?.cancel();
+    _watchdog.stop();
+    _transport.close();
+    _listener.handleClose(cause);
+  }
+
+  @override
+  void handleOpen() {
+    if (_isClosed) return;
+    _wakeDeadline?.cancel();
+    _wakeDeadline = null;
+    _limitOpening();
+    _listener.handleOpen();
+  }
+
+  @override
+  void handleMessage(Object? message) {
+    if (_isClosed) return;
+    _watchdog.handleMessage();
+
+    try {
+      final frame = jsonDecode(message as String) as Json;
+      final type = frame['type'] as String;
+      final payload = frame['payload'] as Json? ?? {};
+      if (frame['id'] case final int id) return _handleResponse(id, type, payload);
+      _handleEvent(type, payload, message.length);
+    } catch (error) {
+      // Skipping the message could leave a gap that no event reports.
+      final cause = 'the server sent an invalid message (${error.runtimeType})';
+      close(RollcallException(ErrorCode.unreachable, cause));
+    }
+  }
+
+  /// `dart:io` also reports network errors as 1002 and 1007, so these are not final.
+  @override
+  void handleClose(int? code, String cause) => close(
+    RollcallException(switch (code) {
+      4100 => ErrorCode.unauthenticated,
+      1009 || 4101 => ErrorCode.closed,
+      _ => ErrorCode.unreachable,
+    }, cause),
+  );
+
+  void _handleResponse(int id, String type, Json payload) {
+    if (_pings.remove(id) case final position?) return _watchdog.handlePong(position);
+    final pending = _pending[id];
+    if (pending == null) return;
+
+    if (const {'Subscribed', 'UserAddress', 'Users'}.contains(type)) {
+      payload = pending.addPart(payload);
+      if (payload['more'] == true) return _noteProgress();
+    }
+
+    final wasOldest = id == _pending.keys.first;
+    _pending.remove(id);
+    if (wasOldest) _pending.isEmpty ? _watchdog.stopAwaiting() : _watchdog.awaitResponse();
+    pending.onResponse(payload, type == 'Error' ? readError(payload) : null);
+  }
+
+  void _handleEvent(String type, Json payload, int size) {
+    if (_pending.values.firstOrNull case final oldest? when _isWelcomed) {
+      if (type == 'Receiving' || _watchdog.isBacklog(size, oldest.position)) _noteProgress();
+    }
+    _listener.handleEvent(type, payload);
+  }
+
+  void _noteProgress() {
+    _watchdog.awaitResponse();
+    _listener.handleProgress();
+  }
+
+  int _ping() {
+    final id = _identity.nextId();
+    return _pings[id] = _send('Ping', id, '{}', null);
+  }
+
+  /// Returns the request's position on this connection. Ids do not give it, as retries keep theirs.
+  int _send(String type, int id, String payload, Json? envelope) {
+    final origin = _sent == 0 ? _identity.origin : null;
+    final head = jsonEncode({'type': type, 'origin': ?origin, 'id': id, ...?envelope});
+    _transport.send('${head.substring(0, head.length - 1)},"payload":$payload}');
+    return ++_sent;
+  }
+
+  void _limitOpening() {
+    _opening?.cancel();
+    _opening = Timer(_openTimeout, () => _timeOut('no answer in ${_openTimeout.inSeconds} s'));
+  }
+
+  void _timeOut(String cause) => close(RollcallException(ErrorCode.timeout, cause));
+}
+
+final class _Pending {
+  _Pending(this.position, this.onResponse);
+
+  final int position;
+  final OnResponse onResponse;
+  Json? _whole;
+
+  /// Returns the response so far.
+  Json addPart(Json part) {
+    final whole = _whole;
+    if (whole == null) return _whole = part;
+
+    for (final field in const ['users', 'unknown', 'messages']) {
+      ((whole[field] ??= <Object?>[]) as List<Object?>).addAll(readList(part[field]));
+    }
+    if (part['messages_lost'] == true) whole['messages_lost'] = true;
+    return whole..['more'] = part['more'];
+  }
+}

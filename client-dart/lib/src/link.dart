@@ -1,0 +1,264 @@
+// Keeps one authenticated connection open: chooses servers, backs off, and renews the token.
+
+import 'dart:async';
+import 'dart:convert';
+import 'dart:math';
+
+import 'connection.dart';
+import 'errors.dart';
+import 'events.dart';
+import 'random.dart';
+import 'servers.dart';
+import 'tokens.dart';
+import 'transport.dart';
+import 'watchdog.dart';
+import 'wire.dart';
+
+abstract interface class LinkListener {
+  /// [isNewSession] means that the earlier registrations have ended.
+  void handleWelcome(Connection connection, Json welcome, {required bool isNewSession});
+
+  void handleEvent(String type, Json payload);
+
+  void handleProgress();
+
+  /// A connection or an attempt has failed, and the link tries again.
+  void handleLoss(RollcallException cause);
+
+  /// The link has stopped for good.
+  void handleEnd(RollcallException cause);
+
+  void report(RollcallEvent event);
+}
+
+final class Link implements ConnectionListener {
+  Link(this._dial, this._servers, this._tokens, this._identity, this._heartbeat, this._listener) {
+    _attempt = Timer(Duration.zero, _connect);
+  }
+
+  final Dial _dial;
+  final Servers _servers;
+  final Tokens _tokens;
+  final Identity _identity;
+  final Duration? _heartbeat;
+  final LinkListener _listener;
+  final Patience _patience = Patience();
+  final Set<Completer<void>> _renewals = {};
+  Connection? _connection;
+  Timer? _attempt;
+  Timer? _renewal;
+  Timer? _stable;
+  Json? _welcome;
+  String? _token;
+
+  /// The least pause before the next attempt, as a server has asked.
+  Duration _notBefore = Duration.zero;
+
+  /// The failures and refused tokens since a connection was last stable.
+  int _failures = 0;
+  int _refusedTokens = 0;
+
+  /// The attempts that have timed out since the last `Welcome`.
+  int _timeouts = 0;
+  bool _isStopped = false;
+
+  /// The latest `Welcome`.
+  Json? get welcome => _welcome;
+
+  bool get isConnected => _connection?.isWelcomed ?? false;
+
+  void wake() {
+    if (_isStopped) return;
+    _timeouts = 0;
+    if (!isConnected) _failures = 0;
+
+    if (_connection case final connection?) {
+      connection.wake();
+    } else if (_attempt!.isActive) {
+      _attempt!.cancel();
+      _attempt = Timer(Duration.zero, _connect);
+    }
+  }
+
+  /// Sends a new token on the open connection. If that fails, the previous one stays in use.
+  Future<void> renew() async {
+    final token = await _tokens.fetch();
+    final connection = _connection;
+    if (connection == null || !connection.isWelcomed) {
+      _token = token;
+      throw const RollcallException(ErrorCode.unreachable, 'the next connection gets the token');
+    }
+
+    final done = Completer<void>();
+    _renewals.add(done);
+    _greet(connection, token, (payload, error) {
+      if (error == null) _handleRenewal(connection, payload, token);
+      if (_renewals.remove(done)) error == null ? done.complete() : done.completeError(error);
+      // The token has another subject, so the client must not go on as the previous user.
+      if (error?.code == ErrorCode.forbidden) connection.close(error!);
+    });
+    return done.future;
+  }
+
+  void stop(RollcallException cause) {
+    if (_isStopped) return;
+    _isStopped = true;
+
+    _attempt?.cancel();
+    _tokens.abort(cause);
+    _connection?.close(cause);
+    _listener.handleEnd(cause);
+  }
+
+  @override
+  void handleOpen() {
+    final connection = _connection!;
+    _greet(connection, _token, (payload, error) {
+      if (error == null) return _handleWelcome(connection, payload);
+      _notBefore = readRetryAfter(payload);
+      connection.close(error);
+    });
+  }
+
+  @override
+  void handleEvent(String type, Json payload) => switch (type) {
+    'MembersChanged' => _servers.learn(payload),
+    'GoingAway' => _connection!.close(_goingAway),
+    _ => _listener.handleEvent(type, payload),
+  };
+
+  @override
+  void handleProgress() => _listener.handleProgress();
+
+  @override
+  void handleClose(RollcallException cause) {
+    final wasConnected = isConnected;
+    _connection = null;
+    _renewal?.cancel();
+    _stable?.cancel();
+    for (final renewal in _renewals) {
+      renewal.completeError(cause);
+    }
+    _renewals.clear();
+
+    if (_isStopped) return;
+    final isTokenRefused = cause.code == ErrorCode.unauthenticated;
+    if (isTokenRefused) {
+      _token = null;
+      _refusedTokens++;
+    }
+    if (_isFinal(cause)) return stop(cause);
+
+    final isTimeout = cause.code == ErrorCode.timeout;
+    if (isTimeout && !wasConnected) _timeouts++;
+    if (isTokenRefused && _refusedTokens == 1) {
+      // The token has expired during an outage, and this server works.
+      _failures = 0;
+    } else {
+      _servers.advance(isUnreachable: isTimeout || !wasConnected && !isTokenRefused);
+    }
+    _retry(cause);
+  }
+
+  bool _isFinal(RollcallException cause) => switch (cause.code) {
+    // A second refusal at the start shows a mistake, whereas a later one may pass.
+    ErrorCode.unauthenticated =>
+      !_tokens.hasCallback || cause.reason == 'blocked' || _welcome == null && _refusedTokens > 1,
+    ErrorCode.closed || ErrorCode.forbidden || ErrorCode.invalidArgument => true,
+    _ => false,
+  };
+
+  Future<void> _connect() async {
+    try {
+      _token ??= await _tokens.fetch();
+    } on RollcallException catch (error) {
+      if (!_isStopped) _retry(error);
+      return;
+    }
+    if (_isStopped) return;
+
+    // Repeated timeouts suggest a slow line.
+    final timeout = (_servers.isSpare ? _spareTimeout : _openTimeout) * min(1 + _timeouts ~/ 3, 3);
+    _connection = Connection(_dial, _servers.url, _identity, _patience, timeout, this);
+  }
+
+  void _retry(RollcallException cause) {
+    final pause = _servers.isSpare && cause.code != ErrorCode.unauthenticated
+        ? Duration.zero
+        : backoff(_failures++);
+    _attempt = Timer(_notBefore + pause, _connect);
+    _notBefore = Duration.zero;
+    _listener.handleLoss(cause);
+  }
+
+  void _greet(Connection connection, String? token, OnResponse onResponse) {
+    final hello = jsonEncode({
+      'versions': [1],
+      'token': ?token,
+      'session': ?_welcome?['session'],
+      'members': true,
+      'heartbeat_ms': ?_heartbeat?.inMilliseconds,
+    });
+    // Only whole messages show that a slow line is making progress.
+    const envelope = {'part_bytes': 4096, 'upload_progress': true};
+    connection.request('Hello', _identity.nextId(), hello, onResponse, envelope);
+  }
+
+  void _handleWelcome(Connection connection, Json welcome) {
+    final isNewSession = welcome['resumed'] != true || !_isSameSession(welcome);
+    _accept(connection, welcome);
+    _servers.learn(welcome);
+    _timeouts = 0;
+    // A server that accepts clients and drops them at once must not defeat the backoff.
+    _stable = Timer(_stableAfter, () {
+      _failures = 0;
+      _refusedTokens = 0;
+    });
+
+    _listener.report(Connected(_servers.url));
+    _listener.handleWelcome(connection, welcome, isNewSession: isNewSession);
+  }
+
+  void _handleRenewal(Connection connection, Json welcome, String? token) {
+    _token = token;
+    if (_isSameSession(welcome)) return _accept(connection, welcome);
+    connection.close(const RollcallException(ErrorCode.unreachable, 'the session has expired'));
+  }
+
+  bool _isSameSession(Json welcome) =>
+      welcome['cluster'] == _welcome?['cluster'] && welcome['session'] == _welcome?['session'];
+
+  void _accept(Connection connection, Json welcome) {
+    connection.handleWelcome(Duration(milliseconds: welcome['heartbeat_ms'] as int));
+    _welcome = welcome;
+
+    _renewal?.cancel();
+    if (welcome['token_expires_in_ms'] case final int leftMs) {
+      final dueMs = min(leftMs - min<int>(leftMs ~/ 4, 60000), _maxRenewalDelayMs);
+      _scheduleRenewal(connection, Duration(milliseconds: dueMs), 0);
+    }
+  }
+
+  void _scheduleRenewal(Connection connection, Duration delay, int failures) {
+    _renewal?.cancel();
+    // A callback that returns its cached token is thus not called in a tight loop.
+    _renewal = Timer(delay < _minRenewalDelay ? _minRenewalDelay : delay, () async {
+      try {
+        await renew();
+      } on RollcallException catch (error) {
+        if (connection != _connection) return;
+        _listener.report(RenewalFailed(error));
+        _scheduleRenewal(connection, _minRenewalDelay + backoff(failures), failures + 1);
+      }
+    });
+  }
+}
+
+const _goingAway = RollcallException(ErrorCode.unreachable, 'the server is shutting down');
+const _openTimeout = Duration(seconds: 5);
+const _spareTimeout = Duration(seconds: 2);
+const _stableAfter = Duration(seconds: 5);
+const _minRenewalDelay = Duration(seconds: 1);
+
+/// A token's lifetime can exceed what a [Duration] holds.
+const _maxRenewalDelayMs = 365 * Duration.millisecondsPerDay;

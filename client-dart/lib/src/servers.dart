@@ -1,0 +1,62 @@
+// Chooses the URL of each connection attempt.
+
+import 'random.dart';
+import 'wire.dart';
+
+/// The configured and the advertised URLs.
+///
+/// If a server answers at a URL that none advertises, that may be a load balancer in front of
+/// private addresses. The advertised URLs are then only spares, of which one is tried briefly after
+/// a failed attempt or silence.
+final class Servers {
+  Servers(Iterable<String> urls) : _seeds = urls.map(_parseSeed).toList()..shuffle(random) {
+    if (_seeds.isEmpty) throw ArgumentError('must have at least one URL', 'servers');
+    _urls = List.of(_seeds);
+  }
+
+  final List<Uri> _seeds;
+  late List<Uri> _urls;
+  List<Uri> _spares = [];
+  bool _isSpare = false;
+
+  Uri get url => (_isSpare ? _spares : _urls).first;
+
+  bool get isSpare => _isSpare;
+
+  /// Takes a `Welcome` or `MembersChanged` that arrived through [url].
+  void learn(Json payload) {
+    final current = url;
+    final members = {
+      for (final member in readList<Json>(payload['members'])..shuffle(random))
+        if (_parse(member['url'] as String) case final url? when _isSafe(url)) url: member['node'],
+    };
+    final known = {..._seeds, if (members.containsKey(current)) ...members.keys};
+
+    // Keeping the order makes failed servers the last to be tried again.
+    _urls = {current, ..._urls.where(known.contains), ...known}.toList();
+    _isSpare = false;
+
+    // The current URL may be another name of this server, and then fails with it.
+    final spares = members.keys.where((url) => !known.contains(url));
+    _spares = {...spares.where((url) => members[url] != payload['node']), ...spares}.toList();
+  }
+
+  /// Moves on after a connection or an attempt has failed.
+  void advance({required bool isUnreachable}) {
+    final failed = _isSpare ? _spares : _urls;
+    failed.add(failed.removeAt(0));
+    _isSpare = isUnreachable && !_isSpare && _spares.isNotEmpty;
+  }
+
+  /// A client that was given only TLS never sends its token without.
+  bool _isSafe(Uri url) => url.isScheme('wss') || _seeds.any((seed) => seed.isScheme('ws'));
+}
+
+Uri _parseSeed(String text) =>
+    _parse(text) ?? (throw ArgumentError('each must be like wss://HOST:PORT/ws', 'servers'));
+
+Uri? _parse(String text) {
+  final url = Uri.tryParse(text);
+  if (url == null || url.host.isEmpty) return null;
+  return url.isScheme('ws') || url.isScheme('wss') ? url : null;
+}

@@ -1,0 +1,91 @@
+// Converts between the protocol's JSON and the package's values. Readers throw on invalid input.
+
+import 'dart:convert';
+import 'dart:typed_data';
+
+import 'errors.dart';
+import 'events.dart';
+import 'values.dart';
+
+typedef Json = Map<String, Object?>;
+
+/// Fixes the values of a call's arguments, so that later changes to them have no effect.
+String encodePayload(Json payload) {
+  final String text;
+  try {
+    text = jsonEncode(payload);
+  } on JsonUnsupportedObjectError catch (error) {
+    final type = error.unsupportedObject.runtimeType;
+    throw RollcallException(ErrorCode.invalidArgument, 'JSON cannot represent this $type');
+  }
+
+  // The server would close every connection that carries the request.
+  final size = utf8.encode(text).length;
+  if (size > _maxPayloadBytes) {
+    final message = 'the request has $size bytes; the limit is $_maxPayloadBytes';
+    throw RollcallException(ErrorCode.tooLarge, message);
+  }
+  return text;
+}
+
+Json dataFields(Object? data) =>
+    data is Uint8List ? {'data': base64Encode(data), 'encoding': 'base64'} : {'data': data};
+
+Object? readData(Json item) =>
+    item['encoding'] == 'base64' ? base64Decode(item['data'] as String) : item['data'];
+
+List<T> readList<T>(Object? items) => List<T>.from(items as List<Object?>? ?? const []);
+
+int readRevision(Json payload) => payload['revision'] as int;
+
+Device readDevice(Json address) => Device(
+  address['device'] as String,
+  readRevision(address),
+  meta: Map.unmodifiable(address['meta'] as Json? ?? const {}),
+  ip: address['ip'] as String?,
+  port: address['port'] as int?,
+);
+
+/// The users by name, without [prefix]. One that spans two parts of a response is listed twice.
+Map<String, Member> readMembers(Object? users, String prefix) {
+  final members = <String, Member>{};
+  for (final user in readList<Json>(users)) {
+    final name = readName(user['username'], prefix);
+    final devices = readList<Json>(user['addresses']).map(readDevice);
+    members[name] = Member(name, [...?members[name]?.devices, ...devices]);
+  }
+  return members;
+}
+
+String readName(Object? username, String prefix) {
+  final name = username as String;
+  // A direct message can come from another room.
+  return name.startsWith(prefix) ? name.substring(prefix.length) : name;
+}
+
+Message readMessage(Json item, String prefix, {bool isHistory = false}) => Message(
+  name: readName(item['username'], prefix),
+  data: readData(item),
+  revision: readRevision(item),
+  sentAt: DateTime.fromMillisecondsSinceEpoch(item['sent_at_ms'] as int, isUtc: true),
+  event: item['event'] as String?,
+  to: item['to'] == null ? null : readName(item['to'], prefix),
+  isHistory: isHistory,
+  isPublished: item['published'] == true,
+  isTransient: item['store'] == false,
+  isEdited: item['edit_revision'] != null,
+);
+
+RollcallException readError(Json payload) => RollcallException(
+  ErrorCode(payload['code'] as String),
+  payload['message'] as String,
+  field: payload['field'] as String?,
+  reason: payload['reason'] as String?,
+);
+
+/// The wait that an error asks for, up to a minute.
+Duration readRetryAfter(Json error) =>
+    Duration(milliseconds: (error['retry_after_ms'] as int? ?? 0).clamp(0, 60000));
+
+/// Leaves 1 KiB of a WebSocket message for the envelope.
+const _maxPayloadBytes = 255 * 1024;

@@ -1,0 +1,14 @@
+name: rollcall
+description: Client for Rollcall, a WebSocket server for presence and pub/sub messaging.
+version: 1.1.0
+publish_to: none
+
+environment:
+  sdk: ^3.8.0
+
+platforms:
+  android:
+  ios:
+  linux:
+  macos:
+  windows:
