@@ -15,7 +15,7 @@ import { Reader } from "./reader.js";
 import { recentOf } from "./recent.js";
 import { Reloader } from "./reload.js";
 import { encodeData, getMessages } from "./requests.js";
-import { Roster, roomOf } from "./roster.js";
+import { Roster, roomOf } from "../common/roster.js";
 import { StateStore } from "./state.js";
 
 /** @import { Failure } from "../common/arguments.js" */

@@ -8,7 +8,7 @@ import { checkRange, failure } from "../common/arguments.js";
 import { RESTORE, bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 
-/** @import { RoomEvent } from "./roster.js" */
+/** @import { RoomEvent } from "../common/roster.js" */
 /**
  * The list's contents. Live messages up to `floor` are left out, because a page has brought them.
  * @typedef {{ messages: readonly RoomEvent[], hasOlder: boolean, hasNewer: boolean, floor: number }} View

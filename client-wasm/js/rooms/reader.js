@@ -3,7 +3,7 @@
 
 import { summarize } from "../common/reaction_summary.js";
 
-/** @import { Change, Roster } from "./roster.js" */
+/** @import { Change, Roster } from "../common/roster.js" */
 /** @import { Watch } from "./subscription.js" */
 /**
  * @typedef {{

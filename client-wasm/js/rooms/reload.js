@@ -5,12 +5,12 @@ import { amend, identify, reactionsOnlyIn } from "../common/amendments.js";
 import { TEMPORARY_CODES } from "../common/arguments.js";
 import { readerOf, summaryChanges } from "../common/reaction_summary.js";
 import { getMessages } from "./requests.js";
-import { roomOf } from "./roster.js";
+import { roomOf } from "../common/roster.js";
 
 /** @import { Reactions } from "../common/amendments.js" */
 /** @import { Summary } from "../common/reaction_summary.js" */
 /** @import { Requester } from "./requests.js" */
-/** @import { Change, RoomEvent } from "./roster.js" */
+/** @import { Change, RoomEvent } from "../common/roster.js" */
 /**
  * A delivered message. `version` is the revision of its last known edit, or its own.
  * @typedef {{

@@ -6,12 +6,12 @@ import { countAll, joinCounts, readCounts } from "../common/counts.js";
 import { userChanged } from "./membership.js";
 import { recentOf } from "./recent.js";
 import { withReactionFields } from "../common/reaction_summary.js";
-import { Roster } from "./roster.js";
+import { Roster } from "../common/roster.js";
 import { explainRefusal } from "../common/token_failures.js";
 
 /** @import { Failure, Options } from "../common/arguments.js" */
 /** @import { Watch } from "./subscription.js" */
-/** @import { Change, RoomEvent } from "./roster.js" */
+/** @import { Change, RoomEvent } from "../common/roster.js" */
 
 /**
  * The part of the generated client class that reading and requests need.

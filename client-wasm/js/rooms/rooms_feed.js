@@ -7,13 +7,13 @@ import { EVENT_TYPES, Feed, OBSERVE, START_ITERATOR, START_READER, WATCH, readPa
 import { bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 import { retryForbidden } from "./requests.js";
-import { byUsername } from "./roster.js";
+import { byUsername } from "../common/roster.js";
 import { subscribe, subscribeToRest } from "./subscription.js";
 
 /** @import { Failure, Options } from "../common/arguments.js" */
 /** @import { FeedEvent } from "./reader.js" */
 /** @import { Requester } from "./requests.js" */
-/** @import { Member } from "./roster.js" */
+/** @import { Member } from "../common/roster.js" */
 /** @import { Loss, Subscription } from "./subscription.js" */
 /**
  * `isCounting` is for unread counts, which outlive their last room and need no repair of messages.

@@ -6,7 +6,7 @@ import { hopelessRooms, lacksToken } from "../common/token_failures.js";
 
 /** @import { Failure, Options } from "../common/arguments.js" */
 /** @import { Requester } from "./requests.js" */
-/** @import { Change, Snapshot } from "./roster.js" */
+/** @import { Change, Snapshot } from "../common/roster.js" */
 /** @import { StateUpdate } from "./state.js" */
 /** @typedef {Snapshot & { cursor: string, recovered?: boolean, truncated: boolean, gaps: number }} Position */
 /**

@@ -44,8 +44,9 @@ async fn check(server: &Server, cases: &[&str]) {
     let files = vec![
         ("/page.html", include_str!("pages/page.html").replace("MODULE", "./cases.js")),
         ("/cases.js", include_str!("pages/room_api.js").replace("127.0.0.1:7101", &host)),
-        ("/roster.js", include_str!("../../../client-wasm/js/rooms/roster.js").to_owned()),
-        ("/common/values.js", include_str!("../../../client-wasm/js/common/values.js").to_owned()),
+        ("/roster.js", include_str!("../../../client-wasm/js/common/roster.js").to_owned()),
+        ("/values.js", include_str!("../../../client-wasm/js/common/values.js").to_owned()),
+        ("/bytes.js", include_str!("../../../client-wasm/js/common/bytes.js").to_owned()),
     ];
     let site = Site::serve(files, &[server.http(), server.url()]).await;
     let page = Browser::open(cases[0], &site.url("/page.html")).await;

@@ -1,9 +1,9 @@
 // The members of a room, updated change by change, and the room event that each change amounts to.
 
-import { compareCodePoints } from "../common/values.js";
+import { compareCodePoints } from "./values.js";
 
-/** @import { Reactions } from "../common/amendments.js" */
-/** @import { Summary } from "../common/reaction_summary.js" */
+/** @import { Reactions } from "./amendments.js" */
+/** @import { Summary } from "./reaction_summary.js" */
 /** @typedef {{ device: string, revision: number }} Address */
 /** @typedef {{ username: string, addresses: Address[] }} User */
 /** @typedef {{ users: User[], revision: number, isResumed?: boolean }} Snapshot */
