@@ -4,6 +4,7 @@
 import init, { Rollcall as Bindings, Watch } from "./rollcall_bindings.js";
 import { readOptions, readStrictOptions, readToken, requestToken, toName, toNames } from "./common/arguments.js";
 import { decodeBytes } from "./common/bytes.js";
+import { copyArgument } from "./common/values.js";
 import { closeAfterQueues, delayClose } from "./rooms/closing.js";
 import { EarlySockets, takeEarlyJoin } from "./transport/early_sockets.js";
 import { inflater } from "./loading/inflate.js";
@@ -32,7 +33,8 @@ Rollcall.prototype.notifications = function (options) {
   return explained(this, notifications(this, options));
 };
 Rollcall.prototype.getMessages = function (options) {
-  return retryForbidden(this, () => getMessages(this, options), false);
+  const given = copyArgument(options);
+  return retryForbidden(this, () => getMessages(this, given), false);
 };
 Rollcall.prototype.unread = function (rooms, options) {
   return explained(this, unread(this, rooms, options));
@@ -46,7 +48,8 @@ for (const name of ["react", "unreact"]) {
   };
 }
 Rollcall.prototype.getState = function (options) {
-  return retryForbidden(this, () => getState(this, options), false);
+  const given = copyArgument(options);
+  return retryForbidden(this, () => getState(this, given), false);
 };
 Rollcall.prototype.commit = async function (commit) {
   return this.sendRequest("Commit", readCommit(commit));

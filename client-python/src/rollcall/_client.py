@@ -31,7 +31,7 @@ from ._streams import Subscription
 from ._tokens import callback_error
 from ._types import Event, History, ReactionForm, RollcallError, RoomInfo, RoomList, StateChanged, StatePage, UserAddress
 from ._unread import Unread
-from ._values import JsonEncoder, default_of
+from ._values import JsonEncoder, copied, default_of
 from ._websocket import CLOSE_S
 from ._wire import unsupported, without_none
 
@@ -400,6 +400,7 @@ class Rollcall(BaseClient):
         wanted.update({"room": room} if exact else {"prefix": f"{room}/"})
         wanted["presence"] = None if arguments.flag("presence", presence) else False
         cursor = arguments.cursor(since)
+        meta = copied({"meta": meta}, self._json_default)["meta"]  # The registration may have to wait.
         as_ = arguments.name_part("as_", await self._subject("as_") if as_ is None else as_)
         if exact and "/" in as_:
             raise arguments.invalid("as_", "a name without a slash in an exact join", as_)

@@ -22,7 +22,7 @@ from ._feed import read_users, users
 from ._http import Address
 from ._proxy import Proxy
 from ._scope import read_history
-from ._signing import Rights, Signer
+from ._signing import Rights, Signer, read_rights
 from ._transport import RANDOM, Transport
 from ._types import (
     History,
@@ -38,7 +38,7 @@ from ._types import (
     StatePage,
     User,
 )
-from ._values import JsonEncoder, default_of, encode_checked, value_field
+from ._values import JsonEncoder, copied, default_of, encode_checked, value_field
 from ._wire import CHAT_FEATURES, reason_of, required_feature, unsupported, without_none
 
 LONGEST_TIMEOUT_S = 500
@@ -88,7 +88,7 @@ class SyncRollcall:
             raise arguments.invalid("timeout", f"above 0 and at most {LONGEST_TIMEOUT_S} seconds", timeout)
         self._signer = signer = None if secret is None else Signer(secret, issuer, audience, key_id)
         if signer is not None and get_token is None:
-            get_token = partial(signer.sign, subject, rights, OWN_TTL_S)
+            get_token = partial(signer.sign, subject, read_rights(rights), OWN_TTL_S)
             get_token()  # Reports an invalid subject or permission now.
         self._transport = Transport(addresses, token, get_token, timeout, tls, Proxy.parse(proxy))
         self._json_default = default_of(json_encoder)
@@ -182,7 +182,8 @@ class SyncRollcall:
             if value is None:
                 return old
             conditions, changes = [{**entry, "revision": old.revision}], [{**entry, "set": value, "ttl_s": ttl_s}]
-            rounds.insert(0, (value, commits.commit(conditions, changes, (), self._json_default)))
+            # A round may be repeated after `change` has run again, and has modified its earlier result.
+            rounds.insert(0, (value, copied(commits.commit(conditions, changes, (), self._json_default), None)))
             if (result := self._commit_round(entry["key"], rounds, header)) is not None:
                 return result
         why = f"key {entry['key']!r} changed during each of {attempts} attempts; raise attempts, or use an increment"

@@ -69,8 +69,15 @@ def encode_checked(payload: dict[str, Any], default: Default = None) -> str:
 
 def converted_checked(payload: dict[str, Any], default: Default) -> dict[str, Any]:
     """Checks a part of a request, and applies `default`. A second call of that could find an iterator exhausted."""
-    text = encode_checked(payload, default)
-    return payload if default is None else dict(json.loads(text))
+    if default is not None:
+        return copied(payload, default)
+    encode_checked(payload)
+    return payload
+
+
+def copied(payload: dict[str, Any], default: Default) -> dict[str, Any]:
+    """Returns what would be sent now, which later changes to the application's values do not affect."""
+    return dict(json.loads(encode_checked(payload, default)))
 
 
 def check_keys(value: object) -> None:

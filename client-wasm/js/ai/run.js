@@ -1,6 +1,7 @@
 // The producer of a run: it reads the model's stream, paces the writes and decides how the run ends.
 
 import { describe, invalid, readStrictOptions, toName } from "../common/arguments.js";
+import { copyArgument } from "../common/values.js";
 import { Decoder } from "./decoder.js";
 import { DELTA_FIELDS, wellFormed } from "./log.js";
 import { toMessage, withAnswer } from "./message.js";
@@ -57,10 +58,13 @@ export async function startRun(api, room, options) {
     throw invalid("keepTransient", `must be true or false, got ${describe(keepTransient)}`);
   }
   const store = new RunStore(checkApi(api), toName("room", room), { ttl_s, lease_s });
-  const { continued, isCertain } = findContinued(messages, { messageId, trigger });
-  const earlier = continued === messages.at(-1) ? undefined : continued;
+  const { continued: given, isCertain } = findContinued(messages, { messageId, trigger });
+  // The answer extends the message as devices have received it, whatever the caller does with it later.
+  const continued = copyArgument(given);
+  const earlier = given === messages.at(-1) ? undefined : continued;
   const prompt = layOut({ message: messages.at(-1), after: messages.at(-2)?.id, earlier });
   const recorder = new Recorder(prompt, continued, keepTransient);
+  const conversation = { messages: [...messages], continued, firstPart: prompt.list.length };
   await store.start(recorder.view(), prompt.stub).catch((error) => {
     if (codeOf(error) !== "too_large") throw error;
     throw Object.assign(error, {
@@ -68,7 +72,7 @@ export async function startRun(api, room, options) {
     });
   });
   const opening = new Opening(continued?.id ?? store.id, { isFixed: isCertain, isImplied: earlier !== undefined });
-  return new Run(store, recorder, opening, { messages: [...messages], continued, firstPart: prompt.list.length });
+  return new Run(store, recorder, opening, conversation);
 }
 
 /**

@@ -1,7 +1,7 @@
 // Argument checks that depend on JavaScript's types: names, option objects and misspelled options.
 // The protocol's own rules are checked by the WebAssembly module.
 
-import { findLoss } from "./values.js";
+import { copyArgument, findLoss } from "./values.js";
 
 /** @typedef {Error & { code: string, field?: string, reason?: string }} Failure */
 /** @typedef {Record<string, unknown>} Options */
@@ -185,7 +185,7 @@ export function checkFlag(field, value) {
 }
 
 /**
- * Returns the known options that have a value, with names converted and `meta` checked.
+ * Returns the known options that have a value, with names converted, and `meta` checked and copied.
  * Warns once about each unknown option.
  * @param {string} method
  * @param {unknown} given
@@ -212,7 +212,8 @@ export function readOptions(method, given, known) {
     if (value === false && name === "to" && method === "send") continue;
     if (name === "usernames") options[name] = toNames(value);
     else if (name === "rooms") options[name] = toNames(value, name);
-    else if (name === "meta") options[name] = checkJson(name, value);
+    else if (name === "meta") options[name] = copyArgument(checkJson(name, value));
+    else if (name === "servers" || name === "statePrefixes") options[name] = copyArgument(value);
     else if (name === "original_sent_at_ms") options[name] = checkTime(name, value);
     else if (name === "by" && method !== "commit") options[name] = toName(name, value);
     else if (name === "after" && method !== "getRooms" && method !== "getState") {

@@ -1,4 +1,44 @@
-// Finds the values that `JSON.stringify` would silently empty, drop or turn into null, and orders keys.
+// Finds the values that `JSON.stringify` would silently empty, drop or turn into null, copies values, and orders keys.
+
+import { isBytes } from "./bytes.js";
+
+/**
+ * Copies an argument of a call that has to wait, because the caller may modify it meanwhile. The copy is sent or
+ * refused exactly as the original would be now.
+ * @template T
+ * @param {T} value
+ * @returns {T}
+ */
+export function copyArgument(value) {
+  try {
+    return copyPart(value, 0);
+  } catch {
+    // It is circular or has a getter that throws, and the call reports that.
+    return value;
+  }
+}
+
+/**
+ * @param {any} value
+ * @param {number} depth
+ * @returns {any}
+ */
+function copyPart(value, depth) {
+  if (typeof value !== "object" || value === null) return value;
+  if (depth > MAX_DEPTH) throw new RangeError();
+  // A `Buffer` stays one, and its own `slice` would share the memory.
+  if (isBytes(value)) return ArrayBuffer.isView(value) ? Uint8Array.prototype.slice.call(value) : value.slice(0);
+  if (value.toJSON || !["Object", "Array"].includes(typeOf(value))) {
+    return findLoss(value) ? value : JSON.parse(JSON.stringify(value));
+  }
+  if (Array.isArray(value)) return value.map((item) => copyPart(item, depth + 1));
+
+  const copy = Object.fromEntries(Object.entries(value).map(([key, part]) => [key, copyPart(part, depth + 1)]));
+  if (!isClassInstance(value)) return copy;
+  // Options may be inherited, and their getters may need the original's private fields.
+  const inherited = new Proxy(Object.getPrototypeOf(value), { get: (base, key) => Reflect.get(base, key, value) });
+  return Object.setPrototypeOf(copy, inherited);
+}
 
 /**
  * Describes the first part of a value that JSON cannot carry. `toJSON` methods apply, and `undefined` counts as absent.
@@ -93,6 +133,8 @@ export function compareCodePoints(a, b) {
   return (a.codePointAt(at) ?? -1) - (b.codePointAt(at) ?? -1);
 }
 
+/** Far more than a server accepts. */
+const MAX_DEPTH = 256;
 const LONE_SURROGATE = new RegExp("\\p{Cs}", "u");
 /** @param {unknown} value */
 const typeOf = (value) => Object.prototype.toString.call(value).slice("[object ".length, -1);

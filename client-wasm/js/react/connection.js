@@ -2,6 +2,7 @@
 
 // Imported by package name, so that Node.js (component tests) gets its own entry.
 import { Rollcall } from "rollcall-client";
+import { copyArgument } from "../common/values.js";
 import { Feed, metaKey } from "./feed.js";
 import { nameOf } from "./source.js";
 import { Writes } from "./writes.js";
@@ -50,7 +51,7 @@ export class Connection {
   constructor(external, options) {
     this.#external = external;
     const { getToken } = options;
-    this.#options = { ...options };
+    this.#options = { ...options, servers: copyArgument(options.servers) };
     if (!getToken) return;
     this.#options.getToken = async (/** @type {{ refresh: boolean }} */ request) => {
       try {
@@ -147,7 +148,7 @@ export class Connection {
     if (feed?.source.as === undefined) return undefined;
     // An effect that runs again keeps its rank.
     const known = this.#claims.find((claim) => claim.owner === owner && claim.feed === feed && claim.json === json);
-    const claim = known ?? { owner, feed, meta, json, isReleased: false };
+    const claim = known ?? { owner, feed, meta: copyArgument(meta), json, isReleased: false };
     claim.isReleased = false;
     if (!known) this.#replaceClaims(feed, [...this.#claims, claim]);
     return () => {

@@ -2,6 +2,7 @@
 
 import { failure } from "../common/arguments.js";
 import { FollowedKeys } from "../common/state_prefixes.js";
+import { copyArgument } from "../common/values.js";
 
 /** @import { MessageList, Room, SharedState } from "rollcall-client" */
 /** @import { RoomState } from "rollcall-client/react" */
@@ -95,32 +96,44 @@ export function createActions(connection, feedKey, source) {
     source?.state
       ? connection.writes.write(source, { changes, work, mustWait: !find()?.isReady }, withHandle)
       : withHandle(({ state }) => work(state));
+  /** @type {(call: (...args: any[]) => Promise<any>) => (...args: any[]) => Promise<any>} */
+  const copying =
+    (call) =>
+    (...args) =>
+      // A handle reads its arguments at once, so only a call that may wait needs a copy.
+      find()?.isReady && !connection.writes.hasWaiting ? call(...args) : call(...args.map(copyArgument));
   return {
     retry: () => find()?.retry(),
-    send: (data, options) => withFeed((feed) => feed.send(data, options)),
-    update: (registration) => withFeed((feed) => feed.update(registration)),
-    history: (page) => withHandle((handle) => handle.history(page)),
-    editMessage: (revision, data, options) => withHandle((handle) => handle.edit(revision, data, options)),
+    send: copying((data, options) => withFeed((feed) => feed.send(data, options))),
+    update(registration) {
+      // The feed keeps it for its next join.
+      const copy = copyArgument(registration);
+      return withFeed((feed) => feed.update(copy));
+    },
+    history: copying((page) => withHandle((handle) => handle.history(page))),
+    editMessage: copying((revision, data, options) => withHandle((handle) => handle.edit(revision, data, options))),
     deleteMessage: (revision) => withHandle((handle) => handle.delete(revision)),
-    react: (revision, key) => withFeed((feed) => feed.react("react", revision, key)),
-    unreact: (revision, key) => withFeed((feed) => feed.react("unreact", revision, key)),
+    react: copying((revision, key) => withFeed((feed) => feed.react("react", revision, key))),
+    unreact: copying((revision, key) => withFeed((feed) => feed.react("unreact", revision, key))),
     loadOlder: (limit) => withList((list) => list.loadOlder(toLimit(limit))),
     loadNewer: (limit) => withList((list) => list.loadNewer(toLimit(limit))),
     loadNewest: (limit) => withList((list) => list.loadNewest(toLimit(limit))),
     openAt: (revision, limit) => withList((list) => list.openAt(revision, limit)),
-    setState(key, value, options) {
+    setState: copying((key, value, options) => {
       if (value !== undefined) return withState([{ key, set: value }], (state) => state.set(key, value, options));
       // A deletion ignores the lifetime, so that one options object can serve both cases.
       const others = { ...options };
       delete others.ttl_s;
       delete others.ephemeral;
       return withState([{ key, delete: true }], (state) => state.delete(key, others));
-    },
-    appendState: (key, text, options) =>
+    }),
+    appendState: copying((key, text, options) =>
       withState([{ key, append: text }], (state) => state.append(key, text, options)),
-    incrementState: (key, by = 1, options) =>
+    ),
+    incrementState: copying((key, by = 1, options) =>
       withState([{ key, increment: by }], (state) => state.increment(key, by, options)),
-    commit: (commit) => withState(commit?.changes, (state) => state.commit(commit)),
+    ),
+    commit: copying((commit) => withState(commit?.changes, (state) => state.commit(commit))),
   };
 }
 

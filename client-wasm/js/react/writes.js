@@ -38,6 +38,11 @@ export class Writes {
   /** @type {((value?: unknown) => void)[]} Each makes a blocked commit check again. */
   #wakers = [];
 
+  /** Whether a new write may have to wait for an earlier one. */
+  get hasWaiting() {
+    return this.#waiting.size > 0;
+  }
+
   /**
    * @param {unknown} room
    * @param {unknown} as
@@ -182,6 +187,11 @@ export class Writes {
 
     const writes = this.#shown.get(commit) ?? this.#show(commit, changes, sender);
     for (const [group] of this.#byGroup(writes)) group.mirror(request, sender);
+    // A feed that joins later shows the request too, when the caller may have modified its values.
+    commit.request = [
+      changes.map((change, at) => (typeof change.set === "object" ? { ...change, set: writes[at]?.change.set } : change)),
+      sending,
+    ];
     sending.then(
       ({ revisions }) => {
         for (const [at, write] of writes.entries()) write.revision = revisions[at];

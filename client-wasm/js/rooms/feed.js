@@ -222,9 +222,10 @@ export class Feed {
 
   /** @param {unknown} [options] */
   async history(options) {
+    const user = String(Object(options).user);
     const history = await readPage(this.#client, this.#target, options, this.#filter, this.#membership?.username);
     const room = history.messages[0]?.room;
-    const target = this.#target ?? (room === undefined ? { user: String(Object(options).user) } : { room });
+    const target = this.#target ?? (room === undefined ? { user } : { room });
     if (!this.#left && !this.#isClosed) this.#reloader.observePage(target, history.messages);
     return history;
   }

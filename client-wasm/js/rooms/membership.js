@@ -2,6 +2,7 @@
 // last of them. It also follows the page into and out of the back/forward cache.
 
 import { failure } from "../common/arguments.js";
+import { copyArgument } from "../common/values.js";
 import { handOver } from "./handover.js";
 import { holdProcess } from "./page_process.js";
 
@@ -117,7 +118,10 @@ export class Membership {
    */
   async send(data, options) {
     if (this.#rejoining && options.store === false) return { dropped: true };
-    if (this.#rejoining) await this.#rejoining;
+    if (this.#rejoining) {
+      data = copyArgument(data);
+      await this.#rejoining;
+    }
     return this.#client.sendMessage(this.username, data, { ...options, device: this.device });
   }
 

@@ -4,6 +4,7 @@ import { checkFlag, checkJson, describe, failure, invalid, readStrictOptions, to
 import { decodeBytes, encodeBytes, isBytes } from "../common/bytes.js";
 import { countAll, joinCounts, readCounts } from "../common/counts.js";
 import { withReactionFields } from "../common/reaction_summary.js";
+import { copyArgument } from "../common/values.js";
 import { readErasure, readExport, readFilter, readFlag } from "./data.js";
 import { Credentials, SIGNER_OPTIONS } from "./tokens.js";
 import { Transport, sleep } from "./transport.js";
@@ -95,7 +96,7 @@ export class RollcallServer {
       // The result is `old` if nothing is written, so `change` must not be able to modify it.
       const value = await change(structuredClone(old));
       if (value === undefined) return { value: old, revision };
-      const changes = [readPayload("update", { ...id, set: value, ttl_s }, COMMIT_FIELDS.changes)];
+      const changes = [readPayload("update", { ...id, set: copyArgument(value), ttl_s }, COMMIT_FIELDS.changes)];
       rounds.unshift({ value, payload: { conditions: [{ ...id, revision }], changes } });
       for (const round of rounds) {
         try {
@@ -270,10 +271,9 @@ export class RollcallServer {
   }
 
   /** @param {unknown} [filter] */
-  async *export(filter) {
-    const path = withQuery("/v1/export", { ...readFilter("export", filter, []), progress: true });
-    const { lines } = await this.#transport.run({ method: "GET", path, result: "lines", isStream: true });
-    yield* readExport(lines);
+  export(filter) {
+    // A generator starts only when it is read.
+    return this.#export(copyArgument(filter));
   }
 
   /** @param {unknown} options */
@@ -291,6 +291,13 @@ export class RollcallServer {
   /** @param {unknown} options */
   async signToken(options) {
     return this.#credentials.sign(options);
+  }
+
+  /** @param {unknown} filter */
+  async *#export(filter) {
+    const path = withQuery("/v1/export", { ...readFilter("export", filter, []), progress: true });
+    const { lines } = await this.#transport.run({ method: "GET", path, result: "lines", isStream: true });
+    yield* readExport(lines);
   }
 
   /**
@@ -318,12 +325,12 @@ export class RollcallServer {
    * @param {string | undefined} key
    */
   async #write(path, payload, key) {
+    const body = toBody(payload);
     const messages = /** @type {Options[]} */ (payload.messages ?? [payload]);
     if (messages.some(({ editable, original_sent_at_ms }) => editable || original_sent_at_ms !== undefined)) {
       await this.#requireChat();
     }
     const result = path === "/v1/commits" || "messages" in payload ? "revisions" : "revision";
-    const body = toBody(payload);
     return this.#transport.run({ method: "POST", path, result, body, key, isAtMostOnce: key === undefined });
   }
 

@@ -11,6 +11,7 @@ import {
   warnOnce,
 } from "../common/arguments.js";
 import { isBytes } from "../common/bytes.js";
+import { copyArgument } from "../common/values.js";
 import { fromBase64, hmac, toBase64, utf8 } from "./crypto.js";
 
 /** @import { Options } from "../common/arguments.js" */
@@ -51,7 +52,7 @@ export class Credentials {
       this.#obtain = async () =>
         checkToken("getToken", await requestToken(/** @type {() => unknown} */ (getToken), { refresh: calls++ > 0 }));
     } else if (signer) {
-      const own = { subject: readSubject(subject), rights: readRights(rights), ttl_s: OWN_TTL_S };
+      const own = { subject: readSubject(subject), rights: copyArgument(readRights(rights)), ttl_s: OWN_TTL_S };
       this.#obtain = () => signer(own);
     }
   }
@@ -169,13 +170,11 @@ function createSigner({ secret, privateKey, keyId, issuer, audience }) {
     };
     const taken = Object.keys(checkJson("claims", claims)).find((name) => Object.hasOwn(own, name));
     if (taken) throw invalid("claims", `must not contain ${taken}; use subject, ttl_s, issuer, audience or rights`);
+    const payload = JSON.stringify({ ...claims, ...own });
+
     const { alg, sign } = await load();
-    const signed = [
-      { alg, typ: "JWT", kid: keyId },
-      { ...claims, ...own },
-    ]
-      .map((part) => base64url(utf8(JSON.stringify(part))))
-      .join(".");
+    const header = JSON.stringify({ alg, typ: "JWT", kid: keyId });
+    const signed = [header, payload].map((part) => base64url(utf8(part))).join(".");
     const token = `${signed}.${base64url(await sign(utf8(signed)))}`;
     if (token.length <= TOKEN_BYTES) return token;
     throw Object.assign(

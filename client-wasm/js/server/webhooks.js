@@ -72,7 +72,8 @@ function readHeader(headers, name) {
  */
 async function readBody(body) {
   if (typeof body === "string" || body === null) return utf8(body ?? "");
-  if (isBytes(body)) return new Uint8Array(body);
+  // A view of an `ArrayBuffer` could change between the check of the signature and the parsing.
+  if (isBytes(body)) return new Uint8Array(body).slice();
   if (typeof Object(body)[Symbol.asyncIterator] !== "function") {
     throw invalid(
       "body",
