@@ -57,7 +57,8 @@ pub struct RoomChange {
     /// Whether the event comes from the member name under which this client joined the room. Always `false` for a
     /// message that was published without joining.
     pub own: bool,
-    /// The device's `meta`, `ip` and `port`, if it joined or changed.
+    /// The device's `meta`, `ip` and `port`, if it joined or changed. If it left, those of the
+    /// member's remaining device that changed last.
     #[serde(serialize_with = "serialize_presence")]
     pub presence: Presence,
     /// Why the device left, if it did.

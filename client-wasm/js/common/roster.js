@@ -103,6 +103,11 @@ export class Roster {
     return copy;
   }
 
+  /** After a gap, no change is a replay. A restored cluster reports registrations with their old revisions. */
+  endReplay() {
+    this.#snapshotRevision = -1;
+  }
+
   /**
    * Forgets the members of a room, without events.
    * @param {string} room
@@ -128,14 +133,20 @@ export class Roster {
     if (username === this.#username && !details.published) event.own = true;
     if (details.to) event.to = this.#nameOf(details.to);
     if (type === "Message") return event;
+
     const before = this.#members.get(username);
+    const addresses = before?.addresses.filter(({ device }) => device !== details.device) ?? [];
+    // A member that keeps another device is shown with that one's fields, as in `members`.
+    const isKept = type === "UserDisconnected" && online;
+    if (isKept) Object.assign(event, addresses[addresses.length - 1], details);
+
     if (details.revision <= this.#snapshotRevision) {
       if (!this.#reportsReplay) return undefined;
       const hasOlderDevice = before?.addresses.some(({ revision }) => revision < details.revision);
       if (type === "UserConnected" && !hasOlderDevice) return { ...event, type: "joined" };
       return { ...event, type: type === "UserDisconnected" && !online ? "left" : "updated" };
     }
-    const addresses = before?.addresses.filter(({ device }) => device !== details.device) ?? [];
+
     if (type !== "UserDisconnected") addresses.push(details);
     this.#set(username, addresses);
     if (before) event.type = addresses.length > 0 ? "updated" : "left";

@@ -71,6 +71,7 @@ export class Reader {
     if (change.deleted) return { ...change, type: "deleted" };
     if (change.edited) return { ...change, type: "edited" };
     if (change.reacted) return { ...change, type: "reacted" };
+    if (change.type.startsWith("User") && this.#watch.gaps > 0) this.#roster.endReplay();
     if (change.type !== "lost") return this.#roster.apply(change);
     this.#roster.removeRoom(String(change.room));
     return change;

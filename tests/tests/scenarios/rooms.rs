@@ -147,7 +147,7 @@ async fn receives_all_events(language: Language, read: &str) {
         json!({ "type": "joined", "name": "eve", "meta": { "on": "phone" } }),
         json!({ "type": "updated", "name": "eve", "meta": { "on": "laptop" } }),
         json!({ "type": "message", "name": "bob", "data": "live", "history": false }),
-        json!({ "type": "updated", "name": "eve" }),
+        json!({ "type": "updated", "name": "eve", "meta": { "on": "laptop" } }),
         json!({ "type": "left", "name": "eve" }),
     ] {
         client.expect("room", event).await;
