@@ -2,6 +2,7 @@
 //!
 //! A load borrows the list, so the events that arrive meanwhile wait in the stream and are applied to its result.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -9,6 +10,8 @@ use futures::future::try_join;
 use futures::{Stream, StreamExt as _};
 
 use crate::counts::check_range;
+use crate::reload::{RETRY_DELAY, is_temporary};
+use crate::rt::{JoinSet, sleep};
 use crate::{Client, Error, GetMessages, History, Revision, RoomChange, RoomEventKind, RoomEvents};
 
 /// At most 1,000 consecutive messages of one history, with their edits, deletions and reactions applied.
@@ -29,6 +32,12 @@ pub struct MessageList {
     floor: Revision,
     /// The cluster incarnation that the revisions belong to.
     cluster: Option<String>,
+    /// The revision at which the list began before its oldest messages were deleted.
+    start: Option<Revision>,
+    /// Reads the list's range from a restored cluster, which may have undone deletions.
+    reloading: JoinSet<Vec<RoomChange>>,
+    /// The messages that this has added, and that the stream has yet to yield.
+    returned: VecDeque<RoomChange>,
 }
 
 impl MessageList {
@@ -50,6 +59,9 @@ impl MessageList {
             has_newer: false,
             floor: Revision(0),
             cluster: client.welcome().map(|it| it.cluster),
+            start: None,
+            reloading: JoinSet::new(),
+            returned: VecDeque::new(),
         }
     }
 
@@ -157,9 +169,43 @@ impl MessageList {
         messages.drain(..excess);
         self.floor = messages.last().map_or(Revision(0), |it| it.revision);
         self.cluster = self.client.welcome().map(|it| it.cluster);
+        self.start = None;
+        self.reloading = JoinSet::new();
         self.events.reloader.replace(&messages);
         (self.messages, self.has_older, self.has_newer) =
             (messages, has_older || excess > 0, has_newer);
+    }
+
+    fn first(&self) -> Option<Revision> {
+        self.start.into_iter().chain(self.messages.first().map(|it| it.revision)).min()
+    }
+
+    fn start_reload(&mut self) {
+        let first = if self.has_older { self.first() } else { Some(Revision(0)) };
+        let last = if self.has_newer {
+            self.messages.last().map(|it| it.revision)
+        } else {
+            Some(self.events.cursor().revision())
+        };
+        if let (Some(first), Some(last)) = (first, last) {
+            let task = read_range(self.pages.clone(), first, last.next());
+            self.reloading.spawn_on(task, &self.client.runtime);
+        }
+    }
+
+    fn add_missing(&mut self, mut found: Vec<RoomChange>) {
+        let is_shown = |message: &RoomChange| {
+            self.messages.binary_search_by_key(&message.revision, |it| it.revision).is_ok()
+        };
+        found.retain(|message| !is_shown(message));
+        if found.is_empty() {
+            return;
+        }
+
+        self.returned = found.iter().cloned().collect();
+        found.append(&mut self.messages);
+        found.sort_by_key(|message| message.revision);
+        self.show(found, self.has_older, self.has_newer);
     }
 
     fn append(&mut self, message: &RoomChange) {
@@ -190,15 +236,16 @@ impl MessageList {
             it.revision == target
                 && (change.evicted.is_none() || it.sent_at_ms == change.sent_at_ms)
         })?;
+        self.start = self.first();
         let message = &mut self.messages[at];
         if let Some(reaction) = &change.reaction {
             reaction.apply(&mut message.reactions, &mut message.reaction_summary);
         } else if change.edited.is_none() {
             self.messages.remove(at);
-        } else if message.edit_revision < Some(change.revision) {
+        } else if change.restored || message.edit_revision < Some(change.revision) {
             (message.data, message.bytes) = (change.data.clone(), change.bytes.clone());
             message.original = change.original.clone();
-            message.edit_revision = Some(change.revision);
+            message.edit_revision = Some(change.revision).filter(|it| *it != message.revision);
             message.edited_by_author = change.edited_by_author;
         }
         Some(())
@@ -209,11 +256,42 @@ impl Stream for MessageList {
     type Item = RoomChange;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RoomChange>> {
-        Poll::Ready(ready!(self.events.poll_next_unpin(cx)).inspect(|change| match change.kind {
+        let next = loop {
+            // As during a load, events wait in the stream and are applied to the result.
+            if let Some(Ok(found)) = ready!(self.reloading.poll_join_next(cx)) {
+                self.add_missing(found);
+            }
+            if let Some(message) = self.returned.pop_front() {
+                return Poll::Ready(Some(message));
+            }
+
+            match self.events.poll_next_unpin(cx) {
+                Poll::Ready(next) => break next,
+                Poll::Pending if self.events.reloader.take_new_cluster() => self.start_reload(),
+                Poll::Pending => return Poll::Pending,
+            }
+        };
+        Poll::Ready(next.inspect(|change| match change.kind {
             RoomEventKind::Message => self.append(change),
             _ => _ = self.amend(change),
         }))
     }
+}
+
+/// Reads the history backwards to the revision `first`, or until it overfills a list.
+async fn read_range(pages: GetMessages, first: Revision, mut before: Revision) -> Vec<RoomChange> {
+    let mut found = Vec::new();
+    while before > first && found.len() <= MAX_MESSAGES {
+        match pages.clone().limit(MAX_PAGE).before(before).run().await {
+            Ok(History { messages, more, .. }) => {
+                before = messages.first().filter(|_| more).map_or(first, |it| it.revision);
+                found.extend(messages.into_iter().filter(|it| it.revision >= first));
+            }
+            Err(error) if is_temporary(&error) => sleep(RETRY_DELAY).await,
+            Err(_) => break,
+        }
+    }
+    found
 }
 
 const MAX_MESSAGES: usize = 1000;

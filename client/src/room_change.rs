@@ -105,6 +105,9 @@ pub struct RoomChange {
     pub imported: bool,
     /// Whether the message's sender made this edit, or the message's last one, without the `publish` permission.
     pub edited_by_author: bool,
+    /// Whether this edit returns a message to an earlier version, because a restore has undone
+    /// later ones. `revision` equals `edited` if the message is unedited again.
+    pub restored: bool,
     /// The reactions of a message from the history. Needs the option `reactions`.
     pub reactions: Reactions,
     /// Replaces `reactions` with the option `reaction_summary`.
@@ -181,6 +184,7 @@ impl RoomChange {
             editable: false,
             imported: false,
             edited_by_author: false,
+            restored: false,
             reactions: Reactions::new(),
             reaction_summary: ReactionSummary::new(),
             reaction: None,

@@ -17,9 +17,10 @@ def amend(message: Amendable, event: Edited | Reacted) -> Amendable:
             return replace(message, reaction_summary=amend_summary(message.reaction_summary, event))
         reactions = react(message.reactions, event)
         return message if reactions is message.reactions else replace(message, reactions=reactions)
-    if event.revision <= (message.edit_revision or 0):
+    if event.revision <= (message.edit_revision or 0) and not event.restored:
         return message
-    return replace(message, data=event.data, edit_revision=event.revision, edited_by_author=event.edited_by_author)
+    edit_revision = None if event.revision == message.revision else event.revision
+    return replace(message, data=event.data, edit_revision=edit_revision, edited_by_author=event.edited_by_author)
 
 
 def react(reactions: Reactions, event: Reacted) -> Reactions:

@@ -52,6 +52,8 @@ class Delivered:
         self.is_enabled = True
         self.lists: list[Callable[[], dict[int, Known]]] = []
         """Each returns what a message list shows, which may be older than the remembered messages."""
+        self.reloads: list[Callable[[], None]] = []
+        """Each is called when the cluster was reset or restored."""
         self._reaction_fields = reaction_fields
         self._overtaken: set[tuple[int, str, str]] = set()
         """The reactions that changed since the page in flight was requested."""
@@ -65,6 +67,7 @@ class Delivered:
     def copy(self) -> Delivered:
         copy = Delivered(self._reaction_fields)
         copy.is_enabled, copy.lists = self.is_enabled, self.lists
+        copy.reloads = self.reloads
         copy._messages, copy._doubted = self._messages.copy(), self._doubted.copy()
         return copy
 
@@ -73,7 +76,7 @@ class Delivered:
         if isinstance(change, Deleted):
             self._forget(change.deleted)
         elif isinstance(change, Edited):
-            self._update(change.edited, lambda it: it._replace(edit_revision=change.revision))
+            self._update(change.edited, lambda it: it._replace(edit_revision=change.revision, is_outdated=False))
         elif isinstance(change, Reacted):
             self._update(change.reacted, lambda it: it.after(change))
             if self._asked and change.reacted in self._doubted:
@@ -104,6 +107,8 @@ class Delivered:
         if is_new_cluster:
             for at in self._doubted:
                 self._update(at, lambda it: it._replace(is_outdated=True))
+            for reload in self.reloads:
+                reload()
 
     def request(self) -> dict[str, Any] | None:
         """Returns the next `GetMessages` payload, unless one is in flight. `take_page` must follow."""
@@ -134,10 +139,8 @@ class Delivered:
             before = self._doubted.pop(at)
             current = found.get(at)
             if current and current.sent_at_ms == before.sent_at_ms:
-                # An edit after `revision` arrives as a push.
-                if current.edit_revision and before.edit_revision < current.edit_revision <= revision:
-                    edit = (before.room, at, current.data, current.edit_revision)
-                    missed.append(Edited(*edit, edited_by_author=current.edited_by_author))
+                self._update(at, lambda it: it._replace(is_outdated=False))
+                missed += missed_edit(before, current, revision)
                 missed += self._missed_reactions(before, current, revision)
                 missed += self._missed_counts(before, current, revision)
                 continue
@@ -182,6 +185,16 @@ class Delivered:
     def _forget(self, revision: int) -> None:
         self._doubted.pop(revision, None)
         self._messages.pop(revision, None)
+
+
+def missed_edit(before: Known, current: Message, revision: int) -> Iterator[Edited]:
+    shown = before.edit_revision or current.revision
+    version = current.edit_revision or current.revision
+    restored = before.is_outdated and version < shown
+    # An edit after `revision` arrives as a push.
+    if restored or shown < version <= revision:
+        by_author = current.edited_by_author
+        yield Edited(before.room, current.revision, current.data, version, edited_by_author=by_author, restored=restored)
 
 
 def known(message: Message) -> Known:

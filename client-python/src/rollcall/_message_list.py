@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import reduce
+from math import inf
+from random import uniform
 from typing import NamedTuple, Protocol
 
 from . import _arguments as arguments
@@ -18,8 +20,10 @@ from ._delivered import Known
 from ._driver import Driver
 from ._feed import MOST_MESSAGES, Feed
 from ._types import Amendment, Deleted, Edited, Evicted, EvictedMessage, History, RollcallError, Said
+from ._wire import TEMPORARY_CODES
 
 PAGE = 50
+RETRY_S = 1.0
 
 
 class Source(Protocol):
@@ -27,6 +31,8 @@ class Source(Protocol):
 
     _client: Driver
 
+    @property
+    def _subscription(self) -> object: ...
     @property
     def on(self) -> Callable[..., Callable[[], None]]: ...
     @property
@@ -42,6 +48,12 @@ class View(NamedTuple):
     has_older: bool
     has_newer: bool = False
     floor: int = 0
+    start: float = inf
+    """The revision at which the list began before its oldest messages were deleted."""
+
+    @property
+    def first(self) -> float:
+        return min(self.start, self.messages[0].revision) if self.messages else self.start
 
 
 class MessageList:
@@ -62,9 +74,11 @@ class MessageList:
         self._last: tuple[object, asyncio.Future[None]] | None = None
         self._listeners = Callbacks()
         self._stops = [source.on(it, self._receive) for it in ("message", "deleted", "edited", "reacted", "evicted")]
-        lists = source._feeds()[0].delivered.lists
-        lists.append(self._known)
-        self._stops.append(lambda: lists.remove(self._known))
+        delivered = source._feeds()[0].delivered
+        delivered.lists.append(self._known)
+        delivered.reloads.append(self._start_reload)
+        self._stops.append(lambda: delivered.lists.remove(self._known))
+        self._stops.append(lambda: delivered.reloads.remove(self._start_reload))
 
     @property
     def messages(self) -> tuple[Said, ...]:
@@ -174,6 +188,59 @@ class MessageList:
                 if feed.gaps > gaps.get(feed, 0):  # The page may predate the gap.
                     self._source._client._recheck(feed)
 
+    def _start_reload(self) -> None:
+        client = self._source._client
+        # The session is in the middle of a step, which an eager task must not interrupt.
+        client._loop.call_soon(lambda: client._start(self._reload()))
+
+    async def _reload(self) -> None:
+        """Adds the messages whose deletion a restore of the cluster has undone."""
+        while self._stops and self._source._subscription is not None:
+            try:
+                async with self._loading:
+                    return await self._add_missing()
+            except RollcallError as error:
+                if error.code not in TEMPORARY_CODES:
+                    return
+            await asyncio.sleep(uniform(RETRY_S, 2 * RETRY_S))
+
+    async def _add_missing(self) -> None:
+        view = self._view
+        # Later messages arrive as events.
+        last = max((feed.revision or 0 for feed in self._source._feeds()), default=0)
+        if view.has_newer:
+            last = view.messages[-1].revision if view.messages else 0
+
+        journal: list[Said | Amendment] = []
+        self._journal = journal
+        try:
+            found = await self._read_range(view.first if view.has_older else 0, last + 1)
+        finally:
+            self._journal = None
+
+        view = self._view
+        shown = {(it.revision, it.sent_at_ms) for it in view.messages}
+        missing = tuple(it for it in found.messages if (it.revision, it.sent_at_ms) not in shown)
+        missing = reduce(amended, (it for it in journal if not isinstance(it, Said)), missing)
+        if missing and self._stops:
+            merged = sorted(missing + view.messages, key=lambda it: it.revision)
+            whole = view_of(merged, view.has_older or found.has_older, view.has_newer)
+            self._show(whole._replace(floor=max(view.floor, missing[-1].revision), start=view.start))
+
+    async def _read_range(self, first: float, before: int) -> View:
+        """Reads the history backwards to the revision `first`, or until it fills a list."""
+        found: tuple[Said, ...] = ()
+        more = True
+        while more and before > first and len(found) < MOST_MESSAGES:
+            limit = min(max(len(self.messages), len(found)) + PAGE, MOST_MESSAGES // 2)
+            page = await self._source.history(before=before, limit=limit)
+            found = page.messages + found
+            before = found[0].revision if found else 0
+            more = page.more
+
+        wanted = [it for it in found if it.revision >= first]
+        return view_of(wanted, more or len(wanted) < len(found), False)
+
     def _current_cluster(self) -> object:
         return self._source._client._session.welcome.get("cluster")
 
@@ -190,7 +257,7 @@ class MessageList:
 
     def _apply(self, view: View, event: Said | Amendment) -> View:
         if not isinstance(event, Said):
-            return view._replace(messages=amended(view.messages, event))
+            return view._replace(messages=amended(view.messages, event), start=view.first)
         if view.has_newer:
             return view
         if event.lost and self._is_paged:

@@ -180,6 +180,8 @@ class Edited:
     data: Any
     revision: int
     edited_by_author: bool = field(default=False, compare=False, kw_only=True)
+    restored: bool = field(default=False, compare=False, kw_only=True)
+    """A restore has undone later edits. `revision` equals `edited` if the message is unedited again."""
 
 
 @dataclass(frozen=True)

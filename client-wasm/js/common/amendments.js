@@ -51,7 +51,7 @@ export function amendList(messages, event) {
  * @param {any} event An edit of this message, or a reaction to it.
  * @returns {Message}
  */
-export function amend(message, { reacted, key, by, on, summary, data, revision, edited_by_author }) {
+export function amend(message, { reacted, key, by, on, summary, data, revision, edited_by_author, restored }) {
   const next = { ...message };
   if (summary) {
     const reaction_summary = amendSummary(message.reaction_summary, { key, by, on, summary });
@@ -67,8 +67,10 @@ export function amend(message, { reacted, key, by, on, summary, data, revision, 
     delete next.reactions;
     return entries.length > 0 ? { ...next, reactions: Object.fromEntries(entries) } : next;
   }
-  if (revision <= (message.edit_revision ?? 0)) return message;
+  if (!restored && revision <= (message.edit_revision ?? 0)) return message;
   delete next.edited_by_author;
+  delete next.edit_revision;
+  if (revision === message.revision) return { ...next, data };
   return { ...next, data, edit_revision: revision, ...(edited_by_author && { edited_by_author }) };
 }
 

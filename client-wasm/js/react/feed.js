@@ -8,6 +8,7 @@ import { RESTORE } from "../common/handle.js";
 import { TOKEN_UNAVAILABLE, lacksToken } from "../common/token_failures.js";
 import { findLoss } from "../common/values.js";
 import { lossesOf } from "./lost_rooms.js";
+import { MAX_RETRY_MS, MIN_RETRY_MS, backOff, isRefusal } from "./retries.js";
 import { RoomSet } from "./room_set.js";
 import { CONNECTING, IDLE, hasValues } from "./snapshot.js";
 import { openHandle } from "./source.js";
@@ -66,6 +67,7 @@ export class Feed {
     set: (changes) => this.#set(changes),
     report: (error) => this.#report(error),
     retry: (work) => this.#retryIn("retry", MAX_RETRY_MS / 2, work),
+    reload: (messages) => this.#handle && this.#restore(this.#handle, { ...IDLE, messages }),
   });
   /** @type {Promise<Room>} */
   #attempt;
@@ -356,7 +358,7 @@ export class Feed {
     this.#handle = handle;
     client.on("state", this.#onState);
     if (this.#source.kind === "unread") this.#followCounts(/** @type {any} */ (handle));
-    else if (this.#source.kind === "feed") this.#rooms.followMessages(/** @type {any} */ (handle));
+    else if (this.#source.kind === "feed") this.#rooms.followMessages(/** @type {any} */ (handle), client);
     else this.#followList(handle);
     if (this.#source.kind !== "unread") handle.on("message", (message) => this.#announce(message));
     if (this.#state) this.#group?.attach(this.#state, handle, client);
@@ -380,7 +382,7 @@ export class Feed {
   }
 
   /**
-   * Loads the messages that the hooks showed before a pause.
+   * Loads the messages that the hooks showed before a pause, or before the cluster was restored.
    * @param {Room} handle
    * @param {Snapshot} kept
    */
@@ -580,18 +582,7 @@ export class Feed {
   }
 }
 
-/**
- * Whether a server has refused the request. Only a server's `unauthenticated` names a field.
- * @param {RollcallError} error
- */
-const isRefusal = ({ code, field }) =>
-  code === "unauthenticated" ? field !== undefined : code !== "closed" && !TEMPORARY_CODES.includes(code);
-
 /** @returns {Host} The host of a feed that no hook holds. */
 const createHost = () => ({ writes: new Writes(), isHeld: () => false, onReset() {}, onForbidden() {} });
 
-const backOff = (/** @type {number} */ ms) => Math.min(2 * ms, MAX_RETRY_MS);
-
 const CAUSE_EVENTS = /** @type {const} */ (["state", "error"]);
-const MIN_RETRY_MS = 500;
-const MAX_RETRY_MS = 5000;

@@ -6,16 +6,18 @@ import { TOKEN_TOO_LARGE } from "../common/token_failures.js";
 import { LostRooms } from "./lost_rooms.js";
 import { toObject } from "./snapshot.js";
 
-/** @import { RollcallError, RoomLoss, RoomsFeed, Unread } from "rollcall-client" */
+/** @import { Rollcall, RollcallError, RoomLoss, RoomsFeed, Unread } from "rollcall-client" */
 /** @import { RoomMessage } from "rollcall-client/react" */
 /** @import { Snapshot } from "./snapshot.js" */
 /**
- * Access to the feed's next snapshot. `retry` calls a function after a delay.
+ * Access to the feed's next snapshot. `retry` calls a function after a delay, and `reload` calls `restore` until it
+ * succeeds.
  * @typedef {{
  *   read: () => Snapshot,
  *   set: (changes: Partial<Snapshot>) => void,
  *   report: (error: RollcallError) => void,
  *   retry: (work: () => void) => void,
+ *   reload: (messages: RoomMessage[]) => void,
  * }} Store
  */
 /** @typedef {{ room: string } | { user: string }} Target */
@@ -36,6 +38,10 @@ export class RoomSet {
   #restoredRooms = new Set();
   /** @type {Set<string>} The messages that `restore` has added, whose events may still arrive. */
   #restored = new Set();
+  /** @type {Map<string | undefined, RoomMessage>} By room, the oldest message that was shown and then deleted. */
+  #firstDeleted = new Map();
+  /** @type {(() => void) | undefined} */
+  #stopReloading;
 
   /** @param {Store} store */
   constructor(store) {
@@ -58,6 +64,8 @@ export class RoomSet {
     this.#handle = undefined;
     this.#restored.clear();
     this.#restoredRooms.clear();
+    this.#firstDeleted.clear();
+    this.#stopReloading?.();
   }
 
   /**
@@ -80,13 +88,17 @@ export class RoomSet {
     if (this.#handle) this.#lost.schedule();
   }
 
-  /** @param {RoomsFeed<any, any, RoomLoss>} handle */
-  followMessages(handle) {
+  /**
+   * @param {RoomsFeed<any, any, RoomLoss>} handle
+   * @param {Rollcall} client
+   */
+  followMessages(handle, client) {
     const { read, set } = this.#store;
     handle.on("message", (message) => {
       if (message.store === false || this.#restored.has(identify(message))) return;
       set({ messages: [...read().messages.slice(1 - MAX_MESSAGES), message] });
     });
+    handle.on("deleted", ({ deleted }) => this.#noteDeletion(deleted));
     for (const type of AMENDMENTS) {
       handle.on(/** @type {"deleted"} */ (type), (event) => {
         for (const journal of this.#journals) journal.push(event);
@@ -94,6 +106,29 @@ export class RoomSet {
       });
     }
     handle.on("lost", ({ room, error }) => this.#drop([room], [[room, error]]));
+    this.#reloadAfterRestores(client);
+  }
+
+  /** @param {number} deleted */
+  #noteDeletion(deleted) {
+    const message = this.#store.read().messages.find(({ revision }) => revision === deleted);
+    if (message && deleted < (this.#firstDeleted.get(roomOf(message))?.revision ?? Infinity)) {
+      this.#firstDeleted.set(roomOf(message), message);
+    }
+  }
+
+  /** @param {Rollcall} client No event reports the deletions that a restore of its cluster has undone. */
+  #reloadAfterRestores(client) {
+    let cluster = client.welcome?.cluster;
+    const check = () => {
+      if (cluster === client.welcome?.cluster) return;
+      cluster = client.welcome?.cluster;
+      this.#restoredRooms.clear();
+      const shown = [...this.#firstDeleted.values(), ...this.#store.read().messages];
+      this.#store.reload(shown.sort((a, b) => a.revision - b.revision));
+    };
+    client.on("resync", check);
+    this.#stopReloading = () => client.off("resync", check);
   }
 
   /**
@@ -168,6 +203,7 @@ export class RoomSet {
    * @param {[string, RollcallError][]} losses
    */
   #drop(rooms, losses = []) {
+    for (const room of rooms) this.#firstDeleted.delete(room);
     const { messages, lost } = this.#store.read();
     this.#store.set({
       messages: messages.filter((message) => !rooms.includes(Object(message).room)),

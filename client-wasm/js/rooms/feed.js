@@ -9,7 +9,7 @@ import { Backlog, isAmendment } from "./backlog.js";
 import { IS_RESUMING, bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 import { leftError } from "./membership.js";
-import { MessageList } from "./message_list.js";
+import { MessageList, RELOAD } from "./message_list.js";
 import { readerOf } from "../common/reaction_summary.js";
 import { Reader } from "./reader.js";
 import { recentOf } from "./recent.js";
@@ -343,7 +343,9 @@ export class Feed {
     // Direct messages are in no history.
     const messages = [...this.#lists].flatMap((list) => list.messages).filter(({ to }) => to === undefined);
     const shown = messages.map((message) => ({ target: this.#historyOf(message), message }));
-    this.#reloader.handleGap(this.#reader.watch.revision, shown);
+    const { revision } = this.#reader.watch;
+    const isNewCluster = this.#reloader.handleGap(revision, shown);
+    if (isNewCluster) for (const list of this.#lists) list[RELOAD](revision, this.#leaving.signal);
   }
 
   /** @param {{ name: string }} message A message of a list, which may be from a nested room. */

@@ -4,20 +4,30 @@
 // undoes an event, and never ends next to a hole that the sliding list has left meanwhile.
 
 import { AMENDMENTS, amendList, identify } from "../common/amendments.js";
-import { checkRange, failure } from "../common/arguments.js";
+import { TEMPORARY_CODES, checkRange, failure } from "../common/arguments.js";
 import { RESTORE, bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 
 /** @import { RoomEvent } from "../common/roster.js" */
 /**
- * The list's contents. Live messages up to `floor` are left out, because a page has brought them.
- * @typedef {{ messages: readonly RoomEvent[], hasOlder: boolean, hasNewer: boolean, floor: number }} View
+ * The list's contents. Live messages up to `floor` are left out, because a page has brought them. `start` is the
+ * revision at which the list began before its oldest messages were deleted.
+ * @typedef {{
+ *   messages: readonly RoomEvent[],
+ *   hasOlder: boolean,
+ *   hasNewer: boolean,
+ *   floor: number,
+ *   start?: number,
+ * }} View
  */
 /**
  * @typedef {object} Source
  * @property {(type: string, handler: (event: any) => void) => () => void} on
  * @property {(options: object) => Promise<{ messages: RoomEvent[], more: boolean, truncated?: boolean }>} history
  */
+
+/** The key of the method that adds the messages whose deletion a restore of the cluster has undone. */
+export const RELOAD = Symbol("rollcall.reload");
 
 export class MessageList {
   #source;
@@ -35,7 +45,7 @@ export class MessageList {
   #gaps;
   /** @type {RoomEvent[] | undefined} The events since the running load began. */
   #journal;
-  /** @type {{ kind?: string, done: Promise<unknown> }} The last load, which the next one waits for. */
+  /** @type {{ kind?: string | undefined, done: Promise<unknown> }} The last load, which the next one waits for. */
   #last = { done: Promise.resolve() };
   #handlers = new Handlers(["change"]);
   #stops;
@@ -137,6 +147,18 @@ export class MessageList {
     });
   }
 
+  /**
+   * @param {number} through The newest revision that no event will bring.
+   * @param {AbortSignal} leaving
+   */
+  [RELOAD](through, leaving) {
+    if (leaving.aborted) return;
+    const reloading = this.#enqueue(undefined, (journal) => this.#addMissing(through, journal));
+    reloading.catch(({ code }) => {
+      if (TEMPORARY_CODES.includes(code)) setTimeout(() => this[RELOAD](through, leaving), RETRY_MS * (1 + Math.random()));
+    });
+  }
+
   /** @param {() => void} listener */
   onChange(listener) {
     return this.#handlers.add("change", listener, "listener");
@@ -166,12 +188,43 @@ export class MessageList {
     const initial = view.messages.find(({ to }) => to === undefined)?.revision ?? Infinity;
     if (!hasNewer && (initial <= first || !view.hasOlder)) return view;
 
+    const before = hasNewer ? stored[stored.length - 1].revision + 1 : undefined;
+    const { messages, hasOlder } = await this.#readRange(first, before, stored.length);
+    return viewOf(messages, hasOlder, hasNewer);
+  }
+
+  /**
+   * @param {number} through
+   * @param {RoomEvent[]} journal
+   */
+  async #addMissing(through, journal) {
+    const { messages, hasOlder, hasNewer } = this.#view;
+    const last = hasNewer ? (messages[messages.length - 1]?.revision ?? 0) : through;
+    const range = await this.#readRange(hasOlder ? startOf(this.#view) : 0, last + 1, messages.length);
+
+    const view = this.#view;
+    const shown = new Set(view.messages.map(identify));
+    /** @type {readonly RoomEvent[]} */
+    let missing = range.messages.filter((message) => !shown.has(identify(message)));
+    for (const event of journal) missing = amendList(missing, event);
+    if (missing.length === 0) return;
+
+    const whole = viewOf(merge(missing, view.messages), view.hasOlder || range.hasOlder, view.hasNewer);
+    this.#show({ ...view, ...whole, floor: Math.max(view.floor, missing[missing.length - 1].revision) });
+  }
+
+  /**
+   * Reads the history backwards to the revision `first`, or until it fills a list.
+   * @param {number} first
+   * @param {number | undefined} before
+   * @param {number} expected About how many messages the range has.
+   */
+  async #readRange(first, before, expected) {
     /** @type {RoomEvent[]} */
     let all = [];
-    let before = hasNewer ? stored[stored.length - 1].revision + 1 : undefined;
     let more = true;
     while (more && (before ?? Infinity) > first && all.length < MAX_MESSAGES) {
-      const limit = Math.min(Math.max(stored.length, all.length) + PAGE, MAX_MESSAGES / 2);
+      const limit = Math.min(Math.max(expected, all.length) + PAGE, MAX_MESSAGES / 2);
       const page = await this.#source.history({ before, limit });
       all = [...page.messages, ...all];
       before = all[0]?.revision;
@@ -179,7 +232,7 @@ export class MessageList {
     }
 
     const messages = all.filter(({ revision }) => revision >= first);
-    return viewOf(messages, more || messages.length < all.length, hasNewer);
+    return { messages, hasOlder: more || messages.length < all.length };
   }
 
   /**
@@ -190,6 +243,22 @@ export class MessageList {
   #load(name, limit, read) {
     const kind = `${name} ${checkRange("limit", limit, 1, MAX_MESSAGES / 2)}`;
     if (this.#last.kind === kind) return this.#last.done;
+    return this.#enqueue(kind, async (journal) => {
+      const cluster = this.#currentCluster();
+      const start = this.#isPaged ? this.#view : afterLastGap(this.#view, this.#afterGap);
+      const view = await read(cluster === this.#cluster ? start : viewOf([], true, true));
+      if (!journal.some(({ lost }) => lost) || view.hasNewer) this.#cluster = cluster;
+      this.#isPaged = true;
+      this.#show(journal.reduce((next, event) => this.#apply(next, event), view));
+    });
+  }
+
+  /**
+   * Runs a load after the earlier ones.
+   * @param {string | undefined} kind
+   * @param {(journal: RoomEvent[]) => Promise<void>} load
+   */
+  #enqueue(kind, load) {
     const run = async () => {
       try {
         // The initial history has arrived with the handle, and reaches the list before the next task.
@@ -197,15 +266,8 @@ export class MessageList {
         if (this.#stops.length === 0) {
           throw failure("closed", "the message list is closed; call messageList() for a new one");
         }
-        /** @type {RoomEvent[]} */
-        const journal = (this.#journal = []);
-        const cluster = this.#currentCluster();
         const gaps = this.#gaps.count();
-        const start = this.#isPaged ? this.#view : afterLastGap(this.#view, this.#afterGap);
-        const view = await read(cluster === this.#cluster ? start : viewOf([], true, true));
-        if (!journal.some(({ lost }) => lost) || view.hasNewer) this.#cluster = cluster;
-        this.#isPaged = true;
-        this.#show(journal.reduce((next, event) => this.#apply(next, event), view));
+        await load((this.#journal = []));
         // A page may predate the gap, and was not in the list when that was compared.
         if (this.#gaps.count() !== gaps) this.#gaps.repair();
       } finally {
@@ -235,7 +297,7 @@ export class MessageList {
    * @returns {View}
    */
   #apply(view, event) {
-    if (event.type !== "message") return { ...view, messages: amendList(view.messages, event) };
+    if (event.type !== "message") return { ...view, messages: amendList(view.messages, event), start: startOf(view) };
     if (view.hasNewer) return view;
     if (event.lost && this.#isPaged) return viewOf([event], true, false);
     if (event.revision <= view.floor && event.to === undefined) return view;
@@ -286,5 +348,9 @@ function afterLastGap(view, first) {
  */
 const merge = (page, shown) => [...page, ...shown].sort((a, b) => a.revision - b.revision);
 
+/** @param {View} view */
+const startOf = ({ messages, start }) => Math.min(start ?? Infinity, messages[0]?.revision ?? Infinity);
+
+const RETRY_MS = 1000;
 const MAX_MESSAGES = 1000;
 const PAGE = 50;

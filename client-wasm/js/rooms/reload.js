@@ -77,7 +77,7 @@ export class Reloader {
     }
     for (const message of this.#all()) {
       if (message.revision === deleted) this.#forget(message);
-      else if (message.revision === edited) message.version = Math.max(message.version, revision);
+      else if (message.revision === edited) this.#edit(message, revision);
       else if (message.revision === reacted) react(message, change);
     }
   }
@@ -100,6 +100,7 @@ export class Reloader {
   /**
    * @param {number} revision Where the subscription continues.
    * @param {{ target: Known["target"], message: RoomEvent }[]} shown The messages of the handle's lists.
+   * @returns {boolean} Whether the cluster was reset or restored.
    */
   handleGap(revision, shown) {
     const remembered = [...[...this.#doubted].slice(0, MAX_CARRIED_OVER), ...this.#known];
@@ -107,10 +108,12 @@ export class Reloader {
     for (const message of remembered) others.delete(identify(message));
     this.#doubted = new Set([...others.values(), ...remembered]);
     const cluster = this.#client.welcome?.cluster;
-    if (cluster !== this.#cluster) for (const message of this.#doubted) this.#outdated.add(message);
+    const isNewCluster = cluster !== this.#cluster;
+    if (isNewCluster) for (const message of this.#doubted) this.#outdated.add(message);
     this.#cluster = cluster;
     this.#revision = revision;
     this.#run();
+    return isNewCluster;
   }
 
   /** @param {string} room One that can no longer be read. */
@@ -129,6 +132,15 @@ export class Reloader {
 
   #all() {
     return this.#doubted.size > 0 ? new Set([...this.#doubted, ...this.#known]) : this.#known;
+  }
+
+  /**
+   * Notes a version that the current cluster has reported. It replaces any version of an earlier cluster.
+   * @param {Known} message
+   * @param {number} version
+   */
+  #edit(message, version) {
+    message.version = this.#outdated.delete(message) ? version : Math.max(message.version, version);
   }
 
   /** @param {Known} message It is still compared if it is from before a gap. */
@@ -206,8 +218,8 @@ export class Reloader {
       // A reset cluster reuses revisions.
       if (current && current.sent_at_ms === sent_at_ms) {
         const { data, edit_revision = revision, edited_by_author } = current;
-        message.version = Math.max(version, edit_revision);
-        if (edit_revision > version && this.#doubted.has(message)) {
+        this.#edit(message, edit_revision);
+        if (message.version !== version && this.#doubted.has(message)) {
           this.#emit({
             type: "edited",
             ...target,
@@ -215,6 +227,7 @@ export class Reloader {
             data,
             revision: edit_revision,
             ...(edited_by_author && { edited_by_author }),
+            ...(edit_revision < version && { restored: true }),
           });
         }
         if (this.#reactionOptions.reactions && this.#doubted.has(message)) this.#compareReactions(message, current);

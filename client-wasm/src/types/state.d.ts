@@ -66,7 +66,11 @@ export interface MessageEdited<Data = AppMessage> {
   edited_by_author?: true;
 }
 
-export type RoomEdit<Data = AppMessage> = Omit<MessageEdited<Data>, "type"> & { type: "edited" };
+export type RoomEdit<Data = AppMessage> = Omit<MessageEdited<Data>, "type"> & {
+  type: "edited";
+  /** A restore has undone later edits. `revision` equals `edited` if the message is unedited again. */
+  restored?: true;
+};
 
 export interface RoomEviction {
   type: "evicted";

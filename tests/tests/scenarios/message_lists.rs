@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use rollcall_tests::{
-    server::{Server, StorageMode},
+    server::{LONG_TIMEOUT_FLAGS, Server, StorageMode},
     wire::Client,
 };
 use serde_json::{Value, json};
 
 use crate::scenarios::{
-    backend::{NO_REPLAY, ProxiedServer, delete, edit, fill, publish},
+    backend::{Backup, NO_REPLAY, ProxiedServer, delete, edit, fill, publish},
     driver::{Driver, assert_fields, has_fields},
     launch::Language,
 };
@@ -23,6 +23,7 @@ scenarios!(
     a_list_stays_contiguous_and_bounded,
     old_messages_get_their_changes_live_and_after_a_gap,
     a_list_in_the_past_continues_after_an_eviction_and_a_reset,
+    a_restore_undoes_edits_and_deletions_in_open_lists,
 );
 // In Rust, a load borrows the list, and dropping the list closes it.
 scenarios!(on [served, python]: equal_loads_share_a_page_and_a_closed_list_loads_none);
@@ -150,6 +151,39 @@ async fn a_list_in_the_past_continues_after_an_eviction_and_a_reset(language: La
     publish(&mut backend, "hall", 1).await;
     shows(&mut client, json!({ "data": [0, 1] })).await;
     load(&mut client, "older", 50, view(0..2, More::None)).await;
+}
+
+async fn a_restore_undoes_edits_and_deletions_in_open_lists(language: Language) {
+    let mut server = Server::on_disk(LONG_TIMEOUT_FLAGS);
+    let mut backend = Client::new(&server).await;
+    let sent = fill(&mut backend, "hall", 0..7).await;
+    edit(&mut backend, "hall", sent[3], "backed up").await;
+    let backup = Backup::take(&server).await;
+
+    // The list never receives this message.
+    delete(&mut backend, "hall", sent[6]).await;
+    let mut client = Driver::connect(language, &server.url()).await;
+    listen(&mut client, 5).await;
+    client.listen("past", "hall", json!({ "read": "list" })).await;
+    client.call("list_open_at", json!({ "handle": "past", "revision": sent[1], "limit": 4 })).await;
+    for at in [1, 4] {
+        delete(&mut backend, "hall", sent[at]).await;
+    }
+    for at in [2, 3] {
+        edit(&mut backend, "hall", sent[at], "removed").await;
+    }
+    publish(&mut backend, "hall", "not backed up").await;
+    shows(&mut client, json!({ "data": ["removed", "removed", 5, "not backed up"] })).await;
+
+    backup.restore(&mut server).await;
+    shows(&mut client, json!({ "data": [1, 2, "backed up", 4, 5, 6], "has_older": true })).await;
+    let past = json!({ "data": [0, 1, 2, "backed up"], "has_newer": true });
+    client.wait_for_view("past", "list_view", |view| has_fields(view, &past)).await;
+
+    let mut backend = Client::new(&server).await;
+    edit(&mut backend, "hall", sent[2], "again").await;
+    delete(&mut backend, "hall", sent[4]).await;
+    shows(&mut client, json!({ "data": [1, "again", "backed up", 5, 6] })).await;
 }
 
 async fn equal_loads_share_a_page_and_a_closed_list_loads_none(language: Language) {

@@ -109,17 +109,9 @@ async fn restore_repeats_no_message_and_undoes_no_leave(language: Language) {
     send_as_bob(&mut bob, "before the backup").await;
     client.expect("room", json!({ "data": "before the backup" })).await;
 
-    let directory = new_directory();
-    let [file, data] =
-        [directory.path().join("backup"), server.data_dir()].map(|it| it.display().to_string());
-    let backup = run(&["backup", &file, "--server", &server.url()]).await;
-    assert_eq!(backup.code, Some(0), "{backup:?}");
+    let backup = Backup::take(&server).await;
     client.call("leave", json!({ "handle": "left" })).await;
-    server.kill9();
-    std::fs::remove_dir_all(&data).expect("the data directory exists");
-    let restore = run(&["restore", &file, "--data-dir", &data]).await;
-    assert_eq!(restore.code, Some(0), "{restore:?}");
-    server.restart();
+    backup.restore(&mut server).await;
 
     client.client_event("resync").await;
     client.send("room", "after the restore").await;
