@@ -61,6 +61,9 @@ export function useRooms<Data = AppMessage, Value = AppValue, Given = PlainObjec
   options?: RoomsOptions<Data, Given> | ((room: string) => RoomsOptions<Data, Given>),
 ): { readonly [room: string]: RoomState<Data, Value> };
 
+/** Lists the online users of a room, a list or a prefix, without joining. `null` lists nobody. */
+export function usePresence(options: PresenceOptions | null | undefined): PresenceState;
+
 /** Receives the messages that back ends publish to the token's subject. */
 export function useNotifications<Data = AppMessage>(options?: NotificationOptions<Data>): FeedState<Data>;
 
@@ -97,7 +100,7 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   meta?: WritableMeta<Given> | undefined;
   /** Defaults to a per-tab device with a token, and to "default" without one. */
   device?: string | undefined;
-  /** With `false`, others see this member, but it receives no `members` and no presence events. */
+  /** With `false`, others see this member, but it receives no `members`. Without `as`, call `usePresence` instead. */
   presence?: boolean | undefined;
   /** Stay in the room during a page reload. */
   keepOnReload?: boolean | undefined;
@@ -107,6 +110,32 @@ export interface RoomOptions<Data = AppMessage, Given = PlainObject> extends Fee
   statePrefixes?: readonly string[] | undefined;
   /** Keep each message's `reactions`, or its `reaction_summary`. */
   reactions?: boolean | "summary" | undefined;
+}
+
+/** Selects the users by one field. If it is `null`, the hook is idle. */
+export type PresenceOptions =
+  | {
+      /** The members of exactly this room. */
+      room: string | null | undefined;
+      usernames?: undefined;
+      prefix?: undefined;
+    }
+  | {
+      /** At most 1000 full usernames. A change of the list keeps the users that stay in it. */
+      usernames: readonly string[] | null | undefined;
+      room?: undefined;
+      prefix?: undefined;
+    }
+  | {
+      /** The users whose username starts with this. `""` selects everyone. */
+      prefix: string | null | undefined;
+      room?: undefined;
+      usernames?: undefined;
+    };
+
+export interface PresenceState extends Pick<FeedState, "status" | "error" | "retry"> {
+  /** The online users. `name` is the full username, except with `room`. */
+  members: readonly Member[];
 }
 
 /** `state` is always on. */

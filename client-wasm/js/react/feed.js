@@ -358,6 +358,7 @@ export class Feed {
     this.#handle = handle;
     client.on("state", this.#onState);
     if (this.#source.kind === "unread") this.#followCounts(/** @type {any} */ (handle));
+    else if (this.#source.kind === "presence") Object(handle).on("change", () => this.#set({}));
     else if (this.#source.kind === "feed") this.#rooms.followMessages(/** @type {any} */ (handle), client);
     else this.#followList(handle);
     if (this.#source.kind !== "unread") handle.on("message", (message) => this.#announce(message));

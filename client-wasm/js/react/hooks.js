@@ -13,17 +13,18 @@ import {
   useRef,
   useSyncExternalStore,
 } from "react";
-import { readOptions, requestToken, toName, toNames } from "../common/arguments.js";
+import { readOptions, requestToken, toName, toNames, warnOnce } from "../common/arguments.js";
 import { Connection } from "./connection.js";
 import { CAN_HIDE, Context, toKey, useConnection } from "./context.js";
 import { metaKey } from "./feed.js";
 import { createKeyStore } from "./key.js";
+import { readSelection } from "./presence.js";
 import { RoomResults, followedKeys, runOnFeed } from "./room.js";
 import { CONNECTING, IDLE, toObject } from "./snapshot.js";
 
 /** @import { FeedState, MultiRoomOptions, MultiRoomState, NotificationOptions } from "rollcall-client/react" */
 /** @import { RollcallProviderProps, RoomMessage, RoomOptions, RoomState, RoomsOptions } from "rollcall-client/react" */
-/** @import { KeyOptions, KeyState, UnreadState } from "rollcall-client/react" */
+/** @import { KeyOptions, KeyState, PresenceOptions, PresenceState, UnreadState } from "rollcall-client/react" */
 /** @import { Unread, UnreadOptions } from "rollcall-client" */
 /** @import { Source } from "./source.js" */
 /**
@@ -143,6 +144,9 @@ function readRoom(hook, room, options) {
           ...(statePrefixes !== undefined && { state: true, statePrefixes }),
           ...(presence !== true && { presence }),
         };
+  if (source && as === undefined && options?.presence === true) {
+    warnOnce(`rollcall: ${hook}() ignores { presence: true } without "as"; call usePresence({ room }) for the members`);
+  }
   return { source, key: toKey(source), meta, onMessage };
 }
 
@@ -169,6 +173,18 @@ function useRoomStates(wanted) {
       }),
     [known, snapshots],
   );
+}
+
+/**
+ * @param {PresenceOptions | null | undefined} options
+ * @returns {PresenceState}
+ */
+export function usePresence(options) {
+  const { usernames, ...filter } = readSelection(options);
+  const isIdle = !usernames && Object.keys(filter).length === 0;
+  const [{ members, status, error }, find] = useChangingRooms("presence", usernames, isIdle ? null : filter);
+  const retry = useCallback(() => find()?.retry(), [find]);
+  return useMemo(() => ({ members, status, error, retry }), [members, status, error, retry]);
 }
 
 /**
@@ -203,7 +219,7 @@ export function useFeed(rooms, options) {
     "user",
     "onMessage",
   ]);
-  const [{ messages, lost, truncated, status, error }, find] = useChangingRooms("feed", rooms, others, onMessage);
+  const [{ messages, lost, truncated, status, error }, find] = useChangingRooms("feed", toNames(rooms, "rooms"), others, onMessage);
   const retry = useCallback(() => find()?.retry(), [find]);
   return useMemo(
     () => ({ messages, lost, truncated, status, error, retry }),
@@ -219,7 +235,7 @@ export function useFeed(rooms, options) {
 export function useUnread(rooms, options) {
   const [{ counts, status, error }, find] = useChangingRooms(
     "unread",
-    rooms,
+    toNames(rooms, "rooms"),
     readOptions("useUnread", options, ["markers", "as", "max"]),
   );
   const actions = useMemo(() => {
@@ -237,15 +253,16 @@ export function useUnread(rooms, options) {
 /**
  * A feed that belongs to one hook, and outlasts the changes of its rooms.
  * @param {Source["kind"]} kind
- * @param {readonly string[]} rooms
- * @param {object} options
+ * @param {readonly string[] | undefined} rooms Without them, hooks with equal options share the feed.
+ * @param {object | null} options `null` opens no feed.
  * @param {Wanted["onMessage"]} [onMessage]
  */
 function useChangingRooms(kind, rooms, options, onMessage) {
   const connection = useConnection();
-  const names = [...new Set(toNames(rooms, "rooms"))];
-  const source = { kind, options, history: 0 };
-  const key = toKey([useId(), source]);
+  const names = [...new Set(rooms)];
+  const source = options && { kind, options, history: 0 };
+  const id = useId();
+  const key = toKey([rooms && id, source]);
   const [snapshot] = useFeeds([{ source, key, onMessage }]);
   const find = useCallback(() => connection.find(key), [connection, key]);
   useEffect(() => find()?.setRooms(names), [find, toKey(names)]);

@@ -1,4 +1,5 @@
-// The rooms of `useFeed` and `useUnread`, which change while their handle stays open, and the messages of `useFeed`.
+// The rooms of `useFeed` and `useUnread` and the usernames of `usePresence`, which change while
+// their handle stays open, and the messages of `useFeed`.
 
 import { AMENDMENTS, amendList, identify } from "../common/amendments.js";
 import { TEMPORARY_CODES } from "../common/arguments.js";

@@ -1,6 +1,7 @@
 // What a feed reads, and the call that opens its handle.
 
 import { withoutBacklog } from "../common/without_backlog.js";
+import { Presence } from "./presence.js";
 
 /** @import { Rollcall, Room } from "rollcall-client" */
 /**
@@ -16,7 +17,7 @@ import { withoutBacklog } from "../common/without_backlog.js";
  *   statePrefixes?: readonly string[],
  *   reactions?: boolean | "summary",
  *   presence?: boolean,
- *   kind?: "feed" | "unread",
+ *   kind?: "feed" | "unread" | "presence",
  *   options?: any,
  * }} Source
  */
@@ -36,6 +37,7 @@ export function openHandle(
   registration,
   rooms,
 ) {
+  if (kind === "presence") return /** @type {Promise<any>} */ (Presence.open(client, options, rooms));
   if (kind) {
     return /** @type {Promise<any>} */ (
       kind === "unread"

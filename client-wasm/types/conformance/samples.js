@@ -4,7 +4,7 @@ import { createElement } from "react";
 import { renderToString } from "react-dom/server";
 import { Rollcall, Watch } from "rollcall-client";
 import { RollcallChatTransport, startRun } from "rollcall-client/ai";
-import { RollcallProvider, useFeed, useNotifications, useRoom, useRoomKey, useUnread } from "rollcall-client/react";
+import { RollcallProvider, useFeed, useNotifications, usePresence, useRoom, useRoomKey, useUnread } from "rollcall-client/react";
 import { useYjs } from "rollcall-client/react-yjs";
 import { RollcallServer } from "rollcall-client/server";
 import { createEmitter } from "rollcall-client/socket.io";
@@ -65,6 +65,7 @@ export async function createSamples() {
       "react KeyState": render(() => useRoomKey("a", "a")),
       "react FeedState": render(() => useNotifications()),
       "react MultiRoomState": render(() => useFeed([])),
+      "react PresenceState": render(() => usePresence({ room: "a" })),
       "react UnreadState": render(() => useUnread([], { markers: "a" })),
       "react-yjs YjsState": render(() => useYjs("a")),
     },

@@ -327,6 +327,11 @@ async fn hooks_with_different_options_agree_on_a_room() {
 }
 
 #[tokio::test]
+async fn hooks_show_who_is_online_without_joining() {
+    run_in_jsdom("presence.mjs").await;
+}
+
+#[tokio::test]
 async fn hooks_keep_their_values_while_hidden_or_offline() {
     run_in_jsdom("hiding.mjs").await;
 }

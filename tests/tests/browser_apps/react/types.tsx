@@ -1,7 +1,7 @@
 // Compiled against the installed package: correct uses pass and mistakes fail.
 
 import { Rollcall } from "rollcall-client";
-import { RollcallProvider, useRoom, useRoomKey, useRooms } from "rollcall-client/react";
+import { RollcallProvider, useRoom, usePresence, useRoomKey, useRooms } from "rollcall-client/react";
 
 function Chat() {
   const { members, messages, send, status, error } = useRoom<{ text: string }>("general", { as: "ann", history: 50 });
@@ -45,6 +45,13 @@ export function useProfile(meta: Profile) {
   // @ts-expect-error: the wrong value type
   void set({ color: 1 });
   return [set({ color: value?.color ?? "red" }, { ifRevision: revision }), useRoomKey("general", "any").set(meta)];
+}
+
+export function useContacts(usernames: readonly string[] | undefined) {
+  usePresence(null);
+  // @ts-expect-error: two selections
+  usePresence({ room: "general", prefix: "a" });
+  return usePresence({ usernames }).members.map(({ name, meta }) => [name, meta]);
 }
 
 export function useInterfaces(meta: Profile) {
