@@ -4,7 +4,6 @@
 import init, { Rollcall as Bindings, Watch } from "./rollcall_bindings.js";
 import { readOptions, readStrictOptions, readToken, requestToken, toName, toNames } from "./common/arguments.js";
 import { decodeBytes } from "./common/bytes.js";
-import { copyArgument } from "./common/values.js";
 import { closeAfterQueues, delayClose } from "./rooms/closing.js";
 import { EarlySockets, takeEarlyJoin } from "./transport/early_sockets.js";
 import { inflater } from "./loading/inflate.js";
@@ -13,7 +12,7 @@ import { claim, releaseUnclaimed } from "./rooms/handover.js";
 import { listen, notifications } from "./rooms/listen.js";
 import { load, source } from "./loading/loader.js";
 import { Membership } from "./rooms/membership.js";
-import { PUBLISH_OPTIONS, encodeData, getCounts, getMessages, getState, readCommit, retryForbidden } from "./rooms/requests.js";
+import { MESSAGES_OPTIONS, PUBLISH_OPTIONS, STATE_OPTIONS, encodeData, getCounts, getMessages, getState, readCommit, retryForbidden } from "./rooms/requests.js";
 import { join } from "./rooms/room.js";
 import { Transport } from "./transport/transport.js";
 import { unread } from "./rooms/unread.js";
@@ -32,8 +31,8 @@ Rollcall.prototype.listen = function (room, options) {
 Rollcall.prototype.notifications = function (options) {
   return explained(this, notifications(this, options));
 };
-Rollcall.prototype.getMessages = function (options) {
-  const given = copyArgument(options);
+Rollcall.prototype.getMessages = async function (options) {
+  const given = readOptions("getMessages", options, MESSAGES_OPTIONS);
   return retryForbidden(this, () => getMessages(this, given), false);
 };
 Rollcall.prototype.unread = function (rooms, options) {
@@ -47,8 +46,8 @@ for (const name of ["react", "unreact"]) {
     return this.sendRequest("React", { ...readStrictOptions(name, reaction, ["room", "revision", "by", "key"]), on: name === "react" });
   };
 }
-Rollcall.prototype.getState = function (options) {
-  const given = copyArgument(options);
+Rollcall.prototype.getState = async function (options) {
+  const given = readOptions("getState", options, STATE_OPTIONS);
   return retryForbidden(this, () => getState(this, given), false);
 };
 Rollcall.prototype.commit = async function (commit) {

@@ -28,7 +28,7 @@ function copyPart(value, depth) {
   if (depth > MAX_DEPTH) throw new RangeError();
   // A `Buffer` stays one, and its own `slice` would share the memory.
   if (isBytes(value)) return ArrayBuffer.isView(value) ? Uint8Array.prototype.slice.call(value) : value.slice(0);
-  if (value.toJSON || !["Object", "Array"].includes(typeOf(value))) {
+  if ("toJSON" in value || !["Object", "Array"].includes(typeOf(value))) {
     return findLoss(value) ? value : JSON.parse(JSON.stringify(value));
   }
   if (Array.isArray(value)) return value.map((item) => copyPart(item, depth + 1));

@@ -222,7 +222,7 @@ export class Feed {
 
   /** @param {unknown} [options] */
   async history(options) {
-    const user = String(Object(options).user);
+    const user = this.#target ? "" : String(Object(options).user);
     const history = await readPage(this.#client, this.#target, options, this.#filter, this.#membership?.username);
     const room = history.messages[0]?.room;
     const target = this.#target ?? (room === undefined ? { user } : { room });

@@ -39,7 +39,7 @@ import { explainRefusal } from "../common/token_failures.js";
  * @returns {Promise<{ messages: RoomEvent[], more: boolean, truncated?: true }>}
  */
 export async function getMessages(client, given, username) {
-  const options = readOptions("getMessages", given, ["room", "user", "before", "after", "limit", "reactions", "by"]);
+  const options = readOptions("getMessages", given, MESSAGES_OPTIONS);
   const page = await client.sendRequest("GetMessages", withReactionFields(options));
   if (options.room !== undefined) {
     for (const { revision } of page.messages) recentOf(client).add(String(options.room), revision);
@@ -54,13 +54,10 @@ export async function getMessages(client, given, username) {
 
 /**
  * @param {Requester} client
- * @param {unknown} given
+ * @param {Options} options
  */
-export async function getState(client, given) {
-  const page = await client.sendRequest(
-    "GetState",
-    readOptions("getState", given, ["room", "prefix", "after", "limit"]),
-  );
+export async function getState(client, options) {
+  const page = await client.sendRequest("GetState", options);
   for (const entry of page.entries) decodeBytes(entry, "value");
   return page;
 }
@@ -215,6 +212,8 @@ export async function retryForbidden(client, attempt, opensRooms = true) {
   }
 }
 
+export const MESSAGES_OPTIONS = ["room", "user", "before", "after", "limit", "reactions", "by"];
+export const STATE_OPTIONS = ["room", "prefix", "after", "limit"];
 export const PUBLISH_OPTIONS = ["room", "user", "data", "event", "from", "store", "editable", "original_sent_at_ms"];
 /**
  * The latest refresh that a forbidden attempt started, and the one that waits for it.

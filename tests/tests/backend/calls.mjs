@@ -468,3 +468,25 @@ test("a webhook needs a fresh signature of its raw body by one of the secrets", 
   for (const secret of ["", [], "whsec_AAAA"])
     await assert.rejects(verify({}, secret), { code: "invalid_argument", field: "secret" });
 });
+
+test("a call that waits takes the values that its arguments had", async () => {
+  const { client, requests } = scripted([refusal(400, "invalid_argument")]);
+  const data = [1];
+  const publishing = client.publish({ room: "a", data, editable: true });
+  const rights = { rooms: ["a"] };
+  const claims = { plan: { name: "free" } };
+  const signing = signToken({ secret: SECRET, subject: "ann", rights, claims });
+  const filter = { room: "a" };
+  const lines = client.export(filter);
+  data.length = 0;
+  rights.rooms.push("b");
+  claims.plan.name = "paid";
+  delete filter.room;
+
+  await publishing;
+  assert.deepEqual(JSON.parse(requests[1].body).data, [1]);
+  const { rollcall, plan } = decodeJwt(await signing);
+  assert.deepEqual([rollcall, plan], [{ rooms: ["a"] }, { name: "free" }]);
+  await assert.rejects(lines.next());
+  assert.match(requests[2].url, /room=a/);
+});

@@ -9,6 +9,7 @@ import process from "node:process";
 import { afterEach, test } from "node:test";
 import { promisify } from "node:util";
 import zlib, { deflateSync } from "node:zlib";
+import { copyArgument, findLoss } from "../../../target/npm/rollcall-client/common/values.js";
 import { inflate as inflateStream, inflater } from "../../../target/npm/rollcall-client/loading/inflate.js";
 import { Rollcall } from "../../../target/npm/rollcall-client/node.js";
 import { join } from "../../../target/npm/rollcall-client/rooms/room.js";
@@ -276,4 +277,41 @@ test("the manual's large audience counts its members without a roster", async ()
   const [, code] = /## Large audiences.*?```js\n(.*?)```/s.exec(page);
   const run = new connect.constructor("rollcall", `${code}; return [room.members, await countViewers()];`);
   assert.deepEqual(await run(await connect()), [[], 1]);
+});
+
+test("a copied argument is sent or refused as the original was", () => {
+  class Options {
+    #to = "ann";
+    list = [1];
+    method = () => {};
+    get to() {
+      return this.#to;
+    }
+  }
+  const circular = {};
+  circular.self = circular;
+  const valid = [new Date(0), Buffer.of(1), new Options(), JSON.parse('{ "__proto__": [1] }'), { toJSON: () => 1 }];
+  const invalid = [new Date(NaN), new Map(), new Error("a"), Int8Array.of(1), { f() {} }, NaN, 1n, circular];
+  for (const value of [...valid, ...invalid]) assert.equal(findLoss(copyArgument([value])), findLoss([value]));
+
+  const expected = JSON.stringify(valid);
+  const copy = copyArgument(valid);
+  valid[0].setTime(1);
+  valid[1][0] = valid[2].list.length = 0;
+  assert.equal(JSON.stringify(copy), expected);
+  assert.equal(copy[2].to, "ann");
+});
+
+test("a join that is retried takes the values that its options had", async () => {
+  const client = await connect();
+  const { connectUser } = client;
+  const forbid = () => {
+    client.connectUser = connectUser;
+    return Promise.reject(Object.assign(new Error("forbidden"), { code: "forbidden" }));
+  };
+  Object.assign(client, { connectUser: forbid, refreshToken: async () => {} });
+  const meta = { color: "red" };
+  const joining = client.join("copied", { as: "ann", meta });
+  meta.color = "changed";
+  assert.deepEqual((await joining).members[0].meta, { color: "red" });
 });

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { createElement as h } from "react";
 import { useRoom, useRoomKey } from "rollcall-client/react";
-import { Page, until } from "./page.mjs";
+import { Page, api, until } from "./page.mjs";
 
 const as = "ann";
 const isSlowJoin = ({ type, payload }) => type === "Subscribe" && payload.messages === 7;
@@ -231,4 +231,52 @@ test("useRoomKey needs no key without a room", async (context) => {
   page.render(page.provider({}, ...probes));
   assert.deepEqual([page.hooks.null.status, page.hooks.undefined.status], ["idle", "idle"]);
   await assert.rejects(page.hooks.null.set(1), { code: "not_owner" });
+});
+
+test("a call that waits for the join takes the values that its arguments had", async (context) => {
+  const page = new Page(context);
+  const meta = { color: "red" };
+  page.line.withholds = isSlowJoin;
+  page.render(page.provider({}, page.probe("room", () => useRoom(page.room, { as, state: true, history: 7 }))));
+  const { setState, commit, send, update, history } = page.hooks.room;
+  const points = [1, 2];
+  const bytes = Uint8Array.of(3);
+  const changes = [{ key: "bytes", set: bytes }];
+  const options = { event: "stroke" };
+  const limit = { limit: 1 };
+  const invalid = { tags: new Set() };
+  const calls = [setState("stroke", points), commit({ changes }), send(points, options), send(2), update({ meta })];
+  const reading = history(limit);
+  const refused = assert.rejects(setState("invalid", invalid), { code: "invalid_argument" });
+  points.length = changes.length = bytes[0] = 0;
+  options.event = meta.color = invalid.tags = "changed";
+  limit.limit = -1;
+
+  page.line.release();
+  await Promise.all([...calls, refused, reading]);
+  assert.deepEqual([await page.stored("stroke"), await page.stored("bytes")], [[1, 2], Uint8Array.of(3)]);
+  const [{ data, event }] = (await api.getMessages({ room: page.room })).messages;
+  assert.deepEqual([data, event], [[1, 2], "stroke"]);
+  assert.deepEqual((await api.getUser(`${page.room}/${as}`)).addresses[0].meta, { color: "red" });
+});
+
+test("a write that waits for another device's keeps its value, also for a feed that joins later", async (context) => {
+  const page = new Page(context);
+  const probe = (device, history) => page.probe(device, () => useRoom(page.room, { as, state: true, device, history }));
+  page.line.withholds = isSlowJoin;
+  page.render(page.provider({}, probe("one", 7), probe("two", 0)));
+  await page.connected("two");
+  const { one, two } = page.hooks;
+  const points = [1];
+  page.line.withholds = (request) => isSlowJoin(request) || request.type === "Commit";
+  const writes = [two.setState("sent", points), one.setState("blocked", 0), two.setState("blocked", points)];
+  points.length = 0;
+
+  await until(() => page.line.withheld.length === 2);
+  page.line.withheld.shift()();
+  await page.connected("one");
+  assert.deepEqual(page.hooks.one.handle.state.optimistic.get("sent"), [1]);
+  page.line.release();
+  await Promise.all(writes);
+  assert.deepEqual(await page.stored("blocked"), [1]);
 });
