@@ -38,6 +38,7 @@ pub(crate) fn require_node() -> Result {
 pub(crate) fn pack(workspace: &Workspace, dir: &Path, mut files: Files) -> Result {
     files.extend(web::modules(workspace)?);
     files.retain(|name, _| !["served.js", "transport/served_polling.js"].contains(&name.as_str()));
+    add_commonjs(workspace, &mut files)?;
     files.extend(pages::for_package(&workspace.root, "client-wasm/README.md", &PAGES)?);
     add(workspace, &mut files, "protocol.d.ts", "docs/reference/schema/rollcall.d.ts")?;
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;
@@ -46,6 +47,28 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path, mut files: Files) -> Resul
     web::sync_dir(&dir.join("package"), &files)?;
     translate(workspace, &dir.join("package"))?;
     compress(dir, TARBALL)
+}
+
+/// Adds the Yjs entries for `require`, with copies of their modules that use the CommonJS build of
+/// Yjs. `client-wasm/commonjs/select.cjs` says why.
+fn add_commonjs(workspace: &Workspace, files: &mut Files) -> Result {
+    let mut copies = web::read_all(&workspace.root.join("client-wasm/commonjs"), &COMMONJS)?;
+    for (path, content) in files.iter() {
+        let (name, from, to) = match path.as_str() {
+            "yjs.js" => ("yjs.js", "\"./yjs/", "\"./"),
+            "react/yjs.js" => ("hook.js", "\"./", "\"../react/"),
+            _ if path.starts_with("yjs/") => (&path["yjs/".len()..], "\"./", "\"./"),
+            _ => continue,
+        };
+        let code = str::from_utf8(content)?
+            .replace(from, to)
+            .replace(r#"import * as Y from "yjs";"#, r#"import { Y } from "./library.cjs";"#)
+            .replace(r#"from "rollcall-client/yjs";"#, r#"from "./yjs.js";"#);
+        copies.insert(name.to_owned(), code.into_bytes());
+    }
+
+    files.extend(copies.into_iter().map(|(name, code)| (format!("commonjs/{name}"), code)));
+    Ok(())
 }
 
 /// Replaces the directory `package` in `dir` with a tarball.
@@ -84,6 +107,8 @@ const ENTRIES: [(&str, &str); 6] = [
     ("yjs", "yjs"),
     ("order.js", "order"),
 ];
+
+const COMMONJS: [&str; 4] = ["library.cjs", "react_yjs.cjs", "select.cjs", "yjs.cjs"];
 
 /// The pages that this package has besides those of every client package.
 const PAGES: [&str; 7] = [
@@ -134,7 +159,13 @@ fn manifest(repository: Option<Value>) -> String {
         repository.map(|value| format!("\n  \"repository\": {value},")).unwrap_or_default();
     let version = env!("CARGO_PKG_VERSION");
     let entries = ENTRIES.map(|(entry, file)| {
-        format!(r#""./{entry}": {{ "types": "./{file}.d.ts", "default": "./{file}.js" }},"#)
+        // Like Yjs itself, these give a bundler the ES module even for `require`.
+        let required = if COMMONJS.contains(&format!("{file}.cjs").as_str()) {
+            format!(r#" "module": "./{file}.js", "node": {{ "require": "./commonjs/{file}.cjs" }},"#)
+        } else {
+            String::new()
+        };
+        format!(r#""./{entry}": {{ "types": "./{file}.d.ts",{required} "default": "./{file}.js" }},"#)
     });
     let entries = entries.join("\n    ");
     let types = ENTRIES.map(|(entry, file)| format!(r#""{entry}": ["./{file}.d.ts"]"#)).join(", ");

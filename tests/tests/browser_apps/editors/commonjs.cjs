@@ -1,0 +1,43 @@
+// The Yjs entries in a CommonJS program. The last argument says how the program loads Yjs itself.
+
+const assert = require("node:assert/strict");
+const entry = require("rollcall-client/yjs");
+const { useYjs } = require("rollcall-client/react-yjs");
+const { YjsProvider, changeDocument, readDocument, seedDocument } = entry;
+
+// Yjs reports a second copy here.
+console.error = assert.fail;
+
+async function main(style) {
+  const Y = style === "require" ? require("yjs") : await import("yjs");
+  const { api, server, tokenFor, TIMEOUT_MS } = await import("./common.mjs");
+  const room = `docs/${style}`;
+  const paragraph = (doc) => doc.getXmlFragment("default").push([new Y.XmlElement("p")]);
+  await seedDocument(api, room, paragraph);
+  await changeDocument(api, room, paragraph);
+  const stored = await readDocument(api, room);
+  assert.ok(stored instanceof Y.Doc);
+  assert.equal(stored.getXmlFragment("default").toString(), "<p></p><p></p>");
+
+  const { Rollcall } = require("rollcall-client");
+  const client = await Rollcall.connect({ servers: [server], token: await tokenFor("ann", [room]), timeout: TIMEOUT_MS });
+  const handle = await client.join(room, { state: true });
+  for (const Provider of [YjsProvider, class extends YjsProvider {}]) {
+    const doc = new Y.Doc();
+    const provider = new Provider(handle, doc);
+    assert.ok(provider instanceof YjsProvider && provider instanceof Provider);
+    assert.equal(doc.getXmlFragment("default").length, 2);
+    doc.destroy();
+  }
+  await client.close();
+
+  const { createElement: h } = require("react");
+  const { RollcallProvider } = require("rollcall-client/react");
+  const Editor = () => useYjs(room, { doc: new Y.Doc() }).status;
+  const page = h(RollcallProvider, { servers: [server] }, h(Editor));
+  assert.equal(require("react-dom/server").renderToString(page), "connecting");
+
+  if (style === "import") assert.deepEqual(Object.keys(entry), Object.keys(await import("rollcall-client/yjs")));
+}
+
+main(process.argv.at(-1));
