@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr};
 
 use futures::join;
-use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::Server, wire::Client};
+use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::{LONG_TIMEOUT_FLAGS, Server}, wire::{Client, settles}};
 use serde_json::{Value, json};
 use tokio::{
     io::copy_bidirectional,
@@ -308,6 +308,35 @@ async fn examples_share_a_theme_and_link_to_each_other() {
     }
     assert!(looks.iter().all(|it| *it == looks[0]), "{looks:?}");
     page.assert_no_console_errors().await;
+}
+
+#[tokio::test]
+async fn examples_ask_for_a_token_and_join_as_its_subject() {
+    let server = Server::with_tokens(&[("token-of-ann", "ann")], LONG_TIMEOUT_FLAGS);
+    let url = |name| format!("{}/examples/{name}.html", server.http());
+    let page = Browser::open("examples-token", &url("chat")).await;
+    let mut observer = Client::with_token(&server, "token-of-ann").await;
+    for (name, room) in
+        [("chat", "general"), ("call", "call"), ("list", "list"), ("cursors", "unordered-cursors")]
+    {
+        page.value("sessionStorage.clear()").await;
+        page.goto(&url(name)).await;
+        for (text, token) in [("Sign in first.", "wrong"), ("The token is invalid", "token-of-ann")] {
+            let is_shown = format!("return !login.hidden && document.body.innerText.includes('{text}')");
+            page.wait_true(text, &is_shown).await;
+            page.fill("[name=token]", &format!("{token}\u{e007}")).await;
+        }
+
+        if ["chat", "call"].contains(&name) {
+            page.wait_equal("the name", "return join.who.value", "ann").await;
+            page.click("#join button").await;
+        }
+        let username = format!("{room}/ann");
+        settles("ann has joined", async || {
+            observer.is_online(&username).await.then_some(()).ok_or_else(|| username.clone())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
