@@ -97,3 +97,10 @@ for await (const line of api.export({ user: 7 })) {
 }
 // @ts-expect-error
 await api.erase({ room: "a", user: undefined });
+
+// The changelog's annotation for a variable that gets another client later.
+export function replace(other: RollcallServer) {
+  let current: RollcallServer = new RollcallServer({ servers: "http://a" });
+  current = other;
+  return current;
+}

@@ -70,8 +70,12 @@ async fn a_silent_new_cluster_is_noticed_and_stale_events_are_ignored() {
     let mut app = App::start(|_, _| StorageMode::Memory).await;
     app.change(JOIN, &["ann phone"]).await;
     let former = app.expect_online(&["ann"]).await;
+    app.change(JOIN, &["cy phone"]).await;
+    app.expect_online(&["ann", "cy"]).await;
+    let later_ms = app.last_seen("cy").await;
     app.cluster.crash_and_restart_all().await;
     let current = app.expect_online(&[]).await;
+    assert!(app.last_seen("ann").await >= later_ms);
 
     app.post_join(&former, 1 << 52).await;
     app.post_join(&current, 1).await;
