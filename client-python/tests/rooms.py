@@ -29,6 +29,16 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
         await feed.state.append("text", "Done 🎉")
         self.assertEqual(feed.state["text"], "Done 🎉")
 
+    async def test_a_join_that_waits_takes_the_meta_that_it_was_given(self) -> None:
+        meta = {"color": "red"}
+        # The second join waits for the registration of the first.
+        joins = [asyncio.create_task(self.client.join("copied", as_="ann", meta=it)) for it in (None, meta)]
+        await asyncio.sleep(0)
+        meta["color"] = "changed"
+        await asyncio.gather(*joins)
+        [ann] = (await self.client.get_user_address("copied/ann")).users
+        self.assertEqual(ann.addresses[0].meta, {"color": "red"})
+
     async def test_the_optimistic_view_reports_writes_rollbacks_and_other_writers(self) -> None:
         state = (await self.client.listen("optimistic", state_prefixes="k")).state
         view, steps = state.optimistic, asyncio.Queue[tuple[int, list[str]]]()

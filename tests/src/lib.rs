@@ -6,6 +6,7 @@
 
 pub mod api;
 pub mod attack;
+pub mod backup;
 pub mod browser;
 pub mod cluster;
 pub mod command;

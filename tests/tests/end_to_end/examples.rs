@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr};
 
 use futures::join;
-use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::{LONG_TIMEOUT_FLAGS, Server}, wire::{Client, settles}};
+use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::{LONG_TIMEOUT_FLAGS, Server}, wire::{Client, log_in, settles}};
 use serde_json::{Value, json};
 use tokio::{
     io::copy_bidirectional,
@@ -315,7 +315,7 @@ async fn examples_ask_for_a_token_and_join_as_its_subject() {
     let server = Server::with_tokens(&[("token-of-ann", "ann")], LONG_TIMEOUT_FLAGS);
     let url = |name| format!("{}/examples/{name}.html", server.http());
     let page = Browser::open("examples-token", &url("chat")).await;
-    let mut observer = Client::with_token(&server, "token-of-ann").await;
+    let mut observer = log_in(&server, "token-of-ann").await;
     for (name, room) in
         [("chat", "general"), ("call", "call"), ("list", "list"), ("cursors", "unordered-cursors")]
     {

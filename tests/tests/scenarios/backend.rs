@@ -3,13 +3,11 @@
 use std::ops::Range;
 
 use rollcall_tests::{
-    command::run,
     proxy::{Network, Proxy},
-    server::{LONG_TIMEOUT_FLAGS, Server, new_directory},
+    server::{LONG_TIMEOUT_FLAGS, Server},
     wire::{Client, revision},
 };
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::scenarios::{driver::Driver, launch::Language};
 
@@ -51,32 +49,6 @@ impl ProxiedServer {
         writes.await;
         // This request gets no timely response, which makes the client replace the stalled connection.
         client.node().await;
-    }
-}
-
-/// A backup of a server that stores its data on disk.
-pub(crate) struct Backup {
-    file: String,
-    _directory: TempDir,
-}
-
-impl Backup {
-    pub(crate) async fn take(server: &Server) -> Self {
-        let directory = new_directory();
-        let file = directory.path().join("backup").display().to_string();
-        let backup = run(&["backup", &file, "--server", &server.url()]).await;
-        assert_eq!(backup.code, Some(0), "{backup:?}");
-        Self { file, _directory: directory }
-    }
-
-    pub(crate) async fn restore(&self, server: &mut Server) {
-        server.kill9();
-        let data = server.data_dir().display().to_string();
-        std::fs::remove_dir_all(&data).expect("the data directory exists");
-
-        let restore = run(&["restore", &self.file, "--data-dir", &data]).await;
-        assert_eq!(restore.code, Some(0), "{restore:?}");
-        server.restart();
     }
 }
 

@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use rollcall_tests::{
-    server::{LONG_TIMEOUT_FLAGS, Server, StorageMode},
+    backup::Backup,
+    server::{Server, StorageMode},
     wire::Client,
 };
 use serde_json::{Value, json};
 
 use crate::scenarios::{
-    backend::{Backup, NO_REPLAY, ProxiedServer, delete, edit, fill, publish},
+    backend::{NO_REPLAY, ProxiedServer, delete, edit, fill, publish},
     driver::{Driver, assert_fields, has_fields},
     launch::Language,
 };
@@ -154,7 +155,7 @@ async fn a_list_in_the_past_continues_after_an_eviction_and_a_reset(language: La
 }
 
 async fn a_restore_undoes_edits_and_deletions_in_open_lists(language: Language) {
-    let mut server = Server::on_disk(LONG_TIMEOUT_FLAGS);
+    let mut server = Server::on_disk(&[]);
     let mut backend = Client::new(&server).await;
     let sent = fill(&mut backend, "hall", 0..7).await;
     edit(&mut backend, "hall", sent[3], "backed up").await;

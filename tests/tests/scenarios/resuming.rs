@@ -1,11 +1,10 @@
 //! Tests that a client resumes from a saved cursor after the application restarts, and continues after the server
 //! is restored from a backup.
 
-use rollcall_tests::{server::Server, wire::Client};
+use rollcall_tests::{backup::Backup, server::Server, wire::Client};
 use serde_json::{Value, json};
 
 use crate::scenarios::{
-    backend::Backup,
     driver::{Driver, assert_fields, bob, send_as_bob},
     launch::Language,
 };

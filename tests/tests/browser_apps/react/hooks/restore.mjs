@@ -1,0 +1,49 @@
+// The hooks after a restore. react.rs takes the backup and restores it when this script asks.
+
+import assert from "node:assert/strict";
+import process from "node:process";
+import { createInterface } from "node:readline";
+import { useFeed, usePresence, useRoom } from "rollcall-client/react";
+import { Rollcall } from "rollcall-client";
+import { OPTIONS, Page, api, until } from "./page.mjs";
+
+const replies = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+async function ask(request) {
+  console.log(request);
+  await replies.next();
+}
+
+const page = new Page({ after() {} });
+const { room } = page;
+const other = `${room}-other`;
+const publish = async (room, data) => ({ room, revision: (await api.publish({ room, data })).revision });
+const sent = [await publish(other, "only"), await publish(room, "first"), await publish(room, "second")];
+const client = await Rollcall.connect(OPTIONS);
+await client.connectUser(`${room}/ann`);
+await ask("backup");
+await client.close();
+
+page.render(
+  page.provider(
+    { getToken: undefined },
+    page.probe("feed", () => useFeed([room, other], { history: 2 })),
+    page.probe("room", () => useRoom(room, { history: 2 })),
+    page.probe("presence", () => usePresence({ room })),
+    page.probe("member", () => useRoom(room, { as: "bob" })),
+  ),
+);
+await page.connected("feed", "room", "presence", "member");
+const shows = (name, expected) => until(() => page.hooks[name].messages.map(({ data }) => data).join() === expected);
+await api.deleteMessage(sent[0]);
+await api.deleteMessage(sent[1]);
+await api.editMessage({ ...sent[2], data: "removed" });
+await shows("feed", "removed");
+await shows("room", "removed");
+
+await ask("restore");
+await shows("feed", "only,first,second");
+await shows("room", "first,second");
+for (const name of ["feed", "room"]) assert.ok(page.hooks[name].messages.every((it) => !("edit_revision" in it)));
+// The backup's users stay for the grace period.
+for (const name of ["presence", "member"]) await until(() => page.hooks[name].members.some((it) => it.name === "ann"));
+await ask("passed");
