@@ -161,11 +161,15 @@ fn manifest(repository: Option<Value>) -> String {
     let entries = ENTRIES.map(|(entry, file)| {
         // Like Yjs itself, these give a bundler the ES module even for `require`.
         let required = if COMMONJS.contains(&format!("{file}.cjs").as_str()) {
-            format!(r#" "module": "./{file}.js", "node": {{ "require": "./commonjs/{file}.cjs" }},"#)
+            format!(
+                r#" "module": "./{file}.js", "node": {{ "require": "./commonjs/{file}.cjs" }},"#
+            )
         } else {
             String::new()
         };
-        format!(r#""./{entry}": {{ "types": "./{file}.d.ts",{required} "default": "./{file}.js" }},"#)
+        format!(
+            r#""./{entry}": {{ "types": "./{file}.d.ts",{required} "default": "./{file}.js" }},"#
+        )
     });
     let entries = entries.join("\n    ");
     let types = ENTRIES.map(|(entry, file)| format!(r#""{entry}": ["./{file}.d.ts"]"#)).join(", ");

@@ -219,7 +219,12 @@ export function useFeed(rooms, options) {
     "user",
     "onMessage",
   ]);
-  const [{ messages, lost, truncated, status, error }, find] = useChangingRooms("feed", toNames(rooms, "rooms"), others, onMessage);
+  const [{ messages, lost, truncated, status, error }, find] = useChangingRooms(
+    "feed",
+    toNames(rooms, "rooms"),
+    others,
+    onMessage,
+  );
   const retry = useCallback(() => find()?.retry(), [find]);
   return useMemo(
     () => ({ messages, lost, truncated, status, error, retry }),

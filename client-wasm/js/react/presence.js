@@ -111,7 +111,9 @@ export class Presence {
     const roster = new Roster(prefix, undefined, watch);
     this.#replace(watch, roster);
     // The feed adds its handlers within this task.
-    this.#follow(watch, roster).catch((error) => setTimeout(() => watch === this.#watch && this.#handlers.error(error)));
+    this.#follow(watch, roster).catch((error) =>
+      setTimeout(() => watch === this.#watch && this.#handlers.error(error)),
+    );
   }
 
   /**

@@ -189,7 +189,9 @@ export class Writes {
     for (const [group] of this.#byGroup(writes)) group.mirror(request, sender);
     // A feed that joins later shows the request too, when the caller may have modified its values.
     commit.request = [
-      changes.map((change, at) => (typeof change.set === "object" ? { ...change, set: writes[at]?.change.set } : change)),
+      changes.map((change, at) =>
+        typeof change.set === "object" ? { ...change, set: writes[at]?.change.set } : change,
+      ),
       sending,
     ];
     sending.then(

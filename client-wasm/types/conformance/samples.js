@@ -4,7 +4,15 @@ import { createElement } from "react";
 import { renderToString } from "react-dom/server";
 import { Rollcall, Watch } from "rollcall-client";
 import { RollcallChatTransport, startRun } from "rollcall-client/ai";
-import { RollcallProvider, useFeed, useNotifications, usePresence, useRoom, useRoomKey, useUnread } from "rollcall-client/react";
+import {
+  RollcallProvider,
+  useFeed,
+  useNotifications,
+  usePresence,
+  useRoom,
+  useRoomKey,
+  useUnread,
+} from "rollcall-client/react";
 import { useYjs } from "rollcall-client/react-yjs";
 import { RollcallServer } from "rollcall-client/server";
 import { createEmitter } from "rollcall-client/socket.io";

@@ -3,7 +3,13 @@
 use std::{io, net::SocketAddr};
 
 use futures::join;
-use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::{LONG_TIMEOUT_FLAGS, Server}, wire::{Client, log_in, settles}};
+use rollcall_tests::{
+    browser::Browser,
+    cluster::Cluster,
+    http,
+    server::{LONG_TIMEOUT_FLAGS, Server},
+    wire::{Client, log_in, settles},
+};
 use serde_json::{Value, json};
 use tokio::{
     io::copy_bidirectional,
@@ -321,8 +327,10 @@ async fn examples_ask_for_a_token_and_join_as_its_subject() {
     {
         page.value("sessionStorage.clear()").await;
         page.goto(&url(name)).await;
-        for (text, token) in [("Sign in first.", "wrong"), ("The token is invalid", "token-of-ann")] {
-            let is_shown = format!("return !login.hidden && document.body.innerText.includes('{text}')");
+        for (text, token) in [("Sign in first.", "wrong"), ("The token is invalid", "token-of-ann")]
+        {
+            let is_shown =
+                format!("return !login.hidden && document.body.innerText.includes('{text}')");
             page.wait_true(text, &is_shown).await;
             page.fill("[name=token]", &format!("{token}\u{e007}")).await;
         }

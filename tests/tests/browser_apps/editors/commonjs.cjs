@@ -20,7 +20,11 @@ async function main(style) {
   assert.equal(stored.getXmlFragment("default").toString(), "<p></p><p></p>");
 
   const { Rollcall } = require("rollcall-client");
-  const client = await Rollcall.connect({ servers: [server], token: await tokenFor("ann", [room]), timeout: TIMEOUT_MS });
+  const client = await Rollcall.connect({
+    servers: [server],
+    token: await tokenFor("ann", [room]),
+    timeout: TIMEOUT_MS,
+  });
   const handle = await client.join(room, { state: true });
   for (const Provider of [YjsProvider, class extends YjsProvider {}]) {
     const doc = new Y.Doc();

@@ -55,7 +55,13 @@ test("a contact list keeps its users while it changes, and survives a forbidden 
   const { page, others, username } = await open(context);
   const [ann, bob, cy] = ["ann", "bob", "cy"].map(username);
   for (const name of [ann, bob, cy]) await others.connectUser(name);
-  const show = (...usernames) => page.render(page.provider({}, page.probe("list", () => usePresence({ usernames }))));
+  const show = (...usernames) =>
+    page.render(
+      page.provider(
+        {},
+        page.probe("list", () => usePresence({ usernames })),
+      ),
+    );
   const lists = (...usernames) => until(() => namesOf(page.hooks.list) === usernames.join());
   show();
   await page.connected("list");

@@ -237,7 +237,12 @@ test("a call that waits for the join takes the values that its arguments had", a
   const page = new Page(context);
   const meta = { color: "red" };
   page.line.withholds = isSlowJoin;
-  page.render(page.provider({}, page.probe("room", () => useRoom(page.room, { as, state: true, history: 7 }))));
+  page.render(
+    page.provider(
+      {},
+      page.probe("room", () => useRoom(page.room, { as, state: true, history: 7 })),
+    ),
+  );
   const { setState, commit, send, update, history } = page.hooks.room;
   const points = [1, 2];
   const bytes = Uint8Array.of(3);
