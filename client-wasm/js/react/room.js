@@ -96,44 +96,51 @@ export function createActions(connection, feedKey, source) {
     source?.state
       ? connection.writes.write(source, { changes, work, mustWait: !find()?.isReady }, withHandle)
       : withHandle(({ state }) => work(state));
-  /** @type {(call: (...args: any[]) => Promise<any>) => (...args: any[]) => Promise<any>} */
-  const copying =
-    (call) =>
-    (...args) =>
-      // A handle reads its arguments at once, so only a call that may wait needs a copy.
-      find()?.isReady && !connection.writes.hasWaiting ? call(...args) : call(...args.map(copyArgument));
+  /**
+   * A handle reads its arguments at once, so only a call that may wait needs copies.
+   * @type {<Args extends unknown[]>(args: [...Args], call: (...args: Args) => Promise<any>) => Promise<any>}
+   */
+  const withValues = (args, call) => {
+    const mayWait = !find()?.isReady || connection.writes.hasWaiting;
+    return call(...(mayWait ? /** @type {typeof args} */ (args.map(copyArgument)) : args));
+  };
+  /** @type {(key: any, value: any, options: any) => Promise<any>} */
+  const setOrDelete = (key, value, options) => {
+    if (value !== undefined) return withState([{ key, set: value }], (state) => state.set(key, value, options));
+    // A deletion ignores the lifetime, so that one options object can serve both cases.
+    const others = { ...options };
+    delete others.ttl_s;
+    delete others.ephemeral;
+    return withState([{ key, delete: true }], (state) => state.delete(key, others));
+  };
   return {
     retry: () => find()?.retry(),
-    send: copying((data, options) => withFeed((feed) => feed.send(data, options))),
+    send: (data, options) => withValues([data, options], (...args) => withFeed((feed) => feed.send(...args))),
     update(registration) {
       // The feed keeps it for its next join.
       const copy = copyArgument(registration);
       return withFeed((feed) => feed.update(copy));
     },
-    history: copying((page) => withHandle((handle) => handle.history(page))),
-    editMessage: copying((revision, data, options) => withHandle((handle) => handle.edit(revision, data, options))),
+    history: (page) => withValues([page], (page) => withHandle((handle) => handle.history(page))),
+    editMessage: (revision, data, options) =>
+      withValues([data, options], (...args) => withHandle((handle) => handle.edit(revision, ...args))),
     deleteMessage: (revision) => withHandle((handle) => handle.delete(revision)),
-    react: copying((revision, key) => withFeed((feed) => feed.react("react", revision, key))),
-    unreact: copying((revision, key) => withFeed((feed) => feed.react("unreact", revision, key))),
+    react: (revision, key) => withValues([key], (key) => withFeed((feed) => feed.react("react", revision, key))),
+    unreact: (revision, key) => withValues([key], (key) => withFeed((feed) => feed.react("unreact", revision, key))),
     loadOlder: (limit) => withList((list) => list.loadOlder(toLimit(limit))),
     loadNewer: (limit) => withList((list) => list.loadNewer(toLimit(limit))),
     loadNewest: (limit) => withList((list) => list.loadNewest(toLimit(limit))),
     openAt: (revision, limit) => withList((list) => list.openAt(revision, limit)),
-    setState: copying((key, value, options) => {
-      if (value !== undefined) return withState([{ key, set: value }], (state) => state.set(key, value, options));
-      // A deletion ignores the lifetime, so that one options object can serve both cases.
-      const others = { ...options };
-      delete others.ttl_s;
-      delete others.ephemeral;
-      return withState([{ key, delete: true }], (state) => state.delete(key, others));
-    }),
-    appendState: copying((key, text, options) =>
-      withState([{ key, append: text }], (state) => state.append(key, text, options)),
-    ),
-    incrementState: copying((key, by = 1, options) =>
-      withState([{ key, increment: by }], (state) => state.increment(key, by, options)),
-    ),
-    commit: copying((commit) => withState(commit?.changes, (state) => state.commit(commit))),
+    setState: (key, value, options) => withValues([key, value, options], setOrDelete),
+    appendState: (key, text, options) =>
+      withValues([key, options], (key, options) =>
+        withState([{ key, append: text }], (state) => state.append(key, text, options)),
+      ),
+    incrementState: (key, by = 1, options) =>
+      withValues([key, options], (key, options) =>
+        withState([{ key, increment: by }], (state) => state.increment(key, by, options)),
+      ),
+    commit: (commit) => withValues([commit], (commit) => withState(commit?.changes, (state) => state.commit(commit))),
   };
 }
 

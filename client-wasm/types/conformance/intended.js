@@ -43,10 +43,7 @@ export const INTENDED = [
   ),
   "react KeyState.set(options) reading options is not implemented",
   "react RoomState.update(registration) reading options is not implemented",
-  ...["conditions", "messages"].map((name) => `react RoomState.commit(commit) option ${name} is not implemented`),
-  ...["changes", "conditions", "messages"].map(
-    (name) => `react RoomState.commit(commit.${name}[]) reading options is not implemented`,
-  ),
+  "react RoomState.commit(commit) reading options is not implemented",
 
   // Applications may implement these interfaces, so a further member or `readonly` would break released programs.
   ...["awareness", "meta", "destroy"].map((name) => `yjs Awareness.${name} is not declared`),

@@ -30,7 +30,8 @@ for (const { entry, types, files } of ENTRIES) {
   const declared = declaredExports(types);
   const values = declared.filter((symbol) => symbol.flags & ts.SymbolFlags.Value);
   for (const file of files) {
-    const module = await import(`${PACKAGE}/${file}`);
+    const imported = await import(`${PACKAGE}/${file}`);
+    const module = file.endsWith(".cjs") ? imported.default : imported;
     compareNames(
       `${file} `,
       Object.keys(module),

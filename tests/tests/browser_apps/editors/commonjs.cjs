@@ -1,9 +1,8 @@
 // The Yjs entries in a CommonJS program. The last argument says how the program loads Yjs itself.
 
 const assert = require("node:assert/strict");
-const entry = require("rollcall-client/yjs");
+const { YjsProvider, changeDocument, readDocument, seedDocument } = require("rollcall-client/yjs");
 const { useYjs } = require("rollcall-client/react-yjs");
-const { YjsProvider, changeDocument, readDocument, seedDocument } = entry;
 
 // Yjs reports a second copy here.
 console.error = assert.fail;
@@ -40,8 +39,6 @@ async function main(style) {
   const Editor = () => useYjs(room, { doc: new Y.Doc() }).status;
   const page = h(RollcallProvider, { servers: [server] }, h(Editor));
   assert.equal(require("react-dom/server").renderToString(page), "connecting");
-
-  if (style === "import") assert.deepEqual(Object.keys(entry), Object.keys(await import("rollcall-client/yjs")));
 }
 
 main(process.argv.at(-1));
