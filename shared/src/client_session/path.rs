@@ -94,6 +94,8 @@ struct Silence {
     since: Instant,
     /// When a probe first tested the connection.
     tested_at: Option<Instant>,
+    /// When to test the connection, because the network changed soon after the latest data.
+    postponed_wake: Option<Instant>,
     /// The deadline for a response after a sleep or a change of network.
     wake_deadline: Option<Instant>,
     wakes: u32,
@@ -106,6 +108,8 @@ struct Silence {
 enum Timer {
     /// Nothing has arrived soon after a wake-up.
     Wake,
+    /// Nothing has arrived since a change of network that closely followed data.
+    PostponedWake,
     /// Nothing has arrived for three heartbeats.
     Idle,
     /// Nothing has arrived for one heartbeat.
@@ -119,8 +123,15 @@ enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 6] =
-        [Self::Wake, Self::Idle, Self::Heartbeat, Self::Probe, Self::Stall, Self::Overtaken];
+    const ALL: [Self; 7] = [
+        Self::Wake,
+        Self::PostponedWake,
+        Self::Idle,
+        Self::Heartbeat,
+        Self::Probe,
+        Self::Stall,
+        Self::Overtaken,
+    ];
 }
 
 /// What the session must do about a connection.
@@ -155,6 +166,7 @@ impl Path {
             Timer::Wake => wake_deadline,
             // The other deadlines may have passed while the client slept.
             _ if wake_deadline.is_some() => None,
+            Timer::PostponedWake => self.silence.postponed_wake,
             Timer::Idle => Some(tested_at?.max(since + self.heartbeat) + self.heartbeat * 2),
             Timer::Heartbeat => tested_at.is_none().then(|| since + self.period()),
             Timer::Probe => {
@@ -187,6 +199,7 @@ impl Path {
                 Verdict::Wait
             }
             Timer::Wake | Timer::Idle => Verdict::Dead,
+            Timer::PostponedWake => self.handle_wake(now),
             Timer::Heartbeat => Verdict::Ping,
             Timer::Probe => {
                 self.standing = Standing::Late(now);
@@ -393,14 +406,23 @@ impl Path {
     /// messages, so a connection is dead after two wake-ups without any.
     pub(super) fn handle_wake(&mut self, now: Instant) -> Verdict {
         self.silence.wakes += 1;
+        self.silence.postponed_wake = None;
         self.silence.wake_deadline = Some(now + MAX_TIMEOUT);
         if self.silence.wakes > MAX_WAKES { Verdict::Dead } else { Verdict::Ping }
     }
 
-    /// Tests the connection as after a sleep, unless such a test is pending or data has just arrived.
+    /// Tests the connection as after a sleep, unless such a test is pending.
+    ///
+    /// Recent data postpones the test, so that a burst of page events costs one probe a second.
+    /// It came over the previous network, so only later data cancels the test.
     pub(super) fn handle_network_change(&mut self, now: Instant) -> Verdict {
-        let is_fresh = now.since(self.silence.since) < MAX_TIMEOUT && !self.silence.is_suspected;
-        if is_fresh || self.silence.wake_deadline.is_some() {
+        if self.silence.wake_deadline.is_some() {
+            return Verdict::Wait;
+        }
+
+        let fresh_until = self.silence.since + MAX_TIMEOUT;
+        if now < fresh_until && !self.silence.is_suspected {
+            self.silence.postponed_wake = Some(fresh_until);
             return Verdict::Wait;
         }
         self.handle_wake(now)

@@ -267,8 +267,6 @@ fn throttled_page_still_detects_a_dead_connection() {
 #[test]
 fn network_change_skips_the_backoff_and_pings() {
     let mut rig = Rig::connected();
-    rig.session.handle_wake(rig.now());
-    rig.expect(&[]);
     rig.advance(2000);
     rig.session.handle_wake(rig.now());
     rig.session.handle_wake(rig.now());
@@ -282,6 +280,32 @@ fn network_change_skips_the_backoff_and_pings() {
     rig.session.handle_wake(rig.now());
     rig.expect(&["open 4 ws://b"]);
     rig.session.handle_wake(rig.now());
+    rig.expect(&[]);
+}
+
+#[test]
+fn data_before_a_network_change_only_postpones_the_ping() {
+    let mut rig = Rig::connected();
+    for _ in 0..9 {
+        rig.advance(100);
+        rig.session.handle_wake(rig.now());
+    }
+    rig.expect(&[]);
+
+    rig.advance(100);
+    rig.expect(&["1< Ping#2 {}"]);
+    rig.advance(1000);
+    rig.expect(&["close 1 1000", "open 2 ws://b", "state connecting"]);
+}
+
+#[test]
+fn data_after_a_network_change_cancels_the_postponed_ping() {
+    let mut rig = Rig::connected();
+    rig.session.handle_wake(rig.now());
+    rig.advance(500);
+    rig.push(1, "Unknown", "{}");
+
+    rig.advance(4900);
     rig.expect(&[]);
 }
 

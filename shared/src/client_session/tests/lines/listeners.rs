@@ -66,6 +66,19 @@ fn without_an_alarm_a_listener_moves_after_one_heartbeat() {
 }
 
 #[test]
+fn a_listener_in_a_busy_room_reconnects_after_a_network_change() {
+    for mut network in listeners(1).chain(listeners(3)) {
+        delivery_ms(&mut network, 20);
+        network.run(100);
+        network.silence_all();
+        network.rig.session.handle_wake(network.rig.now());
+
+        let pause_ms = delivery_ms(&mut network, 20);
+        assert!(pause_ms <= 2200, "{}: {pause_ms} ms", network.name);
+    }
+}
+
+#[test]
 fn a_large_message_does_not_delay_the_replacement_of_the_only_connection() {
     for mut network in listeners(1) {
         delivery_ms(&mut network, 15_000);

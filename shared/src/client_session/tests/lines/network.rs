@@ -143,6 +143,11 @@ impl Network {
         self.dead.extend(self.rig.session.primary);
     }
 
+    /// Ends all connections without a close, as a change of network does.
+    pub(super) fn silence_all(&mut self) {
+        self.dead.extend(self.rig.session.link_ids());
+    }
+
     /// Makes all other servers report this connection's server as lost.
     pub(super) fn raise_alarm(&mut self, lost: u64) {
         let payload = json!({ "node": self.nodes[&LinkId(lost)] }).to_string();
