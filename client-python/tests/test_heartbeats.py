@@ -1,20 +1,22 @@
 """Counts heartbeats in simulated time, and fails over to standby connections."""
 
+import asyncio
 import unittest
 from collections import defaultdict
 
+from rollcall import Rollcall, RollcallError
 from test_session import Play
 
 
 class Idle(Play):
     """A session with three connections, each of which has just sent its first heartbeat."""
 
-    def __init__(self, standby_ms=25000):
+    def __init__(self, standby_ms=25000, heartbeat_ms=5000):
         self.pings = defaultdict(list)
         super().__init__()
         for node in (1, 2, 3):
-            self.pong(self.welcome(node, standby_heartbeat_ms=standby_ms))
-        self.wait(5)
+            self.pong(self.welcome(node, standby_heartbeat_ms=standby_ms, heartbeat_ms=heartbeat_ms))
+        self.wait(heartbeat_ms / 1000)
         self.primary = self.look_up()
         self.others = [it for it in self.links.values() if it != self.primary]
         self.pings.clear()
@@ -39,6 +41,29 @@ class Heartbeats(unittest.TestCase):
         idle = Idle()
         idle.wait(100)
         self.assertEqual(idle.counted(), [[False] * 20, [True] * 4, [True] * 4])
+
+    def test_a_slow_heartbeat_applies_to_all_connections(self):
+        idle = Idle(heartbeat_ms=25000)
+        idle.wait(100)
+        self.assertEqual(idle.counted(), [[False] * 4, [True] * 4, [True] * 4])
+
+    def test_a_slow_heartbeat_delays_no_failover_after_an_alarm_or_a_late_call(self):
+        for has_alarm in (True, False):
+            idle = Idle(heartbeat_ms=25000)
+            idle.wait(10)
+            idle.silent = frozenset([idle.primary])
+            if has_alarm:
+                idle.say(idle.others[0], "ServerLost", {"node": idle.session._home.node})
+            else:
+                idle.call("GetUserAddress", {"usernames": ["ann"]})
+            idle.wait(1)
+            self.assertIn(idle.session._home.id, idle.others, has_alarm)
+
+    def test_an_invalid_interval_is_refused_before_connecting(self):
+        for interval in (-1, float("nan"), "25", True):
+            with self.assertRaises(RollcallError) as raised:
+                asyncio.run(Rollcall.connect("ws://127.0.0.1:1/ws", heartbeat_interval=interval))
+            self.assertEqual(raised.exception.field, "heartbeat_interval")
 
     def test_after_an_outage_standby_connections_open_later_unless_the_first_fails(self):
         for fails in (False, True):

@@ -118,7 +118,7 @@ for (const [name, [type, fields]] of Object.entries(REQUESTS)) {
   };
 }
 
-const CONNECT_OPTIONS = ["servers", "token", "getToken", "key", "clientId", "timeout", "minReconnectDelay", "maxReconnectDelay", "lazy", "transport", "wasmUrl"];
+const CONNECT_OPTIONS = ["servers", "token", "getToken", "key", "clientId", "timeout", "minReconnectDelay", "maxReconnectDelay", "heartbeatInterval", "lazy", "transport", "wasmUrl"];
 
 let blocked;
 const TRANSPORTS = new WeakMap();

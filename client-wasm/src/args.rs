@@ -20,6 +20,7 @@ pub(crate) struct Options {
     pub(crate) client: Option<ClientId>,
     pub(crate) get_token: Option<Function>,
     pub(crate) lazy: bool,
+    pub(crate) heartbeat_interval: Option<Duration>,
     /// The `Transport` of `js/transport/transport.js`, which `client.js` adds to the options.
     pub(crate) early_sockets: Option<JsValue>,
     /// The server to which `js/transport/early_join.js` has a socket.
@@ -42,13 +43,12 @@ impl Args {
         Some(host::property(&self.0, name)).filter(|value| !value.is_undefined())
     }
 
-    fn milliseconds(&self, name: &str, default: Duration) -> Result<Duration, Error> {
-        self.find(name).map_or(Ok(default), |value| {
-            let ms = integer(&value).ok_or_else(|| {
-                invalid_argument(name, "must be a non-negative integer (milliseconds)")
-            })?;
-            Ok(Duration::from_millis(ms.into()))
-        })
+    fn milliseconds(&self, name: &str) -> Result<Option<Duration>, Error> {
+        let Some(value) = self.find(name) else { return Ok(None) };
+        let ms = integer(&value).ok_or_else(|| {
+            invalid_argument(name, "must be a non-negative integer (milliseconds)")
+        })?;
+        Ok(Some(Duration::from_millis(ms.into())))
     }
 }
 
@@ -74,11 +74,13 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
     Ok(Options {
         config: Config {
             servers,
-            timeout: args.milliseconds("timeout", default.timeout)?,
+            timeout: args.milliseconds("timeout")?.unwrap_or(default.timeout),
             min_reconnect_delay: args
-                .milliseconds("minReconnectDelay", default.min_reconnect_delay)?,
+                .milliseconds("minReconnectDelay")?
+                .unwrap_or(default.min_reconnect_delay),
             max_reconnect_delay: args
-                .milliseconds("maxReconnectDelay", default.max_reconnect_delay)?,
+                .milliseconds("maxReconnectDelay")?
+                .unwrap_or(default.max_reconnect_delay),
             token: match args.find("key").and_then(|key| key.as_string()) {
                 Some(key) => Token::Key(key),
                 None if get_token.is_some() => Token::Ask,
@@ -89,6 +91,7 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
         client,
         get_token,
         lazy: args.find("lazy").is_some_and(|value| value.is_truthy()),
+        heartbeat_interval: args.milliseconds("heartbeatInterval")?,
         early_sockets: args.find("earlySockets"),
         first_server: args.find("firstServer").and_then(|it| it.as_string()),
         inflate: args.find("inflate").and_then(|it| it.dyn_into().ok()),

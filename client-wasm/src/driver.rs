@@ -97,7 +97,16 @@ pub(crate) fn connect(options: Options) -> Promise {
         let error = Error::new(Code::Unreachable, message);
         return Promise::reject(&host::error(&error));
     }
-    let Options { config, client, get_token, lazy, early_sockets, first_server, inflate } = options;
+    let Options {
+        config,
+        client,
+        get_token,
+        lazy,
+        heartbeat_interval,
+        early_sockets,
+        first_server,
+        inflate,
+    } = options;
     identity::choose(client, move |identity| {
         let now = host::now();
         let seed = u64::from_le_bytes(host::random());
@@ -107,6 +116,7 @@ pub(crate) fn connect(options: Options) -> Promise {
             session: Session::new(config, client, seed, host::unix_ms(), now)
                 .starting_with(first_server.as_deref())
                 .lazy(lazy)
+                .heartbeat_interval(heartbeat_interval)
                 .compact()
                 .compact_state()
                 .deflate(inflate.is_some()),

@@ -98,6 +98,7 @@ export type OfOptions = Holds<
     | "timeout"
     | "minReconnectDelay"
     | "maxReconnectDelay"
+    | "heartbeatInterval"
     | "getToken"
     | "key"
     | "lazy"
@@ -134,6 +135,7 @@ export async function connecting(maybe: string | undefined): Promise<Rollcall> {
     timeout: 5000,
     minReconnectDelay: 100,
     maxReconnectDelay: 5000,
+    heartbeatInterval: 25_000,
     getToken: async () => "secret",
     key: "secret",
     lazy: true,

@@ -129,6 +129,8 @@ pub struct Session {
     is_state_compact: bool,
     can_inflate: bool,
     is_polling: bool,
+    /// The heartbeat interval that `Hello` asks for.
+    heartbeat_ms: Option<u64>,
     random: Random,
     backoff: Backoff,
     servers: Servers,
@@ -200,6 +202,7 @@ impl Session {
             is_state_compact: false,
             can_inflate: false,
             is_polling: false,
+            heartbeat_ms: None,
             random,
             backoff: Backoff::new(config.min_reconnect_delay, config.max_reconnect_delay),
             servers: Servers::new(&config.servers, first),

@@ -64,6 +64,14 @@ def history(value: object) -> int:
     return integer("history", value, 0, MOST_MESSAGES)
 
 
+def heartbeat_ms(seconds: object) -> int | None:
+    if seconds is None:
+        return None
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not seconds >= 0:
+        raise invalid("heartbeat_interval", "a non-negative number of seconds", seconds)
+    return round(min(seconds * 1000, 2**32 - 1))  # Servers grant far less.
+
+
 def integer(argument: str, value: object, least: int = 0, most: int = 2**53 - 1) -> int:
     if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
         raise invalid(argument, f"an integer from {least} to {most}", value)

@@ -55,6 +55,7 @@ class Rollcall(BaseClient):
         lazy: bool = False,
         json_encoder: JsonEncoder = None,
         proxy: str | None = None,
+        heartbeat_interval: float | None = None,
     ) -> Rollcall:
         """Connects to a cluster. One URL is enough, of a server or of a load balancer.
 
@@ -64,6 +65,8 @@ class Rollcall(BaseClient):
         With `lazy`, this call returns at once, and the client keeps trying until a server accepts it.
         `json_encoder`, a `json.JSONEncoder` or a function, converts values such as `Decimal` that JSON cannot carry.
         `proxy` is the URL of a forward proxy, `http://[USER:PASSWORD@]HOST:PORT`.
+        `heartbeat_interval`, in seconds, asks for a slower heartbeat to save traffic. By default,
+        servers use 5 and grant up to 25. A client that vanishes stays online longer.
         """
         json_default = default_of(json_encoder)
         if token is not None:
@@ -84,6 +87,7 @@ class Rollcall(BaseClient):
             renews_token=token is None and get_token is not None,
             json_default=json_default,
         )
+        session.heartbeat_ms = arguments.heartbeat_ms(heartbeat_interval)
         client = cls(session, device, tls)
         client._proxy = Proxy.parse(proxy)
         client._get_token, client._json_default = get_token, json_default

@@ -36,6 +36,8 @@ class Connections(Recovery, ABC):
         """Whether a refused token is replaced until one is accepted. Otherwise the second refusal ends the session."""
         self.needs_token = False
         """The servers have refused a connection without a token, and have accepted none since."""
+        self.heartbeat_ms: int | None = None
+        """The heartbeat interval that `Hello` asks for. Each connection uses its `Welcome`'s."""
         self.user_changes = 0
         self.state: State = "connecting"
         self.refusal: RollcallError | None = None
@@ -249,7 +251,8 @@ class Connections(Recovery, ABC):
         link.sent_token = link.token
         link.greeted_at = self._now
         self._links.begin_step(link, self._now)
-        self.outputs.append(Send(link.id, hello(link.hello, self._client_id, link.token, self._session)))
+        text = hello(link.hello, self._client_id, link.token, self._session, self.heartbeat_ms)
+        self.outputs.append(Send(link.id, text))
 
     def _start_refresh(self, call: int, token: str | None) -> None:
         self._refresh_call, self._refresh_until = call, self._now + MAX_TIMEOUT_S

@@ -42,8 +42,9 @@ def encode(value: Any, default: Callable[[Any], Any] | None = None) -> str:
     return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default)
 
 
-def hello(number: int, client_id: str, token: str | None, session: int | None) -> str:
-    payload = without_none({"versions": [1], "members": True, "token": token, "session": session})
+def hello(number: int, client_id: str, token: str | None, session: int | None, heartbeat_ms: int | None) -> str:
+    given = without_none({"token": token, "session": session, "heartbeat_ms": heartbeat_ms})
+    payload = {"versions": [1], "members": True, **given}
     envelope = {"type": "Hello", "origin": f"client/{client_id}", "id": number, "part_bytes": PART_BYTES}
     options = {"compact": True, "compact_state": True, "upload_progress": True, "alarms": True, "deflate": True}
     return encode({**envelope, **options, "payload": payload})

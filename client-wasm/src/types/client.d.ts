@@ -12,6 +12,11 @@ export interface ConnectOptions {
   minReconnectDelay?: number | undefined;
   /** Maximum reconnect delay in milliseconds. Default 5000. */
   maxReconnectDelay?: number | undefined;
+  /**
+   * A longer heartbeat interval in milliseconds, to save traffic and battery. By default, servers
+   * use 5000 and grant up to 25000. A client that vanishes stays online longer.
+   */
+  heartbeatInterval?: number | undefined;
   /** A fixed token. Use `getToken` for tokens that expire. */
   token?: string | undefined;
   /**

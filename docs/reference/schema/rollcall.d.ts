@@ -63,6 +63,8 @@ export type ClientMessage = {
   part_bytes?: number;
   /** Payload of `Hello`. */
   payload?: {
+    /** A longer heartbeat interval for this connection, in milliseconds. `Welcome` states the result. Older servers ignore it. */
+    heartbeat_ms?: number;
     /** Whether to notify the client of membership changes (`MembersChanged`(super::MembersChanged)). */
     members?: boolean;
     /** The session to resume: the session number in the last `Welcome` that the client processed. */
@@ -707,7 +709,7 @@ export type ServerMessage = {
     cluster: string;
     /** The optional features that the whole cluster supports; older servers omit them. */
     features?: string[];
-    /** The server's ping interval, in milliseconds. */
+    /** This connection's heartbeat interval, in milliseconds. */
     heartbeat_ms: number;
     /** The id of the cluster's leader, if known. */
     leader: NodeId | null;

@@ -58,6 +58,11 @@ pub struct Tuning {
     #[arg(id = "heartbeat_ms", long = "heartbeat-ms", value_name = "MS",
           default_value = "5s", value_parser = millis(10..=600_000))]
     pub(crate) heartbeat: Duration,
+    /// Grant clients a longer heartbeat interval of up to this many milliseconds. Values below
+    /// --heartbeat-ms grant none
+    #[arg(id = "max_heartbeat_ms", long = "max-heartbeat-ms", value_name = "MS",
+          default_value = "25s", value_parser = millis(10..=600_000))]
+    pub(crate) max_heartbeat: Duration,
     /// Wait this many milliseconds for the headers of an HTTP request, and again for the first WebSocket message
     #[arg(id = "first_message_ms", long = "first-message-ms", value_name = "MS",
           default_value = "5s", value_parser = millis(10..=600_000))]

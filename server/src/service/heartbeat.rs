@@ -12,6 +12,9 @@ use rollcall_shared::time::Instant;
 /// The heartbeat state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeat {
+    /// The server's interval. It paces alarms and timers, whatever the client has asked for.
+    server_interval: Duration,
+    /// The interval that the client was granted, which is never shorter.
     interval: Duration,
     role: Role,
     received_at: Instant,
@@ -56,14 +59,23 @@ pub(crate) enum Action {
     Close,
 }
 
-/// The heartbeat interval of standby connections.
-pub(crate) fn standby_interval(interval: Duration) -> Duration {
-    (5 * interval).min(LONGEST_STANDBY).max(interval)
-}
-
 impl Heartbeat {
     pub(crate) fn new(interval: Duration, now: Instant) -> Self {
-        Self { interval, received_at: now, sent_at: now, ..Self::default() }
+        let server_interval = interval;
+        Self { server_interval, interval, received_at: now, sent_at: now, ..Self::default() }
+    }
+
+    /// Sets and returns the interval of a client that wants this one. The server's own interval
+    /// takes precedence over `longest`.
+    pub(crate) fn grant(&mut self, wanted: Duration, longest: Duration) -> Duration {
+        self.interval = wanted.min(longest).max(self.server_interval);
+        self.interval
+    }
+
+    /// The interval while the connection is a standby. A granted interval is not multiplied,
+    /// because the operator's limit protects it from proxies.
+    pub(crate) fn standby_interval(&self) -> Duration {
+        (5 * self.server_interval).min(LONGEST_STANDBY).max(self.interval)
     }
 
     pub(crate) const fn is_active(&self) -> bool {
@@ -115,7 +127,7 @@ impl Heartbeat {
     /// Allows one alarm per interval for each server, so that a flapping one neither floods the client nor hides
     /// the loss of another.
     pub(crate) fn take_alarm(&mut self, now: Instant, node: NodeId) -> bool {
-        self.alarms.retain(|alarm| now.since(alarm.sent_at) < self.interval);
+        self.alarms.retain(|alarm| now.since(alarm.sent_at) < self.server_interval);
         let is_allowed = self.alarms.iter().all(|alarm| alarm.node != node);
         if is_allowed {
             self.alarms.push(Alarm { node, sent_at: now });
@@ -145,7 +157,7 @@ impl Heartbeat {
     }
 
     fn period(&self) -> Duration {
-        if self.role == Role::Standby { standby_interval(self.interval) } else { self.interval }
+        if self.role == Role::Standby { self.standby_interval() } else { self.interval }
     }
 
     fn closes_at(&self) -> Instant {
@@ -156,7 +168,7 @@ impl Heartbeat {
         let margin = if self.client_pings { MARGIN.min(self.interval / 2) } else { Duration::ZERO };
         let due = self.received_at.min(self.sent_at) + (self.period() + margin);
         let due = due.max(self.no_ping_before).as_micros();
-        let slot = (self.interval.as_micros() as u64 / SLOTS).max(1);
+        let slot = (self.server_interval.as_micros() as u64 / SLOTS).max(1);
         Instant::from_micros(due - due % slot)
     }
 }

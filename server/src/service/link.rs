@@ -73,6 +73,8 @@ pub(crate) struct State {
     pub(crate) follows_members: bool,
     /// Whether the client asked for `ServerLost` events.
     pub(crate) wants_alarms: bool,
+    /// The heartbeat interval that the latest `Hello` asked for. It applies from its `Welcome`.
+    pub(crate) wanted_heartbeat_ms: Option<u64>,
 
     /// The client id, set by the first message.
     pub(crate) client: Option<ClientId>,

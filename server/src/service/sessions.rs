@@ -1,7 +1,7 @@
 //! Ties a connection to a client, a principal and a session: `Hello`, `Welcome` and token renewal.
 
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rollcall_replica::command::Principal;
 use rollcall_replica::{ClientInput, Database, LinkId};
@@ -13,7 +13,6 @@ use rollcall_shared::wire::{
 };
 
 use super::authorize::covers;
-use super::heartbeat::standby_interval;
 use super::hub::Hub;
 use super::link::{Closing, Link, Pending, Ticket};
 use super::links::Links;
@@ -99,6 +98,7 @@ impl Sessions<'_> {
         }
 
         link.state().follows_members = hello.members == Some(true);
+        link.state().wanted_heartbeat_ms = hello.heartbeat_ms;
         let is_anonymous = link.state().grant.as_ref().is_some_and(Grant::is_anonymous);
         let named = hello.session.filter(|_| !is_anonymous);
         link.state().pending.push_back(Pending {
@@ -271,6 +271,11 @@ impl Sessions<'_> {
         let features: Vec<_> = features.iter().map(ToString::to_string).collect();
         let (cluster, tuning) =
             (self.service.backend.cluster(), &self.service.context.config.tuning);
+
+        let wanted = Duration::from_millis(link.state().wanted_heartbeat_ms.unwrap_or(0));
+        let heartbeat = link.state().heartbeat.grant(wanted, tuning.max_heartbeat);
+        let standby_heartbeat = link.state().heartbeat.standby_interval();
+
         let welcome = Welcome::new(
             self.service.context.node(),
             client,
@@ -283,7 +288,7 @@ impl Sessions<'_> {
             members(&cluster, self.service.context.node(), link.url_choice),
             Limits::V1.subscriptions(tuning.link_subscriptions as u32),
             cluster.session_grace_ms,
-            u64::try_from(tuning.heartbeat.as_millis()).unwrap_or(0),
+            u64::try_from(heartbeat.as_millis()).unwrap_or(0),
         )
         .leader(cluster.leader)
         .results_since(results_since)
@@ -291,7 +296,7 @@ impl Sessions<'_> {
         .one_shot(tuning.http_fallback.then_some(true))
         .subject(subject)
         .rights(rights)
-        .standby_heartbeat_ms(u64::try_from(standby_interval(tuning.heartbeat).as_millis()).ok())
+        .standby_heartbeat_ms(u64::try_from(standby_heartbeat.as_millis()).ok())
         .session_messages_s(Some(tuning.session_messages_s).filter(|it| *it != SESSION_MESSAGES_S))
         .token_expires_in_ms(left.map(|left| u64::try_from(left.as_millis()).unwrap_or(0)));
         self.service.respond(link, pending.ticket, Ok(Response::Welcome(Box::new(welcome))));

@@ -20,6 +20,16 @@ use crate::json::Json as _;
 use crate::wire::{ErrorCode, Greeting, Hello, Member, Request, RequestKind, VERSION, tag};
 
 impl Session {
+    /// Makes the session ask for a longer heartbeat interval. Each connection uses the one that its
+    /// server grants.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn heartbeat_interval(mut self, interval: Option<Duration>) -> Self {
+        // Every server reads a number of this size, and grants far less.
+        self.heartbeat_ms = interval.map(|wanted| wanted.as_millis().min(u32::MAX.into()) as u64);
+        self
+    }
+
     /// The state of a connection, if it is ready. Not inlined, to keep the browser client small.
     #[inline(never)]
     pub(super) fn ready_mut(&mut self, link: LinkId) -> Option<&mut Ready> {
@@ -61,6 +71,7 @@ impl Session {
             versions: Some(vec![VERSION]),
             session,
             members: Some(true),
+            heartbeat_ms: self.heartbeat_ms,
         });
         let mut origin = String::from("client/");
         origin.push_str(self.client.as_str());

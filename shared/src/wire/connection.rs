@@ -18,6 +18,9 @@ objects! {
         pub session: Option<SessionNumber>,
         /// Whether to notify the client of membership changes ([`MembersChanged`](super::MembersChanged)).
         pub members: Option<bool>,
+        /// A longer heartbeat interval for this connection, in milliseconds. `Welcome` states the
+        /// result. Older servers ignore it.
+        pub heartbeat_ms: Option<u64>,
     }
 
     /// Payload of `Welcome`.
@@ -47,7 +50,7 @@ objects! {
         pub limits: Limits,
         /// How long a session outlives its last connection, in milliseconds.
         pub session_grace_ms: u64,
-        /// The server's ping interval, in milliseconds.
+        /// This connection's heartbeat interval, in milliseconds.
         pub heartbeat_ms: u64,
         /// Time until the token expires, in milliseconds; absent if it never expires.
         pub token_expires_in_ms: Option<u64>,
@@ -168,7 +171,7 @@ objects! {
         pub next_id: RequestId,
         /// All servers of the cluster.
         pub members: Vec<Member>,
-        /// The server's ping interval, in milliseconds.
+        /// This connection's heartbeat interval, in milliseconds.
         pub heartbeat_ms: u64,
         /// Time until the token expires, in milliseconds; absent if it never expires.
         pub token_expires_in_ms: Option<u64>,

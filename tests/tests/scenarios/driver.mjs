@@ -87,12 +87,27 @@ async function viewOf(handle, load = () => {}) {
 }
 
 const operations = {
-  async connect({ servers, timeout_ms: timeout, token, lazy, token_file: file, token_rooms: readsRooms }) {
+  async connect({
+    servers,
+    timeout_ms: timeout,
+    token,
+    lazy,
+    token_file: file,
+    token_rooms: readsRooms,
+    heartbeat_ms,
+  }) {
     const getToken = (request) => {
       if (readsRooms) tokenRooms.push({ refused: request.refused, open: request.open });
       return readToken(file, request.refresh);
     };
-    client = await Rollcall.connect({ servers, timeout, token, lazy, getToken: file && getToken });
+    client = await Rollcall.connect({
+      servers,
+      timeout,
+      token,
+      lazy,
+      getToken: file && getToken,
+      heartbeatInterval: heartbeat_ms,
+    });
     for (const type of ["state", "failover", "resync", "registrationrenewed", "userchanged", "error"]) {
       client.on(type, (event) => print({ ...event, ...describe(event), from: "client", type }));
     }

@@ -78,6 +78,8 @@ class Driver:
         callback = get_token_for_rooms if token_rooms else get_token
         if timeout_ms is not None:
             options["timeout"] = timeout_ms / 1000
+        if "heartbeat_ms" in options:
+            options["heartbeat_interval"] = options.pop("heartbeat_ms") / 1000
         self.client = await Rollcall.connect(servers, get_token=token_file and callback, **options)
         self.start(forward("client", self.client.events()))
 

@@ -10,7 +10,7 @@
 //!
 //! | `op` | Fields | Result |
 //! |---|---|---|
-//! | `connect` | `servers`, `timeout_ms`, `token`, `lazy`, `token_file` (read by the token callback; empty for no token) | |
+//! | `connect` | `servers`, `timeout_ms`, `heartbeat_ms`, `token`, `lazy`, `token_file` (read by the token callback; empty for no token) | |
 //! | `status` | | `node` |
 //! | `join` | `handle`, `room`, `as`, `exact`, `history`, `since`, `state`, `presence`, `reactions`, `meta`, `read`, `then_leave` | |
 //! | `send` | `handle`, `data`, `to`, `event`, `store` | the revision, or null if dropped |

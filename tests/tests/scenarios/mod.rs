@@ -47,6 +47,7 @@ mod driver;
 mod feeds;
 mod forks;
 mod gaps;
+mod heartbeats;
 mod launch;
 mod load_balancer;
 mod message_lists;

@@ -22,16 +22,25 @@ pub(crate) async fn connect(
     language: Language,
     filter: impl FnMut(Frame) -> Vec<Frame> + Clone + Send + 'static,
 ) -> (Server, Driver) {
+    let (server, url) = start(LONG_TIMEOUT_FLAGS, filter).await;
+    (server, Driver::connect(language, &url).await)
+}
+
+/// Starts a server with these flags behind the relay, and returns the relay's URL.
+pub(crate) async fn start(
+    flags: &[&str],
+    filter: impl FnMut(Frame) -> Vec<Frame> + Clone + Send + 'static,
+) -> (Server, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("ws://{}/ws", listener.local_addr().expect("the socket is bound"));
-    let server = Server::advertised(&url, LONG_TIMEOUT_FLAGS);
+    let server = Server::advertised(&url, flags);
     let target = format!("ws://{}/ws", server.address());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(relay(stream, target.clone(), filter.clone()));
         }
     });
-    (server, Driver::connect(language, &url).await)
+    (server, url)
 }
 
 #[allow(clippy::result_large_err, reason = "tungstenite defines the callback's type")]

@@ -6,6 +6,7 @@ use super::Action::{Close, Ping, Report, Wait};
 use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+const SLOW_INTERVAL: Duration = Duration::from_secs(25);
 
 struct Connection {
     heartbeat: Heartbeat,
@@ -23,6 +24,11 @@ impl Connection {
         let mut connection = Self::new();
         connection.ping(Some(standby));
         connection
+    }
+
+    fn slow(mut self) -> Self {
+        self.heartbeat.grant(SLOW_INTERVAL, SLOW_INTERVAL);
+        self
     }
 
     fn exchange(&mut self) {
@@ -134,14 +140,40 @@ fn connections_share_timer_deadlines() {
 
 #[test]
 fn the_standby_interval_exceeds_25_seconds_only_if_the_normal_one_does() {
-    let seconds = [1, 5, 20, 50].map(|it| standby_interval(Duration::from_secs(it)).as_secs());
+    let heartbeat = |seconds| Heartbeat::new(Duration::from_secs(seconds), Instant::default());
+    let seconds = [1, 5, 20, 50].map(|seconds| heartbeat(seconds).standby_interval().as_secs());
     assert_eq!(seconds, [5, 25, 25, 50]);
 }
 
 #[test]
 fn a_flapping_server_is_named_once_per_interval() {
-    let Connection { mut heartbeat, now, .. } = Connection::new();
-    let is_named =
-        |second: &u64| heartbeat.take_alarm(now + Duration::from_secs(*second), NodeId(2));
-    assert_eq!((0..12).filter(is_named).collect::<Vec<_>>(), [0, 5, 10]);
+    for Connection { mut heartbeat, now, .. } in [Connection::new(), Connection::new().slow()] {
+        let is_named =
+            |second: &u64| heartbeat.take_alarm(now + Duration::from_secs(*second), NodeId(2));
+        assert_eq!((0..12).filter(is_named).collect::<Vec<_>>(), [0, 5, 10]);
+    }
+}
+
+#[test]
+fn a_slow_client_that_sends_heartbeats_is_never_pinged_even_if_they_are_a_second_late() {
+    for standby in [None, Some(false), Some(true)] {
+        let mut connection = Connection::new().slow();
+        for _ in 0..100 {
+            connection.ping(standby);
+            assert_eq!(connection.advance(26_100), [], "{standby:?}");
+        }
+    }
+}
+
+#[test]
+fn all_connections_of_a_vanished_slow_client_close_after_three_of_its_intervals() {
+    let active = Connection::with_role(false).slow().advance(200_000);
+    assert_eq!(active, [(27_000, Ping), (50_000, Report), (52_000, Ping), (75_000, Close)]);
+
+    for checked_at in (0..75_000).step_by(5000) {
+        let mut standby = Connection::with_role(true).slow();
+        standby.advance(checked_at);
+        assert!(standby.heartbeat.handle_check(standby.now));
+        assert_eq!(standby.advance(200_000).last(), Some(&(75_000, Close)));
+    }
 }

@@ -3,6 +3,7 @@
 mod alarms;
 mod compression;
 mod costs;
+mod heartbeats;
 mod pusher;
 mod reasons;
 mod reloads;

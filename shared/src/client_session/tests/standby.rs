@@ -80,6 +80,18 @@ fn released_servers_get_the_normal_heartbeat() {
 }
 
 #[test]
+fn a_slow_client_keeps_the_interval_of_a_server_that_ignores_its_request() {
+    let mut rig = Rig::new("ws://a");
+    rig.session = rig.session.heartbeat_interval(Some(Duration::MAX));
+    rig.open(1);
+    assert_eq!(count(&mut rig, [r#""heartbeat_ms":4294967295"#]), [1]);
+
+    rig.welcome(1, "");
+    rig.advance(5000);
+    assert_eq!(count(&mut rig, ["Ping"]), [1]);
+}
+
+#[test]
 fn traffic_replaces_heartbeats_but_server_pings_do_not_suppress_standby_requests() {
     let mut idle = Idle::new(OFFER);
     for _ in 0..25 {

@@ -242,6 +242,9 @@ impl Driver {
         if let Some(timeout) = command["timeout_ms"].as_u64() {
             builder = builder.timeout(Duration::from_millis(timeout));
         }
+        if let Some(interval) = command["heartbeat_ms"].as_u64() {
+            builder = builder.heartbeat_interval(Duration::from_millis(interval));
+        }
         if let Some(token) = command["token"].as_str() {
             builder = builder.token(token);
         }

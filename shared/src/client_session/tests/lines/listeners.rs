@@ -4,8 +4,18 @@ use super::*;
 
 /// Subscribers on a healthy line with a round trip of 40 ms, over WebSocket.
 fn listeners(size: u64) -> impl Iterator<Item = Network> {
+    listeners_with(size, None)
+}
+
+/// The same with a heartbeat of 25 s.
+fn slow_listeners(size: u64) -> impl Iterator<Item = Network> {
+    listeners_with(size, Some(25_000))
+}
+
+fn listeners_with(size: u64, heartbeat_ms: Option<u64>) -> impl Iterator<Item = Network> {
     let mut line = line("congested");
     line.queue_ms = 0;
+    line.heartbeat_ms = heartbeat_ms;
     (0..seeds()).map(move |seed| {
         let mut network = Network::new(&line, Transport::WebSocket, size, seed);
         network.rig.watch("a");
@@ -22,7 +32,7 @@ fn delivery_ms(network: &mut Network, bytes: usize) -> u64 {
 
 #[test]
 fn an_alarm_moves_a_listener_off_its_frozen_server() {
-    for mut network in listeners(3) {
+    for mut network in listeners(3).chain(slow_listeners(3)) {
         delivery_ms(&mut network, 15_000);
         let frozen = network.freeze_primary();
         network.raise_alarm(frozen);
@@ -67,7 +77,9 @@ fn without_an_alarm_a_listener_moves_after_one_heartbeat() {
 
 #[test]
 fn a_listener_in_a_busy_room_reconnects_after_a_network_change() {
-    for mut network in listeners(1).chain(listeners(3)) {
+    for mut network in
+        [1, 3].into_iter().flat_map(|size| listeners(size).chain(slow_listeners(size)))
+    {
         delivery_ms(&mut network, 20);
         network.run(100);
         network.silence_all();
@@ -95,6 +107,38 @@ fn a_listener_replaces_its_only_connection_soon_after_one_heartbeat() {
         network.silence_primary();
         let pause_ms = delivery_ms(&mut network, 20);
         assert!(pause_ms <= 7400, "{}: {pause_ms} ms", network.name);
+    }
+}
+
+#[test]
+fn a_slow_listener_sends_one_ping_per_connection_and_interval() {
+    for size in [1, 3] {
+        for mut network in slow_listeners(size) {
+            let before = network.count("Ping");
+            network.run(105_000);
+            assert_eq!(network.count("Ping") - before, 4 * size as usize, "{}", network.name);
+        }
+    }
+}
+
+#[test]
+fn a_slow_heartbeat_does_not_delay_the_failover_of_a_late_call() {
+    for mut network in slow_listeners(1).chain(slow_listeners(3)) {
+        network.run(40_000);
+        network.silence_primary();
+        network.rig.sequence();
+
+        let pause_ms = network.run_until(|network| network.succeeded == 2);
+        assert!(pause_ms <= 1000, "{}: {pause_ms} ms", network.name);
+    }
+}
+
+#[test]
+fn a_slow_listener_replaces_its_only_connection_soon_after_its_heartbeat() {
+    for mut network in slow_listeners(1) {
+        network.silence_primary();
+        let pause_ms = delivery_ms(&mut network, 20);
+        assert!((25_000..=27_400).contains(&pause_ms), "{}: {pause_ms} ms", network.name);
     }
 }
 

@@ -24,6 +24,8 @@ pub(super) struct Line {
     /// When all connections are reset, and WebSocket stops working.
     pub(super) block_at_ms: Option<u64>,
     timeout_ms: u64,
+    /// The heartbeat interval that the client asks for. Servers grant any.
+    pub(super) heartbeat_ms: Option<u64>,
     pub(super) messages: usize,
     pub(super) message_bytes: usize,
     pub(super) gap_ms: u64,
@@ -84,6 +86,7 @@ impl Network {
 
     pub(super) fn new(line: &Line, transport: Transport, size: u64, seed: u64) -> Self {
         let mut rig = Rig::seeded("ws://a", Token::None, seed);
+        rig.session.heartbeat_ms = line.heartbeat_ms;
         rig.size = size;
         rig.session.backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
         rig.session.config.timeout = Duration::from_millis(line.timeout_ms);
@@ -306,7 +309,7 @@ impl Network {
         let kind = request["type"].as_str().unwrap();
         *self.counts.entry(kind.to_owned()).or_default() += 1;
         let tag = match kind {
-            "Hello" => return response("Welcome", self.welcome(link)),
+            "Hello" => return response("Welcome", self.welcome(link, &request["payload"])),
             "Ping" => "Pong",
             "GetSequenceNumber" => "SequenceNumber",
             "ConnectUser" => "Connected",
@@ -327,7 +330,7 @@ impl Network {
         response(tag, json!({ "subscription": id, "revision": revision, "users": [] }))
     }
 
-    fn welcome(&self, link: LinkId) -> Value {
+    fn welcome(&self, link: LinkId, hello: &Value) -> Value {
         let members = format!("[{}]", members(1..=self.rig.size));
         json!({
             "node": self.nodes[&link],
@@ -335,7 +338,7 @@ impl Network {
             "cluster": "c",
             "session": 5,
             "next_id": 1,
-            "heartbeat_ms": 5000,
+            "heartbeat_ms": hello["heartbeat_ms"].as_u64().unwrap_or(5000),
             "standby_heartbeat_ms": 25_000,
         })
     }
