@@ -193,8 +193,8 @@ def missed_edit(before: Known, current: Message, revision: int) -> Iterator[Edit
     restored = before.is_outdated and version < shown
     # An edit after `revision` arrives as a push.
     if restored or shown < version <= revision:
-        by_author = current.edited_by_author
-        yield Edited(before.room, current.revision, current.data, version, edited_by_author=by_author, restored=restored)
+        edit = (before.room, current.revision, current.data, version)
+        yield Edited(*edit, edited_by_author=current.edited_by_author, restored=restored)
 
 
 def known(message: Message) -> Known:

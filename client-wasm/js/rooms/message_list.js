@@ -155,8 +155,8 @@ export class MessageList {
     if (leaving.aborted) return;
     const reloading = this.#enqueue(undefined, (journal) => this.#addMissing(through, journal));
     reloading.catch(({ code }) => {
-      if (TEMPORARY_CODES.includes(code))
-        setTimeout(() => this[RELOAD](through, leaving), RETRY_MS * (1 + Math.random()));
+      if (!TEMPORARY_CODES.includes(code)) return;
+      setTimeout(() => this[RELOAD](through, leaving), RETRY_MS * (1 + Math.random()));
     });
   }
 

@@ -30,8 +30,9 @@ for (const { entry, types, files } of ENTRIES) {
   const declared = declaredExports(types);
   const values = declared.filter((symbol) => symbol.flags & ts.SymbolFlags.Value);
   for (const file of files) {
-    const imported = await import(`${PACKAGE}/${file}`);
-    const module = file.endsWith(".cjs") ? imported.default : imported;
+    // This Node.js cannot load the entries for `require`. The suite `browser_apps` compares those.
+    if (file.endsWith(".cjs")) continue;
+    const module = await import(`${PACKAGE}/${file}`);
     compareNames(
       `${file} `,
       Object.keys(module),

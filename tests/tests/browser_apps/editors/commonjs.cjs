@@ -39,6 +39,10 @@ async function main(style) {
   const Editor = () => useYjs(room, { doc: new Y.Doc() }).status;
   const page = h(RollcallProvider, { servers: [server] }, h(Editor));
   assert.equal(require("react-dom/server").renderToString(page), "connecting");
+
+  for (const entry of style === "import" ? ["rollcall-client/yjs", "rollcall-client/react-yjs"] : []) {
+    assert.deepEqual(Object.keys(require(entry)), Object.keys(await import(entry)));
+  }
 }
 
 main(process.argv.at(-1));
