@@ -62,6 +62,7 @@ test("the entry imports neither client", () => {
   const names = [...files].map((file) => file.replace(new URL(".", entry).href, "./"));
   assert.deepEqual(names.filter((name) => !name.startsWith("./ai")).sort(), [
     "./common/arguments.js",
+    "./common/bytes.js",
     "./common/values.js",
     "./common/without_backlog.js",
     "ai",
