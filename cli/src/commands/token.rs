@@ -111,12 +111,31 @@ impl Token {
         let of_table = || auth.only_secret().filter(|_| !is_set("signing_key") && !is_set("keys"));
         let token = match &self.secret_file.clone().or_else(of_environment).or_else(of_table) {
             Some(file) => sign_with_secret(file, &request)?,
-            None => self.sign_with_key(&request)?,
+            None if is_set("signing_key") || is_set("keys") => self.sign_with_key(&request)?,
+            None => {
+                self.refuse_second_key(&auth)?;
+                self.sign_with_key(&request)?
+            }
         };
         if let Some(warning) = auth.warning(&token, &request) {
             output::stderr_line(format_args!("warning: {}", Escaped::new(&warning)));
         }
         output::line(token)
+    }
+
+    /// Refuses to generate a key whose public part the server would not read.
+    fn refuse_second_key(&self, auth: &AuthTable) -> Result<(), Failure> {
+        if self.signing_key.exists() {
+            return Ok(());
+        }
+        let Some(keys) = auth.other_keys(&self.keys) else { return Ok(()) };
+
+        Err(Failure::Refused(format!(
+            "there is no {SIGNING_KEY} here, and the server reads its keys from {}; run this \
+             command in the directory of the signing key, or name that key with --signing-key. \
+             To generate another key, name the server's file with --keys",
+            keys.display()
+        )))
     }
 
     fn sign_with_key(&self, request: &Wish<'_>) -> Result<String, Failure> {

@@ -188,3 +188,45 @@ async fn a_pattern_in_rooms_causes_warnings() {
     let checked = run_with(&["check-config", "rollcall.toml"], &[], place).await;
     assert!([stdout_of(&checked), &checked.stderr].concat().contains(warning), "{checked:?}");
 }
+
+#[tokio::test]
+async fn no_key_is_generated_beside_the_keys_of_the_configuration() {
+    let home = new_directory();
+    let elsewhere = new_directory();
+    let config = home.path().join("rollcall.toml");
+    let arguments = ["ann", "--config", config.to_str().unwrap()];
+    std::fs::write(&config, "[auth]\nkeys = 'keys.json'\n").unwrap();
+    stdout_of(&token(home.path(), &arguments).await);
+
+    let absolute = home.path().join("keys.json").display().to_string();
+    for keys in ["other/keys.json", "./keys.json", &absolute] {
+        std::fs::write(&config, format!("[auth]\nkeys = '{keys}'\n")).unwrap();
+        let refused = token(elsewhere.path(), &arguments).await;
+        assert!(refused.code == Some(1) && refused.stderr.contains("--keys"), "{refused:?}");
+        assert_eq!(std::fs::read_dir(elsewhere.path()).unwrap().count(), 0);
+    }
+
+    std::fs::remove_file(home.path().join("signing-key.pem")).unwrap();
+    let second = [&arguments[..], &["--keys", &absolute]].concat();
+    for made in [token(home.path(), &arguments).await, token(elsewhere.path(), &second).await] {
+        stdout_of(&made);
+        assert!(!made.stderr.contains("warning"), "{made:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_command_of_the_console_signs_with_the_secret_of_the_configuration() {
+    let page = include_str!("../../../web/index.html");
+    let (_, command) = page.split_once(r#"id="token-command">rollcall token "#).unwrap();
+    let (flags, rest) = command.split_once(" '").unwrap();
+    let (rights, _) = rest.split_once('\'').unwrap();
+    let directory = new_directory();
+    let place = directory.path();
+    std::fs::write(place.join("rollcall.toml"), "[auth]\nsecret_file = 'jwt.secret'\n").unwrap();
+    std::fs::write(place.join("jwt.secret"), "a".repeat(32)).unwrap();
+
+    let arguments: Vec<_> = flags.split(' ').chain([rights]).collect();
+    let made = token(place, &arguments).await;
+    stdout_of(&token(place, &["--config", "rollcall.toml", "--explain", stdout_of(&made)]).await);
+    assert!(!place.join("signing-key.pem").exists());
+}

@@ -46,6 +46,19 @@ impl AuthTable {
         self.secret_file.as_ref().filter(|_| self.keys.is_none()).map(PathBuf::from)
     }
 
+    /// The server's file of public keys, unless that is `own` or a URL.
+    pub(super) fn other_keys(&self, own: &Path) -> Option<PathBuf> {
+        let keys = self.keys.as_ref().filter(|keys| !keys.contains("://"))?;
+
+        // A relative path starts at the server's working directory, which usually holds its
+        // configuration. Without a file there, the server may also run in this directory.
+        let beside = self.file.as_ref()?.with_file_name("").join(keys);
+        let keys = if beside.exists() { beside } else { PathBuf::from(keys) };
+
+        let resolve = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+        (resolve(&keys) != resolve(own)).then_some(keys)
+    }
+
     /// Explains why a server with this table would refuse `token`, or ignore its permissions.
     pub(super) fn warning(&self, token: &str, request: &Wish<'_>) -> Option<String> {
         let file = self.file.as_ref()?;
