@@ -41,8 +41,15 @@ export class Operator {
   }
 
   /** Asks this server over HTTP, as operators do; others may read some of it, too. */
-  page(path, options) {
-    return fetch(path, { ...options, headers: { ...(this.#secret !== null && { authorization: `Bearer ${this.#secret}` }), ...options?.headers } });
+  async page(path, { token = this.#secret, ...options } = {}) {
+    const send = (headers) => fetch(path, { ...options, headers: { ...headers, ...options.headers } });
+    // A proxy may need `Authorization` for its own password.
+    const response = await send({ "rollcall-token": token ?? "" });
+    if (!token || response.headers.has("rollcall-token-seen")) return response;
+
+    // A server of 1.0 has ignored the token. A write is repeated only if it was refused.
+    const mayRepeat = [401, 403].includes(response.status) || (response.ok && !options.method);
+    return mayRepeat ? send({ authorization: `Bearer ${token}` }) : response;
   }
 
   /** Asks whether the session that holds a device shall end, and ends it. */

@@ -55,10 +55,8 @@ export class RoomData {
    * @returns {Promise<Entry[]>}
    */
   async entries(room, query) {
-    const credential = this.#credential();
-    const headers = credential ? { authorization: `Bearer ${credential}` } : undefined;
     const text = await this.#request(`./v1/state?${new URLSearchParams({ room, lifetimes: "true", ...query })}`, {
-      headers,
+      token: this.#credential() || undefined,
     });
     /** @type {{ entries: WireEntry[], now_ms?: number }} */
     const { entries, now_ms: now } = JSON.parse(text);
@@ -153,7 +151,7 @@ export class RoomData {
 
   /**
    * @param {string} path
-   * @param {RequestInit} options
+   * @param {RequestInit & { token?: string }} options
    */
   async #request(path, options) {
     const response = await this.#operator

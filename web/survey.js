@@ -13,9 +13,11 @@ const PAUSE_MS = 1500;
 /** Longer than a server waits for its peers. */
 const TIMEOUT_MS = 15_000;
 
+const REFUSED = "it does not accept this key or token. Behind a load balancer, use an admin token";
 /** @type {Record<number, string>} */
 const FAILURES = {
-  401: "it does not accept this key or token. Behind a load balancer, use an admin token",
+  401: REFUSED,
+  403: REFUSED,
   404: "it runs an older release",
 };
 

@@ -42,6 +42,7 @@ mod router;
 mod sequence;
 mod state;
 mod survey;
+mod token;
 mod top;
 mod upgrade;
 mod users;

@@ -5,6 +5,7 @@
 
 mod accessibility;
 mod backend;
+mod basic_auth;
 mod browser_events;
 mod bundled;
 mod chat_example;

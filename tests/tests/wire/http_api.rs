@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use rollcall_tests::{
-    api::{JSON, publish, send},
+    api::{Events, JSON, publish, send},
     cluster::Cluster,
     http::{Metrics, Response, exchange, get},
     schema::check_answer,
@@ -69,6 +69,40 @@ async fn rooms_members_and_sequence_numbers_are_served() {
     let five = send(&server, "POST /v1/sequence", JSON, r#"{"count":5}"#).await.expect(200);
     let one = send(&server, "POST /v1/sequence", "", "").await.expect(200);
     assert_eq!(one, json!({ "first": five["first"].as_u64().unwrap() + 5, "count": 1 }));
+    for empty in ["[]", "[ ]\n"] {
+        assert_eq!(send(&server, "POST /v1/sequence", JSON, empty).await.expect(200)["count"], 1);
+    }
+    send(&server, "POST /v1/sequence", JSON, "[1]").await.expect(400);
+}
+
+#[tokio::test]
+async fn a_token_is_found_beside_the_password_of_a_proxy() {
+    const BASIC: &str = "Authorization: Basic shop\r\n";
+    let server = with_publishers(&[]);
+    let message = json!({ "room": "shop/1", "data": 1 });
+
+    // Only the token `shop` may publish there.
+    for (headers, status) in [
+        ([BASIC, "Rollcall-Token: shop\r\n"], 200),
+        ([BASIC, SHOP], 200),
+        (["Rollcall-Token: ann\r\n", SHOP], 200),
+        (["Authorization: Bearer ann\r\n", "Rollcall-Token: shop\r\n"], 403),
+        ([BASIC, ""], 401),
+    ] {
+        let response = publish(&server, &headers.concat(), &message).await;
+        assert_eq!(response.status, status, "{headers:?}");
+    }
+
+    for token in ["", "wrong"] {
+        let headers = format!("{BASIC}Rollcall-Token: {token}\r\n");
+        let refused = publish(&server, &headers, &message).await;
+        assert_eq!(refused.expect(403)["code"], "unauthenticated");
+        assert_eq!(refused.header("www-authenticate"), None);
+        assert_eq!(refused.header("rollcall-token-seen"), Some("true"));
+    }
+
+    let mut events = Events::open(&server, "user=ann&access_token=ann", BASIC).await;
+    events.expect("Subscribed").await;
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use rollcall_shared::wire::{Error, Filter, Request, RoomSet, Subscribe};
 use super::error::ApiError;
 use super::exchange::{Api, Host};
 use super::query::Query;
-use super::upgrade;
+use super::{token, upgrade};
 use crate::net::reply::{Reply, text};
 use crate::net::stream::Stream;
 use crate::protocol::sse::{Heartbeat, Sse, retry_later};
@@ -75,7 +75,9 @@ pub(super) async fn for_event_source(
     if let Some(token) = Query(request.uri()).text("access_token")? {
         let invalid = |_| Error::in_field("access_token", "access_token has a control character");
         let bearer = format!("Bearer {token}").try_into().map_err(invalid)?;
-        request.headers_mut().entry(AUTHORIZATION).or_insert(bearer);
+        if token::find(request.headers()).is_none() {
+            request.headers_mut().insert(AUTHORIZATION, bearer);
+        }
     }
     let reply = next.run(request).await;
     Ok(match reply.extensions().get::<Error>() {

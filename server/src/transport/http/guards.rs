@@ -14,7 +14,7 @@ use super::error::ApiError;
 use super::exchange::{Api, Exchange, Operator};
 use super::operators::{self, Privilege};
 use super::query::Query;
-use super::{client_address, coding, counted, handshake};
+use super::{client_address, coding, counted, handshake, token};
 use crate::auth::{Cause, Grant};
 use crate::net::reply::Reply;
 use crate::net::upgrade::values;
@@ -104,9 +104,9 @@ pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Nex
         request.extensions_mut().insert(Operator(format!("the server at {from}")));
         return next.run(request).await;
     }
-    let login = match operators::bearer_token(request.headers()) {
+    let login = match token::find(request.headers()) {
         None => Ok(None),
-        token => service.log_in_when_keys_arrive(Transport::Http.at(from), token, false).await,
+        found => service.log_in_when_keys_arrive(Transport::Http.at(from), found, false).await,
     };
     let grant = match login {
         Ok(Some(grant)) if grant.rights.admin => grant,
@@ -179,8 +179,7 @@ async fn authenticate(
     if kind == RequestKind::Subscribe {
         handshake::turn(exchange, handshake::lane_of(remote.is_inside), headers).await?;
     }
-    let grant =
-        service.log_in_when_keys_arrive(from, operators::bearer_token(headers), false).await?;
+    let grant = service.log_in_when_keys_arrive(from, token::find(headers), false).await?;
     let may_be_public =
         matches!(kind, RequestKind::GetMessages | RequestKind::GetState | RequestKind::Subscribe);
     if !may_be_public && grant.as_ref().is_some_and(Grant::is_anonymous) {

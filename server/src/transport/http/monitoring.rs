@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::exchange::Exchange;
 use super::operators::{self, Privilege};
+use super::token;
 use crate::health;
 use crate::net::reply::{Reply, in_json, text};
 use crate::operator_key::OperatorKey;
@@ -65,7 +66,7 @@ pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let checkup = health::check(status, probe.is_available());
     let mut reply =
         in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())));
-    if let Some(denial) = denial.filter(|_| operators::bearer_token(&headers).is_some()) {
+    if let Some(denial) = denial.filter(|_| token::find(&headers).is_some()) {
         reply.headers_mut().insert("rollcall-token-error", HeaderValue::from_static(denial));
     }
     reply

@@ -4,13 +4,13 @@ use std::net::IpAddr;
 
 use axum::body::Body;
 use axum::response::IntoResponse as _;
-use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::uri::{Authority, Uri};
 use hyper::{Request, StatusCode, Version};
 use rollcall_shared::wire::{Error, ErrorCode};
 
-use super::client_address;
 use super::error::ApiError;
+use super::{client_address, token};
 use crate::auth::Grant;
 use crate::net::remote::{Channel, Remote};
 use crate::net::reply::{Reply, text};
@@ -31,7 +31,7 @@ pub(super) enum Privilege {
 /// Determines a request's privilege level from its token and its listener.
 pub(super) fn privilege(headers: &HeaderMap, remote: &Remote, service: &Service) -> Privilege {
     let from = Transport::Http.at(address(headers, remote, service));
-    let login = bearer_token(headers).map_or(Ok(None), |it| service.log_in(from, Some(it), false));
+    let login = token::find(headers).map_or(Ok(None), |it| service.log_in(from, Some(it), false));
     if remote.is_inside && is_known_host(headers, service) {
         // The internal listener needs no token. The `Host` check excludes web pages that use DNS rebinding.
         return Privilege::Reader;
@@ -47,12 +47,6 @@ pub(super) fn address(headers: &HeaderMap, remote: &Remote, service: &Service) -
     client_address::client(headers, remote.peer, &service.context.config)
         .unwrap_or(remote.peer)
         .ip()
-}
-
-/// The token in a request's `Authorization: Bearer …` header.
-pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("Bearer").then_some(token)
 }
 
 /// The 401 response. It reports an expired or revoked token, and otherwise asks for an admin token or the operator
@@ -88,7 +82,7 @@ pub(super) fn unauthorized(
     let is_local = add_key_headers(&mut reply, request, remote, service);
     // Local commands find the key file through a request without a token.
     if let Ok(grant) = login
-        && (!is_local || headers.contains_key(AUTHORIZATION))
+        && (!is_local || token::find(headers).is_some())
     {
         let message = format!("{path} needs the operator key or a token that grants {needed}");
         let (subject, error) =

@@ -17,7 +17,7 @@ use super::exchange::Exchange;
 use super::{
     archive, backup, cors, drain, error, events, files, guards, handshake, members, messages,
     monitoring, operators, polling, pusher, pusher_console, pusher_socket, refusals, revocations,
-    rooms, sequence, state, survey, top, upgrade, users, webhooks, who,
+    rooms, sequence, state, survey, token, top, upgrade, users, webhooks, who,
 };
 use crate::limits::handshakes::Lane;
 use crate::net::remote::Channel;
@@ -136,8 +136,14 @@ pub(super) async fn route(
         let service = exchange.service();
         service.context.webhooks.before_write(&*service.backend).await;
     }
+
+    let has_token_header = request.headers().contains_key(token::HEADER);
     request.extensions_mut().insert(exchange);
-    ROUTER.clone().call(request).await.map(error::format_allow)
+    let mut reply = error::format_allow(ROUTER.clone().call(request).await?);
+    if has_token_header {
+        token::acknowledge(&mut reply);
+    }
+    Ok(reply)
 }
 
 /// The lane of a WebSocket handshake on a listener whose clients use `lane`.

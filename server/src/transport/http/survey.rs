@@ -9,7 +9,7 @@ use ring::digest::{SHA256, digest};
 
 use super::error::ApiError;
 use super::exchange::Exchange;
-use super::{body, operators};
+use super::{body, token};
 use crate::net::remote::{Channel, FORWARDED_FOR};
 use crate::net::reply::{Reply, json_text, text};
 use crate::service::survey::{Envelope, Query};
@@ -50,7 +50,7 @@ fn is_server(exchange: &Exchange, headers: &HeaderMap) -> bool {
         // Comparing digests reveals nothing through timing.
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
         let is_key = |token| hash(token).as_ref() == hash(key).as_ref();
-        return operators::bearer_token(headers).is_some_and(is_key)
+        return token::find(headers).is_some_and(is_key)
             && (has_secret || service.context.cluster_secret.is_none());
     }
     let is_trusted = || {
