@@ -125,7 +125,7 @@ impl Memory {
         self.pressure().shortfall(database.restore_overhead_bytes() as u64)
     }
 
-    /// By how much the `stored` bytes have grown since the memory became full, as they do when a room is loaded.
+    /// How much of the `stored` bytes to archive next, because loads or fragmentation have added to a full memory.
     pub(crate) fn surplus(&self, stored: usize) -> usize {
         self.pressure().surplus(stored)
     }

@@ -40,7 +40,7 @@ pub(super) struct Pressure {
     may_refuse: bool,
     latest: Option<Sample>,
     level: Level,
-    /// Unlike [`Self::has_reserve`], this ends below its start, and counts memory that the allocator cannot return.
+    /// Unlike [`Self::has_reserve`], this ends below its start.
     pub(super) lacks_reserve: bool,
     /// The size of the state and messages when the memory became full. The history and snapshots still hold deleted
     /// data until later writes displace it, so writes may refill this size before the memory has fallen.
@@ -131,10 +131,15 @@ impl Pressure {
     }
 
     pub(super) fn surplus(&mut self, stored: usize) -> usize {
-        if self.level != Level::Full {
-            return 0;
-        }
-        stored.saturating_sub(*self.ceiling.get_or_insert(stored))
+        let Some(sample) = self.latest.filter(|_| self.level == Level::Full) else { return 0 };
+        let ceiling = *self.ceiling.get_or_insert(stored);
+
+        // Fragmentation alone could otherwise use up the reserve, and no room could be loaded.
+        let fragmented = sample.resident.saturating_sub(sample.percent(RESERVE_PERCENT));
+        let surplus = (stored + fragmented as usize).saturating_sub(ceiling);
+
+        // The archiver copies all rooms of a surplus at once, so it gets one step at a time.
+        surplus.min(sample.step_bytes() as usize)
     }
 
     /// Whether the allocator should return freed memory now. The kernel counts it, and an allocator keeps it for
@@ -166,10 +171,11 @@ impl Pressure {
         self.guarded().map(|sample| 4 * sample.step_bytes())
     }
 
-    /// A journal can reach twice the size at which its snapshot starts.
+    /// A journal can reach twice the size at which its snapshot starts. A restart holds it beside
+    /// the state, and beside the stacks and allocator pages that only the resident size counts.
     pub(super) fn journal_bytes(&self) -> Option<u64> {
         let sample = self.guarded()?;
-        let free = sample.percent(MAX_PERCENT).saturating_sub(sample.used());
+        let free = sample.percent(MAX_PERCENT).saturating_sub(sample.resident);
         Some((free / 2).max(2 * sample.step_bytes()))
     }
 
@@ -180,7 +186,12 @@ impl Pressure {
     }
 
     pub(super) fn has_reserve(&self, bytes: u64) -> bool {
-        self.guarded().is_none_or(|sample| sample.used() + bytes < sample.percent(RESERVE_PERCENT))
+        let Some(sample) = self.guarded() else { return true };
+        let is_allocatable = sample.used() + bytes < sample.percent(RESERVE_PERCENT);
+
+        // The kernel also counts the fragmentation that `used` leaves out.
+        let fits = sample.resident + bytes < sample.percent(MAX_PERCENT);
+        is_allocatable && fits
     }
 
     pub(super) fn shortage(&self) -> u64 {
@@ -376,6 +387,27 @@ mod tests {
 
         pressure.update(sample(80, 80));
         assert_eq!([1000, 900, 1200].map(|stored| pressure.surplus(stored)), [0, 0, 200]);
+    }
+
+    #[test]
+    fn fragmentation_delays_loads_until_the_archiver_has_made_space() {
+        let stored = 70 * UNIT as usize;
+        let mut pressure = Pressure::new(true);
+        pressure.update(sample(80, 88));
+        assert!(pressure.has_reserve(2 * UNIT));
+        assert_eq!(pressure.surplus(stored), 0);
+
+        pressure.update(sample(81, 89));
+        assert!(!pressure.has_reserve(3 * UNIT));
+        assert_eq!(pressure.surplus(stored), UNIT as usize);
+        assert_eq!(pressure.surplus(2 * stored), 100 * UNIT as usize / 64, "one step at a time");
+    }
+
+    #[test]
+    fn the_journal_fits_beside_the_resident_memory() {
+        let mut pressure = Pressure::new(true);
+        pressure.update(sample(78, 84));
+        assert_eq!(pressure.journal_bytes(), Some(4 * UNIT));
     }
 
     #[test]
