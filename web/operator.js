@@ -48,7 +48,8 @@ export class Operator {
     if (!token || response.headers.has("rollcall-token-seen")) return response;
 
     // A server of 1.0 has ignored the token. A write is repeated only if it was refused.
-    const mayRepeat = [401, 403].includes(response.status) || (response.ok && !options.method);
+    const isRefused = response.status === 403 || response.headers.get("www-authenticate") === "Bearer";
+    const mayRepeat = isRefused || (response.ok && !options.method);
     return mayRepeat ? send({ authorization: `Bearer ${token}` }) : response;
   }
 

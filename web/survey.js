@@ -13,11 +13,9 @@ const PAUSE_MS = 1500;
 /** Longer than a server waits for its peers. */
 const TIMEOUT_MS = 15_000;
 
-const REFUSED = "it does not accept this key or token. Behind a load balancer, use an admin token";
 /** @type {Record<number, string>} */
 const FAILURES = {
-  401: REFUSED,
-  403: REFUSED,
+  401: "it does not accept this key or token. Behind a load balancer, use an admin token",
   404: "it runs an older release",
 };
 
@@ -109,7 +107,10 @@ export class Survey {
 async function parse(response) {
   if (response.ok) return response.json();
   const body = await response.json().catch(() => null);
-  throw new Error(FAILURES[response.status] ?? body?.message ?? `HTTP status ${response.status}`);
+
+  // A request with `Rollcall-Token` gets 403 instead of 401.
+  const isRefused = response.status === 403 && (body === null || body.code === "unauthenticated");
+  throw new Error(FAILURES[isRefused ? 401 : response.status] ?? body?.message ?? `HTTP status ${response.status}`);
 }
 
 /** @param {ServerOutcome} outcome */
