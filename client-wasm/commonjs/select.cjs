@@ -2,7 +2,7 @@
 // Gives a CommonJS program the build of an entry that uses the program's own copy of Yjs.
 //
 // Node.js loads one copy of Yjs for `import` and another for `require`, and their documents do not
-// mix. A program may `require` an entry and import Yjs later, so the choice waits for the first use.
+// mix. A program may `require` Yjs after the entry, so the choice waits for the first use.
 
 // A Node.js that cannot `require` ES modules must fail here, where a program can fall back to `import`.
 require("../common/bytes.js");
@@ -13,7 +13,7 @@ require("../common/bytes.js");
  */
 module.exports = (names, builds) => {
   const forward = (name) => {
-    const load = () => builds[(choice ??= isImported() ? "imported" : "required")]()[name];
+    const load = () => builds[(choice ??= isRequired() ? "required" : "imported")]()[name];
     let loaded;
     const target = () => (loaded ??= load());
     return new Proxy(function () {}, {
@@ -25,8 +25,7 @@ module.exports = (names, builds) => {
   return Object.fromEntries(names.map((name) => [name, forward(name)]));
 };
 
-/** Both copies of Yjs set this flag. */
-const isImported = () => globalThis["__ $YJS$ __"] === true && !require.cache[require.resolve("yjs")];
+const isRequired = () => require.cache[require.resolve("yjs")] !== undefined;
 
 /** @type {"imported" | "required" | undefined} */
 let choice;

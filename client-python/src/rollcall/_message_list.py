@@ -20,10 +20,12 @@ from ._delivered import Known
 from ._driver import Driver
 from ._feed import MOST_MESSAGES, Feed
 from ._types import Amendment, Deleted, Edited, Evicted, EvictedMessage, History, RollcallError, Said
-from ._wire import TEMPORARY_CODES
 
 PAGE = 50
-RETRY_S = 1.0
+MIN_RETRY_S = 0.5
+MAX_RETRY_S = 8.0
+FINAL_CODES = ("closed", "forbidden", "unknown_type")
+"""The list or its handle ends with these, or the cluster has no history to read."""
 
 
 class Source(Protocol):
@@ -195,14 +197,16 @@ class MessageList:
 
     async def _reload(self) -> None:
         """Adds the messages whose deletion a restore of the cluster has undone."""
+        retry_s = MIN_RETRY_S
         while self._stops and self._source._subscription is not None:
             try:
                 async with self._loading:
                     return await self._add_missing()
             except RollcallError as error:
-                if error.code not in TEMPORARY_CODES:
+                if error.code in FINAL_CODES or self._source._client._session.ended is not None:
                     return
-            await asyncio.sleep(uniform(RETRY_S, 2 * RETRY_S))
+            await asyncio.sleep(uniform(retry_s, 2 * retry_s))
+            retry_s = min(2 * retry_s, MAX_RETRY_S)
 
     async def _add_missing(self) -> None:
         view = self._view

@@ -4,7 +4,7 @@
 // undoes an event, and never ends next to a hole that the sliding list has left meanwhile.
 
 import { AMENDMENTS, amendList, identify } from "../common/amendments.js";
-import { TEMPORARY_CODES, checkRange, failure } from "../common/arguments.js";
+import { checkRange, failure } from "../common/arguments.js";
 import { RESTORE, bindHandle } from "../common/handle.js";
 import { Handlers } from "./handlers.js";
 
@@ -151,12 +151,13 @@ export class MessageList {
    * @param {number} through The newest revision that no event will bring.
    * @param {AbortSignal} leaving
    */
-  [RELOAD](through, leaving) {
+  [RELOAD](through, leaving, retryMs = MIN_RETRY_MS) {
     if (leaving.aborted) return;
     const reloading = this.#enqueue(undefined, (journal) => this.#addMissing(through, journal));
     reloading.catch(({ code }) => {
-      if (!TEMPORARY_CODES.includes(code)) return;
-      setTimeout(() => this[RELOAD](through, leaving), RETRY_MS * (1 + Math.random()));
+      if (FINAL_CODES.includes(code)) return;
+      const nextMs = Math.min(2 * retryMs, MAX_RETRY_MS);
+      setTimeout(() => this[RELOAD](through, leaving, nextMs), retryMs * (1 + Math.random()));
     });
   }
 
@@ -352,6 +353,9 @@ const merge = (page, shown) => [...page, ...shown].sort((a, b) => a.revision - b
 /** @param {View} view */
 const startOf = ({ messages, start }) => Math.min(start ?? Infinity, messages[0]?.revision ?? Infinity);
 
-const RETRY_MS = 1000;
+/** The list or its handle ends with these, or the cluster has no history to read. */
+const FINAL_CODES = ["closed", "forbidden", "unknown_type"];
+const MIN_RETRY_MS = 500;
+const MAX_RETRY_MS = 8000;
 const MAX_MESSAGES = 1000;
 const PAGE = 50;

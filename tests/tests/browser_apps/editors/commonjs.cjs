@@ -8,9 +8,11 @@ const { useYjs } = require("rollcall-client/react-yjs");
 console.error = assert.fail;
 
 async function main(style) {
-  const Y = style === "require" ? require("yjs") : await import("yjs");
   const { api, server, tokenFor, TIMEOUT_MS } = await import("./common.mjs");
   const room = `docs/${style}`;
+  // A program of 1.0 may use the entry before it imports Yjs.
+  if (style === "import") await readDocument(api, room);
+  const Y = style === "require" ? require("yjs") : await import("yjs");
   const paragraph = (doc) => doc.getXmlFragment("default").push([new Y.XmlElement("p")]);
   await seedDocument(api, room, paragraph);
   await changeDocument(api, room, paragraph);

@@ -40,6 +40,13 @@ await api.editMessage({ ...sent[2], data: "removed" });
 await shows("feed", "removed");
 await shows("room", "removed");
 
+// The list's first reload fails.
+const { handle } = page.hooks.room;
+const { history } = handle;
+handle.history = async () => {
+  handle.history = history;
+  throw Object.assign(new Error("failed"), { code: "internal" });
+};
 await ask("restore");
 await shows("feed", "only,first,second");
 await shows("room", "first,second");
